@@ -8,6 +8,7 @@ use crate::reactor;
 use crate::transport::RemoteAddress;
 use bytes::Bytes;
 use futures_lite::{Stream, StreamExt as _, stream};
+use reeve_api::etcdserverpb::watch_methods;
 use reeve_v2::{
     Backend, Body, Credentials, LocalFuture, MemberStatus, Responses, RpcError, Service,
 };
@@ -184,7 +185,14 @@ impl Backend for RouterBackend {
             certificate_name: user,
         });
         let classify = |status: Status| RpcError::from_message(&status.message);
+        // The member has only one watch of its own, and key expiry must not wait for memory that clients hold.
+        let is_client_watch =
+            method == watch_methods::WATCH && !matches!(credentials, Credentials::Member);
         match LocalCall::start(&self.router, method, request, metadata, connection) {
+            Ok(call) if is_client_watch => {
+                let responses = call.reserving(&budget().results);
+                Box::pin(responses.map(move |response| response.map_err(classify)))
+            }
             Ok(call) => Box::pin(call.map(move |response| response.map_err(classify))),
             Err(status) => Box::pin(stream::once(Err(classify(status)))),
         }

@@ -11,6 +11,8 @@ use crate::rules::Location;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, watch_methods, watch_request};
 use reeve_api::mvccpb::{self, event::EventType};
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
 
 /// A v3 watch that has been created.
 pub(super) struct Watch {
@@ -22,8 +24,10 @@ pub(super) struct Watch {
 impl Watch {
     pub(super) async fn create(
         session: &Session,
-        request: pb::WatchCreateRequest,
+        mut request: pb::WatchCreateRequest,
     ) -> Result<Self, RpcError> {
+        // Without fragments, the deletion of a directory is one response that contains all its descendants.
+        request.fragment = true;
         let request = pb::WatchRequest {
             request_union: Some(watch_request::RequestUnion::CreateRequest(request)),
         };
@@ -38,7 +42,7 @@ impl Watch {
         })
     }
 
-    /// The events of the next response. This is cancel-safe: dropping the future loses no events.
+    /// The events of the next response or fragment. This is cancel-safe: dropping the future loses no events.
     pub(super) async fn next_events(&mut self) -> Result<Vec<mvccpb::Event>, RpcError> {
         let response: pb::WatchResponse = next_message(&mut self.responses).await?;
         if response.compact_revision != 0 {
@@ -57,7 +61,9 @@ pub(crate) struct Waiter {
     session: Session,
     request: Wait,
     watch: Watch,
-    pending: std::vec::IntoIter<mvccpb::Event>,
+    pending: VecDeque<Mutation>,
+    /// Whether the watch ends after the events in `pending`.
+    has_ended: bool,
     /// The last deleted node and the revision of its deletion. The v3 delete events of its descendants follow, and belong to the
     /// same v2 event.
     deleted: Option<(KeyPath, i64)>,
@@ -85,7 +91,8 @@ impl Waiter {
             watch: Watch::create(session, create).await?,
             session: session.clone(),
             request: request.clone(),
-            pending: Vec::new().into_iter(),
+            pending: VecDeque::new(),
+            has_ended: false,
             deleted: None,
         })
     }
@@ -99,26 +106,47 @@ impl Waiter {
     pub(crate) async fn next(&mut self) -> Option<Mutation> {
         loop {
             self.session.backend.yield_if_needed().await;
-            let Some(event) = self.pending.next() else {
-                self.pending = self.watch.next_events().await.ok()?.into_iter();
-                continue;
+            if let Some(mutation) = self.pending.pop_front() {
+                if mutation.record.is_none() && mutation.path == self.request.path {
+                    let revision = mutation.index.cast_signed();
+                    return Some(self.deleted_ancestor(revision).await.unwrap_or(mutation));
+                }
+                return Some(mutation);
+            }
+            if self.has_ended {
+                return None;
+            }
+            let events = self.watch.next_events().await.ok()?;
+            self.has_ended = self.enqueue(&events).is_break();
+        }
+    }
+
+    /// Queues the events that this watch reports, and breaks if the watch ends after them. No memory pool counts `events`, so this
+    /// does not yield: a reactor then holds one such response at a time, however many watches it serves.
+    fn enqueue(&mut self, events: &[mvccpb::Event]) -> ControlFlow<()> {
+        for event in events {
+            let Some(stored) = &event.kv else {
+                return ControlFlow::Break(());
             };
-            let stored = event.kv.as_ref()?;
             let is_deletion = event.r#type() == EventType::Delete;
             if event.prev_kv.is_none() && (is_deletion || stored.version > 1) {
                 // A compaction has removed the previous value, so end the watch. When the client repeats the request, it gets v2
                 // error code 401 (history cleared).
-                return None;
+                return ControlFlow::Break(());
             }
-            let Some(mutation) = self.translate(&event, stored, is_deletion) else {
+            let Some(mut mutation) = self.translate(event, stored, is_deletion) else {
                 continue;
             };
-            if is_deletion && mutation.path == self.request.path {
-                let revision = stored.mod_revision;
-                return Some(self.deleted_ancestor(revision).await.unwrap_or(mutation));
+            for record in mutation.record.iter_mut().chain(&mut mutation.previous) {
+                // Copy the value, which would otherwise keep the whole watch response in memory.
+                record.value = Bytes::copy_from_slice(&record.value);
             }
-            return Some(mutation);
+            self.pending.push_back(mutation);
+            if !self.request.stream {
+                return ControlFlow::Break(());
+            }
         }
+        ControlFlow::Continue(())
     }
 
     /// Converts a v3 event to a v2 event; `None` if this watch should not report it.
