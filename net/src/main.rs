@@ -4,7 +4,7 @@ use reeve_net::bootstrap::{ClientOptions, rebuild_with};
 use reeve_net::config::{self, Config, ConfigError, Outcome};
 use reeve_net::start::{
     Member, OpenError, Opened, STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, bind_peers,
-    configure_allocator, fit_into_memory, lock_memory, open, reactor_count,
+    configure_allocator, fit_into_memory, lock_memory, open, reactor_count, run_proxy,
 };
 use reeve_net::{log, reactor};
 use std::collections::BTreeMap;
@@ -24,10 +24,7 @@ const DATA_ERROR: u8 = 65;
 fn main() -> ExitCode {
     let mut arguments: Vec<String> = std::env::args().collect();
     if reeve_proxy::is_proxy_command(&arguments) {
-        // Each worker has its own heap, like a reactor, so the server's default sizing applies.
-        let workers = reactor_count(&Config::default());
-        fit_into_memory(workers);
-        return reeve_proxy::run_with_workers(&arguments, reeve_names::services, workers);
+        return run_proxy(&arguments);
     }
     let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();
     let environment: BTreeMap<String, String> = std::env::vars_os()

@@ -37,12 +37,17 @@ pub fn is_proxy_command(arguments: &[String]) -> bool {
 #[must_use]
 pub fn run(arguments: &[String], lookup: Lookup) -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    run_with_workers(arguments, lookup, cores)
+    run_with_limits(arguments, lookup, cores, None)
 }
 
-/// Like [`run`], but with this many worker threads (at least one) instead of one per core.
+/// Like [`run`], but with this many worker threads (at least one) instead of one per core, and with a memory limit in bytes.
 #[must_use]
-pub fn run_with_workers(arguments: &[String], lookup: Lookup, workers: usize) -> ExitCode {
+pub fn run_with_limits(
+    arguments: &[String],
+    lookup: Lookup,
+    workers: usize,
+    memory: Option<u64>,
+) -> ExitCode {
     let options = match options::read(arguments) {
         Ok(options) => options,
         Err(error) => return print_usage(&error),
@@ -67,7 +72,7 @@ pub fn run_with_workers(arguments: &[String], lookup: Lookup, workers: usize) ->
                     Command::GrpcProxy(GrpcProxyCommand::Start(options)) => {
                         log::set_synchronous_debug(options.debug);
                         warn_about_positional_arguments(&options.words);
-                        grpc::run(*options, lookup).await
+                        grpc::run(*options, lookup, memory).await
                     }
                 }
             });

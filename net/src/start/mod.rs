@@ -6,6 +6,7 @@ mod member;
 mod memory;
 mod notify;
 mod opening;
+mod proxy;
 mod switch;
 mod waiting;
 
@@ -21,3 +22,4 @@ pub use launch::{PoolUsage, SimulatedProcess};
 pub use member::Member;
 pub use memory::{configure_allocator, fit_into_memory, lock_memory};
 pub use opening::{OpenError, Opened, open};
+pub use proxy::run_proxy;

@@ -10,17 +10,26 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder};
 
-/// The total decompressed size of the requests in progress.
-const BUDGET_BYTES: usize = 48 << 20;
-
 /// Messages up to this size are not counted, so that unlocks and lease renewals succeed while the budget is exhausted.
 const SMALL_MESSAGE_BYTES: usize = 16 << 10;
 
 /// The bytes reserved by all compressed requests.
-#[derive(Clone, Default)]
-pub(super) struct DecompressionBudget(Arc<AtomicUsize>);
+#[derive(Clone)]
+pub(super) struct DecompressionBudget {
+    used: Arc<AtomicUsize>,
+    limit: usize,
+}
 
 impl DecompressionBudget {
+    /// Allows 3/16 of the process's memory limit, because a request is copied a few times before it has been forwarded.
+    pub(super) fn new(memory: Option<u64>) -> Self {
+        let limit = memory.and_then(|bytes| usize::try_from(bytes / 16 * 3).ok());
+        Self {
+            used: Arc::default(),
+            limit: limit.unwrap_or(usize::MAX),
+        }
+    }
+
     /// The codec for a request with these headers. Its reservation lasts until the codec and its decoder are dropped.
     pub(super) fn codec(&self, headers: &http::HeaderMap) -> BudgetedCodec {
         let encoding = headers.get("grpc-encoding");
@@ -43,8 +52,13 @@ struct Reservation {
 impl Reservation {
     fn grow_to(&self, bytes: usize) -> Result<(), Status> {
         let growth = bytes.saturating_sub(self.bytes.load(Relaxed));
-        let add = |used: usize| Some(used + growth).filter(|total| *total <= BUDGET_BYTES);
-        if self.budget.0.fetch_update(Relaxed, Relaxed, add).is_err() {
+        let add = |used: usize| Some(used + growth).filter(|total| *total <= self.budget.limit);
+        if self
+            .budget
+            .used
+            .fetch_update(Relaxed, Relaxed, add)
+            .is_err()
+        {
             return Err(Status::resource_exhausted("etcdserver: too many requests"));
         }
         self.bytes.fetch_add(growth, Relaxed);
@@ -54,7 +68,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.0.fetch_sub(*self.bytes.get_mut(), Relaxed);
+        self.budget.used.fetch_sub(*self.bytes.get_mut(), Relaxed);
     }
 }
 

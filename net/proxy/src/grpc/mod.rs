@@ -67,7 +67,12 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    fn new(options: &GrpcProxy, cluster: Arc<Cluster>, shutdown: watch::Receiver<bool>) -> Self {
+    fn new(
+        options: &GrpcProxy,
+        cluster: Arc<Cluster>,
+        shutdown: watch::Receiver<bool>,
+        memory: Option<u64>,
+    ) -> Self {
         let namespace = Namespace::new(&options.namespace);
         Proxy {
             watches: Arc::new(Watches::new(Arc::clone(&cluster), namespace.clone())),
@@ -75,7 +80,7 @@ impl Proxy {
             cluster,
             namespace,
             cache: Mutex::default(),
-            decompression: DecompressionBudget::default(),
+            decompression: DecompressionBudget::new(memory),
             max_send_bytes: size_limit(options.max_send_bytes, DEFAULT_SIZE_LIMITS.0),
             metrics: Metrics::new(),
             advertisement: Advertisement {
@@ -92,7 +97,11 @@ impl Proxy {
 }
 
 /// Runs the proxy until it receives a stop signal.
-pub(crate) async fn run(options: GrpcProxy, lookup: Lookup) -> Result<(), String> {
+pub(crate) async fn run(
+    options: GrpcProxy,
+    lookup: Lookup,
+    memory: Option<u64>,
+) -> Result<(), String> {
     options.check()?;
     let server_tls = ServerTls::new(&options)?.map(Arc::new);
     let listener = listen(&options.listen_addr).await?;
@@ -101,7 +110,7 @@ pub(crate) async fn run(options: GrpcProxy, lookup: Lookup) -> Result<(), String
         log::warn!("--enable-pprof has no effect: the proxy has no profiles");
     }
     let shutdown = watch::Sender::new(false);
-    let proxy = Proxy::new(&options, Arc::clone(&cluster), shutdown.subscribe());
+    let proxy = Proxy::new(&options, Arc::clone(&cluster), shutdown.subscribe(), memory);
     let proxy = Arc::new(proxy);
     let server = Server::new(&options, Arc::clone(&proxy));
     if let Some((address, is_secure)) = metrics_address(&options.metrics_addr)? {

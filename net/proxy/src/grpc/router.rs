@@ -112,7 +112,7 @@ pub(super) async fn handle(
                     }))
                 }
             });
-            grpc.streaming(service, request).await
+            crate::watch::body::streaming(&mut grpc, service, request.map(Body::new)).await
         }
     }
 }

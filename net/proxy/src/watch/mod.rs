@@ -1,7 +1,6 @@
 //! Watch coalescing: identical watches of many clients share one upstream watch.
 
 mod block;
-#[allow(dead_code, reason = "the router does not use it yet")]
 pub(crate) mod body;
 mod client;
 mod group;

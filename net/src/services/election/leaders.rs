@@ -14,9 +14,12 @@ use std::sync::{Arc, Weak};
 /// A key-value up to this size is copied for each observer.
 const MAX_COPIED_BYTES: usize = 2 * 1024;
 
-/// The large key-values that observers have not read yet, by mod revision and key.
+/// A mod revision and a key.
+type LeaderId = (i64, Vec<u8>);
+
+/// The large key-values that observers have not read yet.
 #[derive(Default)]
-pub(super) struct SharedLeaders(RefCell<BTreeMap<(i64, Vec<u8>), Weak<Bytes>>>);
+pub(super) struct SharedLeaders(RefCell<BTreeMap<LeaderId, Weak<Bytes>>>);
 
 /// The encoded `kv` field of a `LeaderResponse`.
 pub(super) struct EncodedLeader(Arc<Bytes>);

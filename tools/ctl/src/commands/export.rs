@@ -25,6 +25,7 @@ pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Fai
     let range = interval(export.prefix.as_deref().unwrap_or_default(), true, false);
     let request = pb::RangeRequest {
         key: range.0.clone(),
+        range_end: range.1.clone(),
         count_only: true,
         revision: export.rev.max(0),
         ..pb::RangeRequest::default()
