@@ -246,9 +246,12 @@ impl Client {
         topics.take(MAX_RESUMED_TOPICS).collect()
     }
 
-    /// Starts collecting the progress of all watchers.
+    /// Starts collecting the progress of all watchers. As in etcd, the request is ignored while a watcher is behind.
     pub(super) fn request_progress(&self) {
         let mut state = self.state();
+        if !state.unsynced.is_empty() {
+            return;
+        }
         state.progress = Progress {
             pending: state.groups.keys().copied().collect(),
             lowest: None,

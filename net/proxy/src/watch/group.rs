@@ -446,6 +446,8 @@ fn on_events(topic: &Topic, feed: &mut Feed, mut response: WatchResponse) {
             if is_queued {
                 watcher.next = last + 1;
             } else {
+                // There were no events in between, so a compaction of those revisions must not cancel the watcher.
+                watcher.next = watcher.next.max(block.first);
                 unsynced.push(watcher_key(&client, watcher.id));
             }
         }
@@ -626,7 +628,7 @@ mod tests {
             0,
             (0..5000).map(|id| watcher(&client, id, 1)).collect(),
         );
-        for revision in 1..=4 {
+        for revision in [1, 2, 3, 600] {
             assert!(!client.has_unsynced());
             let mut large = events(revision);
             large.events[0].kv.as_mut().unwrap().value = vec![0; 1 << 20].into();
@@ -639,7 +641,7 @@ mod tests {
             parked[0]
                 .1
                 .iter()
-                .all(|watcher| watcher.next == 4 && watcher.id != 9)
+                .all(|watcher| watcher.next == 600 && watcher.id != 9)
         );
     }
 

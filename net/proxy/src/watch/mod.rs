@@ -109,6 +109,7 @@ impl Watches {
         mut requests: Streaming<Message>,
     ) {
         let mut is_sending = true;
+        let mut resume_at = tokio::time::Instant::now();
         while !client.is_disconnected() {
             tokio::select! {
                 request = requests.message(), if is_sending && !client.is_full() => match request {
@@ -128,7 +129,10 @@ impl Watches {
                     }
                 },
                 () = client.queue_drained.notified() => self.resume(&client, &call),
-                () = tokio::time::sleep(RESUME_DELAY), if client.has_unsynced() && !client.is_full() => self.resume(&client, &call),
+                () = tokio::time::sleep_until(resume_at), if client.has_unsynced() => {
+                    resume_at = tokio::time::Instant::now() + RESUME_DELAY;
+                    self.resume(&client, &call);
+                }
             }
         }
         for (id, group) in client.groups() {
@@ -140,7 +144,7 @@ impl Watches {
 
     /// Resumes some of a client's parked watchers, with one feed per topic.
     fn resume(self: &Arc<Self>, client: &Client, call: &Arc<Call>) {
-        if client.is_disconnected() {
+        if client.is_disconnected() || client.is_full() {
             return;
         }
         for (topic, watchers) in client.take_unsynced() {

@@ -108,7 +108,7 @@ impl Replicator<'_> {
         let response = source.call(kv_methods::RANGE, &request).await?;
         let found: pb::RangeResponse = response.read()?;
         let revision = found.header.map_or(0, |header| header.revision);
-        let mut pages = Pages::new(source, range, revision);
+        let mut pages = Pages::new(source, range, revision).with_short_pages();
         loop {
             let page = pages.next().await?;
             if page.is_empty() {

@@ -26,6 +26,7 @@ pub(super) struct Pages<'a> {
     /// If 0, each page is read at the latest revision.
     revision: i64,
     limit: i64,
+    max_keys: i64,
     keys_only: bool,
 }
 
@@ -38,8 +39,15 @@ impl<'a> Pages<'a> {
             end,
             revision,
             limit: FIRST_PAGE_KEYS,
+            max_keys: MAX_PAGE_KEYS,
             keys_only: false,
         }
+    }
+
+    /// Reads at most 1,000 keys per page, as etcdctl does. This limits the response that etcd builds if large values follow small ones.
+    pub(super) fn with_short_pages(mut self) -> Self {
+        self.max_keys = 1000;
+        self
     }
 
     /// Reads keys only.
@@ -84,7 +92,7 @@ impl<'a> Pages<'a> {
         let bytes: usize = found.kvs.iter().map(size).sum();
         let mean = bytes / found.kvs.len().max(1) + 1;
         let keys_per_page = i64::try_from(TARGET_PAGE_BYTES / mean).unwrap_or(MAX_PAGE_KEYS);
-        self.limit = keys_per_page.clamp(1, MAX_PAGE_KEYS);
+        self.limit = keys_per_page.clamp(1, self.max_keys);
         Ok(found.kvs)
     }
 }
