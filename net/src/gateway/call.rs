@@ -1,12 +1,12 @@
 //! The gateway's implementation of `CallTransport`, which takes the place of an HTTP/2 stream for one call.
 
 use super::requests::Requests;
-use crate::budget::budget;
+use crate::budget::{Reservation, budget};
 use crate::grpc::{CallId, CallTransport, Disconnected, Status};
 use crate::reactor;
 use bytes::Bytes;
 use reeve_http2::grpc::PREFIX_BYTES;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
@@ -62,6 +62,8 @@ struct State {
     receiver: Option<Waker>,
     space_waker: Option<(usize, Waker)>,
     closed_waker: Option<Waker>,
+    /// See [`ResponseReceiver::hold_for_request`].
+    request_memory: Weak<Cell<Option<Reservation>>>,
 }
 
 /// Receives the response events of a call. Dropping it cancels the call.
@@ -128,6 +130,17 @@ impl ResponseEvent {
 }
 
 impl ResponseReceiver {
+    /// Keeps `reservation` until the handler releases its request, or until the result is dropped. A handler that waits for a lock
+    /// releases its request first, because the request that ends the wait may need the memory.
+    pub(super) fn hold_for_request(
+        &self,
+        reservation: Reservation,
+    ) -> Rc<Cell<Option<Reservation>>> {
+        let held = Rc::new(Cell::new(Some(reservation)));
+        self.0.state.borrow_mut().request_memory = Rc::downgrade(&held);
+        held
+    }
+
     /// The next response event.
     pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<ResponseEvent> {
         let mut state = self.0.state.borrow_mut();
@@ -199,6 +212,11 @@ impl Drop for ResponseReceiver {
 }
 
 impl CallTransport for GatewayCall {
+    fn release_request(&self, _bytes: usize) {
+        let held = self.state.borrow().request_memory.upgrade();
+        drop(held.and_then(|held| held.take()));
+    }
+
     fn finish(&self, _: CallId, outcome: Result<Option<Bytes>, Status>) {
         let mut state = self.state.borrow_mut();
         if state.has_ended {

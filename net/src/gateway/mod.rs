@@ -81,12 +81,15 @@ impl Gateway {
         }
         let timeout = headers::timeout(request)?;
         let mut requests = JsonRequests::new(request, body, method.request, self.max_message_bytes);
-        let requests = if method.streams_requests {
-            Requests::Read(requests)
+        let (requests, reservation) = if method.streams_requests {
+            (Requests::Read(requests), None)
         } else {
             // An empty body is an empty message.
             let message = poll_fn(|cx| requests.poll_next(cx)).await?;
-            Requests::Buffered(Some(message.unwrap_or_default()))
+            (
+                Requests::Buffered(Some(message.unwrap_or_default())),
+                requests.take_reservation(),
+            )
         };
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let connection = Rc::new(ConnectionInfo {
@@ -98,8 +101,11 @@ impl Gateway {
         let metadata = headers::metadata(request, &self.connection.remote);
         let receiver = self.start(method.path, metadata, connection, deadline, requests)?;
         Ok(if method.streams_responses {
+            // The first response may take arbitrarily long, and the handler charges the request that it keeps.
+            drop(reservation);
             response::stream(receiver, method.response).await
         } else {
+            let _held = reservation.map(|reservation| receiver.hold_for_request(reservation));
             response::unary(receiver, method.response).await
         })
     }

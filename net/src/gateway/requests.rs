@@ -1,7 +1,7 @@
 //! Parses request messages from the JSON values in an HTTP body.
 
 use super::json::{Progress, Scanner, to_protobuf};
-use crate::budget::UNRESERVED_BYTES;
+use crate::budget::{Reservation, UNRESERVED_BYTES};
 use crate::grpc::{Code, Status};
 use crate::http::{BodyStream, BudgetedBody, Request};
 use crate::reactor::yield_to_requests;
@@ -104,6 +104,11 @@ impl JsonRequests {
                 None => return Poll::Ready(Ok(None)),
             }
         }
+    }
+
+    /// Takes the memory that is reserved for serving the latest request.
+    pub(super) fn take_reservation(&mut self) -> Option<Reservation> {
+        self.body.take_reservation()
     }
 
     /// The length of the first value, if it is complete.

@@ -32,7 +32,7 @@ enum Memory {
     },
     /// For a complete message.
     Serving {
-        _reservation: Reservation,
+        reservation: Reservation,
     },
 }
 
@@ -134,6 +134,14 @@ impl BudgetedBody {
         claim
     }
 
+    /// Takes the reservation of the message that has just ended.
+    pub(crate) fn take_reservation(&mut self) -> Option<Reservation> {
+        match std::mem::replace(&mut self.memory, Memory::Unreserved) {
+            Memory::Serving { reservation } => Some(reservation),
+            Memory::Unreserved | Memory::Receiving { .. } => None,
+        }
+    }
+
     /// Ends the current message. Up to `bytes` bytes stay reserved for serving it, until the body is read again or dropped.
     pub(crate) fn end_message(&mut self, bytes: usize) {
         let Memory::Receiving { claim, .. } =
@@ -143,9 +151,7 @@ impl BudgetedBody {
         };
         if let Some(mut reservation) = claim.take().reservation {
             reservation.shrink_to(bytes);
-            self.memory = Memory::Serving {
-                _reservation: reservation,
-            };
+            self.memory = Memory::Serving { reservation };
         }
     }
 }

@@ -73,6 +73,28 @@ fn a_burst_of_large_json_requests_is_not_refused() {
 }
 
 #[test]
+fn waiting_campaigns_hold_no_memory_for_their_bodies() {
+    let fixture = Fixture::new("waiting JSON campaigns");
+    let (endpoint, value) = (fixture.server.endpoint(), "A".repeat(100_000));
+    let _campaigns = [1, 2].map(|lease| {
+        let mut http = Http::connect(&endpoint);
+        let granted = http.request(
+            "POST",
+            "/v3/lease/grant",
+            &[],
+            &format!(r#"{{"ID":{lease},"TTL":600}}"#),
+        );
+        assert_eq!(granted.status, 200, "{}", granted.body);
+        let body = format!(r#"{{"name":"AA==","lease":{lease},"value":"{value}"}}"#);
+        http.send((request_head("/v3/election/campaign", body.len()) + &body).as_bytes());
+        http
+    });
+    fixture.wait_for_metric("etcd_debugging_mvcc_watcher_total", |count| count == 2.0);
+    fixture.wait_for_metric(BODIES, |bytes| bytes == 0.0);
+    fixture.finish();
+}
+
+#[test]
 fn a_json_request_that_stalls_loses_its_reservation() {
     let fixture = Fixture::new("stalled JSON requests");
     let endpoint = fixture.server.endpoint();
