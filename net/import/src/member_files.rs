@@ -1,7 +1,7 @@
 //! The names of the files in a data directory, which the server and the tools share, and offline access to those files.
 
 use crate::failure::Failure;
-use crate::volume::Volume;
+use crate::volume::{DEFAULT_REQUEST_BYTES, Volume};
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
 use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::mvcc::State;
@@ -39,7 +39,7 @@ pub fn sizes(pages: &Path) -> StoreOptions {
 
 fn wal_options(directory: &Path, identity: Identity) -> WalOptions {
     WalOptions {
-        segment_bytes: Volume::of(directory).default_segment_bytes(),
+        segment_bytes: Volume::of(directory).segment_bytes(DEFAULT_REQUEST_BYTES),
         ..WalOptions::new(identity)
     }
 }

@@ -14,6 +14,9 @@ const SMALL_VOLUME_BYTES: u64 = 256 * MIB;
 /// The default size of the reserve: free space in the page file that only deletions and compaction may use.
 const RESERVE_BYTES: u64 = 32 * MIB;
 
+/// The default `--max-request-bytes`, for which the tools size a WAL. A server with a higher limit continues with larger segments.
+pub(crate) const DEFAULT_REQUEST_BYTES: u64 = 3 * MIB / 2;
+
 /// A file system that holds a member's files. The default is one that is not small.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Volume {
@@ -57,11 +60,6 @@ impl Volume {
             .find(|bytes| largest_entry(*bytes) as u64 >= entry)
             .unwrap_or(DEFAULT_SEGMENT_BYTES)
     }
-
-    /// The segment size for the default `--max-request-bytes`. A server with a higher limit continues with larger segments.
-    pub(crate) fn default_segment_bytes(self) -> u64 {
-        self.segment_bytes(3 * MIB / 2)
-    }
 }
 
 #[cfg(test)]
@@ -73,7 +71,7 @@ mod tests {
         let volume = Volume {
             small_capacity: Some(100_000_000),
         };
-        assert_eq!(volume.default_segment_bytes(), 5 * MIB);
+        assert_eq!(volume.segment_bytes(DEFAULT_REQUEST_BYTES), 5 * MIB);
         assert_eq!(volume.segment_bytes(10 * MIB), 22 * MIB);
         assert_eq!(volume.segment_bytes(31 * MIB), DEFAULT_SEGMENT_BYTES);
     }

@@ -21,6 +21,7 @@ use crate::etcd::{EtcdLog, EtcdMember, Extent};
 use crate::failure::Failure;
 use crate::files::{self, at};
 use crate::layout::{IMPORT, Kind, Layout, is_reeve_segment};
+use crate::volume::DEFAULT_REQUEST_BYTES;
 use reeve_engine::disk::{Access, FileDisk};
 use reeve_engine::wal::Identity;
 use reeve_node::RestoredMembers;
@@ -35,6 +36,8 @@ pub struct Switch {
     status: Status,
     /// etcd's files, which stay locked while this is set. They were read with [`Extent::Whole`] if there is an import.
     source: Option<EtcdMember>,
+    /// The server's `--max-request-bytes`, on which the space for the WAL depends.
+    pub max_request_bytes: u64,
 }
 
 impl Switch {
@@ -49,6 +52,7 @@ impl Switch {
                 layout,
                 status,
                 source: None,
+                max_request_bytes: DEFAULT_REQUEST_BYTES,
             });
         }
         // This must be fast: if stopping this member cost etcd its quorum, writes are paused while it runs.
@@ -71,6 +75,7 @@ impl Switch {
             layout,
             status: Status::of(&source)?,
             source: Some(source),
+            max_request_bytes: DEFAULT_REQUEST_BYTES,
         })
     }
 

@@ -19,6 +19,7 @@ use reeve_engine::command::DOWNGRADE_FORMAT;
 use reeve_engine::members::{AgreedVersion, remove_member, save_version};
 use reeve_engine::mvcc::State;
 use reeve_node::CLUSTER_VERSION;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 /// The free space that a page file preallocates beyond its reserve.
@@ -194,14 +195,19 @@ impl Switch {
         require_space(&self.layout.member, needed)
     }
 
-    /// The space that an empty store needs.
+    /// The space that an empty store needs on the volume of the data directory.
     fn spare_bytes(&self) -> u64 {
-        Volume::of(&self.layout.member).reserve_bytes() + GROWTH_BYTES + self.wal_bytes()
+        let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+        let wal_device = self.layout.wal_dir.as_deref().and_then(device);
+        let has_wal = wal_device.is_none() || wal_device == device(&self.layout.member);
+        Volume::of(&self.layout.member).reserve_bytes()
+            + GROWTH_BYTES
+            + u64::from(has_wal) * self.wal_bytes()
     }
 
     /// The space for the WAL's current and next segment.
     fn wal_bytes(&self) -> u64 {
-        2 * Volume::of(&self.layout.reeve_wal()).default_segment_bytes()
+        2 * Volume::of(&self.layout.reeve_wal()).segment_bytes(self.max_request_bytes)
     }
 }
 

@@ -22,6 +22,10 @@ impl<T: 'static> Task<T> {
         Detached(Some(self.0))
     }
 
+    pub(crate) fn is_finished(&self) -> bool {
+        self.0.is_finished()
+    }
+
     /// Cancels the task and waits until it has stopped.
     pub async fn cancel(self) {
         drop(self.0.cancel().await);

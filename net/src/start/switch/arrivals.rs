@@ -13,6 +13,8 @@ pub(super) struct Arrivals {
     receiver: MailboxReceiver<Arrival>,
     /// Queues a connection again once its first byte has arrived.
     sender: MailboxSender<Arrival>,
+    /// The tasks that wait for a first byte. Dropping them closes their connections.
+    detections: Vec<Task<()>>,
 }
 
 impl Arrivals {
@@ -32,15 +34,22 @@ impl Arrivals {
             .map(|listener| (listener, placement.clone()));
         let acceptors = Acceptor::for_listeners(listeners.collect());
         tasks.extend(acceptors.map(|acceptor| reactor::spawn(acceptor.run())));
-        Self { receiver, sender }
+        Self {
+            receiver,
+            sender,
+            detections: Vec::new(),
+        }
     }
 
     /// Takes up to `limit` connections, and passes on those for which `is_secure` is known.
     pub(super) fn drain(&mut self, limit: usize, mut serve: impl FnMut(Arrival)) {
+        self.detections.retain(|task| !task.is_finished());
         self.receiver.drain(limit, |_, arrival| {
             if arrival.detects_tls {
                 let detection = detect_tls(arrival, self.sender.clone());
-                reactor::spawn(detection.or(reactor::sleep(FIRST_BYTE_TIMEOUT))).detach();
+                self.detections.push(reactor::spawn(
+                    detection.or(reactor::sleep(FIRST_BYTE_TIMEOUT)),
+                ));
             } else {
                 serve(arrival);
             }

@@ -131,6 +131,7 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
     crate::info!("found an etcd data directory", "path" => layout.member().display().to_string());
     notify::systemd(notify::EXTEND_TIMEOUT);
     let mut switch = Switch::open(layout.clone())?;
+    switch.max_request_bytes = config.max_request_bytes;
     let peers = match elect(config, &mut switch, &standby, &client) {
         Ok(peers) => peers,
         Err(error @ SwitchError::Files(_)) => {

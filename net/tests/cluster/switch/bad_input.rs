@@ -157,6 +157,10 @@ fn too_little_disk_space_is_refused() {
 fn an_import_on_a_small_volume_creates_small_files() {
     with_etcd_on_volume(200, false, |oracle, etcd, disk| {
         disk.fill_until_free(50);
+        assert_refused(
+            as_reeve(etcd).argument("--max-request-bytes=13000000"),
+            "not enough disk space",
+        );
         let mut reeve = as_reeve(etcd).start();
         ctl(oracle, &reeve, "put b 2");
         reeve.terminate();
