@@ -1,5 +1,5 @@
 //! Startup with a corrupt data file. The server must either start with every acknowledged write, or name the file and offset, exit
-//! and change nothing. After a kill, WAL recovery may run before the server finds corruption in the page file, but must lose nothing.
+//! and change no data. WAL recovery may run before the server finds corruption in the page file, but must lose nothing.
 //!
 //! The parsers have their own exhaustive tests on small files. This test covers the behavior of the process.
 
@@ -19,6 +19,9 @@ use reeve_testing::{notice, rounds, run, scheduler};
 const KEYS: u64 = 1000;
 
 const WAL: &str = "member/reeve-wal";
+
+/// The WAL segment that is being prepared. It holds no records.
+const SPARE: &str = "next.spare";
 
 fn value(number: u64) -> Vec<u8> {
     format!("value {number} ").repeat(20).into_bytes()
@@ -120,10 +123,9 @@ fn start_with_corruption(clean: bool) {
         let lock = File::open(server.data_dir().join("member/reeve.lock"));
         lock.and_then(|file| file.lock())
             .expect("failed to lock the data directory");
-        // A kill sometimes interrupts the preparation of a WAL segment. Make every run cover that case.
-        let spare = server.data_dir().join(WAL).join("next.spare");
-        fs::write(spare, []).expect("failed to write the file");
     }
+    // Either kind of stop sometimes interrupts the preparation of a WAL segment. Make every run cover that case.
+    fs::write(server.data_dir().join(WAL).join(SPARE), []).expect("failed to write the file");
     let original = server.data_dir().to_path_buf();
     let (mut refused, mut survived) = (0, 0);
     let per_file = rounds("REEVE_DAMAGE_PER_FILE", 2, 4);
@@ -145,9 +147,9 @@ fn start_with_corruption(clean: bool) {
             let changed = changed_files(&before, &contents(&data));
             if !changed.is_empty() {
                 let wal = data.join(WAL);
-                let is_wal_recovery = !clean
-                    && !target.starts_with(&wal)
-                    && changed.iter().all(|path| path.starts_with(&wal));
+                let may_change = if clean { wal.join(SPARE) } else { wal.clone() };
+                let is_wal_recovery = !target.starts_with(&wal)
+                    && changed.iter().all(|path| path.starts_with(&may_change));
                 assert!(
                     is_wal_recovery,
                     "{target:?}: byte {offset}: {changed:?} changed"
