@@ -142,14 +142,7 @@ impl Editor<'_> {
             level: 0,
             key,
         };
-        let shape = run::shape(&owner, contents.len());
-        let fill = |bytes: &mut [u8]| run::fill(bytes, kind, &owner, contents);
-        let page = self.workspace.create_run(shape.pages, fill);
-        Reference {
-            page,
-            amount: shape.amount(),
-            ..Reference::default()
-        }
+        run::create(self.workspace, kind, &owner, contents)
     }
 
     /// Returns the part of `key` that a cell stores. For a long key, also creates a run with the whole key.

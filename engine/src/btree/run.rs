@@ -2,7 +2,7 @@
 
 use crate::pages::cell::RunShape;
 use crate::pages::header::{self, HEADER_BYTES};
-use crate::pages::{Corruption, Outcome, PAGE_BYTES, Pages, Reference};
+use crate::pages::{Corruption, Outcome, PAGE_BYTES, Pages, Reference, Workspace};
 
 /// The maximum length of a run's hint. The hint is the start of the key of the record that owns the run.
 const HINT_LIMIT: usize = 255;
@@ -25,7 +25,7 @@ impl RunOwner<'_> {
     }
 }
 
-fn contents_start(hint: usize) -> usize {
+const fn contents_start(hint: usize) -> usize {
     HEADER_BYTES + hint.next_multiple_of(8)
 }
 
@@ -55,23 +55,28 @@ pub(crate) fn whole_page_bytes(key: usize, length: usize) -> usize {
     ((start + length) / PAGE_BYTES * PAGE_BYTES).saturating_sub(start)
 }
 
-/// Fills in a new run, which is zeroed except for its page number and creation stamp.
-pub(crate) fn fill(bytes: &mut [u8], kind: u8, owner: &RunOwner<'_>, contents: &[u8]) {
-    let pages = bytes.len() / PAGE_BYTES;
-    let hint = owner.hint();
-    let Some(page) = bytes.first_chunk_mut::<PAGE_BYTES>() else {
-        unreachable!("a run must have at least one page")
-    };
-    header::set_kind(page, kind);
-    header::set_tree(page, owner.tree);
-    header::set_cells(page, pages as u16);
-    header::set_run_length(page, contents.len() as u32);
-    header::set_run_owner_level(page, owner.level);
-    header::set_run_hint(page, hint.len() as u8);
-    header::set_run_hint_whole(page, u8::from(hint.len() == owner.key.len()));
-    page[HEADER_BYTES..HEADER_BYTES + hint.len()].copy_from_slice(hint);
-    let start = contents_start(hint.len());
-    bytes[start..start + contents.len()].copy_from_slice(contents);
+/// Stores `contents` in a new run.
+pub(crate) fn create(
+    workspace: &mut Workspace,
+    kind: u8,
+    owner: &RunOwner<'_>,
+    contents: &[u8],
+) -> Reference {
+    let (shape, hint) = (shape(owner, contents.len()), owner.hint());
+    let head = &mut [0; contents_start(HINT_LIMIT)][..contents_start(hint.len())];
+    header::set_kind(head, kind);
+    header::set_tree(head, owner.tree);
+    header::set_cells(head, shape.pages);
+    header::set_run_length(head, shape.length);
+    header::set_run_owner_level(head, owner.level);
+    header::set_run_hint(head, hint.len() as u8);
+    header::set_run_hint_whole(head, u8::from(hint.len() == owner.key.len()));
+    head[HEADER_BYTES..HEADER_BYTES + hint.len()].copy_from_slice(hint);
+    Reference {
+        page: workspace.create_run(shape.pages, &[head, contents]),
+        amount: shape.amount(),
+        ..Reference::default()
+    }
 }
 
 /// The contents of the run that `reference` points to.

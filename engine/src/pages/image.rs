@@ -2,7 +2,7 @@
 //! Page images: owned, aligned buffers for one page or a contiguous run of pages.
 
 use super::identity::{PAGE_BYTES, PageBytes};
-use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
+use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
 
 /// Images are aligned to an OS page. With that alignment the server's allocator has no overhead. With any smaller alignment it uses
@@ -30,40 +30,39 @@ fn layout(pages: u16) -> Layout {
 }
 
 impl PageImage {
-    /// Zeroed memory for `pages` pages.
-    pub(crate) fn zeroed(pages: u16) -> PageImage {
+    /// An image of `pages` pages that holds `parts`, followed by zeros. Each byte is written only once.
+    fn from_parts(pages: u16, parts: &[&[u8]]) -> PageImage {
         let layout = layout(pages);
-        // SAFETY: the layout's size is not zero, as asserted in `layout`.
-        let bytes = unsafe { alloc_zeroed(layout) };
-        let Some(bytes) = NonNull::new(bytes) else {
-            handle_alloc_error(layout)
-        };
-        PageImage { bytes, pages }
-    }
-
-    /// A copy of `page`.
-    fn copy_of(page: &PageBytes) -> PageImage {
-        let layout = layout(1);
         // SAFETY: the layout's size is not zero, as asserted in `layout`.
         let bytes = unsafe { alloc(layout) };
         let Some(bytes) = NonNull::new(bytes) else {
             handle_alloc_error(layout)
         };
-        // SAFETY: the allocation is new and one page long, and the copy initializes all of it.
-        unsafe { std::ptr::copy_nonoverlapping(page.as_ptr(), bytes.as_ptr(), PAGE_BYTES) };
-        PageImage { bytes, pages: 1 }
+        // The memory is not read before `overwrite` has initialised all of it.
+        let mut image = PageImage { bytes, pages };
+        image.overwrite(parts);
+        image
+    }
+
+    /// Replaces the whole image with `parts`, followed by zeros.
+    fn overwrite(&mut self, parts: &[&[u8]]) {
+        let (mut next, mut left) = (self.bytes.as_ptr(), usize::from(self.pages) * PAGE_BYTES);
+        for part in parts {
+            assert!(part.len() <= left, "the parts do not fit in the image");
+            // SAFETY: the image has `left` bytes from `next` on. It is borrowed exclusively, so `part` cannot overlap it.
+            unsafe {
+                std::ptr::copy_nonoverlapping(part.as_ptr(), next, part.len());
+                next = next.add(part.len());
+            }
+            left -= part.len();
+        }
+        // SAFETY: these are the remaining bytes of the image.
+        unsafe { next.write_bytes(0, left) }
     }
 
     /// Number of pages in the image.
     pub(crate) fn pages(&self) -> u16 {
         self.pages
-    }
-
-    /// All bytes.
-    pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
-        let length = usize::from(self.pages) * PAGE_BYTES;
-        // SAFETY: the memory is owned, initialised when it was allocated, and `length` bytes long.
-        unsafe { std::slice::from_raw_parts_mut(self.bytes.as_ptr(), length) }
     }
 
     /// The first page.
@@ -117,26 +116,26 @@ impl ImagePool {
         }
     }
 
-    /// Returns a copy of `page`.
-    pub(crate) fn copy_of(&mut self, page: &PageBytes) -> PageImage {
-        match self.free.pop() {
+    /// Returns an image of `pages` pages that holds `parts`, followed by zeros.
+    #[inline]
+    pub(crate) fn with_parts(&mut self, pages: u16, parts: &[&[u8]]) -> PageImage {
+        match self.free.pop_if(|image| image.pages() == pages) {
             Some(mut image) => {
-                image.page_mut().copy_from_slice(page);
+                image.overwrite(parts);
                 image
             }
-            None => PageImage::copy_of(page),
+            None => PageImage::from_parts(pages, parts),
         }
+    }
+
+    /// Returns a copy of `page`.
+    pub(crate) fn copy_of(&mut self, page: &PageBytes) -> PageImage {
+        self.with_parts(1, &[page])
     }
 
     /// Returns a zeroed image.
     pub(crate) fn zeroed(&mut self) -> PageImage {
-        match self.free.pop() {
-            Some(mut image) => {
-                image.page_mut().fill(0);
-                image
-            }
-            None => PageImage::zeroed(1),
-        }
+        self.with_parts(1, &[])
     }
 
     /// Returns an unreferenced image to the pool, or frees it.
@@ -144,5 +143,32 @@ impl ImagePool {
         if image.pages() == 1 && self.free.len() < self.limit {
             self.free.push(image);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An image is written to the file whole, so leftover bytes could put a deleted value back on disk.
+    #[test]
+    fn a_reused_image_keeps_none_of_its_old_bytes() {
+        let mut pool = ImagePool::new(1);
+        for length in [0, 1, PAGE_BYTES - 5, PAGE_BYTES - 4] {
+            let old = pool.copy_of(&[0xff; PAGE_BYTES]);
+            pool.release(old);
+            assert_eq!(pool.with_parts(2, &[]).pages(), 2);
+            let parts = [&b"head"[..], &vec![7; length]];
+            let mut expected = parts.concat();
+            expected.resize(PAGE_BYTES, 0);
+            assert!(pool.with_parts(1, &parts).page()[..] == expected);
+            assert!(pool.free.is_empty());
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "do not fit")]
+    fn parts_cannot_exceed_the_image() {
+        ImagePool::new(0).with_parts(1, &[&[0; PAGE_BYTES], &[0]]);
     }
 }

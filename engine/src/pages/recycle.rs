@@ -198,7 +198,7 @@ mod tests {
         let mut below = |limit: usize| random.draw() as usize % limit;
         let (mut recycler, mut pool) = (BufferRecycler::new(u64::MAX), ImagePool::new(4));
         let numbers = (1..=MAX_CHAINS as u32 + 4).map(PageNumber);
-        let mut pages: Vec<_> = numbers.map(|page| (page, PageImage::zeroed(1))).collect();
+        let mut pages: Vec<_> = numbers.map(|page| (page, pool.zeroed())).collect();
         let (mut still_read, mut recycled) = (Vec::new(), 0);
         for step in 0..30_000 {
             let candidate_count = [3, pages.len()][below(2)];

@@ -2,8 +2,7 @@
 //! no special handling, because they move whenever they are copied.
 
 use super::fault::Outcome;
-use super::header;
-use super::identity::{Generation, PAGE_BYTES, PageNumber, Reference};
+use super::identity::{PAGE_BYTES, PageNumber, Reference};
 use super::workspace::Workspace;
 use std::collections::BTreeMap;
 
@@ -89,18 +88,7 @@ impl Workspace {
         let count = (bytes.len() / PAGE_BYTES) as u16;
         self.check_space_with_runs(0, [u32::from(count), 0, 0], false)?;
         let created_stamp = self.min_created_stamp(reference.page);
-        let page = self.create_run(count, |target| {
-            let Some(first) = target.first_chunk() else {
-                unreachable!("a run must have at least one page")
-            };
-            let (number, stamp) = (header::number_raw(first), header::created_stamp(first));
-            target.copy_from_slice(bytes);
-            if let Some(first) = target.first_chunk_mut::<PAGE_BYTES>() {
-                header::set_number_raw(first, number);
-                header::set_born(first, stamp);
-                header::set_generation_raw(first, Generation::NONE.0);
-            }
-        });
+        let page = self.create_run(count, &[bytes]);
         self.free(reference.page, u32::from(count), created_stamp);
         Ok(Reference {
             page,

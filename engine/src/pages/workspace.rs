@@ -293,16 +293,14 @@ impl Workspace {
         }
     }
 
-    /// Creates a run of `count` pages. `fill` receives its bytes, zeroed except for the number and creation stamp.
-    pub(crate) fn create_run(&mut self, count: u16, fill: impl FnOnce(&mut [u8])) -> PageNumber {
+    /// Creates a run of `count` pages from `parts`, which start with its header and are padded with zeros. Sets the header's page
+    /// number and creation stamp, and clears its generation.
+    pub(crate) fn create_run(&mut self, count: u16, parts: &[&[u8]]) -> PageNumber {
         let page = self.take_run(u32::from(count));
-        let mut image = match count {
-            1 => self.pool.zeroed(),
-            _ => PageImage::zeroed(count),
-        };
+        let mut image = self.pool.with_parts(count, parts);
         header::set_number_raw(image.page_mut(), page.0);
+        header::set_generation_raw(image.page_mut(), Generation::NONE.0);
         header::set_born(image.page_mut(), self.stamp);
-        fill(image.bytes_mut());
         self.install(page, image);
         page
     }
