@@ -13,7 +13,7 @@
 use super::fill::fill_references;
 use super::frozen::FrozenPages;
 use super::header::{self, HEADER_BYTES};
-use super::identity::{Generation, PAGE_BYTES, PageNumber, Reference};
+use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 use super::meta::Meta;
 use super::used_map::{MapLocations, UsedMapPage};
 use super::written::WrittenPages;
@@ -272,7 +272,7 @@ impl CheckpointJob {
         let min_bytes = usize::from(first.pages) * PAGE_BYTES;
         let mut buffer = self.buffers.take(min_bytes.max(WRITE_BYTES));
         let max_bytes = self.sync_bytes.min(WRITE_BYTES as u64) as usize;
-        let mut end = first.page;
+        let (start, mut end) = (self.next, first.page);
         while let Some(frozen) = self.frozen.pages().get(self.next).copied() {
             let bytes = usize::from(frozen.pages) * PAGE_BYTES;
             let at = buffer.len();
@@ -280,15 +280,23 @@ impl CheckpointJob {
                 break;
             }
             buffer.set_length(at + bytes);
-            self.finish_page(&mut buffer[at..]);
+            self.copy_image(&mut buffer[at..]);
             end = PageNumber(frozen.page.0 + u32::from(frozen.pages));
             self.next += 1;
+        }
+        // A leaf usually precedes its runs, so it is finished only now that their checksums are known.
+        let (pages, _) = buffer.as_chunks_mut::<PAGE_BYTES>();
+        for index in start..self.next {
+            let page = &mut pages[(self.frozen.pages()[index].page.0 - first.page.0) as usize];
+            if header::is_tree_page(page) {
+                self.finish_tree_page(page);
+            }
         }
         (first.page, buffer)
     }
 
-    /// Copies the next image into `target` in its on-disk form, and records its checksum.
-    fn finish_page(&mut self, target: &mut [u8]) {
+    /// Copies the next image into `target` and sets its generation. For a run, this also records the checksum.
+    fn copy_image(&mut self, target: &mut [u8]) {
         target.copy_from_slice(self.frozen.bytes(self.next));
         let Some(page) = target.first_chunk_mut::<PAGE_BYTES>() else {
             unreachable!("an image must have at least one page")
@@ -299,16 +307,20 @@ impl CheckpointJob {
             number == self.frozen.pages()[self.next].page,
             "the page number in the header does not match the page being written"
         );
-        if header::is_tree_page(page) {
-            fill_references(page, |reference| {
-                self.checksum_short_run(reference.page);
-                fill(reference, &mut self.written, &self.earlier_checksums);
-            });
-        } else if self.written.contains_key(&number) {
-            return;
+        if !header::is_tree_page(page) {
+            let checksum = || (xxh3_64(target), self.generation);
+            self.written.entry(number).or_insert_with(checksum);
         }
+    }
+
+    /// Fills in the references of a copied tree page, and records its checksum.
+    fn finish_tree_page(&mut self, page: &mut PageBytes) {
+        fill_references(page, |reference| {
+            self.checksum_short_run(reference.page);
+            fill(reference, &mut self.written, &self.earlier_checksums);
+        });
         self.written
-            .insert(number, (xxh3_64(target), self.generation));
+            .insert(header::number(page), (xxh3_64(page), self.generation));
     }
 
     /// If `page` is the first page of a short, unwritten overflow run, precomputes the run's checksum. Its leaf stores that
