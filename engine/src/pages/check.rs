@@ -8,7 +8,6 @@ use super::fault::{Corruption, CorruptionKind, PageFault};
 use super::fill::is_filled;
 use super::header;
 use super::identity::{PAGE_BYTES, PageBytes, PageNumber};
-use super::residency::BLOCK_PAGES;
 use super::space::PageSpace;
 use super::validate::validate_tree_page;
 use crate::checksum::{Xxh3, xxh3_64};
@@ -119,7 +118,7 @@ impl PageSpace {
         if count > 1 {
             return !source.is_cached(page, count);
         }
-        let query = |block| source.cached_around(page, block, BLOCK_PAGES);
+        let query = |first, count| source.cached_around(page, first, count);
         !self.residency.is_cached(page, query)
     }
 

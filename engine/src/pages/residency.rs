@@ -195,21 +195,23 @@ impl Residency {
     }
 
     /// Whether `page` is in the page cache, or was seen there since verifications last expired. If that is unknown, this calls
-    /// `query` with the block's first page to get a bitmask for the whole block. Querying a block costs no more than querying one
-    /// page.
+    /// `query` with the first page and the length of a range, to get a bitmask of the cached pages in that range.
     pub(crate) fn is_cached(
         &self,
         page: PageNumber,
-        query: impl FnOnce(PageNumber) -> u32,
+        query: impl FnOnce(PageNumber, u32) -> u32,
     ) -> bool {
         let Some(state) = self.states.get((page.0 / BLOCK_PAGES) as usize) else {
             return false;
         };
-        let is_known = state.load(Ordering::Relaxed) & cached_bit(page.0) != 0;
-        if is_known && !self.has_dropped.load(Ordering::Relaxed) {
+        if self.has_dropped.load(Ordering::Relaxed) {
+            // Results are not reused now, so querying the rest of the block would only cost time.
+            return query(page, 1) != 0;
+        }
+        if state.load(Ordering::Relaxed) & cached_bit(page.0) != 0 {
             return true;
         }
-        let found = query(PageNumber(page.0 - page.0 % BLOCK_PAGES)) << BLOCK_PAGES;
+        let found = query(PageNumber(page.0 - page.0 % BLOCK_PAGES), BLOCK_PAGES) << BLOCK_PAGES;
         state.fetch_or(found & (REFERENCE_BIT - 1), Ordering::Relaxed);
         let is_in_cache = found & cached_bit(page.0) != 0;
         if !is_in_cache {
@@ -312,12 +314,12 @@ mod tests {
         let residency = Residency::new(64);
         residency.set_run(PageNumber(0), 64, true);
         residency.expire_verifications();
-        let queries = Cell::new(0);
+        let (queries, queried_pages) = (Cell::new(0), Cell::new(0));
         let is_cached = |page| {
-            residency.is_cached(PageNumber(page), |block| {
-                assert_eq!(block, PageNumber(8));
+            residency.is_cached(PageNumber(page), |first, count| {
+                queried_pages.set(queried_pages.get() + count);
                 queries.set(queries.get() + 1);
-                0b1110_1111
+                (0b1110_1111 >> (first.0 - 8)) & ((1 << count) - 1)
             })
         };
         assert!(is_cached(9) && is_cached(15) && is_cached(8));
@@ -328,6 +330,7 @@ mod tests {
         // After one page was found evicted, other pages may be gone too, so they are queried again.
         assert!(is_cached(9) && is_cached(9));
         assert_eq!(queries.get(), 5);
+        assert_eq!(queried_pages.get(), 2 * BLOCK_PAGES + 3);
         residency.expire_verifications();
         assert!(is_cached(9) && is_cached(9));
         assert_eq!(queries.get(), 6);
