@@ -37,6 +37,8 @@ ROWS = [
     ("Heartbeats of a million nodes, per second", "heartbeats.writes_per_second"),
     ("Sequencer CPU per guarded update of a pod, µs", "sequencer.pod"),
     ("Sequencer CPU per put of 256 bytes, µs", "sequencer.small"),
+    ("At 10,000 writes/s: sequencer CPU per guarded update of a pod, µs", "sequencer.pod_at_fixed_rate"),
+    ("At 10,000 writes/s: sequencer CPU per put of 256 bytes, µs", "sequencer.small_at_fixed_rate"),
     ("Server CPU per put of 10 KB random bytes, µs", "plain.put"),
     ("Server CPU per get of 10 KB random bytes, µs", "plain.get"),
     ("Server CPU per put of 256 bytes, µs", "small.put"),

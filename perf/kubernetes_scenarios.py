@@ -99,6 +99,8 @@ def sequencer_times(program: Program, directory: Path) -> Figures:
     for name, workload in workloads.items():
         with started(program, directory / name, "--reactors=4") as server:
             figures[name] = sequencer_time(server, f"{workload} --duration=6s", skipped_puts=110_000)
+        with started(program, directory / f"{name}-fixed-rate", "--reactors=4") as server:
+            figures[f"{name}_at_fixed_rate"] = sequencer_time(server, f"{workload} --rate=10000 --duration=17s", skipped_puts=110_000)
     return figures
 
 
