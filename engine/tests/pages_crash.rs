@@ -131,7 +131,7 @@ fn unreadable_among(device: &SimulatedDevice, others: &CrashOutcome) -> Vec<Simu
 
 #[test]
 fn an_unreadable_block_after_a_crash_loses_no_checkpoint() {
-    let seeds = effort::seeds(20, 1, 4);
+    let seeds = effort::seeds(21, 1, 4);
     let minimum = 500 * (seeds.end - seeds.start);
     let images = on_all_cores(seeds, |seed| {
         let mut script = begin(&new_device(), seed);

@@ -38,13 +38,16 @@ fn numbered(number: u32) -> Vec<u8> {
 }
 
 #[test]
-fn only_a_large_store_uses_prefix_compression() {
-    let [small, large] = [false, true].map(|is_large| {
-        let mut store = store(is_large);
+fn prefix_compression_needs_a_large_store_or_a_packed_value() {
+    let mut packed = store(false);
+    packed.note_packed_value();
+    let stores = [(store(false), false), (store(true), true), (packed, true)];
+    let [small, large, packed] = stores.map(|(mut store, has_key_prefixes)| {
         (0..20_000).for_each(|number| put(&mut store, &numbered(number), b"row"));
-        assert_eq!(store.root.has_key_prefixes, is_large);
+        assert_eq!(store.root.has_key_prefixes, has_key_prefixes);
         leaves(&store)
     });
+    assert_eq!(packed, large);
     // A cell and its slot take 80 bytes without prefix compression, and 19 bytes with it.
     assert_eq!(small, 20_000_u64.div_ceil(CAPACITY as u64 / 80));
     assert!(

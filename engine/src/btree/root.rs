@@ -26,8 +26,8 @@ pub(crate) struct Root {
     /// The number of write-outs (jobs that write dirty pages to the file) that had finished when this state was published.
     pub(crate) write_outs: u64,
     pub(crate) trees: [TreeRoot; TreeId::COUNT],
-    /// Whether the leaves of `keys` use prefix compression. It is enabled when the key metadata tree (`facts`) gets its first row.
-    /// Releases without prefix compression can open a small store, but reject a file that uses `facts` anyway.
+    /// Whether rebuilt leaves of `keys` use prefix compression. It is enabled by the first packed value or the first row of the key
+    /// metadata tree (`facts`). Releases without prefix compression reject such a file anyway, so this prevents no rollback.
     pub(crate) has_key_prefixes: bool,
     /// A packed (large and possibly compressed) value has been stored, so releases that cannot read such values must refuse the
     /// file.

@@ -168,7 +168,8 @@ impl Store {
 
     pub(super) fn editor(&mut self, tree: TreeId) -> Editor<'_> {
         self.workspace.begin_operation();
-        self.root.has_key_prefixes |= !self.root.tree(TreeId::Facts).is_empty();
+        self.root.has_key_prefixes |=
+            self.root.has_packed_values || !self.root.tree(TreeId::Facts).is_empty();
         Editor {
             has_key_prefixes: self.root.has_key_prefixes && tree == TreeId::Keys,
             workspace: &mut self.workspace,

@@ -7,7 +7,7 @@
 //! each leaf of `keys` with a deleted key       1 copy, and 1 more if the longer rows no longer fit
 //! one row of `revisions` per key               the key, and up to 32 bytes more than its row in `keys`
 //! each leaf of `lease_keys` with such a key    1 copy
-//! in a large store, per key                    the common prefix that its leaf stored once, and the row's growth again
+//! with prefix compression, per key             the common prefix that its leaf stored once, and the row's growth again
 //! ```
 //!
 //! The estimate is too low for keys longer than 1 KiB. The estimate for a transaction is that of its more expensive branch.
@@ -369,8 +369,7 @@ impl SpaceEstimate {
                 view.count_leaves(TreeId::Keys, &[], None, keys.min(MAX_COUNTED_LEAVES))?;
             self.add_deleted(keys, leaves.min(keys), attached, attached);
             if view.has_key_prefixes() {
-                // With prefix compression, rows are short and a tombstone may be several times longer. `lease_keys` stores whole
-                // keys.
+                // With prefix compression, a tombstone may be several times longer than the row. `lease_keys` stores whole keys.
                 self.bytes += keys * TOMBSTONE_EXTRA_BYTES;
             }
         }
@@ -519,8 +518,18 @@ mod tests {
     fn deletions_stay_within_the_estimate() {
         for (length, value) in [(8, 0), (8, 60), (64, 8), (64, 300), (900, 5)] {
             // Keys usually arrive in random order. Sorted keys fill their pages and share longer prefixes.
-            for (is_large_store, step) in [(false, 0x9e37_79b9), (true, 0x9e37_79b9), (true, 1)] {
+            for (is_large_store, has_packed_values, step) in [
+                (false, false, 0x9e37_79b9),
+                (false, true, 0x9e37_79b9),
+                (false, true, 1),
+                (true, false, 0x9e37_79b9),
+                (true, false, 1),
+                (true, true, 0x9e37_79b9),
+            ] {
                 let mut member = Member::new();
+                if has_packed_values {
+                    member.store.note_packed_value();
+                }
                 member.apply(&Body::LeaseGrant(LeaseGrant { id: 7, ttl: 100 }));
                 let scattered = (0..3000_u32).map(|index| index.wrapping_mul(step));
                 let keys: Vec<_> = scattered
@@ -547,7 +556,10 @@ mod tests {
                     assert!(matches!(done, Ok(Step::Done(()))));
                     member.store.publish();
                 }
-                let what = format!("{length} {} {is_large_store} {step}", value.len());
+                let what = format!(
+                    "{length} {} {is_large_store} {has_packed_values} {step}",
+                    value.len()
+                );
                 let revoke = LeaseRevoke {
                     id: 7,
                     expired_in_term: 0,

@@ -6,12 +6,19 @@ use crate::command::{Body, Header, Interval, ValueEncoding};
 use crate::mvcc::{ResponseMode, WatchScan};
 use std::collections::BTreeMap;
 
+/// The number of rounds before the store migrates to the large-store layout.
+const SMALL_LAYOUT_ROUNDS: u64 = 5;
+
 fn drive(seed: u64, rounds: u64, keys: usize, conditions: Conditions) {
     println!("seed {seed}");
     let mut driver = Driver::new(seed, keys, 200, conditions);
     let mut overtaking = Overtaking::default();
     let (mut responses, mut digests) = (BTreeMap::new(), BTreeMap::new());
-    for _ in 0..rounds.max(4) {
+    let large_store_keys = std::mem::replace(&mut driver.member.large_store_keys, u64::MAX);
+    for round in 0..SMALL_LAYOUT_ROUNDS + rounds.max(4) {
+        if round == SMALL_LAYOUT_ROUNDS {
+            driver.member.large_store_keys = large_store_keys;
+        }
         // Refill the store first, so that the deletes span several batches.
         for number in 0..keys + 100 {
             let body = if number < keys {

@@ -22,7 +22,7 @@ use crate::mvcc::{
 use crate::pages::{Outcome, PageAccessError};
 use crate::rows::{Budget, Refusal, Step};
 
-/// A store with this many keys migrates to the large-store layout.
+/// By default, a store with this many keys migrates to the large-store layout.
 const LARGE_STORE: u64 = 30;
 
 /// The adverse conditions under which a member runs.
@@ -57,6 +57,7 @@ pub(super) struct Member {
     pub(super) events: Events,
     compaction: CompactTask,
     migration: LayoutMigrationTask,
+    pub(super) large_store_keys: u64,
     faults: Faults,
     random: Random,
     conditions: Conditions,
@@ -83,6 +84,7 @@ impl Member {
             events: Events::new(),
             compaction: CompactTask::new(),
             migration: LayoutMigrationTask::new(),
+            large_store_keys: LARGE_STORE,
             faults: Faults::new(seed ^ 1, conditions.faults_one_in),
             random: Random::new(seed),
             conditions,
@@ -229,7 +231,7 @@ impl Member {
     fn is_migration_due(&self) -> bool {
         let store = &self.store;
         blocking_read(store.space(), || {
-            LayoutMigrationTask::is_due(store, LARGE_STORE)
+            LayoutMigrationTask::is_due(store, self.large_store_keys)
         })
     }
 

@@ -395,6 +395,34 @@ fn slots_stay_unique_when_the_layout_migration_restarts() {
 }
 
 #[test]
+fn a_small_store_with_key_prefixes_migrates_to_the_large_layout() {
+    use crate::btree::{Rooted, TreeId};
+    let conditions = Conditions {
+        faults_one_in: 40,
+        budget: 50,
+        compaction_one_in: 3,
+        backing: Backing::File {
+            cache_pages: 48,
+            checkpoint_one_in: 20,
+        },
+    };
+    let mut driver = Driver::new(seed() + 50, 600, 300, conditions);
+    for (large_store_keys, commands) in [(u64::MAX, 2000), (0, 500)] {
+        driver.member.large_store_keys = large_store_keys;
+        (0..commands).for_each(|_| driver.command());
+        driver.check_no_dead_rows();
+        let (revision, pairs) = (driver.model.revision, driver.model.at(i64::MAX));
+        driver.member.check_all(revision, &pairs);
+        let store = &driver.member.store;
+        assert!(store.has_key_prefixes());
+        assert_eq!(
+            store.tree_root(TreeId::Facts).is_empty(),
+            large_store_keys > 0
+        );
+    }
+}
+
+#[test]
 fn a_snapshot_taken_during_compaction_leaks_no_rows() {
     let conditions = Conditions {
         faults_one_in: 5,
