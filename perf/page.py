@@ -56,6 +56,8 @@ def write_headlines(results: dict[str, Rounds]) -> None:
 
 def render(run: Path) -> None:
     figures = {name: json.loads((run / f"{name}.json").read_text()) for name in ("kubernetes", "failover", "migration")}
+    # The page describes one commit. An earlier Reeve is measured only to detect regressions.
+    figures["kubernetes"].pop("Baseline", None)
     page = string.Template((ROOT / "perf/page.md.in").read_text()).substitute(
         kubernetes=table(figures["kubernetes"]),
         failover=failover_table(figures["failover"]),

@@ -23,7 +23,7 @@ CLUSTER_TESTS = "cargo test --workspace --locked --test cluster"
 CLUSTER_BENCHMARKS = {"failover.json": "failover_benchmark", "migration.json": "switch_pause_benchmark"}
 
 
-def execute(command: str, *arguments: Path, **environment: str) -> None:
+def execute(command: str, *arguments: Path | str, **environment: str) -> None:
     # The page describes the default settings, and the scripts expect the binaries in `target`.
     inherited = {name: value for name, value in os.environ.items() if not name.startswith(("REEVE_", "CARGO_TARGET_DIR"))}
     subprocess.run([*command.split(), *arguments], cwd=ROOT, env=inherited | environment, check=True)
@@ -48,7 +48,7 @@ def measured_rows(run: Path) -> set[int]:
     return {row["number"] for row in rows if not row["measured"]["remarks"]}
 
 
-def measure() -> Path:
+def measure(baseline: Path | None) -> Path:
     run = run_directory()
     execute("cargo build --release --workspace --locked --bin reeve --bin reeve-bench")
     execute(f"{CLUSTER_TESTS} --no-run")
@@ -63,15 +63,19 @@ def measure() -> Path:
         if not (run / file).exists():
             execute(f"{CLUSTER_TESTS} -- --ignored {test}", REEVE_BIN=str(REEVE), REEVE_FIGURES=str(run / file))
     if not (run / "kubernetes.json").exists():
-        execute("perf/kubernetes.py --json", run / "kubernetes.json")
+        flags = [f"--baseline={baseline.resolve()}"] if baseline else []
+        execute("perf/kubernetes.py --json", run / "kubernetes.json", *flags)
     return run
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--render", type=Path, metavar="DIRECTORY", help="only generate the page, from the results of this run")
+    parser.add_argument("--baseline", type=Path, help="an earlier Reeve binary, whose figures are only recorded in kubernetes.json")
     options = parser.parse_args()
-    render(options.render.resolve() if options.render else measure())
+    if options.baseline and not options.baseline.is_file():
+        parser.error(f"--baseline: {options.baseline} is not a file")
+    render(options.render.resolve() if options.render else measure(options.baseline))
 
 
 if __name__ == "__main__":
