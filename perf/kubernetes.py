@@ -87,7 +87,7 @@ def measured(scenario: str, server: str, program: Program) -> Figures:
     try:
         with tempfile.TemporaryDirectory(dir=ROOT / "target") as directory:
             figures = SCENARIOS[scenario][0](program, Path(directory))
-    except (subprocess.CalledProcessError, SystemExit) as error:
+    except (OSError, subprocess.CalledProcessError, SystemExit) as error:
         if program.kind not in {Kind.KINE, Kind.VALKEY}:
             raise
         print(scenario, server, error, file=sys.stderr, flush=True)
