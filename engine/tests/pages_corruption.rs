@@ -30,8 +30,8 @@ fn put(rig: &mut Rig, tree: TreeId, key: &[u8], inline: &[u8], blob: Option<&[u8
         .unwrap();
 }
 
-/// A file with leaves, an inner page, overflow pages for long keys and values, and two checkpoints that share some pages. The file
-/// is truncated after its last used page.
+/// A file with plain and prefix-compressed leaves, an inner page, overflow pages for long keys and values, and two checkpoints that
+/// share some pages. The file is truncated after its last used page.
 fn sample() -> Sample {
     let mut rig = Rig::open(&new_device(), CACHE_BYTES, |_| true).unwrap();
     for number in 0..30_u8 {
@@ -55,18 +55,20 @@ fn sample() -> Sample {
     rig.store.publish();
     rig.checkpoint(5);
     let older = contents_of(&rig.store, &rig.space);
-    for number in 28..33_u8 {
+    // A row in `facts` enables prefix compression, so the leaf that splits next is compressed.
+    put(&mut rig, TreeId::Facts, b"fact", b"", None);
+    // Descending order, because an appended key would start a new leaf instead of splitting the full one.
+    for number in (28..33_u8).rev() {
         let key = format!("key {number:03}");
         put(
             &mut rig,
             TreeId::Keys,
             key.as_bytes(),
-            &[!number; 500],
+            &[!number; 1000],
             None,
         );
     }
     assert!(rig.remove(b"key 001").unwrap());
-    put(&mut rig, TreeId::Leases, b"lease", b"", None);
     rig.store.publish();
     rig.checkpoint(9);
     let newer = contents_of(&rig.store, &rig.space);
@@ -205,6 +207,10 @@ fn the_sample_holds_every_kind_of_page() {
     assert!(maps.is_disjoint(&older_maps));
     assert!(newer.intersection(&older).count() >= 3 && newer != older);
     assert!(newer.len() >= 8 && older.len() >= 7);
+    // A compressed leaf ends with the common prefix of its keys.
+    let is_compressed =
+        |page: &u32| sample.file[..(*page as usize + 1) * PAGE_BYTES].ends_with(b"key 0");
+    assert!(newer.iter().any(is_compressed) && !older.iter().any(is_compressed));
 }
 
 #[test]
