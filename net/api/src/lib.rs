@@ -4,6 +4,10 @@
 //! [`bytes::Bytes`], so decoding from a `Bytes` shares the request's memory instead of copying it. Each service has a module with
 //! its method paths, for example [`etcdserverpb::kv_methods::PUT`].
 
+mod lease_id;
+
+pub use lease_id::lease_to_hex;
+
 /// Declares a module with the generated messages of one package.
 ///
 /// The generated code refers to other packages, such as etcd's header, with one `super` per component of its own package name. A

@@ -2,6 +2,7 @@
 
 use super::{CONTENT_BYTES, bool_field, bytes, close, message_field, number};
 use crate::metrics::{self, Count};
+use reeve_api::lease_to_hex;
 use reeve_engine::command::{Body, Command, DeleteRange, Operation, Put, RangeRequest, Txn};
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -38,12 +39,13 @@ fn body(body: &Body<'_>, to: &mut String) {
             // Writing to a string cannot fail.
             let _ = write!(
                 to,
-                "lease_grant:<ttl:{}-second id:{:016x}> ",
-                request.ttl, request.id
+                "lease_grant:<ttl:{}-second id:{}> ",
+                request.ttl,
+                lease_to_hex(request.id)
             );
         }
         Body::LeaseRevoke(request) => {
-            let _ = write!(to, "lease_revoke:<id:{:016x}> ", request.id);
+            let _ = write!(to, "lease_revoke:<id:{}> ", lease_to_hex(request.id));
         }
         Body::Auth(_) => to.push_str("auth"),
         Body::Alarm(_) => to.push_str("alarm"),

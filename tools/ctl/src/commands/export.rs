@@ -9,6 +9,7 @@ use crate::options::{Export, Format};
 use crate::output::{print, print_stderr};
 use crate::progress::{Progress, Unit};
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
+use reeve_api::lease_to_hex;
 use reeve_api::mvccpb::KeyValue;
 use reeve_cli::{AtomicFile, counted};
 use std::collections::HashMap;
@@ -152,7 +153,7 @@ impl Exporter<'_> {
             if ttl <= 0 {
                 return Ok(None);
             }
-            line.lease = Some(format!("{:016x}", kv.lease).into());
+            line.lease = Some(lease_to_hex(kv.lease).into());
             line.ttl = Some(ttl);
         }
         Ok(Some(line))

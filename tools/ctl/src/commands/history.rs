@@ -12,6 +12,7 @@ use crate::output::{Text, print};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
+use reeve_api::lease_to_hex;
 use reeve_api::mvccpb::{Event, KeyValue, event::EventType};
 use similar::{ChangeTag, TextDiff};
 use std::time::Duration;
@@ -154,7 +155,7 @@ impl Printer {
         let (revision, version) = (kv.mod_revision, kv.version);
         let lease = match kv.lease {
             0 => String::new(),
-            lease => format!(", lease {lease:016x}"),
+            lease => format!(", lease {}", lease_to_hex(lease)),
         };
         let bytes = match kv.value.len() {
             1 => "1 byte".to_owned(),
@@ -218,7 +219,7 @@ fn json(kv: &KeyValue) -> String {
         .with("revision", kv.mod_revision)
         .with("type", "\"PUT\"")
         .with("version", kv.version)
-        .with("lease", format!("\"{:016x}\"", kv.lease));
+        .with("lease", format!("\"{}\"", lease_to_hex(kv.lease)));
     let object = match std::str::from_utf8(&kv.value) {
         Ok(text) => object.with("value", escaped(&text.into())),
         Err(_) => object.with(

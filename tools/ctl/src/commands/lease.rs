@@ -11,6 +11,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, lease_methods};
+use reeve_api::lease_to_hex;
 use reeve_api::schema::{Kind, Message, method};
 use std::time::Duration;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -35,7 +36,7 @@ pub(super) async fn run(context: &Context, command: LeaseCommand) -> Result<(), 
             }
             display.show_message::<pb::LeaseRevokeResponse>(
                 &response,
-                &format!("lease {id:016x} revoked"),
+                &format!("lease {} revoked", lease_to_hex(id)),
             )
         }
         LeaseCommand::Timetolive { keys, args } => time_to_live(context, keys, &args).await,
@@ -100,7 +101,7 @@ pub(super) async fn grant_lease(
 /// The message printed for a new lease.
 pub(super) fn grant_message(granted: &pb::LeaseGrantResponse) -> String {
     let (id, ttl) = (granted.id, granted.ttl);
-    format!("lease {id:016x} granted with TTL({ttl}s)")
+    format!("lease {} granted with TTL({ttl}s)", lease_to_hex(id))
 }
 
 async fn grant(context: &Context, args: &[String]) -> Result<(), Failure> {
@@ -138,14 +139,17 @@ async fn time_to_live(context: &Context, keys: bool, args: &[String]) -> Result<
     let response: pb::LeaseTimeToLiveResponse =
         response.map_err(Failure::into_connection_error)?.read()?;
     let (id, ttl, granted) = (response.id, response.ttl, response.granted_ttl);
-    let mut simple = format!("lease {id:016x} granted with TTL({granted}s), remaining({ttl}s)");
+    let mut simple = format!(
+        "lease {} granted with TTL({granted}s), remaining({ttl}s)",
+        lease_to_hex(id)
+    );
     if keys {
         let keys = response.keys.iter().map(|key| String::from_utf8_lossy(key));
         let keys: Vec<_> = keys.collect();
         simple += &format!(", attached keys([{}])", keys.join(" "));
     }
     if granted == 0 && ttl == -1 {
-        simple = format!("lease {id:016x} already expired");
+        simple = format!("lease {} already expired", lease_to_hex(id));
     }
     let mut fields = vec![
         format!("\"ID\" : {}", shown_id(&display, id)),
@@ -180,7 +184,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
         response.map_err(Failure::into_connection_error)?.read()?;
     let leases = response.leases.iter();
     let mut simple = vec![format!("found {} leases", response.leases.len())];
-    simple.extend(leases.clone().map(|lease| format!("{:016x}", lease.id)));
+    simple.extend(leases.clone().map(|lease| lease_to_hex(lease.id)));
     let fields = leases.clone();
     let fields = fields.map(|lease| format!("\"ID\" : {}", shown_id(&display, lease.id)));
     let fields: Vec<String> = fields.collect();
@@ -210,7 +214,7 @@ async fn keep_alive(context: &Context, once: bool, args: &[String]) -> Result<()
                 return Err(Failure::error(text).into_connection_error());
             }
             if display.format == Format::Simple {
-                print(format!("lease {id:016x} expired or revoked."));
+                print(format!("lease {} expired or revoked.", lease_to_hex(id)));
             }
             return Ok(());
         }
@@ -218,7 +222,7 @@ async fn keep_alive(context: &Context, once: bool, args: &[String]) -> Result<()
         show(
             &display,
             &response.header,
-            format!("lease {id:016x} keepalived with TTL({ttl})"),
+            format!("lease {} keepalived with TTL({ttl})", lease_to_hex(id)),
             &[
                 format!("\"ID\" : {}", shown_id(&display, id)),
                 format!("\"TTL\" : {ttl}"),

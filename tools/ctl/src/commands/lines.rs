@@ -74,7 +74,9 @@ impl<'a> Line<'a> {
         let Some(text) = self.lease.as_deref() else {
             return Ok(0);
         };
+        // Earlier releases exported a negative ID in two's complement.
         super::lease_id(text)
+            .or_else(|_| u64::from_str_radix(text, 16).map(u64::cast_signed))
             .map_err(|_| format!("invalid lease ID {text:?}: expected hexadecimal digits"))
     }
 }

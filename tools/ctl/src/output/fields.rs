@@ -4,6 +4,7 @@ use super::{Display, Fields, Text};
 use crate::go_text::quoted;
 use reeve_api::etcdserverpb as pb;
 use reeve_api::etcdserverpb::response_op::Response;
+use reeve_api::lease_to_hex;
 use reeve_api::mvccpb::{Event, KeyValue, event::EventType};
 
 /// Formats an ID, in hexadecimal with `--hex`.
@@ -17,7 +18,7 @@ fn id(display: &Display, id: u64) -> String {
 
 pub(crate) fn lease_id(display: &Display, id: i64) -> String {
     if display.hex {
-        format!("{id:016x}")
+        lease_to_hex(id)
     } else {
         id.to_string()
     }

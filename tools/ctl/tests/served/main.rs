@@ -3,6 +3,7 @@
 
 mod compare_etcdctl;
 mod data;
+mod lease_ids;
 mod members;
 mod mirror;
 mod servers;
