@@ -136,6 +136,28 @@ test('an export equals that of reevectl, and an import restores it', async (t) =
   assert.equal(member.ctl('export', '/e/'), expected);
 });
 
+test('small and negative lease IDs are imported, exported and shown as by reevectl', async (t) => {
+  const ids = ['000000000000002a', '-00000000000002a', '7fffffffffffffff', '-8000000000000000'];
+  const lines = (leases) =>
+    leases.map((lease, index) => `${JSON.stringify({ key: `/ids/${index}`, value: '', lease, ttl: 900 })}\n`).join('');
+  const ui = await open(t, `${member.console}#/keys?prefix=/ids/`);
+  await ui.click('Import');
+  // Earlier releases of reevectl exported a negative ID in two's complement.
+  await choose(ui, lines([...ids, 'fffffffffffffffe']));
+  await ui.submit('Import');
+  await ui.sees('5 written');
+  const expected = lines([...ids, '-000000000000002']);
+  assert.equal(member.ctl('export', '/ids/'), expected);
+  await ui.click('Export');
+  assert.equal(readFileSync(await ui.download(() => ui.submit('Export')), 'utf8'), expected);
+  for (const [index, id] of ids.entries()) {
+    await ui.go('#/leases');
+    await ui.follow(id);
+    await ui.sees(id, 'h1');
+    await ui.sees(`/ids/${index}`);
+  }
+});
+
 test('a lease is granted, listed and revoked with its keys', async (t) => {
   const ui = await open(t, `${member.console}#/leases`);
   await ui.click('Grant a lease');

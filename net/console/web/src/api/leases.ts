@@ -10,11 +10,19 @@ export interface Lease {
   keys: Bytes[];
 }
 
-export const leaseToHex = (id: string) => BigInt(id).toString(16);
+/** Go's `%016x`, in which the sign counts towards the width. */
+export function leaseToHex(id: string): string {
+  const value = BigInt(id);
+  return value < 0n ? `-${(-value).toString(16).padStart(15, '0')}` : value.toString(16).padStart(16, '0');
+}
 
 export function leaseFromHex(hex: string): string | undefined {
   const [, sign, digits] = /^(-?)([0-9a-f]{1,16})$/i.exec(hex) ?? [];
-  return digits && `${sign}${BigInt(`0x${digits}`)}`;
+  if (!digits) return undefined;
+  const value = BigInt(`0x${digits}`);
+  // Earlier releases of reevectl exported a negative ID in two's complement.
+  if (!sign) return `${BigInt.asIntN(64, value)}`;
+  return value <= 1n << 63n ? `${-value}` : undefined;
 }
 
 export async function listLeases(): Promise<string[]> {
