@@ -1,4 +1,4 @@
-//! The interface between the server and the whole-server simulator in `tools/sim/server`.
+//! The interface between the server and the whole-server simulator in `tools/testing/sim/server`.
 //!
 //! While a simulated process runs on a thread, its [`Host`] replaces the sockets, the disk, the helper threads and the resource
 //! limits. Without a host, the server behaves as it does in a build without the `simulation` feature. Clocks and random numbers are

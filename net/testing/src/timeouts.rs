@@ -1,4 +1,4 @@
-//! Keeps a stalled machine from looking like a wrong result. `tools/ci/src/timeout.rs` defines the failures that CI reruns.
+//! Keeps a stalled machine from looking like a wrong result. `tools/testing/ci/src/timeout.rs` defines the failures that CI reruns.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Child;

@@ -1,4 +1,4 @@
-//! Chains `reeve gateway` and `reeve grpc-proxy` in front of a server. `net/proxy` tests their behavior in detail.
+//! Chains `reeve gateway` and `reeve grpc-proxy` in front of a server. `net/features/proxy` tests their behavior in detail.
 
 use reeve_testing::http1::Http;
 use reeve_testing::server::{Launch, Log};

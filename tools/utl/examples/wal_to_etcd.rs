@@ -1,5 +1,5 @@
 //! Converts the entries in a stopped member's WAL to etcd's format, for the validators of etcd's robustness framework
-//! (`tools/suites/robustness`).
+//! (`tools/testing/suites/robustness`).
 //!
 //! Usage: `wal_to_etcd SEGMENT...`. The output is a stream of length-delimited `raftpb.Entry` messages in WAL order, so an entry
 //! replaces all earlier ones at or above its index. Entries that cannot change keys or leases are empty.

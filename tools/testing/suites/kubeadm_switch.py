@@ -37,7 +37,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 REEVE = Path(os.environ.get("REEVE_BIN", ROOT / "target/release/reeve")).resolve()
 ORACLE = Path(os.environ.get("REEVE_ORACLE", ROOT / "target/oracle")).resolve()
 KUBERNETES = Path(os.environ.get("KUBERNETES_BIN_DIR", ROOT / "target/kubernetes/bin")).resolve()

@@ -32,7 +32,7 @@ for (const [name, text] of files) {
   if (!process.argv.includes('--check')) {
     writeFileSync(join(root, '../assets', name), text);
   } else if (read(`../assets/${name}`) !== text) {
-    console.error(`net/console/assets/${name} is out of date: run \`npm run build\` in net/console/web`);
+    console.error(`net/features/console/assets/${name} is out of date: run \`npm run build\` in net/features/console/web`);
     process.exitCode = 1;
   }
 }

@@ -18,7 +18,7 @@ from pathlib import Path
 import go_tests
 from go_tests import OUTPUT, ROOT, TARGET
 
-MODULE = ROOT / "tools/suites/etcd"
+MODULE = ROOT / "tools/testing/suites/etcd"
 LOG = OUTPUT / "robustness.log"
 REPORTS = OUTPUT / "robustness-reports"
 

@@ -21,7 +21,7 @@ from pathlib import Path
 import go_tests
 from go_tests import OUTPUT, ROOT, TARGET
 
-MODULE = ROOT / "tools/suites/etcd"
+MODULE = ROOT / "tools/testing/suites/etcd"
 ETCD_TESTS = "go.etcd.io/etcd/tests/v3"
 LOGS = OUTPUT / "etcd-e2e-logs"
 # The tests whose latest result was unexpected, one per line.

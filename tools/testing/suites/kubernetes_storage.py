@@ -14,7 +14,7 @@ from collections import Counter
 import go_tests
 from go_tests import OUTPUT, ROOT
 
-MODULE = ROOT / "tools/suites/kubernetes-storage"
+MODULE = ROOT / "tools/testing/suites/kubernetes-storage"
 APISERVER = "k8s.io/apiserver"
 PACKAGES = ("etcd3", "cacher")
 # These generated packages take most of the build time, and the tests barely execute them.

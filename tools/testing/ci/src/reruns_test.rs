@@ -157,7 +157,7 @@ fn real_output_is_classified() {
         String::from_utf8(output.stdout).unwrap() + cargo
     };
     let source = |path: &str| {
-        std::fs::read_to_string(format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR"))).ok()
+        std::fs::read_to_string(format!("{}/../../../{path}", env!("CARGO_MANIFEST_DIR"))).ok()
     };
     let decide = |failures: [&str; 2]| reruns(&failures.map(log), &source);
     let sample = vec![SAMPLE.to_owned()];

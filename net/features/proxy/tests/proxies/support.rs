@@ -33,7 +33,7 @@ pub fn port() -> u16 {
 /// The path of an etcd binary, or `None` if it was not built. The test is then skipped, unless `REEVE_REQUIRE_ORACLE` is set.
 pub fn etcd(name: &str) -> Option<PathBuf> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../target/oracle")
+        .join("../../../target/oracle")
         .join(name);
     if path.is_file() {
         return Some(path);

@@ -6,7 +6,7 @@ import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-const TARGET = join(import.meta.dirname, '../../../../../target');
+const TARGET = join(import.meta.dirname, '../../../../../../target');
 export const REEVE = process.env.REEVE_BIN ?? join(TARGET, 'debug/reeve');
 export const REEVECTL = process.env.REEVECTL_BIN ?? join(TARGET, 'debug/reevectl');
 export const ETCD = join(TARGET, 'oracle/etcd');
