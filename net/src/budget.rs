@@ -5,10 +5,16 @@
 //!
 //! Charging a pool always succeeds, even above its limit. Code that is about to allocate checks its pool first, and waits or works
 //! in smaller pieces while the pool is exhausted. Memory that cannot be used in smaller pieces needs a [`Reservation`].
+//!
+//! A request acquires resources in this order: `buffered`, then `serving` (or `bodies`), then `results`, then a response slot of its
+//! connection. Two rules keep a slow client from stalling the others through that chain:
+//!
+//! - A request that waits for `results`, for a slot or for its client first leaves `serving`; see `Responder::park`.
+//! - A request that waits while it holds `results` loses that memory if its client is too slow; see [`Reservation`].
 
 mod reservation;
 
-pub(crate) use reservation::{Reservation, TooSlow, UNRESERVED_BYTES};
+pub(crate) use reservation::{MemoryTimeout, Reservation, TooSlow, UNRESERVED_BYTES};
 
 use bytes::Bytes;
 use reeve_engine::mvcc::MAX_RESPONSE_BYTES;
@@ -48,7 +54,7 @@ pub(crate) struct MemoryBudget {
     pub(crate) serving: Pool,
     /// Responses and watch events that are being built or wait for their clients. A shared buffer counts once.
     pub(crate) responses: Pool,
-    /// The state of watchers.
+    /// The state of watchers, and the requests of calls that may stay open for a long time.
     pub(crate) watchers: Pool,
     /// Reservations for results that are built in memory as a whole: the responses to writes, and the sort keys of sorted ranges.
     pub(crate) results: Pool,
@@ -78,7 +84,7 @@ impl MemoryBudget {
         }
     }
 
-    /// Sizes the pools for a memory limit.
+    /// Sizes the pools for a memory limit. Call it before anything is charged.
     pub(crate) fn resize(&self, memory: u64) {
         let wanted = MemoryBudget::for_memory(usize::try_from(memory).unwrap_or(usize::MAX));
         for ((_, pool), (_, wanted)) in self.pools().into_iter().zip(wanted.pools()) {
@@ -127,8 +133,12 @@ impl MemoryBudget {
 pub(crate) struct Pool {
     limit: AtomicUsize,
     used: AtomicUsize,
-    /// Held by the first of the tasks that wait for a reservation. The mutex is fair, so they are served in order of arrival.
-    queue: tokio::sync::Mutex<()>,
+    /// The part of `used` that is in large charges; see [`Pool::is_large`].
+    used_by_large: AtomicUsize,
+    /// Each is held by the first of the tasks that wait for a small or a large reservation. The mutexes are fair, so each kind is
+    /// served in order of arrival.
+    small_queue: tokio::sync::Mutex<()>,
+    large_queue: tokio::sync::Mutex<()>,
 }
 
 impl Pool {
@@ -136,7 +146,9 @@ impl Pool {
         Pool {
             limit: AtomicUsize::new(limit),
             used: AtomicUsize::new(0),
-            queue: tokio::sync::Mutex::const_new(()),
+            used_by_large: AtomicUsize::new(0),
+            small_queue: tokio::sync::Mutex::const_new(()),
+            large_queue: tokio::sync::Mutex::const_new(()),
         }
     }
 
@@ -150,6 +162,21 @@ impl Pool {
 
     pub(crate) fn is_exhausted(&self) -> bool {
         self.used() >= self.limit()
+    }
+
+    /// Whether a charge of `bytes` is large. A client can take minutes to read a large result, so small ones do not wait for it.
+    fn is_large(&self, bytes: usize) -> bool {
+        bytes > self.limit() / 8
+    }
+
+    /// Keeps `used_by_large` up to date when a charge changes from `before` to `after` bytes.
+    #[inline]
+    fn recount_large(&self, before: usize, after: usize) {
+        let large = |bytes| if self.is_large(bytes) { bytes } else { 0 };
+        let difference = large(after).wrapping_sub(large(before));
+        if difference != 0 {
+            self.used_by_large.fetch_add(difference, Ordering::Relaxed);
+        }
     }
 
     /// Creates an empty charge against this pool.
@@ -207,6 +234,7 @@ impl Charge {
             // The addition wraps, so it subtracts when the amount shrinks.
             let difference = bytes.wrapping_sub(self.bytes);
             self.pool.used.fetch_add(difference, Ordering::Relaxed);
+            self.pool.recount_large(self.bytes, bytes);
             self.bytes = bytes;
         }
     }

@@ -26,16 +26,52 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 #[error("the client transferred less than 1 MiB in 10s while the server was short of memory")]
 pub(crate) struct TooSlow;
 
+/// How long a request waits for a reservation. It is long enough for a dozen stalled clients ahead of it to lose theirs.
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A request has waited for [`RESERVE_TIMEOUT`] without getting its reservation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the request waited 120s for memory that other requests were using")]
+pub(crate) struct MemoryTimeout;
+
 impl Pool {
-    /// Waits until the pool is not exhausted, and charges `bytes` to it. The pool's limit is exceeded by one reservation at most.
+    /// Waits until the pool is not exhausted, and charges `bytes` to it. A small reservation is also granted while the small charges
+    /// alone fill less than half of the pool. So the limit is exceeded by at most half of it, plus one reservation of each kind.
     pub(crate) async fn reserve(&'static self, bytes: usize) -> Charge {
-        let _first = self.queue.lock().await;
+        let is_large = self.is_large(bytes);
+        let queue = if is_large {
+            &self.large_queue
+        } else {
+            &self.small_queue
+        };
+        let _first = queue.lock().await;
+        let fits = |used: usize| {
+            if is_large {
+                return used < self.limit();
+            }
+            let used_by_small = used.saturating_sub(self.used_by_large.load(Ordering::Relaxed));
+            // The other half is left to a waiting large reservation, which a stream of small ones would otherwise starve.
+            used_by_small < self.limit() / 2
+                || used < self.limit() && self.large_queue.try_lock().is_ok()
+        };
         loop {
-            if let Some(charge) = self.charge_if(bytes, |used| used < self.limit()) {
+            if let Some(charge) = self.charge_if(bytes, fits) {
                 return charge;
             }
             reactor::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Like [`reserve`](Self::reserve), but gives up after [`RESERVE_TIMEOUT`].
+    pub(crate) async fn reserve_in_time(
+        &'static self,
+        bytes: usize,
+    ) -> Result<Charge, MemoryTimeout> {
+        let timeout = async {
+            reactor::sleep(RESERVE_TIMEOUT).await;
+            Err(MemoryTimeout)
+        };
+        future::or(async { Ok(self.reserve(bytes).await) }, timeout).await
     }
 
     /// Charges `bytes` if the pool is then at most half full. This is for generous upper bounds, which must leave memory for others.
@@ -48,12 +84,22 @@ impl Pool {
         self.charge_if(bytes, |used| used.saturating_add(bytes) < self.limit())
     }
 
+    /// Charges `bytes` if a quarter of the pool then remains free for its main use.
+    pub(crate) fn try_borrow(&'static self, bytes: usize) -> Option<Charge> {
+        self.charge_if(bytes, |used| {
+            used.saturating_add(bytes) <= self.limit() / 4 * 3
+        })
+    }
+
     fn charge_if(&'static self, bytes: usize, fits: impl Fn(usize) -> bool) -> Option<Charge> {
         let mut used = self.used();
         while fits(used) {
             let order = Ordering::Relaxed;
             match self.used.compare_exchange(used, used + bytes, order, order) {
-                Ok(_) => return Some(Charge { pool: self, bytes }),
+                Ok(_) => {
+                    self.recount_large(0, bytes);
+                    return Some(Charge { pool: self, bytes });
+                }
                 Err(current) => used = current,
             }
         }
@@ -61,7 +107,7 @@ impl Pool {
     }
 
     fn has_waiters(&self) -> bool {
-        self.queue.try_lock().is_err()
+        self.small_queue.try_lock().is_err() || self.large_queue.try_lock().is_err()
     }
 }
 
@@ -139,7 +185,7 @@ mod tests {
             let (first, second) = (POOL.reserve(99).await, POOL.reserve(500).await);
             assert!(!POOL.has_waiters());
             let granted = Rc::new(RefCell::new(Vec::new()));
-            let tasks = [300, 1, 200].map(|bytes| {
+            let tasks = [300, 20, 200].map(|bytes| {
                 let granted = Rc::clone(&granted);
                 reactor::spawn(async move {
                     let _charge = POOL.reserve(bytes).await;
@@ -152,9 +198,28 @@ mod tests {
             for task in tasks {
                 task.await;
             }
-            assert_eq!(*granted.borrow(), [(300, 399), (1, 100), (200, 299)]);
+            assert_eq!(*granted.borrow(), [(300, 399), (20, 119), (200, 299)]);
             drop(first);
             assert_eq!(POOL.used(), 0);
+        });
+    }
+
+    #[test]
+    fn small_and_large_reservations_do_not_starve_each_other() {
+        static POOL: Pool = Pool::new(100);
+        reactor::run_here(async {
+            let slow = POOL.reserve(500).await;
+            let mut large = Box::pin(POOL.reserve(80));
+            assert!(future::poll_once(&mut large).await.is_none());
+            let mut small = Vec::new();
+            while let Some(charge) = future::poll_once(POOL.reserve(10)).await {
+                small.push(charge);
+            }
+            assert_eq!(small.len(), 5);
+            drop(slow);
+            assert!(future::poll_once(POOL.reserve(10)).await.is_none());
+            drop((large.await, small));
+            assert_eq!(POOL.used_by_large.load(Ordering::Relaxed), 0);
         });
     }
 

@@ -120,7 +120,7 @@ async fn next_reserved(
     } else {
         // A separate task owns the reservation, because nothing polls the call of a client that has stopped reading.
         let task = reactor::spawn(async move {
-            let _memory = pool.reserve(message.remaining_bytes).await;
+            let _memory = pool.reserve_in_time(message.remaining_bytes).await?;
             message.receive().await.map(|()| message)
         });
         message = task.await?;

@@ -1,13 +1,14 @@
 //! The handles through which a handler serves a call: a responder for unary calls, and streams for streaming calls.
 
 use super::allowance::Allowance;
-use super::retained::{ServingCharge, UNCHARGED_BYTES, charge_retained};
+use super::retained::{ServingCharge, UNCHARGED_BYTES, charge_parked, charge_retained};
 use super::slow::{CallOutcome, Timer};
 use super::status::{Code, Status};
 use crate::budget::Charge;
 use crate::metrics::{CallCounts, MethodCounts};
-use crate::reactor::yield_to_requests;
+use crate::reactor::{self, yield_to_requests};
 use bytes::Bytes;
+use futures_lite::future;
 use reeve_http2::grpc::{PREFIX_BYTES, prefix as message_prefix};
 use std::{
     cell::Cell,
@@ -23,6 +24,10 @@ const SINK_HIGH_WATER: usize = 64 * 1024;
 /// A streaming handler yields after receiving this many bytes. Each message counts as its length plus [`MESSAGE_COST`].
 const STREAM_SLICE_BYTES: usize = 64 * 1024;
 const MESSAGE_COST: usize = 1024;
+
+/// How long a waiting request stays in the `serving` pool. Waits are shorter than this while the server makes progress, and the full
+/// pool then slows down the clients instead of letting their requests pile up.
+const PARK_DELAY: Duration = Duration::from_millis(250);
 
 /// The size limit of a response message, as in grpc-go.
 const MAX_SEND_BYTES: usize = i32::MAX as usize;
@@ -93,7 +98,10 @@ pub(crate) trait CallTransport {
 pub struct Responder {
     transport: Option<Rc<dyn CallTransport>>,
     call: CallId,
-    request_bytes: usize,
+    /// The bytes that count against the `serving` pool.
+    request_bytes: Cell<usize>,
+    /// Replaces `request_bytes` once the request is parked.
+    parked: Cell<Option<Charge>>,
     timer: Option<Timer>,
     counts: CallCounts,
 }
@@ -121,7 +129,8 @@ impl Responder {
         Responder {
             transport: Some(transport),
             call,
-            request_bytes,
+            request_bytes: Cell::new(request_bytes),
+            parked: Cell::new(None),
             timer: None,
             counts: counts.begin(),
         }
@@ -153,7 +162,7 @@ impl Responder {
         }
         ServingCharge {
             transport: self.transport.clone(),
-            bytes: std::mem::take(&mut self.request_bytes),
+            bytes: self.request_bytes.take(),
         }
     }
 
@@ -174,7 +183,7 @@ impl Responder {
                 Ok(message) => self.counts.end_with_message(message.len()),
                 Err(status) => self.counts.end(status.code),
             }
-            transport.release_request(self.request_bytes);
+            transport.release_request(self.request_bytes.get());
             finish_message(&*transport, self.call, outcome);
         }
     }
@@ -194,13 +203,41 @@ impl Responder {
         }
     }
 
+    /// Moves the request from the `serving` pool, which every large request needs, to the memory for long-running calls. Fails if
+    /// that is full. Call it before the handler keeps the request for a time that depends on a client.
+    pub(crate) fn park(&self) -> Result<(), Status> {
+        if let Some(transport) = &self.transport
+            && self.request_bytes.get() > 0
+        {
+            self.parked
+                .set(Some(charge_parked(self.request_bytes.get())?));
+            transport.release_request(self.request_bytes.take());
+        }
+        Ok(())
+    }
+
+    /// Awaits a resource that other requests hold, unless the call ends first. The request is [parked](Self::park) if that takes long.
+    pub(crate) async fn wait_for<T>(
+        &self,
+        resource: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let closed = poll_fn(|cx| self.poll_closed(cx).map(|()| Err(Status::canceled())));
+        let park = async {
+            reactor::sleep(PARK_DELAY).await;
+            self.park()?;
+            future::pending().await
+        };
+        future::or(resource, future::or(closed, park)).await
+    }
+
     /// Waits while the client has many unread responses or many are being built for it. Call this before building a response and
     /// hold the slot until the response is queued. That bounds the memory used by a client that sends requests but does not read.
-    pub(crate) async fn response_slot(&self) -> ResponseSlot {
+    pub(crate) async fn response_slot(&self) -> Result<ResponseSlot, Status> {
         if let Some(transport) = &self.transport {
-            poll_fn(|cx| transport.poll_response_slot(self.call, cx)).await;
+            let slot = poll_fn(|cx| transport.poll_response_slot(self.call, cx).map(Ok));
+            self.wait_for(slot).await?;
         }
-        ResponseSlot(self.transport.clone())
+        Ok(ResponseSlot(self.transport.clone()))
     }
 
     /// Starts a response of `length` bytes that is produced in pieces under flow control. This is for responses that are too large
@@ -211,11 +248,13 @@ impl Responder {
             // The error is ignored, because the next write detects a disconnected client.
             let _ = transport.send(self.call, Some(message_prefix(length)), Bytes::new());
             self.counts.end_with_message(length as usize);
+            // The client decides how long the response takes. A handler that still needs its request has parked it.
+            transport.release_request(self.request_bytes.take());
         }
         MessageWriter {
             transport: self.transport.take(),
             call: self.call,
-            request_bytes: self.request_bytes,
+            _parked: self.parked.take(),
             remaining_bytes: length as usize,
             prefix_sent: false,
         }
@@ -226,7 +265,7 @@ impl Drop for Responder {
     fn drop(&mut self) {
         if let Some(transport) = self.transport.take() {
             self.counts.end(Code::Internal);
-            transport.release_request(self.request_bytes);
+            transport.release_request(self.request_bytes.get());
             transport.finish(
                 self.call,
                 Err(Status::internal("the call ended without a response")),
@@ -267,7 +306,7 @@ pub(crate) fn check_length(length: usize) -> Result<(), Status> {
 pub struct MessageWriter {
     transport: Option<Rc<dyn CallTransport>>,
     call: CallId,
-    request_bytes: usize,
+    _parked: Option<Charge>,
     remaining_bytes: usize,
     /// Whether the message prefix has been sent to the client.
     prefix_sent: bool,
@@ -298,7 +337,6 @@ impl MessageWriter {
 
     fn end(&mut self, outcome: Result<(), Status>) {
         if let Some(transport) = self.transport.take() {
-            transport.release_request(self.request_bytes);
             transport.finish(self.call, outcome.map(|()| None));
         }
     }

@@ -17,10 +17,21 @@ pub(crate) fn charge_retained(bytes: usize, copies: usize) -> Result<Charge, Sta
     if bytes <= UNCHARGED_BYTES {
         return Ok(pool.charge());
     }
-    pool.try_reserve(bytes * copies).ok_or_else(|| {
-        let text = "etcdserver: too many long-running requests for the memory limit";
-        Status::new(Code::ResourceExhausted, text)
-    })
+    pool.try_reserve(bytes * copies).ok_or_else(too_many)
+}
+
+/// Charges the request of a call that has turned out to take long. Such requests never take the last of the watchers' memory.
+pub(super) fn charge_parked(bytes: usize) -> Result<Charge, Status> {
+    let pool = &budget().watchers;
+    if bytes <= UNCHARGED_BYTES {
+        return Ok(pool.charge());
+    }
+    pool.try_borrow(bytes).ok_or_else(too_many)
+}
+
+fn too_many() -> Status {
+    let text = "etcdserver: too many long-running requests for the memory limit";
+    Status::new(Code::ResourceExhausted, text)
 }
 
 /// Counts a unary request against the `serving` pool until this is dropped.

@@ -1,7 +1,7 @@
 //! Back-pressure on request bodies that are buffered in memory.
 
 use super::request::{Body, BodyStream, Request};
-use crate::budget::{Reservation, TooSlow, UNRESERVED_BYTES, budget};
+use crate::budget::{Reservation, UNRESERVED_BYTES, budget};
 use crate::reactor::{self, Task};
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -41,15 +41,21 @@ enum Memory {
 struct Claim {
     /// `None` until the pool has granted it, and after the client has lost it.
     reservation: Option<Reservation>,
-    is_lost: bool,
+    /// Why the body will not be read any further.
+    failure: Option<io::Error>,
     /// Wakes the reader of the body.
     reader: Option<Waker>,
 }
 
 impl Claim {
-    fn set(&mut self, reservation: Option<Reservation>) {
-        self.is_lost = reservation.is_none();
-        self.reservation = reservation;
+    fn grant(&mut self, reservation: Reservation) {
+        self.reservation = Some(reservation);
+        self.reader.take().into_iter().for_each(Waker::wake);
+    }
+
+    fn fail(&mut self, cause: impl std::error::Error + Send + Sync + 'static) {
+        self.reservation = None;
+        self.failure = Some(io::Error::new(io::ErrorKind::TimedOut, cause));
         self.reader.take().into_iter().for_each(Waker::wake);
     }
 }
@@ -58,14 +64,16 @@ impl Claim {
 /// the handler of a stream stops polling the body while its client does not read. The handler would then keep its place in the
 /// pool's queue forever.
 async fn reserve_and_watch(claim: Rc<RefCell<Claim>>, bytes: usize) {
-    let charge = budget().bodies.reserve(bytes).await;
-    claim.borrow_mut().set(Some(charge.into()));
-    poll_fn(|cx| match &mut claim.borrow_mut().reservation {
+    match budget().bodies.reserve_in_time(bytes).await {
+        Ok(charge) => claim.borrow_mut().grant(charge.into()),
+        Err(timeout) => return claim.borrow_mut().fail(timeout),
+    }
+    let too_slow = poll_fn(|cx| match &mut claim.borrow_mut().reservation {
         Some(reservation) => reservation.poll_too_slow(cx),
         None => Poll::Pending,
     })
     .await;
-    claim.borrow_mut().set(None);
+    claim.borrow_mut().fail(too_slow);
 }
 
 impl BudgetedBody {
@@ -86,7 +94,7 @@ impl BudgetedBody {
     }
 
     /// The next piece of the body. `buffered` is how many bytes of the current message the caller has buffered. The error is of
-    /// the kind [`io::ErrorKind::TimedOut`] if the client is so slow that it has lost its reservation.
+    /// the kind [`io::ErrorKind::TimedOut`] if no memory became free, or the client is so slow that it has lost its reservation.
     pub(crate) fn poll_next(
         &mut self,
         buffered: usize,
@@ -104,9 +112,9 @@ impl BudgetedBody {
         }
         let claim = self.claim();
         claim.borrow_mut().reader = Some(cx.waker().clone());
-        if claim.borrow().is_lost {
+        if let Some(failure) = claim.borrow_mut().failure.take() {
             self.memory = Memory::Unreserved;
-            return Poll::Ready(Some(Err(io::Error::new(io::ErrorKind::TimedOut, TooSlow))));
+            return Poll::Ready(Some(Err(failure)));
         }
         if claim.borrow().reservation.is_none() {
             return Poll::Pending;

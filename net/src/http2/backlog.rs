@@ -2,7 +2,9 @@
 //! because starting them would block the reactor for too long.
 
 use super::calls::ReadyCall;
+use super::inflow::RESERVATION_TIMEOUT_CHECKS;
 use super::serve::Connection;
+use crate::grpc::{Code, Status};
 use crate::reactor::{self, Signal};
 use futures_lite::future;
 use std::cell::{Cell, RefCell};
@@ -27,6 +29,8 @@ pub(super) struct Backlog {
     /// Calls that need no further memory. They may start before earlier calls that are still waiting for memory.
     runnable: RefCell<VecDeque<ReadyCall>>,
     awaiting_memory: RefCell<VecDeque<ReadyCall>>,
+    /// The number of consecutive timeout checks at which the client had unread responses and the `serving` pool was exhausted.
+    congested_checks: Cell<u32>,
     has_task: Cell<bool>,
     changed: Signal,
 }
@@ -75,6 +79,34 @@ impl Connection {
         {
             self.backlog.has_task.set(true);
             reactor::spawn(this.drain_backlog()).detach();
+        }
+    }
+
+    /// Fails the requests that have kept memory reserved for too long because their client does not read its responses. Call it once
+    /// a second.
+    pub(super) fn expire_backlog(&self) {
+        let (backlog, calls) = (&self.backlog, self.calls.borrow());
+        let is_harmful = calls.is_congested() && calls.budget.serving.is_exhausted();
+        drop(calls);
+        let checks = if is_harmful {
+            backlog.congested_checks.get().saturating_add(1)
+        } else {
+            0
+        };
+        backlog.congested_checks.set(checks);
+        if checks <= RESERVATION_TIMEOUT_CHECKS {
+            return;
+        }
+        let is_reserved = |call: &ReadyCall| matches!(call, ReadyCall::Unary { request, .. } if request.reserved > 0);
+        let (expired, kept): (VecDeque<_>, _) =
+            backlog.runnable.take().into_iter().partition(is_reserved);
+        backlog.runnable.replace(kept);
+        for call in expired {
+            let text = "the client did not read its responses for 10s while the server was short of memory";
+            self.change()
+                .abort(call.call(), Status::new(Code::ResourceExhausted, text));
+            // The call has ended, so this only releases its memory.
+            self.dispatch(call);
         }
     }
 

@@ -30,7 +30,7 @@ const LIGHT_CONNECTION_BYTES: usize = 32 * 1024;
 const WITHHOLD_WINDOW_BYTES: usize = 256 * 1024;
 
 /// While memory is short, a message must arrive within this many timeout checks (one per second) after its memory was reserved.
-const RESERVATION_TIMEOUT_CHECKS: u32 = 10;
+pub(super) const RESERVATION_TIMEOUT_CHECKS: u32 = 10;
 
 /// The memory of one connection's requests, in bytes.
 #[derive(Debug)]
@@ -278,7 +278,8 @@ impl Calls {
                 Some(messages) => messages.held_bytes() + messages.missing_bytes(),
                 None => 0,
             };
-            if bytes > 0 && !self.may_serve(bytes) {
+            // A congested connection starts no requests, so the memory would stay reserved for as long as its client likes.
+            if bytes > 0 && (self.is_congested() || !self.may_serve(bytes)) {
                 return;
             }
             self.inflow.awaiting.pop_front();

@@ -416,6 +416,9 @@ impl Supervised for Connection {
         if sweep && self.linger_until.get().is_some_and(|until| now >= until) {
             return self.close();
         }
+        if sweep {
+            self.expire_backlog();
+        }
         if output {
             drop(self.change());
         }

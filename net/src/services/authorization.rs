@@ -7,6 +7,7 @@ use crate::grpc::{Method, RequestContext, Router, Status};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_if_needed};
 use crate::sequencer::{Failure, SequencerHandle};
+use futures_lite::future;
 use reeve_engine::auth::{AuthRefusal, Need, PermissionCheck};
 use reeve_engine::mvcc::{Budget, Step};
 use std::rc::Rc;
@@ -118,7 +119,7 @@ async fn refuse_if_outdated(handle: &SequencerHandle) -> Result<(), Status> {
             reactor::sleep(handle.settings.election * BEST_EFFORT_ELECTIONS).await;
             false
         };
-        if futures_lite::future::or(confirmed, timeout).await {
+        if future::or(confirmed, timeout).await {
             return Ok(());
         }
     }
@@ -192,14 +193,24 @@ impl SequencerHandle {
         awaited.is_some_and(|index| index > self.published.applied())
     }
 
-    /// Waits until the Raft entry that issued the call's token is applied. A forged token may name an entry that will never exist,
-    /// so after a timeout the token is checked against the current state.
+    /// Waits until the Raft entry that issued the call's token is applied. A token of another cluster may name an entry that will
+    /// never exist. A valid token's entry is committed, so the wait also ends once this member has caught up with the leader. Without
+    /// a quorum, it ends after a timeout. The token is then checked against the current state.
     async fn wait_for_token_entry(&self, context: &RequestContext) -> Result<(), Failure> {
         let until = Instant::now() + self.settings.timeout;
-        while self.is_token_ahead(context) && Instant::now() < until {
-            self.published.check_serving()?;
-            reactor::sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
+        let applied = async {
+            while self.is_token_ahead(context) && Instant::now() < until {
+                self.published.check_serving()?;
+                reactor::sleep(POLL_INTERVAL).await;
+            }
+            Ok(())
+        };
+        let caught_up = async {
+            if self.linearizable().await.is_err() {
+                future::pending::<()>().await;
+            }
+            Ok(())
+        };
+        future::or(applied, caught_up).await
     }
 }

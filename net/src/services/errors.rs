@@ -193,6 +193,12 @@ pub(crate) fn auth_state_outdated() -> Status {
     )
 }
 
+impl From<crate::budget::MemoryTimeout> for Status {
+    fn from(error: crate::budget::MemoryTimeout) -> Self {
+        Status::new(Code::ResourceExhausted, error.to_string())
+    }
+}
+
 impl From<crate::budget::TooSlow> for Status {
     fn from(error: crate::budget::TooSlow) -> Self {
         // Not `Unavailable`, which would make clients repeat a write that has been applied.

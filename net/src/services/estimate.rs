@@ -3,14 +3,12 @@
 use super::errors;
 use super::pinned_read::PinnedRead;
 use crate::budget::budget;
-use crate::grpc::{RequestContext, Responder, Status};
+use crate::grpc::{RequestContext, Status};
 use crate::reactor::yield_if_needed;
 use crate::sequencer::SequencerHandle;
-use futures_lite::future;
 use reeve_engine::auth::Need;
 use reeve_engine::command::{RangeRequest, SortOrder, SortTarget, check};
 use reeve_engine::mvcc::{Budget, KeyValue, RangeTask};
-use std::future::poll_fn;
 
 /// The number of records that are read per slice (one bounded step of a read).
 const RECORDS_PER_SLICE: u32 = 512;
@@ -65,15 +63,6 @@ pub(super) async fn estimate(
         yield_if_needed().await;
     }
     Ok(total)
-}
-
-/// Awaits `wait`, unless the call ends first.
-pub(super) async fn unless_closed<T>(
-    responder: &Responder,
-    wait: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Status> {
-    let closed = poll_fn(|cx| responder.poll_closed(cx).map(|()| Err(Status::canceled())));
-    future::or(wait, closed).await
 }
 
 /// The total and the largest of several sizes.

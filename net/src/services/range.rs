@@ -12,11 +12,11 @@ mod txn;
 
 pub(super) use txn::read_only_txn;
 
-use super::estimate::{estimate, is_sorted, unless_closed};
+use super::estimate::{estimate, is_sorted};
 use super::pinned_read::PinnedRead;
 use super::{convert, encode, errors, kv, slow};
 use crate::budget::{Reservation, UNRESERVED_BYTES, budget};
-use crate::grpc::{RequestContext, Responder, Router, Status, decode};
+use crate::grpc::{RequestContext, Responder, ResponseSlot, Router, Status, decode};
 use crate::metrics::{Count, count};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_to_requests};
@@ -147,7 +147,10 @@ async fn range_in_task(
         return responder.finish(Err(failure.into()));
     }
     responder.record_stage(READ_INDEX_STAGE, wait_started.elapsed());
-    let slot = responder.response_slot().await;
+    let slot = match responder.response_slot().await {
+        Ok(slot) => slot,
+        Err(status) => return responder.finish(Err(status)),
+    };
     yield_to_requests().await;
     let attempt = attempt.unwrap_or_else(|| try_at_once(handle, remaining, context, request));
     if let Attempt::Finished(outcome) = attempt {
@@ -155,9 +158,14 @@ async fn range_in_task(
     }
     let begun = Instant::now();
     let converted = convert::range(request);
-    let sort_reservation = reserve_for_sorting(handle, context, [converted], 1);
-    let sort_reservation = match unless_closed(&responder, sort_reservation).await {
-        Ok(reservation) => reservation,
+    let acquired = if is_sorted(&converted) {
+        drop(slot);
+        acquire_for_ranges(handle, context, [converted], &responder).await
+    } else {
+        Ok((None, slot))
+    };
+    let (sort_reservation, slot) = match acquired {
+        Ok(acquired) => acquired,
         Err(status) => return responder.finish(Err(status)),
     };
     let read = PinnedRead::new(handle);
@@ -193,6 +201,27 @@ async fn range_in_task(
     respond(&read, segments, sort_reservation, responder).await;
 }
 
+/// Acquires the memory to sort `ranges`, and then a response slot. In the other order, sorts that wait for memory would keep all
+/// other reads of their connection waiting for a slot.
+async fn acquire_for_ranges(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    ranges: impl IntoIterator<Item = RangeRequest<'_>>,
+    responder: &Responder,
+) -> Result<(Option<Reservation>, ResponseSlot), Status> {
+    let reserve = reserve_for_sorting(handle, context, ranges, 1);
+    let mut reservation = responder.wait_for(reserve).await?;
+    let slot = match &mut reservation {
+        Some(reservation) => {
+            reservation
+                .wait_for_client(responder.response_slot())
+                .await??
+        }
+        None => responder.response_slot().await?,
+    };
+    Ok((reservation, slot))
+}
+
 /// Waits for the memory that sorting `ranges` needs, if `passes` passes over a range hold its sorted keys at the same time.
 /// Returns `None` if they need little or none.
 async fn reserve_for_sorting(
@@ -212,7 +241,7 @@ async fn reserve_for_sorting(
     if bytes <= UNRESERVED_BYTES {
         return Ok(None);
     }
-    Ok(Some(budget().results.reserve(bytes).await.into()))
+    Ok(Some(budget().results.reserve_in_time(bytes).await?.into()))
 }
 
 /// Checks the caller's permissions against the root that will be read.

@@ -8,7 +8,7 @@
 //! key-value only if their comparison fails, which is rare. Such a write has changed nothing, so its response can safely be
 //! dropped if memory is short.
 
-use super::estimate::{estimate, is_sorted, unless_closed};
+use super::estimate::{estimate, is_sorted};
 use super::write_message::WriteMessage;
 use super::{convert, errors};
 use crate::budget::{Charge, Reservation, UNRESERVED_BYTES, budget};
@@ -88,7 +88,7 @@ pub(super) fn admit(
     reactor::spawn(async move {
         let body = request.body();
         let permit = wait_for_permit(&handle, &context, &body, &responder);
-        match unless_closed(&responder, permit).await {
+        match permit.await {
             Ok(permit) => propose(
                 &handle,
                 &context,
@@ -150,15 +150,17 @@ async fn wait_for_permit(
 ) -> Result<Permit, Status> {
     let mut ranges = Vec::new();
     visit_returned(body, &mut |range| ranges.push(range));
-    let estimate = estimate(handle, context, &ranges).await?;
+    let estimate = estimate(handle, context, &ranges);
+    let estimate = responder.wait_for(estimate).await?;
     let bytes = estimate.response.min(response_limit()) + estimate.sort;
     if let Some(charge) = budget().results.try_reserve(bytes) {
         return Ok(Permit::Reserved(charge));
     }
     if bytes > UNRESERVED_BYTES {
-        return Ok(Permit::Reserved(budget().results.reserve(bytes).await));
+        let reserve = async { Ok(budget().results.reserve_in_time(bytes).await?) };
+        return responder.wait_for(reserve).await.map(Permit::Reserved);
     }
-    let _slot = responder.response_slot().await;
+    let _slot = responder.response_slot().await?;
     if responder.is_closed() {
         return Err(Status::canceled());
     }

@@ -57,6 +57,9 @@ pub(super) async fn respond(
     if parts.is_empty() {
         return responder.finish(Ok(encoded.into()));
     }
+    if let Err(status) = responder.park() {
+        return responder.finish(Err(status));
+    }
     let tail = budget().responses.count(encoded);
     let mut writer = responder.begin(length as u32);
     let written = async {

@@ -3,12 +3,11 @@
 
 use super::measure::{RECORDS_PER_SLICE, first_pass, measure};
 use super::pieces::{Segment, respond};
-use super::{authorize, reserve_for_sorting};
+use super::{acquire_for_ranges, authorize};
 use crate::budget::Reservation;
 use crate::grpc::{RequestContext, Responder, Status};
 use crate::reactor::{self, yield_to_requests};
 use crate::sequencer::SequencerHandle;
-use crate::services::estimate::unless_closed;
 use crate::services::operations::count_read_only_txn;
 use crate::services::pinned_read::PinnedRead;
 use crate::services::{convert, encode};
@@ -47,15 +46,13 @@ async fn measure_txn<'r>(
     if !txn.is_serializable() {
         handle.linearizable().await.map_err(Status::from)?;
     }
-    let _slot = responder.response_slot().await;
-    yield_to_requests().await;
     let operations = txn.success.iter().chain(&txn.failure);
     let ranges = operations.filter_map(|operation| match operation {
         Operation::Range(range) => Some(*range),
         _ => None,
     });
-    let sort_reservation =
-        unless_closed(responder, reserve_for_sorting(handle, context, ranges, 1)).await?;
+    let (sort_reservation, _slot) = acquire_for_ranges(handle, context, ranges, responder).await?;
+    yield_to_requests().await;
     let read = PinnedRead::new(handle);
     authorize(handle, context, &read, &Need::of_txn(txn)).await?;
     let mut task = ReadTxnTask::new(txn);

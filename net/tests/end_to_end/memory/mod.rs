@@ -12,6 +12,7 @@ mod background_delete;
 mod elections;
 mod fixture;
 mod gateway;
+mod hold_and_wait;
 mod ranges;
 mod requests;
 mod results;

@@ -13,9 +13,9 @@ use reeve_testing::http2::*;
 use reeve_testing::run;
 
 const MEGABYTE: usize = 1_000_000;
-const RESERVED_METRIC: &str = "reeve_client_memory_bytes{pool=\"results\"}";
+pub const RESERVED_METRIC: &str = "reeve_client_memory_bytes{pool=\"results\"}";
 
-fn everything() -> RangeRequest {
+pub fn everything() -> RangeRequest {
     RangeRequest {
         key: FIRST,
         range_end: END,
@@ -23,7 +23,7 @@ fn everything() -> RangeRequest {
     }
 }
 
-fn newest_first() -> RangeRequest {
+pub fn newest_first() -> RangeRequest {
     RangeRequest {
         sort_target: SortTarget::Mod.into(),
         sort_order: SortOrder::Descend.into(),
@@ -39,7 +39,7 @@ fn one_key() -> RangeRequest {
 }
 
 /// A transaction that reads `range` and writes another key.
-fn read_and_write(range: RangeRequest) -> TxnRequest {
+pub fn read_and_write(range: RangeRequest) -> TxnRequest {
     let put = PutRequest {
         key: "written".into(),
         ..PutRequest::default()
@@ -95,7 +95,7 @@ async fn check_txn(mut client: Client, range: RangeRequest, keys: u64) {
 }
 
 /// Sends a request from a client that never enlarges its flow-control window.
-fn send_without_reading(fixture: &Fixture, path: &str, request: &[u8]) -> Connection {
+pub fn send_without_reading(fixture: &Fixture, path: &str, request: &[u8]) -> Connection {
     let mut connection = Connection::open(&fixture.server.endpoint());
     connection.send(&frame(HEADERS, END_HEADERS, 1, &call_headers(path)));
     connection.send(&frame(DATA, END_STREAM, 1, &message(request)));
@@ -103,7 +103,7 @@ fn send_without_reading(fixture: &Fixture, path: &str, request: &[u8]) -> Connec
 }
 
 /// Writes `count` keys of `key_bytes` bytes, each in its own revision.
-async fn load_long_keys(client: &mut Client, count: u64, key_bytes: usize) {
+pub async fn load_long_keys(client: &mut Client, count: u64, key_bytes: usize) {
     for number in 0..count {
         let mut key = key(number).to_vec();
         key.resize(key_bytes, b'x');
