@@ -40,6 +40,18 @@ bugs! {
     ReadJoinsSentRequest = "read-joins-sent-request",
     /// The reactors keep reading the old store after a snapshot has replaced it.
     OldStoreKept = "old-store-kept",
+    /// A guarded put is applied without its compare.
+    GuardedPutUnconditional = "guarded-put-unconditional",
+    /// The next page of a list reports the count of the page before it.
+    ListCountRepeated = "list-count-repeated",
+    /// HashKV hashes the current revision instead of the requested one.
+    HashOfCurrentRevision = "hash-of-current-revision",
+    /// A snapshot loses the bytes that do not fill a whole message.
+    SnapshotRemainderLost = "snapshot-remainder-lost",
+    /// A progress notification reports an older revision than the watcher has seen.
+    ProgressGoesBackwards = "progress-goes-backwards",
+    /// A read stays in the `serving` pool while its client does not read the response.
+    RequestNotParked = "request-not-parked",
     /// A lock is granted although an older key exists.
     LockGrantedEarly = "lock-granted-early",
     /// Each watcher gets its own copy of an event.

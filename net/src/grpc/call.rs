@@ -156,7 +156,7 @@ impl Responder {
     }
 
     /// Takes the request's memory charge, so that it can be released before the response.
-    pub(super) fn take_charge(&mut self) -> ServingCharge {
+    pub(crate) fn take_charge(&mut self) -> ServingCharge {
         if let Some(timer) = &mut self.timer {
             timer.drop_request_above(UNCHARGED_BYTES);
         }

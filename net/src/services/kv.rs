@@ -8,6 +8,7 @@ use super::{convert, encode, errors, range};
 use crate::auth::Proposer;
 use crate::grpc::{self, RequestContext, Responder, Router, Status};
 use crate::metrics::{begin_put, end_put};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::Priority;
 use crate::sequencer::{Outcome, SequencerHandle};
 use bytes::Bytes;
@@ -195,7 +196,10 @@ fn txn(
     else {
         return;
     };
-    let command = convert::txn(&request);
+    let mut command = convert::txn(&request);
+    if is_planted(Bug::GuardedPutUnconditional) && command.success.len() == 1 {
+        command.compares.clear();
+    }
     if command.is_read_only() {
         responder.mark_read_only();
         range::read_only_txn(handle, context, request, responder);

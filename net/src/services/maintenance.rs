@@ -10,6 +10,7 @@ use super::{alarm, downgrade, errors};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
 use crate::grpc::{RequestContext, Router, Status};
 use crate::metrics::{DurationHistogram, observe};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_if_needed};
 use crate::sequencer::{SequencerHandle, StoreReader};
 use history::pin_history;
@@ -163,7 +164,7 @@ pub(super) async fn hash_up_to(handle: &SequencerHandle, revision: i64) -> Resul
         return Ok(KvHash { revision, ..cached });
     }
     let started_at = Instant::now();
-    let mut task = HashKvTask::new(revision);
+    let mut task = HashKvTask::new(revision * i64::from(!is_planted(Bug::HashOfCurrentRevision)));
     let (store, pin) = pin_history(handle, || false).await?;
     let hash = finish(&store, &mut || {
         let view = store.view_pinned(&pin);

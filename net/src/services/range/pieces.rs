@@ -3,6 +3,7 @@
 use super::measure::MeasuredRange;
 use crate::budget::{Reservation, budget};
 use crate::grpc::{Allowance, Disconnected, MessageWriter, Responder, Status, check_length};
+use crate::planted::{Bug, is_planted};
 use crate::services::encode;
 use crate::services::pinned_read::PinnedRead;
 use bytes::Bytes;
@@ -37,7 +38,7 @@ pub(super) async fn respond(
     read: &PinnedRead,
     segments: Vec<Segment<'_>>,
     mut sort_reservation: Option<Reservation>,
-    responder: Responder,
+    mut responder: Responder,
 ) {
     let length = segments.iter().map(Segment::len).sum();
     if let Err(status) = check_length(length) {
@@ -57,6 +58,7 @@ pub(super) async fn respond(
     if parts.is_empty() {
         return responder.finish(Ok(encoded.into()));
     }
+    let _serving = is_planted(Bug::RequestNotParked).then(|| responder.take_charge());
     if let Err(status) = responder.park() {
         return responder.finish(Err(status));
     }

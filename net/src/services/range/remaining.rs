@@ -4,6 +4,7 @@
 //! proportion to the creates and deletes since then. The count at a given revision never changes, so each page caches the count for
 //! the next page: its own count minus the keys that it returned.
 
+use crate::planted::{Bug, is_planted};
 use reeve_engine::command::{RangeRequest, SortTarget};
 use reeve_engine::mvcc::RangeSummary;
 use std::cell::RefCell;
@@ -71,7 +72,7 @@ impl RemainingKeys {
             revision: super::measure::at_revision(*request, summary.revision).revision,
             key: [last_key, &[0]].concat(),
             range_end: request.range_end.to_vec(),
-            count: summary.count - request.limit,
+            count: summary.count - request.limit * i64::from(!is_planted(Bug::ListCountRepeated)),
         });
     }
 }

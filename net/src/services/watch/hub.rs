@@ -353,6 +353,7 @@ impl Hub {
     }
 
     fn progress(&self, id: i64, revision: i64) -> pb::WatchResponse {
+        let revision = revision - i64::from(is_planted(Bug::ProgressGoesBackwards));
         let header = Some(self.handle.header(revision));
         pb::WatchResponse {
             header,

@@ -8,6 +8,7 @@ use super::history::pin_history;
 use super::permit::Permit;
 use crate::grpc::{Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode};
 use crate::metrics::{DurationHistogram, observe};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_if_needed};
 use crate::sequencer::{SequencerHandle, StoreReader};
 use crate::services::downgrade;
@@ -173,6 +174,9 @@ impl Sender {
             self.digest.update(&blob);
             self.remaining = self.remaining.saturating_sub(length as u64);
             self.message(blob).await?;
+        }
+        if is_planted(Bug::SnapshotRemainderLost) {
+            self.rest.clear();
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The phases of one run: start the cluster, run the clients under faults, let the cluster recover, and check the final state.
 
 use crate::checks::{User, ZONES};
-use crate::clients::{Client, auth, demanding, get_all, kv, leases, operator, put, watches};
+use crate::clients::{Client, auth, bulk, demanding, get_all, kv, leases, operator, put, watches};
 use crate::options::{Fault, SeedProperty};
 use crate::random::{chance, pick};
 use crate::report::{self, Check, fail};
@@ -148,6 +148,12 @@ fn start_clients(world: &Rc<World>) -> Vec<Task<()>> {
     }
     if workload.max_value_bytes > 100 && chance(25) {
         clients.push(spawn(demanding::send_burst(shared())));
+    }
+    if chance(if world.options.is_fault_free() { 60 } else { 5 }) {
+        clients.push(spawn(demanding::hoard_request_memory(shared())));
+    }
+    if chance(60) {
+        clients.push(spawn(bulk::run(shared())));
     }
     if workload.abandoned_watchers > 0 {
         clients.push(spawn(demanding::abandon_watchers(shared())));

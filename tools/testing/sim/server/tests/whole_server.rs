@@ -24,7 +24,7 @@ const COMMIT_SEEDS: u64 = 20;
 const SEEDS_PER_BUG: u64 = 200;
 
 /// Events that must occur in a thorough run, besides every kind of fault.
-const EXPECTED_EVENTS: [&str; 21] = [
+const EXPECTED_EVENTS: &[&str] = &[
     "KV responses checked",
     "abandoned watchers",
     "auth changes",
@@ -33,14 +33,20 @@ const EXPECTED_EVENTS: [&str; 21] = [
     "bursts",
     "compactions",
     "elections",
+    "hashes compared",
     "invalid tokens tried",
+    "large puts next to hoarding clients",
     "lease expiries checked",
     "leases renewed",
+    "leases with many keys",
+    "list pages",
     "locks checked",
     "members added",
+    "open-ended deletes",
     "progress notifications checked",
     "restores",
     "slow reads",
+    "snapshots checked",
     "stores replaced",
     "unread streams",
     "watch events checked",
@@ -91,7 +97,7 @@ fn guarantees_hold_on_the_fixed_seeds() {
         return;
     }
     let total = run_all(1..1 + SEEDS);
-    for what in FAULT_NAMES.iter().chain(&EXPECTED_EVENTS) {
+    for what in FAULT_NAMES.iter().chain(EXPECTED_EVENTS) {
         assert!(total.of(what) > 0, "never occurred: {what}");
     }
 }
@@ -190,6 +196,12 @@ planted! {
     read_index_skipped: Linearizability, [Latency];
     read_joins_sent_request: Linearizability, [Latency];
     old_store_kept: Linearizability | Watch, [Snapshots];
+    guarded_put_unconditional: Linearizability, [];
+    list_count_repeated: Linearizability, [ManyKeys];
+    hash_of_current_revision: Linearizability, [];
+    snapshot_remainder_lost: Linearizability, [];
+    progress_goes_backwards: Watch, [Watches];
+    request_not_parked: Availability, [NoFaults];
     lock_granted_early: Lock, [Locks];
     event_copied_per_watcher: Memory, [LargeValues];
     watchers_removed_at_once: Work, [ManyWatchers];

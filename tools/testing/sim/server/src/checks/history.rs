@@ -2,7 +2,7 @@
 
 use super::leases::Leases;
 use super::ledger::Ledger;
-use super::model::{describe, evaluate};
+use super::model::{branch, describe, evaluate, with_nested};
 use super::permissions::{Permissions, RequiredPermission, User, needs_of};
 use crate::report::{self, fail};
 use crate::scheduler::now;
@@ -41,9 +41,23 @@ pub(crate) struct History {
     in_doubt: Vec<(Invocation, TxnRequest)>,
 }
 
+/// The operations of all branches, including nested ones.
 fn requests(txn: &TxnRequest) -> impl Iterator<Item = &Request> {
-    let operations = txn.success.iter().chain(&txn.failure);
-    operations.flat_map(|operation| &operation.request)
+    let txns = with_nested(txn).into_iter();
+    txns.flat_map(|txn| branch(txn, true).chain(branch(txn, false)))
+}
+
+fn has_written(response: &Response) -> bool {
+    match response {
+        Response::ResponseRange(_) => false,
+        Response::ResponsePut(_) => true,
+        Response::ResponseDeleteRange(delete) => delete.deleted > 0,
+        Response::ResponseTxn(txn) => txn
+            .responses
+            .iter()
+            .flat_map(|one| &one.response)
+            .any(has_written),
+    }
 }
 
 fn is_serializable(txn: &TxnRequest) -> bool {
@@ -66,7 +80,15 @@ fn normalize(request: &Request, response: &mut Response) {
         }
         Response::ResponsePut(put) => put.header = None,
         Response::ResponseDeleteRange(delete) => delete.header = None,
-        Response::ResponseTxn(txn) => txn.header = None,
+        Response::ResponseTxn(txn) => {
+            txn.header = None;
+            if let Request::RequestTxn(nested) = request {
+                let responses = txn.responses.iter_mut().flat_map(|one| &mut one.response);
+                branch(nested, txn.succeeded)
+                    .zip(responses)
+                    .for_each(|(one, its)| normalize(one, its));
+            }
+        }
     }
 }
 
@@ -144,10 +166,7 @@ impl History {
         let ledger = &mut *self.ledger.borrow_mut();
         let responses = response.responses.into_iter();
         let mut responses: Vec<Response> = responses.flat_map(|one| one.response).collect();
-        let has_written = responses.iter().any(|response| match response {
-            Response::ResponseDeleteRange(delete) => delete.deleted > 0,
-            other => matches!(other, Response::ResponsePut(_)),
-        });
+        let has_written = responses.iter().any(has_written);
         let base = revision - i64::from(has_written);
         if revision > ledger.revision() {
             return Err("no member has applied that revision".to_owned());
@@ -163,9 +182,8 @@ impl History {
             }
         }
         let mut expected = evaluate(ledger, base, request);
-        let branch = [&request.failure, &request.success][usize::from(expected.succeeded)];
         for all in [&mut responses, &mut expected.responses] {
-            let requests = branch.iter().flat_map(|operation| &operation.request);
+            let requests = branch(request, expected.succeeded);
             requests.zip(all).for_each(|(one, its)| normalize(one, its));
         }
         if response.succeeded != expected.succeeded || responses != expected.responses {

@@ -18,6 +18,7 @@ const FIRST_REVISION: i64 = 1;
 pub(crate) fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
     match end {
         [] => key == start,
+        [0] => start <= key,
         _ => start <= key && key < end,
     }
 }
@@ -148,6 +149,7 @@ impl Ledger {
     pub(crate) fn range(&self, start: &[u8], end: &[u8], revision: i64) -> Vec<&KeyValue> {
         let upper = match end {
             [] => Bound::Included(start),
+            [0] => Bound::Unbounded,
             _ => Bound::Excluded(end),
         };
         let keys = self.keys.range::<[u8], _>((Bound::Included(start), upper));

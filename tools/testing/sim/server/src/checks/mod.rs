@@ -9,9 +9,11 @@ mod leases;
 mod ledger;
 mod model;
 mod permissions;
+mod snapshot;
 mod watcher;
 
 pub(crate) use history::{History, Invocation};
 pub(crate) use ledger::Ledger;
 pub(crate) use permissions::{ADMINISTER, Grant, READ, User, WRITE, ZONES};
+pub(crate) use snapshot::check_snapshot;
 pub(crate) use watcher::Watcher;

@@ -36,30 +36,55 @@ pub(super) fn evaluate(ledger: &Ledger, base: i64, request: &pb::TxnRequest) -> 
         changes: BTreeMap::new(),
         events: Vec::new(),
     };
-    let mut compares = request.compare.iter();
-    let succeeded = compares.all(|compare| transaction.holds(compare));
-    let branch = if succeeded {
-        &request.success
-    } else {
-        &request.failure
-    };
-    let requests = branch.iter().flat_map(|operation| &operation.request);
-    let responses = requests.map(|request| match request {
-        Request::RequestRange(range) => Response::ResponseRange(transaction.range(range)),
-        Request::RequestPut(put) => Response::ResponsePut(transaction.put(put)),
-        Request::RequestDeleteRange(delete) => {
-            Response::ResponseDeleteRange(transaction.delete(delete))
-        }
-        Request::RequestTxn(_) => unreachable!("clients must not send nested transactions"),
-    });
+    let (succeeded, responses) = transaction.run(request);
     Outcome {
         succeeded,
-        responses: responses.collect(),
+        responses,
         events: transaction.events,
     }
 }
 
+/// The operations of the branch that a transaction takes.
+pub(super) fn branch(request: &pb::TxnRequest, succeeded: bool) -> impl Iterator<Item = &Request> {
+    let operations = [&request.failure, &request.success][usize::from(succeeded)];
+    operations.iter().flat_map(|operation| &operation.request)
+}
+
+/// The transaction itself, and the transactions that are nested in either branch.
+pub(super) fn with_nested(request: &pb::TxnRequest) -> Vec<&pb::TxnRequest> {
+    let mut all = vec![request];
+    for operation in branch(request, true).chain(branch(request, false)) {
+        if let Request::RequestTxn(nested) = operation {
+            all.extend(with_nested(nested));
+        }
+    }
+    all
+}
+
 impl Transaction<'_> {
+    fn run(&mut self, request: &pb::TxnRequest) -> (bool, Vec<Response>) {
+        let succeeded = request.compare.iter().all(|compare| self.holds(compare));
+        let responses = branch(request, succeeded).map(|request| match request {
+            Request::RequestRange(range) => Response::ResponseRange(self.range(range)),
+            Request::RequestPut(put) => Response::ResponsePut(self.put(put)),
+            Request::RequestDeleteRange(delete) => {
+                Response::ResponseDeleteRange(self.delete(delete))
+            }
+            Request::RequestTxn(nested) => {
+                let (succeeded, responses) = self.run(nested);
+                let wrap = |response| pb::ResponseOp {
+                    response: Some(response),
+                };
+                Response::ResponseTxn(pb::TxnResponse {
+                    header: None,
+                    succeeded,
+                    responses: responses.into_iter().map(wrap).collect(),
+                })
+            }
+        });
+        (succeeded, responses.collect())
+    }
+
     /// The current key-values of a range, including the transaction's own changes.
     fn pairs(&self, start: &[u8], end: &[u8]) -> Vec<&KeyValue> {
         let mut pairs = self.ledger.range(start, end, self.base);
@@ -72,21 +97,16 @@ impl Transaction<'_> {
         pairs
     }
 
+    /// As in etcd, a nested compare sees the state before the outermost transaction.
     fn holds(&self, compare: &pb::Compare) -> bool {
-        let missing = KeyValue::default();
-        let pair = self.pairs(&compare.key, &[]).pop().unwrap_or(&missing);
-        let order = match &compare.target_union {
-            Some(TargetUnion::ModRevision(revision)) => pair.mod_revision.cmp(revision),
-            Some(TargetUnion::CreateRevision(revision)) => pair.create_revision.cmp(revision),
-            Some(TargetUnion::Version(version)) => pair.version.cmp(version),
-            other => unreachable!("unsupported compare target {other:?}"),
-        };
-        match compare.result() {
-            CompareResult::Equal => order.is_eq(),
-            CompareResult::NotEqual => order.is_ne(),
-            CompareResult::Greater => order.is_gt(),
-            CompareResult::Less => order.is_lt(),
+        let pairs = self
+            .ledger
+            .range(&compare.key, &compare.range_end, self.base);
+        if pairs.is_empty() {
+            let is_of_value = matches!(compare.target_union, Some(TargetUnion::Value(_)));
+            return !is_of_value && holds_for(compare, &KeyValue::default());
         }
+        pairs.into_iter().all(|pair| holds_for(compare, pair))
     }
 
     fn range(&self, request: &pb::RangeRequest) -> pb::RangeResponse {
@@ -127,8 +147,13 @@ impl Transaction<'_> {
             create_revision: before.map_or(revision, |pair| pair.create_revision),
             mod_revision: revision,
             version: before.map_or(1, |pair| pair.version + 1),
-            value: request.value.clone(),
-            lease: request.lease,
+            value: before
+                .filter(|_| request.ignore_value)
+                .map_or(&request.value, |pair| &pair.value)
+                .clone(),
+            lease: before
+                .filter(|_| request.ignore_lease)
+                .map_or(request.lease, |pair| pair.lease),
         };
         self.changes.insert(pair.key.clone(), Some(pair.clone()));
         self.events.push(Event {
@@ -162,6 +187,23 @@ impl Transaction<'_> {
             deleted: pairs.len() as i64,
             prev_kvs: if request.prev_kv { pairs } else { Vec::new() },
         }
+    }
+}
+
+fn holds_for(compare: &pb::Compare, pair: &KeyValue) -> bool {
+    let order = match &compare.target_union {
+        Some(TargetUnion::ModRevision(revision)) => pair.mod_revision.cmp(revision),
+        Some(TargetUnion::CreateRevision(revision)) => pair.create_revision.cmp(revision),
+        Some(TargetUnion::Version(version)) => pair.version.cmp(version),
+        Some(TargetUnion::Value(value)) => pair.value.cmp(value),
+        Some(TargetUnion::Lease(lease)) => pair.lease.cmp(lease),
+        None => unreachable!("clients must send an operand"),
+    };
+    match compare.result() {
+        CompareResult::Equal => order.is_eq(),
+        CompareResult::NotEqual => order.is_ne(),
+        CompareResult::Greater => order.is_gt(),
+        CompareResult::Less => order.is_lt(),
     }
 }
 

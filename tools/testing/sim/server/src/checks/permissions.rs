@@ -115,7 +115,8 @@ impl Permissions {
 /// Expands one permission on a key range into a requirement for each zone.
 pub(super) fn needs_of_range(start: &[u8], end: &[u8], permission: u8) -> Vec<RequiredPermission> {
     let last = match end {
-        [] => start[0],
+        // Only root sends open-ended ranges.
+        [] | [0] => start[0],
         [zone] => zone - 1,
         [zone, ..] => *zone,
     };
@@ -130,10 +131,13 @@ pub(super) fn needs_of(txn: &TxnRequest) -> Vec<RequiredPermission> {
             needs.extend(needs_of_range(start, end, permission));
         }
     };
-    for compare in &txn.compare {
-        add(&compare.key, &[], READ, true);
+    let txns = super::model::with_nested(txn);
+    for compare in txns.iter().flat_map(|txn| &txn.compare) {
+        add(&compare.key, &compare.range_end, READ, true);
     }
-    let operations = txn.success.iter().chain(&txn.failure);
+    let operations = txns
+        .iter()
+        .flat_map(|txn| txn.success.iter().chain(&txn.failure));
     for request in operations.flat_map(|operation| &operation.request) {
         match request {
             Request::RequestRange(range) => add(&range.key, &range.range_end, READ, true),
@@ -145,7 +149,7 @@ pub(super) fn needs_of(txn: &TxnRequest) -> Vec<RequiredPermission> {
                 add(&delete.key, &delete.range_end, WRITE, true);
                 add(&delete.key, &delete.range_end, READ, delete.prev_kv);
             }
-            Request::RequestTxn(_) => unreachable!("clients must not send nested transactions"),
+            Request::RequestTxn(_) => {}
         }
     }
     needs

@@ -103,6 +103,12 @@ impl Watcher {
                 Watch,
                 "progress at revision {revision}, which no member has applied"
             );
+        } else if revision + 1 < self.request.start_revision {
+            let seen = self.request.start_revision - 1;
+            fail!(
+                Watch,
+                "progress at revision {revision} after revision {seen}"
+            );
         } else if self.pending(&ledger, revision).next().is_some() {
             let missing = describe(self.pending(&ledger, revision));
             fail!(

@@ -109,6 +109,38 @@ async fn write_past_a_stalled_watcher(world: &Rc<World>) {
     let _ = watching.receive_for(&call, 3 * SECOND).await;
 }
 
+/// Sends reads with large requests on several connections, and reads none of the large responses. Another client's large put must
+/// still succeed.
+pub(crate) async fn hoard_request_memory(world: Rc<World>) {
+    sleep(between(0, world.options.duration / 2)).await;
+    let machine = world.random_machine();
+    let bystander = Client::new(&world, User::Root).on(&machine);
+    let large_put = |number, bytes| {
+        txn([Request::RequestPut(put_request(
+            key(ZONES[0], number),
+            value(&world, bytes),
+        ))])
+    };
+    // Together, these are too large to be sent in one piece.
+    for number in 7000..7016 {
+        bystander.execute(large_put(number, 20_000)).await;
+    }
+    let (start, end) = all_zones();
+    let request = range_request((start, [&end[..], &[0; 500_000]].concat().into()));
+    let mut unread = Vec::new();
+    for _ in 0..10 {
+        let client = slow_client(&world).on(&machine);
+        if let Ok(call) = client.open(kv_methods::RANGE).await {
+            call.send(&request, true);
+            unread.push((client, call));
+        }
+    }
+    sleep(SECOND).await;
+    if bystander.execute(large_put(7000, 50_000)).await.is_some() {
+        report::count("large puts next to hoarding clients");
+    }
+}
+
 /// Sends many large puts at once on one connection, as a Kubernetes API server does.
 pub(crate) async fn send_burst(world: Rc<World>) {
     sleep(between(0, world.options.duration / 2)).await;

@@ -81,7 +81,29 @@ impl Holder {
             let put = put_request(key, value(&self.client.world, 10));
             let request = Request::RequestPut(pb::PutRequest { lease, ..put });
             self.client.execute(txn([request])).await;
+            if chance(5) {
+                self.attach_many_keys(lease).await;
+            }
         }
+    }
+
+    /// Attaches hundreds of keys to a lease, as Kubernetes does with its events.
+    async fn attach_many_keys(&self, lease: i64) {
+        for first in (6000..6400).step_by(100) {
+            let put = |number| {
+                let put = put_request(key(ZONES[0], number), value(&self.client.world, 10));
+                Request::RequestPut(pb::PutRequest { lease, ..put })
+            };
+            if self
+                .client
+                .execute(txn((first..first + 100).map(put)))
+                .await
+                .is_none()
+            {
+                return;
+            }
+        }
+        report::count("leases with many keys");
     }
 
     /// Abandons or revokes random leases and grants replacements.

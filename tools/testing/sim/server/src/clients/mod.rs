@@ -1,6 +1,7 @@
 //! The simulated clients. They speak gRPC over HTTP/2 on the simulated network, and pass what they observe to the checks.
 
 pub(crate) mod auth;
+pub(crate) mod bulk;
 mod client;
 mod connection;
 pub(crate) mod demanding;

@@ -9,6 +9,7 @@ use reeve_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion
 use reeve_api::etcdserverpb::range_request::SortOrder;
 use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::{self as pb, TxnRequest};
+use reeve_api::mvccpb::KeyValue;
 use reeve_random::SplitMix64;
 use std::sync::LazyLock;
 
@@ -19,8 +20,30 @@ static RANDOM_BYTES: LazyLock<Vec<u8>> = LazyLock::new(|| {
     words.collect::<Vec<_>>().concat()
 });
 
+/// JSON-like bytes for values, which compress to about a fifth.
+static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut numbers = SplitMix64::new(2);
+    let field = |_| format!("\"name\":\"container-{:05}\",", numbers.draw() % 100_000);
+    (0..LARGE_VALUE_BYTES / 24)
+        .map(field)
+        .collect::<String>()
+        .into_bytes()
+});
+
+/// Keys sort by `number`. Those of the last zone have a long common prefix, and some of the middle zone are up to 4 KB long.
 pub(super) fn key(zone: u8, number: u64) -> Bytes {
-    format!("{}/{number:04}", char::from(zone)).into()
+    let prefix = if zone == ZONES[2] {
+        "directory/".repeat(7)
+    } else {
+        String::new()
+    };
+    let is_long = zone == ZONES[1] && number % 29 == 3;
+    let suffix = "x".repeat(if is_long {
+        900 + number as usize * 97 % 3100
+    } else {
+        0
+    });
+    format!("{}/{prefix}{number:04}{suffix}", char::from(zone)).into()
 }
 
 /// A key of the workload. Half of all requests go to a few hot keys.
@@ -58,10 +81,10 @@ fn few_keys(world: &World) -> (Bytes, Bytes) {
 /// A value of about `bytes` bytes that no other request has.
 pub(super) fn value(world: &World, bytes: usize) -> Bytes {
     let mut value = format!("{} ", world.unique_id()).into_bytes();
-    if chance(70) {
-        value.extend_from_slice(&RANDOM_BYTES[..bytes]);
-    } else {
-        value.extend_from_slice(&vec![0; bytes]);
+    match between(0, 9) {
+        0..=6 => value.extend_from_slice(&RANDOM_BYTES[..bytes]),
+        7 | 8 => value.extend_from_slice(&TEXT[..bytes]),
+        _ => value.extend_from_slice(&vec![0; bytes]),
     }
     value.into()
 }
@@ -162,6 +185,11 @@ fn random_compare(world: &World, key: Bytes) -> pb::Compare {
         (CompareTarget::Mod, TargetUnion::ModRevision(revision)),
         (CompareTarget::Create, TargetUnion::CreateRevision(0)),
         (CompareTarget::Version, TargetUnion::Version(2)),
+        (CompareTarget::Lease, TargetUnion::Lease(0)),
+        (
+            CompareTarget::Value,
+            TargetUnion::Value(current(world, &key).value),
+        ),
     ]);
     let results = [
         CompareResult::Equal,
@@ -169,20 +197,99 @@ fn random_compare(world: &World, key: Bytes) -> pb::Compare {
         CompareResult::Less,
         CompareResult::Greater,
     ];
+    let (key, range_end) = if chance(20) {
+        few_keys(world)
+    } else {
+        (key, Bytes::new())
+    };
     pb::Compare {
-        result: pick(&results).into(),
+        range_end,
+        ..compare(key, (target, pick(&results), value))
+    }
+}
+
+fn compare(
+    key: Bytes,
+    (target, result, operand): (CompareTarget, CompareResult, TargetUnion),
+) -> pb::Compare {
+    pb::Compare {
+        result: result.into(),
         target: target.into(),
         key,
         range_end: Bytes::new(),
-        target_union: Some(value),
+        target_union: Some(operand),
     }
+}
+
+/// The newest key-value of `key`, as a client's cache would have it, or an empty one.
+fn current(world: &World, key: &[u8]) -> KeyValue {
+    let history = world.history.borrow();
+    let ledger = history.ledger.borrow();
+    let pair = ledger.range(key, &[], ledger.revision()).pop();
+    pair.cloned().unwrap_or_default()
+}
+
+/// Kubernetes' create or update, for which the engine has a fast path. Some are sent with an outdated revision.
+fn guarded_put(world: &World, key: Bytes) -> TxnRequest {
+    let expected = current(world, &key).mod_revision + i64::from(chance(20));
+    let condition = (
+        CompareTarget::Mod,
+        CompareResult::Equal,
+        TargetUnion::ModRevision(expected),
+    );
+    let put = put_request(key.clone(), value(world, random::index(3000)));
+    let read = Request::RequestRange(range_request((key.clone(), Bytes::new())));
+    TxnRequest {
+        compare: vec![compare(key, condition)],
+        success: operations([Request::RequestPut(put)]),
+        failure: operations(chance(50).then_some(read)),
+    }
+}
+
+/// A put that keeps the value or the lease of a key, if the key exists.
+fn partial_put(world: &World, key: Bytes) -> TxnRequest {
+    let exists = (
+        CompareTarget::Version,
+        CompareResult::Greater,
+        TargetUnion::Version(0),
+    );
+    let ignore_value = chance(60);
+    let value = if ignore_value {
+        Bytes::new()
+    } else {
+        value(world, 10)
+    };
+    let put = pb::PutRequest {
+        ignore_value,
+        ignore_lease: !ignore_value || chance(50),
+        ..put_request(key.clone(), value)
+    };
+    TxnRequest {
+        compare: vec![compare(key, exists)],
+        ..txn([Request::RequestPut(put)])
+    }
+}
+
+/// A put, followed by a nested transaction whose compare must not see that put.
+fn nested_txn(world: &World) -> TxnRequest {
+    let (outer, inner) = (key(ZONES[0], between(0, 1)), key(ZONES[2], between(0, 1)));
+    let read = || Request::RequestRange(random_read(world));
+    let nested = TxnRequest {
+        compare: vec![random_compare(world, outer.clone())],
+        success: operations([random_put(world, inner, 100), read()]),
+        failure: operations([read()]),
+    };
+    txn([random_put(world, outer, 100), Request::RequestTxn(nested)])
 }
 
 /// A request of the mixed workload.
 pub(super) fn random_request(world: &World) -> TxnRequest {
     let read = || Request::RequestRange(random_read(world));
     let key = random_key(world);
-    match between(0, 19) {
+    match between(0, 23) {
+        20 | 21 => guarded_put(world, key),
+        22 => partial_put(world, key),
+        23 => nested_txn(world),
         0..=6 => txn([random_put(
             world,
             key,
