@@ -32,6 +32,8 @@ mod leaderless;
 #[cfg(test)]
 mod leases;
 #[cfg(test)]
+mod list_append;
+#[cfg(test)]
 mod members;
 #[cfg(test)]
 mod membership;
@@ -41,6 +43,8 @@ mod network;
 mod peer_http;
 #[cfg(test)]
 mod peer_tls;
+#[cfg(test)]
+mod power_loss;
 #[cfg(test)]
 mod proxy;
 #[cfg(test)]

@@ -46,14 +46,14 @@ pub fn add(endpoint: &str, peer_port: u16, learner: bool) -> Member {
 }
 
 /// Removes a member through `endpoint`.
-fn remove(endpoint: &str, id: u64) {
+pub fn remove(endpoint: &str, id: u64) {
     let request = MemberRemoveRequest { id };
     let _: MemberRemoveResponse =
         retry_while_unhealthy("remove", endpoint, cluster_methods::MEMBER_REMOVE, &request);
 }
 
 /// Promotes a learner as soon as it has caught up.
-fn promote(endpoint: &str, id: u64) {
+pub fn promote(endpoint: &str, id: u64) {
     let request = MemberPromoteRequest { id };
     let _: MemberPromoteResponse = retry_while_unhealthy(
         "promote",

@@ -1,0 +1,235 @@
+//! Power cuts under real members, on ext4 and XFS. The device loses or tears whatever was not flushed.
+//!
+//! After each cut, the members must start without any repair and hold every acknowledged write. `REEVE_POWER_CUTS` sets the number
+//! of cuts per test. The tests need root, FUSE, loop devices, `mkfs.ext4` and `mkfs.xfs`, and are skipped without them.
+
+mod device;
+mod disk;
+mod offline;
+mod writers;
+
+use std::sync::Arc;
+use std::thread;
+
+use bytes::Bytes;
+use prost::Message as _;
+use reeve_api::etcdserverpb::{CompactionRequest, kv_methods, maintenance_methods};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::only_for_reeve;
+use reeve_testing::random::Random;
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{notice, rounds, run, scheduler};
+
+use crate::members::{Cluster, Plan};
+use disk::{Disk, FileSystem};
+use writers::{Ledger, Writers};
+
+fn cuts() -> u64 {
+    rounds("REEVE_POWER_CUTS", 2, 4)
+}
+
+fn report(test: &str, cuts: u64, ledger: &Ledger) {
+    notice(&format!(
+        "{test}: {cuts} power cuts, {} acknowledged writes, none lost",
+        ledger.acknowledged()
+    ));
+}
+
+/// Compacts the history and defragments. The power may fail meanwhile, so errors are ignored.
+async fn defragment(endpoint: String) -> Option<()> {
+    let mut client = Client::try_connect(&endpoint, std::time::Duration::from_secs(5))
+        .await
+        .ok()?;
+    let revision = client.get(b"any").await.ok()?.header?.revision;
+    let compact = CompactionRequest {
+        revision,
+        physical: true,
+    };
+    client
+        .call_raw(kv_methods::COMPACT, compact.encode_to_vec().into())
+        .await
+        .ok()?;
+    client
+        .call_raw(maintenance_methods::DEFRAGMENT, Bytes::new())
+        .await
+        .ok()
+        .map(drop)
+}
+
+/// Starts a member, and cuts its power during one of the first flushes: in recovery, or while it creates its data directory.
+fn cut_during_startup(launch: Launch, disk: &mut Disk, random: &mut Random) {
+    disk.cut_after_flushes(random.below(25));
+    let mut server = launch.spawn();
+    disk.await_cut();
+    server.kill();
+    disk.power_on(random);
+}
+
+/// Cuts the power of a single member during writes, checkpoints, defragmentation and startup. Returns the first lost write.
+fn cut_a_single_member(
+    test: &str,
+    file_system: FileSystem,
+    flags: &[&str],
+    cuts: u64,
+) -> Option<Result<(), String>> {
+    let _permit = scheduler::shared();
+    let mut disk = Disk::new(test, file_system).filter(|_| only_for_reeve(test))?;
+    let (mut random, ledger) = (Random::with_logged_seed(test), Arc::<Ledger>::default());
+    let launch = Launch::under_test()
+        .data_dir(disk.data_dir())
+        .small_checkpoints();
+    let launch = flags
+        .iter()
+        .fold(launch, |launch, flag| launch.argument(*flag));
+    let mut server: Server = launch.clone().start();
+    disk.sync();
+    let mut done = 0;
+    while done < cuts {
+        let writers = Writers::start(&ledger, &[server.endpoint()]);
+        ledger.await_writes(20 + random.below(150));
+        let endpoint = server.endpoint();
+        let maintenance = random
+            .chance(40)
+            .then(|| thread::spawn(|| run(defragment(endpoint))));
+        if flags.is_empty() {
+            disk.cut_after_flushes(random.below(60));
+            disk.await_cut();
+        }
+        disk.cut();
+        server.kill();
+        drop(writers);
+        maintenance.map(|thread| thread.join().expect("the operator panicked"));
+        disk.power_on(&mut random);
+        done += 1;
+        let launch = launch
+            .clone()
+            .io(["uring", "epoll"][random.below(2) as usize]);
+        if random.chance(30) {
+            cut_during_startup(launch.clone(), &mut disk, &mut random);
+            done += 1;
+        }
+        server = launch.spawn();
+        if !server.wait_until_ready() {
+            return Some(Err(format!(
+                "no start after cut {done}:\n{}",
+                server.printed()
+            )));
+        }
+        if let Err(reason) = ledger.check(&server.endpoint()) {
+            return Some(Err(format!(
+                "after cut {done}: {reason}\n{}",
+                server.printed()
+            )));
+        }
+    }
+    report(test, done, &ledger);
+    Some(Ok(()))
+}
+
+#[test]
+fn a_single_member_on_ext4() {
+    let outcome = cut_a_single_member("a_single_member_on_ext4", FileSystem::Ext4, &[], cuts());
+    outcome
+        .transpose()
+        .unwrap_or_else(|reason| panic!("{reason}"));
+}
+
+#[test]
+fn a_single_member_on_xfs() {
+    let outcome = cut_a_single_member("a_single_member_on_xfs", FileSystem::Xfs, &[], cuts());
+    outcome
+        .transpose()
+        .unwrap_or_else(|reason| panic!("{reason}"));
+}
+
+/// Shows that the other tests can fail.
+#[test]
+fn a_member_without_fsync_loses_writes() {
+    let (test, flags) = ("a_member_without_fsync_loses_writes", ["--unsafe-no-fsync"]);
+    if let Some(outcome) = cut_a_single_member(test, FileSystem::Ext4, &flags, 20) {
+        let reason = outcome.expect_err("20 power cuts lost nothing");
+        notice(&format!(
+            "{test}: {}",
+            reason.lines().next().unwrap_or_default()
+        ));
+    }
+}
+
+/// Cuts the power of these members at once.
+fn cut_members(cluster: &mut Cluster, disks: &mut [Disk], members: &[usize], random: &mut Random) {
+    disks[members[0]].cut_after_flushes(random.below(30));
+    disks[members[0]].await_cut();
+    members.iter().for_each(|member| disks[*member].cut());
+    for member in members {
+        cluster.kill(*member);
+        disks[*member].power_on(random);
+    }
+}
+
+/// Cuts the power of all members, or of one member and then again while it installs a snapshot.
+#[test]
+fn a_cluster_on_both_file_systems() {
+    let test = "a_cluster_on_both_file_systems";
+    let _permit = scheduler::shared();
+    let kinds = [FileSystem::Ext4, FileSystem::Xfs, FileSystem::Xfs];
+    let disks: Option<Vec<Disk>> = kinds
+        .into_iter()
+        .map(|kind| Disk::new(test, kind))
+        .collect();
+    let Some(mut disks) = disks.filter(|_| only_for_reeve(test)) else {
+        return;
+    };
+    let (mut random, ledger) = (Random::with_logged_seed(test), Arc::<Ledger>::default());
+    let mut cluster = Plan::new(3).without_proxies().start_with(|member, launch| {
+        let launch = launch
+            .data_dir(disks[member].data_dir())
+            .small_checkpoints();
+        launch.argument("--snapshot-catchup-entries=10")
+    });
+    let (mut done, mut snapshots) = (0, 0);
+    for round in 0.. {
+        let writers = Writers::start(&ledger, &cluster.endpoints());
+        ledger.await_writes(30);
+        let member = random.below(3) as usize;
+        if round % 2 == 0 {
+            let members = [0, 1, 2].map(|offset| (member + offset) % 3);
+            cut_members(&mut cluster, &mut disks, &members, &mut random);
+            drop(writers);
+            (0..3).for_each(|member| cluster.respawn(member));
+        } else {
+            cut_members(&mut cluster, &mut disks, &[member], &mut random);
+            // These span several checkpoints, so the leader discards the entries that the member needs.
+            ledger.await_writes(500);
+            drop(writers);
+            run(defragment(cluster.members[(member + 1) % 3].endpoint()));
+            cluster.respawn(member);
+            cut_members(&mut cluster, &mut disks, &[member], &mut random);
+            cluster.respawn(member);
+            done += 1;
+        }
+        done += 1;
+        for member in 0..3 {
+            assert!(
+                cluster.members[member].wait_until_ready(),
+                "no start after cut {done}:\n{}",
+                cluster.printed()
+            );
+        }
+        cluster.await_caught_up();
+        for endpoint in cluster.endpoints() {
+            let outcome = ledger.check(&endpoint);
+            outcome.unwrap_or_else(|reason| {
+                panic!("after cut {done}: {reason}\n{}", cluster.printed())
+            });
+        }
+        let log = cluster.members[member].stderr.lines_so_far().concat();
+        snapshots += u64::from(log.contains("installed a snapshot"));
+        if done >= cuts() {
+            break;
+        }
+    }
+    report(test, done, &ledger);
+    notice(&format!(
+        "{test}: {snapshots} snapshots installed after a cut"
+    ));
+}
