@@ -1,6 +1,6 @@
 //! The output of `--help` and `--version`.
 
-use super::{ETCD_VERSION, REEVE_VERSION, table::SECTIONS};
+use super::{COMMIT, ETCD_VERSION, REEVE_VERSION, table::SECTIONS};
 use std::fmt::Write as _;
 
 /// The usage, also printed after a bad flag.
@@ -47,7 +47,7 @@ pub(super) fn flags() -> String {
 /// The output of `--version`. Tools parse the first four lines, so these keep etcd's format, including the lines about Go.
 pub(super) fn version() -> String {
     format!(
-        "etcd Version: {ETCD_VERSION}\nGit SHA: Not provided\nGo Version: none\nGo OS/Arch: {}/{}\nReeve Version: {REEVE_VERSION}\n",
+        "etcd Version: {ETCD_VERSION}\nGit SHA: {COMMIT}\nGo Version: none\nGo OS/Arch: {}/{}\nReeve Version: {REEVE_VERSION}\n",
         std::env::consts::OS,
         match std::env::consts::ARCH {
             "x86_64" => "amd64",

@@ -45,6 +45,9 @@ pub const CLUSTER_VERSION: &str = reeve_node::CLUSTER_VERSION;
 /// Reeve's own version.
 pub const REEVE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// The commit that this server was built from, or `unknown`.
+pub(crate) const COMMIT: &str = env!("REEVE_COMMIT");
+
 /// The maximum number of reactors (event loop threads). A request ID stores the reactor's index in one byte.
 pub(crate) const MAX_REACTORS: usize = 256;
 

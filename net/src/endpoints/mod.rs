@@ -244,6 +244,10 @@ impl Endpoints {
             "/metrics" => self.metrics(request).await,
             _ if self.options.only_observes => Response::not_found(),
             "/version" => self.version(request),
+            // Other clients get etcd's 404, which some probes expect.
+            "/" if self.console.is_some() && is_from_browser(request) => {
+                Response::empty(302).with("Location", "console/")
+            }
             "/debug/vars" => debug::vars(&*self.source, request).await,
             _ => Response::not_found(),
         }
@@ -311,6 +315,12 @@ fn accepts_gzip(accepted: &str) -> bool {
         let weight = weight.trim().strip_prefix("q=").map(str::parse::<f32>);
         name.trim().eq_ignore_ascii_case("gzip") && !matches!(weight, Some(Ok(0.0)))
     })
+}
+
+fn is_from_browser(request: &Request) -> bool {
+    request
+        .header("accept")
+        .is_some_and(|accepted| accepted.contains("text/html"))
 }
 
 impl Versions {

@@ -2,7 +2,7 @@
 
 use super::alarm;
 use crate::budget::budget;
-use crate::config::{CLUSTER_VERSION, ETCD_VERSION, REEVE_VERSION};
+use crate::config::{CLUSTER_VERSION, COMMIT, ETCD_VERSION, REEVE_VERSION};
 use crate::metrics::{self, Exposition, Kind};
 use crate::sequencer::{Published, SequencerHandle};
 use reeve_api::etcdserverpb::AlarmType;
@@ -100,6 +100,7 @@ fn member(published: &Published, own: u64, to: &mut Exposition) {
         ("etcd_server_version", "The etcd version that this server is compatible with.", "server_version", Some(ETCD_VERSION)),
         ("etcd_cluster_version", "The version that the cluster has agreed on.", "cluster_version", cluster_version),
         ("reeve_version", "The version of Reeve.", "version", Some(REEVE_VERSION)),
+        ("reeve_commit", "The commit that this server was built from.", "commit", Some(COMMIT)),
     ] {
         to.family(Kind::Gauge, name, help);
         if let Some(value) = value {

@@ -12,16 +12,18 @@ const GRPC_LATENCY: &str = "grpc_server_handling_seconds";
 const FSYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
 const KEYS: &str = "etcd_debugging_mvcc_keys_total";
 const REEVE_VERSION: &str = "reeve_version";
+const REEVE_COMMIT: &str = "reeve_commit";
 
 /// Filters a Reeve member's metrics down to the lines that the report and the findings use.
 #[must_use]
 pub fn needed_metrics(text: &str) -> String {
-    const NAMES: [&str; 7] = [
+    const NAMES: [&str; 8] = [
         REQUESTS_STARTED,
         LATENCY,
         FSYNC,
         KEYS,
         REEVE_VERSION,
+        REEVE_COMMIT,
         "etcd_server_leader_changes_seen_total",
         "process_start_time_seconds",
     ];
@@ -39,10 +41,13 @@ pub(crate) fn report(cluster: &ClusterState) -> Value {
 }
 
 fn member(cluster: &ClusterState, member: &Member) -> Value {
-    let version = member.metrics().and_then(|text| {
-        let (labels, _) = metrics::lines(text, REEVE_VERSION).next()?;
-        metrics::label(labels, "version")
-    });
+    let label = |metric, name| {
+        let (labels, _) = metrics::lines(member.metrics()?, metric).next()?;
+        metrics::label(labels, name)
+    };
+    let commit = label(REEVE_COMMIT, "commit").filter(|commit| *commit != "unknown");
+    let commit = commit.map_or(String::new(), |commit| format!("+{commit}"));
+    let version = label(REEVE_VERSION, "version").map(|version| format!("{version}{commit}"));
     let status = member.status.as_ref().ok().map(|status| {
         json!({
             "version": status.version,
