@@ -4,7 +4,8 @@ use reeve_net::bootstrap::{ClientOptions, rebuild_with};
 use reeve_net::config::{self, Config, ConfigError, Outcome};
 use reeve_net::start::{
     Member, OpenError, Opened, STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, bind_peers,
-    configure_allocator, fit_into_memory, lock_memory, open, reactor_count, run_proxy,
+    configure_allocator, fit_into_memory, lock_memory, open, reactor_count, repair_if_due,
+    restart_for_repair, run_proxy,
 };
 use reeve_net::{log, reactor};
 use std::collections::BTreeMap;
@@ -94,6 +95,7 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
         io,
         ..loaded.config.clone()
     };
+    let mut has_failed_repair = false;
     let outcome = match (chosen, rebuild) {
         (Ok(io), Some(client)) => match rebuild_with(&config(io), client) {
             Ok(done) => {
@@ -105,9 +107,20 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
             }
             Err(reason) => Err(format!("cannot rebuild this member: {reason}").into()),
         },
-        (Ok(io), None) => serve(&config(io)),
+        (Ok(io), None) => repair_if_due(&config(io))
+            .inspect_err(|_| has_failed_repair = true)
+            .and_then(|()| serve(&config(io))),
         (Err(error), _) => Err(error.into()),
     };
+    exit_code(outcome, loaded, has_failed_repair)
+}
+
+/// Ends the process, or replaces it with one that repairs the member.
+fn exit_code(
+    outcome: Result<i32, OpenError>,
+    loaded: &config::Loaded,
+    has_failed_repair: bool,
+) -> ExitCode {
     match outcome {
         Ok(STOP_REMOVED) => {
             log::flush();
@@ -119,6 +132,7 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
             ExitCode::FAILURE
         }
         Ok(STOP_CORRUPT) => {
+            restart_for_repair(&loaded.config);
             log::flush();
             ExitCode::from(DATA_ERROR)
         }
@@ -126,7 +140,15 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
             log::flush();
             reactor::end_by_signal(signal)
         }
-        Err(OpenError::NeedsRepair(reason)) => fail(&reason, ExitCode::from(DATA_ERROR)),
+        Err(OpenError::NeedsRepair(reason)) => {
+            let code = fail(&reason, ExitCode::from(DATA_ERROR));
+            // The data of a member whose repair has failed is unchanged, so another attempt would repeat forever.
+            if !has_failed_repair {
+                restart_for_repair(&loaded.config);
+            }
+            log::flush();
+            code
+        }
         Err(OpenError::Refused(reason)) => fail(&reason, ExitCode::FAILURE),
     }
 }
@@ -152,7 +174,11 @@ fn serve(config: &Config) -> Result<i32, OpenError> {
     } = open(config)?;
     let described = config.described();
     let fields = described.iter().map(|(name, value)| (*name, &**value));
-    let fields: Vec<(&str, &dyn log::LogValue)> = fields.collect();
+    let build: [(&str, &dyn log::LogValue); 2] = [
+        ("reeve-version", &config::REEVE_VERSION),
+        ("git-sha", &env!("REEVE_COMMIT")),
+    ];
+    let fields: Vec<(&str, &dyn log::LogValue)> = build.into_iter().chain(fields).collect();
     let caller = concat!(file!(), ":", line!());
     // Tools search the log for this exact message.
     log::write(log::Level::Info, caller, "starting an etcd server", &fields);

@@ -23,7 +23,9 @@ pub use record::RecordError;
 pub(crate) use command_format::command_format;
 pub(crate) use discovery::find_by_srv;
 pub(crate) use publication::{publish, request_promotion};
-pub(crate) use rebuild::{check_no_pending_rebuild, finish_interrupted};
+pub(crate) use rebuild::{
+    check_no_pending_rebuild, finish_interrupted, last_rebuild, rebuild_alone,
+};
 
 use crate::config::{ClusterState, Config, Url, urls_equivalent};
 use crate::storage::{FatalError, REBUILD, has_wal};

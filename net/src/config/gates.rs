@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeatureGates {
     given: BTreeMap<&'static str, bool>,
+    /// `--self-repair`.
+    pub(crate) self_repair: bool,
 }
 
 /// A feature's maturity in etcd. Alpha features are off by default, and beta features are on.

@@ -296,6 +296,7 @@ const FEATURES: &[Flag] = &[
 const REEVE: &[Flag] = &[
     Flag::new("reactors", "0", number!(reactors), "Number of reactor (event loop) threads. 0 means min(cores, max(2, memory / 64 MiB))."),
     Flag::new("io", "auto", text!(io, str::parse), "Disk I/O backend: 'uring' (io_uring), 'threads' (a thread pool; 'epoll' is an alias), or 'auto' (io_uring if available, otherwise the thread pool)."),
+    Flag::new("self-repair", "false", Kind::Bool(|config, value| config.feature_gates.self_repair = value), "If this member's data is corrupt or diverged, rebuild it from the other members, as 'reeve rebuild' does. The old files are kept. A member repairs itself at most once an hour."),
     Flag::new("import-etcd", "true", switch!(import_etcd), "If the data directory contains etcd's data, import it. If false, refuse to start on such a directory."),
     Flag::new("trace-puts", "false", switch!(trace_puts), "Log the median and p99 latency of each stage of a put, every 500 puts or 10 s. Only puts that overlap with no other put are measured, so use a single client."),
     Flag::new("compress-values", "true", switch!(compress_values), "Compress values of 768 bytes or more that are written through this member. If you disable this flag, values that Reeve compressed earlier remain readable."),

@@ -7,6 +7,7 @@ mod memory;
 mod notify;
 mod opening;
 mod proxy;
+mod self_repair;
 mod switch;
 mod waiting;
 
@@ -23,3 +24,4 @@ pub use member::Member;
 pub use memory::{configure_allocator, fit_into_memory, lock_memory};
 pub use opening::{OpenError, Opened, open};
 pub use proxy::run_proxy;
+pub use self_repair::{repair_if_due, restart_for_repair};

@@ -16,7 +16,7 @@ mod quarantine;
 
 pub use client_options::ClientOptions;
 
-pub(crate) use quarantine::{check_no_pending_rebuild, finish_interrupted};
+pub(crate) use quarantine::{check_no_pending_rebuild, finish_interrupted, last_rebuild};
 
 use super::joining::{JOIN_TIMEOUT, fetch, url_strings};
 use super::{Bootstrap, Rebuilt, discovery};
@@ -42,6 +42,19 @@ pub fn rebuild(config: &Config) -> Result<String, String> {
 /// # Errors
 /// As for [`rebuild`].
 pub fn rebuild_with(config: &Config, client: &ClientOptions) -> Result<String, String> {
+    rebuild_within(config, client, config.max_learners)
+}
+
+/// Like [`rebuild_with`], but refuses while another member is a learner, because that member may be being rebuilt.
+pub(crate) fn rebuild_alone(config: &Config, client: &ClientOptions) -> Result<String, String> {
+    rebuild_within(config, client, config.max_learners.min(1))
+}
+
+fn rebuild_within(
+    config: &Config,
+    client: &ClientOptions,
+    max_learners: u64,
+) -> Result<String, String> {
     let wal = Some(&*config.wal_dir).filter(|path| !path.as_os_str().is_empty());
     let data = config.data_directory();
     finish_interrupted(&data).map_err(|error| error.to_string())?;
@@ -71,7 +84,7 @@ pub fn rebuild_with(config: &Config, client: &ClientOptions) -> Result<String, S
         return Ok(summary.already_rebuilt_message(learner.id));
     }
     if unstarted_learner.is_none() {
-        check_learner_limit(&members, old, config.max_learners)?;
+        check_learner_limit(&members, old, max_learners)?;
     }
     let plan = Bootstrap {
         cluster: remote.id,

@@ -161,6 +161,18 @@ pub(super) fn is_mount_point(parent: &Path, path: &Path) -> io::Result<bool> {
     Ok(mount(parent, AtFlags::empty())? != mount(path, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
+/// When the newest quarantine in the data directory was made, if there is one.
+pub(crate) fn last_rebuild(data: &Path) -> Option<SystemTime> {
+    let prefix = format!("{MEMBER}.damaged-");
+    let names = std::fs::read_dir(data)
+        .ok()?
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let seconds = names
+        .filter_map(|name| name.strip_prefix(&prefix)?.parse().ok())
+        .max()?;
+    UNIX_EPOCH.checked_add(std::time::Duration::from_secs(seconds))
+}
+
 /// An unused name suffix for the old data.
 fn unused_suffix(data: &Path, wal: Option<&Path>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);

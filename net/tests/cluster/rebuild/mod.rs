@@ -3,6 +3,7 @@
 mod directories;
 mod reads;
 mod retries;
+mod self_repair;
 mod tls;
 
 use std::fs;

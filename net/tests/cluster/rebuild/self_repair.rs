@@ -1,0 +1,75 @@
+//! With `--self-repair`, a member rebuilds itself.
+
+use std::fs;
+use std::time::Duration;
+
+use reeve_testing::server::{EXIT_CORRUPT, Server};
+use reeve_testing::{programs, run, scheduler};
+
+use super::{KEYS, await_three_voters, hash, id_of, write};
+use crate::members::Plan;
+
+/// Stops the member and marks it as diverged, as the corruption check does.
+fn fence(server: &mut Server) {
+    server.terminate();
+    fs::write(
+        server.data_dir().join("member/reeve.fenced"),
+        "it differs\n",
+    )
+    .expect("failed to write the file");
+}
+
+fn quarantines(server: &Server) -> usize {
+    let entries = fs::read_dir(server.data_dir()).expect("failed to list the directory");
+    let names = entries.map(|entry| entry.expect("readdir failed").file_name());
+    names
+        .filter(|name| name.to_string_lossy().starts_with("member.damaged-"))
+        .count()
+}
+
+#[test]
+fn a_member_repairs_itself_once_the_others_have_a_quorum_but_not_twice_in_a_row() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("self_repair") {
+        return;
+    }
+    let mut cluster = Plan::new(3).start_with(|_, launch| launch.argument("--self-repair"));
+    let endpoints = cluster.endpoints();
+    run(write(&endpoints[0], 0));
+    let old_id = id_of(&cluster, 0, 2);
+    fence(&mut cluster.members[2]);
+    cluster.kill(1);
+
+    cluster.respawn(2);
+    let waits = |lines: &[String]| {
+        lines
+            .iter()
+            .any(|line| line.contains("cannot rebuild this member yet"))
+    };
+    assert!(
+        cluster.members[2]
+            .stderr
+            .wait(Duration::from_secs(120), waits),
+        "timed out: {}",
+        cluster.printed()
+    );
+    assert_eq!(quarantines(&cluster.members[2]), 0);
+
+    cluster.restart(1);
+    await_three_voters(&mut cluster, 0, old_id);
+    assert_eq!(quarantines(&cluster.members[2]), 1);
+    let revision = run(write(&endpoints[2], KEYS));
+    cluster.await_caught_up();
+    let expected = run(hash(&endpoints[0], revision));
+    assert!(expected.is_some() && run(hash(&endpoints[2], revision)) == expected);
+
+    fence(&mut cluster.members[2]);
+    let exit = cluster.members[2].launch().run_until_exit();
+    assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
+    assert!(
+        exit.stderr.contains("rebuilt less than an hour ago"),
+        "{}",
+        exit.stderr
+    );
+    assert_eq!(quarantines(&cluster.members[2]), 1);
+}
