@@ -1,4 +1,4 @@
-//! Deprecated aliases for renamed public items. Each module re-exports its own under the old path.
+//! Deprecated public items, mostly former names. Each module re-exports its own under the old path.
 #![allow(deprecated)]
 
 pub(crate) mod disk {
@@ -397,5 +397,88 @@ impl crate::disk::BufferPool {
     #[deprecated(note = "use `release`")]
     pub fn give_back(&mut self, buffer: crate::disk::AlignedBuffer) {
         self.release(buffer);
+    }
+}
+
+/// What remains of background deletes. Every delete now runs to its end before the next command starts.
+pub(crate) mod background_deletes {
+    use crate::apply::{Applied, Applier, ApplyTask};
+    use crate::btree::{Pinned, Store, View};
+    use crate::mvcc::{Digest, Events, WatchScan};
+    use crate::pages::Outcome;
+    use crate::rows::Budget;
+    use std::convert::Infallible;
+
+    /// The remaining work of a delete that ran in the background. No value of this type can be created.
+    #[deprecated(note = "call `ApplyTask::step` until the delete is done")]
+    #[derive(Debug)]
+    pub struct BackgroundDelete(Infallible);
+
+    #[allow(clippy::missing_errors_doc)]
+    impl BackgroundDelete {
+        /// Returns `None` and leaves the task with the caller.
+        pub fn begin(_: &mut Option<ApplyTask>, _: &mut Applier, _: &mut Store) -> Option<Self> {
+            None
+        }
+
+        /// The task of the command.
+        #[must_use]
+        pub fn task(&self) -> &ApplyTask {
+            match self.0 {}
+        }
+
+        /// The index of the command's entry.
+        #[must_use]
+        pub fn index(&self) -> u64 {
+            match self.0 {}
+        }
+
+        /// The main revision of the command.
+        #[must_use]
+        pub fn revision(&self) -> i64 {
+            match self.0 {}
+        }
+
+        /// Whether a later command may be applied now.
+        pub fn admits(&self, _: &Applier, _: &impl View, _command: &[u8]) -> Outcome<bool> {
+            match self.0 {}
+        }
+
+        /// Runs one slice.
+        pub fn step(
+            &mut self,
+            _: &mut Applier,
+            _: &mut Store,
+            _: &mut Budget,
+            _: &mut Events,
+            _on_digest: impl FnMut(u64, Digest),
+        ) -> Outcome<Option<Applied>> {
+            match self.0 {}
+        }
+    }
+
+    impl ApplyTask {
+        /// Has no effect.
+        #[deprecated(note = "only the budget ends a slice")]
+        pub fn yield_after_deleting(&mut self, _keys: u32) {}
+    }
+
+    impl Pinned {
+        /// Always true.
+        #[deprecated(note = "every root holds all changes of its revisions")]
+        #[must_use]
+        pub fn has_complete_history(&self) -> bool {
+            true
+        }
+    }
+
+    impl WatchScan<'_> {
+        /// Has no effect.
+        #[deprecated(note = "no view has a range tombstone")]
+        #[doc(hidden)]
+        #[must_use]
+        pub fn past_range_tombstone(self) -> Self {
+            self
+        }
     }
 }

@@ -7,7 +7,7 @@
 use reeve_engine::btree::{OpenedStore, Reader};
 use reeve_engine::disk::{Completion, Disk, FileDisk, Operation, OptionalFsync};
 use reeve_engine::wal::{Identity, Recovered};
-use reeve_node::{BackgroundDeleteOptions, NodeOptions, PageFiles};
+use reeve_node::{NodeOptions, PageFiles};
 use std::any::Any;
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
@@ -33,8 +33,12 @@ pub trait Host {
     fn memory_limit(&self) -> u64;
     /// The highest command format that the process can read.
     fn command_format(&self) -> u64;
-    /// How large deletes run in the background.
-    fn background_deletes(&self) -> BackgroundDeleteOptions;
+    /// Never called.
+    #[deprecated(note = "deletes are applied in log order")]
+    #[allow(deprecated)]
+    fn background_deletes(&self) -> reeve_node::BackgroundDeleteOptions {
+        reeve_node::BackgroundDeleteOptions::default()
+    }
     /// Ready with the signal number once the process has received a stop signal.
     fn poll_stop_signal(&self, context: &mut Context<'_>) -> Poll<i32>;
 

@@ -43,12 +43,9 @@ impl Deletes {
             self.deleted += i64::from(context.delete(key, None, previous)?);
             return Ok(Step::Done(()));
         }
-        self.delete_batches(
-            context.first_slice_keys,
-            context,
-            previous,
-            |batch, store| batch.gather(store, interval),
-        )
+        self.delete_batches(context, previous, |batch, store| {
+            batch.gather(store, interval)
+        })
     }
 
     /// Deletes the keys attached to a lease.
@@ -57,14 +54,13 @@ impl Deletes {
         lease: i64,
         context: &mut Context<'_, W>,
     ) -> Outcome<Step<()>> {
-        self.delete_batches(u32::MAX, context, None, |batch, store| {
+        self.delete_batches(context, None, |batch, store| {
             batch.gather_attached(store, lease)
         })
     }
 
     fn delete_batches<W: Writer>(
         &mut self,
-        first_slice_keys: u32,
         context: &mut Context<'_, W>,
         mut previous: Option<&mut KeyValues>,
         gather: impl Fn(&mut Batch, &W) -> Outcome<()>,
@@ -83,9 +79,6 @@ impl Deletes {
                 let existed = context.delete(key, Some(batched), previous.as_deref_mut())?;
                 self.deleted += i64::from(existed);
                 batch.next += 1;
-                if self.deleted == i64::from(first_slice_keys) {
-                    return Ok(Step::Yield);
-                }
             }
             batch.tombstones.write(context.store)?;
             if batch.is_last {

@@ -2,11 +2,9 @@
 //!
 //! Each command is a task that runs in slices, which are steps with a bounded amount of work. The node may do other work between
 //! slices. It must not publish the store's changes to readers in between, because readers must not see a partly applied command.
-//! Any slice may stop because a page is not in memory, and the next slice resumes the work. A large delete can become a
-//! [`BackgroundDelete`], which allows publishing.
+//! Any slice may stop because a page is not in memory, and the next slice resumes the work.
 
 mod auth;
-mod background;
 mod cluster;
 mod deletes;
 mod guarded_put;
@@ -25,7 +23,7 @@ use crate::command::{
 };
 use crate::lease::{self, LeaseRow};
 use crate::mvcc::{
-    BatchedDelete, Change, DigestInput, Events, KeyValues, NewValue, ReadPoint, ResponseBudget,
+    BatchedDelete, Change, Events, KeyValues, Mixer, NewValue, ReadPoint, ResponseBudget,
     ResponseMode, Revision, Scratch, State,
 };
 use crate::pages::Outcome;
@@ -37,7 +35,8 @@ use guarded_put::GuardedPut;
 use outcome::mix_outcome;
 use put::PutWork;
 
-pub use background::BackgroundDelete;
+#[allow(deprecated)]
+pub use crate::deprecated::background_deletes::BackgroundDelete;
 pub use outcome::Applied;
 use txn::TxnWork;
 
@@ -52,8 +51,6 @@ pub struct Applier {
     permission_cache: PermissionCache,
     /// Bytes of keys and values put since the last call of `take_put_bytes`.
     put_bytes: u64,
-    /// During a [`BackgroundDelete`], the entries that have overtaken it. The digest must receive them after the delete.
-    postponed_digests: Option<Vec<DigestInput>>,
 }
 
 impl Applier {
@@ -69,11 +66,10 @@ impl Applier {
             auth: AuthState::load(view)?,
             permission_cache: PermissionCache::default(),
             put_bytes: 0,
-            postponed_digests: None,
         })
     }
 
-    /// The state after the last finished command. Its digest is not current during a [`BackgroundDelete`].
+    /// The state after the last finished command.
     #[must_use]
     pub fn state(&self) -> State {
         self.state
@@ -104,17 +100,15 @@ impl Applier {
         );
         self.state.applied_index = index;
         self.state.applied_term = term;
-        let input = DigestInput {
-            index,
-            term,
-            revision: self.state.revision,
-            compacted: self.state.compacted,
-            changed: self.scratch.changed.take(),
-        };
-        match &mut self.postponed_digests {
-            Some(postponed) => postponed.push(input),
-            None => input.add_to(&mut self.state.digest),
-        }
+        let mut digest = Mixer::new(self.state.digest.value);
+        digest.numbers([
+            index.cast_signed(),
+            term.cast_signed(),
+            self.state.revision,
+            self.state.compacted,
+            self.scratch.changed.take().cast_signed(),
+        ]);
+        self.state.digest.value = digest.value();
     }
 
     /// Writes the state into the store. Call it after the last command of a batch, before the changes are published to readers.
@@ -145,7 +139,6 @@ pub(crate) struct Context<'a, W> {
     pub(crate) budget: &'a mut Budget,
     pub(crate) events: &'a mut Events,
     has_packed_values: bool,
-    first_slice_keys: u32,
 }
 
 impl<W: Writer> Context<'_, W> {
@@ -239,8 +232,6 @@ pub struct ApplyTask {
     /// Changes made so far; also the sub revision of the next one.
     changes: i64,
     has_packed_values: bool,
-    /// See [`ApplyTask::yield_after_deleting`].
-    first_slice_keys: u32,
 }
 
 #[derive(Debug)]
@@ -312,7 +303,6 @@ impl ApplyTask {
             authorization: Some(CommandAuthorization::default()),
             changes: 0,
             has_packed_values: has_packed_values(command),
-            first_slice_keys: u32::MAX,
         })
     }
 
@@ -332,11 +322,6 @@ impl ApplyTask {
     /// the first step.
     pub fn limit_response(&mut self, bytes: u64) {
         self.response.limit(bytes);
-    }
-
-    /// Ends a slice when a range delete has deleted this many keys, so that it can become a [`BackgroundDelete`].
-    pub fn yield_after_deleting(&mut self, keys: u32) {
-        self.first_slice_keys = keys;
     }
 
     /// Stops collecting a response, because no client waits for one on this member.
@@ -417,7 +402,6 @@ impl ApplyTask {
             budget,
             events,
             has_packed_values: self.has_packed_values,
-            first_slice_keys: self.first_slice_keys,
         };
         let command = &self.command;
         match &mut self.work {

@@ -2,7 +2,7 @@
 
 use super::deletes::Deletes;
 use super::{Applied, Context};
-use crate::command::{Body, Command, DeleteRange, Interval};
+use crate::command::{Body, Command, DeleteRange};
 use crate::mvcc::{FlatOperation, KeyValues, OperationResult, TxnProgress, TxnResult};
 use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
@@ -16,24 +16,6 @@ pub(super) struct TxnWork {
 }
 
 impl TxnWork {
-    /// Calls `read` with the range of the transaction's last operation, if that is a delete that has deleted some of its keys.
-    pub(super) fn with_final_delete<T>(
-        &self,
-        command: &[u8],
-        read: impl FnOnce(Interval<'_>) -> T,
-    ) -> Option<T> {
-        self.deletion
-            .as_ref()
-            .filter(|(deletes, _)| deletes.deleted() > 0)?;
-        let Body::Txn(txn) = Command::parse(command).ok()?.body else {
-            return None;
-        };
-        match self.progress.flatten(&txn).get(self.progress.next..)? {
-            [FlatOperation::DeleteRange(delete)] => Some(read(delete.interval())),
-            _ => None,
-        }
-    }
-
     /// `command` must hold a transaction that has already been parsed successfully.
     pub(super) fn step<W: Writer>(
         &mut self,

@@ -246,15 +246,6 @@ impl<V: View> Authorizer<'_, V> {
         let Some(key) = row.strip_prefix(&prefix[..]) else {
             return Ok(Ok(true));
         };
-        if let Some(tombstone) = self.view.range_tombstone()
-            && tombstone.contains(key)
-        {
-            let Some(end) = &tombstone.end else {
-                return Ok(Ok(true));
-            };
-            lease_key(id, end, resume);
-            return Ok(Ok(false));
-        }
         if let Err(refusal) = self.check_credentials() {
             return Ok(Err(refusal));
         }

@@ -13,7 +13,7 @@ use crate::pages::cell::{
 };
 use crate::pages::key_prefix::MovedCell;
 use crate::pages::node::Node;
-use crate::pages::{Outcome, Reference, TreeId};
+use crate::pages::{Outcome, Reference};
 
 /// A record to be inserted.
 #[derive(Clone, Copy, Debug)]
@@ -194,10 +194,7 @@ impl Editor<'_> {
                 leaf: path.steps[0].page,
                 index: index.wrapping_sub(1),
             };
-            // A background delete inserts its revisions before those of later commands, but still in ascending order.
-            let is_new_revision = found.is_err() && self.tree == TreeId::Revisions as u8;
-            let is_ascending =
-                is_new_revision || (appends && (path.is_rightmost || last == *self.last_insert));
+            let is_ascending = appends && (path.is_rightmost || last == *self.last_insert);
             let separator = &mut self.scratch.separator;
             left_count = Some(plan_split(&pages, &cells, is_ascending, separator)?);
             needed += path.top as u64 + 2;

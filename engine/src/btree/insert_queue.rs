@@ -90,20 +90,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// The separator after the leaf of a writable path, or `None` for the last leaf. A long separator is truncated, which can only
-    /// lower the bound.
-    fn leaf_end(&mut self, path: &TreePath) -> Option<Vec<u8>> {
-        path.steps[1..path.top + 1].iter().find_map(|step| {
-            let parent = self.edit(step.page);
-            let (node, next) = (parent.node(), step.index + 1);
-            (next < node.count())
-                .then(|| node.key(next).map_or(Vec::new(), |key| key.stored.to_vec()))
-        })
-    }
-
-    /// Moves queued records into the leaf of the last insertion, while they fit and either replace a record or extend the leaf.
+    /// Moves queued records into the leaf of the last insertion, while they fit and either replace a record or extend the tree.
     fn fill_leaf(&mut self, path: &TreePath, queue: &mut InsertQueue) {
-        let end = self.leaf_end(path);
         let mut leaf = NodeEdit::new(self.workspace.edit_tracked(path.steps[0].page));
         let (cell, mut added_live) = (&mut self.scratch.cell, 0);
         while let Some(record) = queue.front() {
@@ -116,9 +104,7 @@ impl Editor<'_> {
                 leaf.replace(index, key, cell, record.live);
                 added_live -= i64::from(was_live);
                 self.last_insert.index = index;
-            } else if end.as_deref().is_none_or(|end| record.key < end)
-                && can_append(&node, key, cell.len())
-            {
+            } else if path.is_rightmost && can_append(&node, key, cell.len()) {
                 self.last_insert.index = node.count();
                 leaf.insert(self.last_insert.index, key, cell, record.live);
             } else {

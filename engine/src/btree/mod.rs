@@ -47,7 +47,6 @@ pub use cursor::Cursor;
 pub use defragment::DefragmentTask;
 pub use insert_queue::InsertQueue;
 pub use inspect::{InspectedPage, TreeInspector, blocking_read};
-pub use range_tombstone::RangeTombstone;
 pub use reader::{Pinned, ReadView, Reader};
 pub use record::{Entry, Record};
 pub use scrub::Scrub;
@@ -57,6 +56,8 @@ pub use view::View;
 
 #[allow(deprecated)]
 pub use crate::deprecated::btree::{Census, patiently};
+#[allow(deprecated)]
+pub use range_tombstone::RangeTombstone;
 
 pub(crate) use crate::pages::key_prefix::KEY_PREFIX_LIMIT;
 pub(crate) use run::{RUN_LIMIT, blob_pages};

@@ -2,7 +2,6 @@
 //!
 //! Readers see a *root*: an immutable state of all trees that the writer has published. Roots are numbered by increasing *stamps*.
 
-use super::range_tombstone::RangeTombstone;
 use super::root::{Root, TreeRoot};
 use super::value_arena::ValueArena;
 use super::view::View;
@@ -140,11 +139,7 @@ impl Rooted for ReadView<'_> {
     }
 }
 
-impl View for ReadView<'_> {
-    fn range_tombstone(&self) -> Option<&RangeTombstone> {
-        self.root.range_tombstone.as_deref()
-    }
-}
+impl View for ReadView<'_> {}
 
 /// A published root that stays readable until this is dropped. It can be sent to another thread.
 #[derive(Debug)]
@@ -159,12 +154,6 @@ impl Pinned {
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.root.stamp
-    }
-
-    /// Whether the root holds all changes of its revisions, as a hash or a snapshot requires. See [`RangeTombstone`].
-    #[must_use]
-    pub fn has_complete_history(&self) -> bool {
-        self.root.range_tombstone.is_none()
     }
 
     /// The pin's ID, as in [`PinInfo`](crate::pages::PinInfo).

@@ -1,8 +1,6 @@
 //! The roots of the trees.
 
-use super::range_tombstone::RangeTombstone;
 use crate::pages::{PageNumber, Reference, TreeId};
-use std::sync::Arc;
 
 /// The root page of one tree. `reference.amount` is the tree's number of live records.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -32,7 +30,6 @@ pub(crate) struct Root {
     /// A packed (large and possibly compressed) value has been stored, so releases that cannot read such values must refuse the
     /// file.
     pub(crate) has_packed_values: bool,
-    pub(crate) range_tombstone: Option<Arc<RangeTombstone>>,
 }
 
 impl Root {

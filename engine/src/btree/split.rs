@@ -124,21 +124,11 @@ pub(crate) fn plan_split(
 
 fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
     let count = cells.count();
-    if is_ascending && cells.index == count - 1 {
+    if is_ascending {
         return count - 1;
     }
     let key_prefix = cells.node.key_prefix().len();
     let (total, capacity) = (cells.bytes() - key_prefix, CAPACITY - key_prefix);
-    if is_ascending {
-        // Move only the cells after the new one, so that the next keys are appended to this leaf.
-        let before: usize = (0..cells.index).map(|index| cells.cell_bytes(index)).sum();
-        if before + cells.cell_bytes(cells.index) <= capacity {
-            return cells.index + 1;
-        }
-        if total - before <= capacity {
-            return cells.index;
-        }
-    }
     let mut left = 0;
     let mut best = (usize::MAX, usize::MAX, 0);
     for index in 1..count {

@@ -6,7 +6,6 @@
 use super::editor::{Editor, LastInsert, Scratch};
 use super::insert::NewRecord;
 use super::insert_queue::InsertQueue;
-use super::range_tombstone::RangeTombstone;
 use super::reader::{Reader, Shared};
 use super::root::{Root, TreeRoot};
 use super::value_arena::ValueArena;
@@ -236,10 +235,6 @@ impl Store {
         self.root.has_packed_values = true;
     }
 
-    pub(crate) fn set_range_tombstone(&mut self, tombstone: Option<RangeTombstone>) {
-        self.root.range_tombstone = tombstone.map(Arc::new);
-    }
-
     /// Publishes the working root, which atomically makes all changes since the last call visible to readers. Costs about a
     /// microsecond. Each page is copied at most once between two calls.
     pub fn publish(&mut self) {
@@ -292,8 +287,4 @@ impl Rooted for Store {
     }
 }
 
-impl View for Store {
-    fn range_tombstone(&self) -> Option<&RangeTombstone> {
-        self.root.range_tombstone.as_deref()
-    }
-}
+impl View for Store {}

@@ -13,18 +13,14 @@ impl Store {
     /// Starts a checkpoint of the published state. `applied` is the index and term of its last Raft entry. The job can run on any
     /// thread or in steps, and must then be passed to [`Store::finish_write_out`].
     ///
-    /// Returns `None` if there is no file, a job is in progress, an earlier job has failed, or there are unpublished changes or a
-    /// [`RangeTombstone`](super::RangeTombstone).
+    /// Returns `None` if there is no file, a job is in progress, an earlier job has failed, or there are unpublished changes.
     #[must_use]
     pub fn begin_checkpoint(
         &mut self,
         applied: (u64, u64),
         plan: WritePlan,
     ) -> Option<CheckpointJob> {
-        if !self.workspace.can_write_out()
-            || !self.workspace.is_published()
-            || self.root.range_tombstone.is_some()
-        {
+        if !self.workspace.can_write_out() || !self.workspace.is_published() {
             return None;
         }
         let (applied_index, applied_term) = applied;

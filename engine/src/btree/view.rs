@@ -3,7 +3,6 @@
 use super::count;
 use super::cursor::Cursor;
 use super::descent::leaf;
-use super::range_tombstone::RangeTombstone;
 use super::record::Record;
 use super::root::TreeRoot;
 use super::search::{find, malformed};
@@ -34,8 +33,12 @@ pub(crate) mod sealed {
 /// working root, including unpublished changes). A method that fails has no effect. Returned data borrows from the view.
 #[allow(private_bounds)]
 pub trait View: sealed::Rooted {
-    /// The range of keys that is being deleted in the background, if any.
-    fn range_tombstone(&self) -> Option<&RangeTombstone>;
+    /// Always `None`.
+    #[deprecated(note = "a delete is fully stored before it becomes visible")]
+    #[allow(deprecated)]
+    fn range_tombstone(&self) -> Option<&super::range_tombstone::RangeTombstone> {
+        None
+    }
 
     /// The record under `key`.
     ///

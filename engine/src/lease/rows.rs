@@ -107,12 +107,7 @@ impl LeaseKeysTask {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            if !view
-                .range_tombstone()
-                .is_some_and(|tombstone| tombstone.contains(key))
-            {
-                sink(key);
-            }
+            sink(key);
             self.resume.clear();
             self.resume.extend_from_slice(row);
             self.resume.push(0);

@@ -69,7 +69,7 @@ impl Count {
         let since = Revision::new(spec.at + 1, 0).key();
         let changes = view.count_live(TreeId::Revisions, &since, None)?;
         let lookups = now.unsigned_abs().saturating_mul(CHANGES_PER_LOOKUP);
-        self.strategy = if lookups < changes || !can_undo_changes(view, spec) {
+        self.strategy = if lookups < changes {
             Strategy::Walk {
                 walk: Walk::default(),
                 found: 0,
@@ -100,7 +100,7 @@ impl Count {
         let Strategy::Walk { walk, found, .. } = &mut self.strategy else {
             return Ok(None);
         };
-        while walk.rows <= rows_limit || !can_undo_changes(view, spec) {
+        while walk.rows <= rows_limit {
             // Use small slices, so that `rows_limit` is checked regularly.
             let mut slice = Budget::new(budget.left().min(1024));
             let step = walk.step(view, spec, &mut slice, &mut |_, _, _| {
@@ -167,33 +167,14 @@ fn effect(spec: &WalkSpec<'_>, revision: Revision, record: Record<'_>) -> Outcom
     })
 }
 
-/// Whether every create and delete in the range since the revision to read is stored, so that it can be undone.
-fn can_undo_changes<V: View>(view: &V, spec: &WalkSpec<'_>) -> bool {
-    let (from, to) = bounds(&spec.interval);
-    view.range_tombstone().is_none_or(|tombstone| {
-        tombstone.revision <= spec.at || tombstone.intersect(from, to).is_none()
-    })
-}
-
 /// The number of keys in the range at the current revision.
 fn count_now<V: View>(view: &V, interval: &Interval<'_>) -> Outcome<i64> {
-    if interval.is_empty() {
-        return Ok(0);
-    }
-    let (from, to) = bounds(interval);
-    let mut count = view.count_live(TreeId::Keys, from, to)?;
-    if let Some(tombstone) = view.range_tombstone()
-        && let Some((from, to)) = tombstone.intersect(from, to)
-    {
-        count = count.saturating_sub(view.count_live(TreeId::Keys, from, to)?);
-    }
-    Ok(i64::try_from(count).unwrap_or(i64::MAX))
-}
-
-fn bounds<'a>(interval: &Interval<'a>) -> (&'a [u8], Option<&'a [u8]>) {
-    match *interval {
+    let (from, to) = match *interval {
+        Interval::Range(from, to) if from >= to => return Ok(0),
         Interval::Range(from, to) => (from, Some(to)),
         Interval::From(from) => (from, None),
         Interval::Key(_) => unreachable!("expected a key range, got a single key"),
-    }
+    };
+    let count = view.count_live(TreeId::Keys, from, to)?;
+    Ok(i64::try_from(count).unwrap_or(i64::MAX))
 }

@@ -18,31 +18,6 @@ pub struct Digest {
     pub value: u64,
 }
 
-/// What one applied entry adds to the digest.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct DigestInput {
-    pub(crate) index: u64,
-    pub(crate) term: u64,
-    pub(crate) revision: i64,
-    pub(crate) compacted: i64,
-    /// The hash of the entry's changes and result.
-    pub(crate) changed: u64,
-}
-
-impl DigestInput {
-    pub(crate) fn add_to(self, digest: &mut Digest) {
-        let mut mixer = Mixer::new(digest.value);
-        mixer.numbers([
-            self.index.cast_signed(),
-            self.term.cast_signed(),
-            self.revision,
-            self.compacted,
-            self.changed.cast_signed(),
-        ]);
-        digest.value = mixer.value();
-    }
-}
-
 /// An incremental hasher for the digest.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Mixer(u64);

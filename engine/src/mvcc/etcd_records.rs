@@ -53,19 +53,12 @@ impl EtcdRecordsTask {
     ///
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
-    ///
-    /// # Panics
-    /// If the view has a [range tombstone](View::range_tombstone).
     pub fn step<V: View>(
         &mut self,
         view: &V,
         budget: &mut Budget,
         sink: &mut dyn FnMut(EtcdRecord<'_>) -> bool,
     ) -> Outcome<Step<()>> {
-        assert!(
-            view.range_tombstone().is_none(),
-            "the history must be complete"
-        );
         let state = State::load(view)?;
         let superseded = &mut self.superseded;
         if !superseded.gather(view, &state, state.compacted, budget)? {

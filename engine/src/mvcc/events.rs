@@ -239,6 +239,7 @@ impl Events {
     }
 
     /// Drops the events, which leaves a gap, if they take more than `bytes` of memory.
+    #[deprecated(note = "a batch limits its own size")]
     pub fn discard_above(&mut self, bytes: usize) {
         if self.bytes.len() + size_of_val(&self.locations[..]) > bytes {
             self.clear();

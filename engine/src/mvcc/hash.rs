@@ -85,14 +85,7 @@ impl HashKvTask {
     ///
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
-    ///
-    /// # Panics
-    /// If the view has a [range tombstone](View::range_tombstone).
     pub fn step<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<KvHash>> {
-        assert!(
-            view.range_tombstone().is_none(),
-            "the history must be complete"
-        );
         let state = State::load(view)?;
         let at = match self.requested {
             0 => state.revision,
@@ -286,14 +279,7 @@ impl HashTask {
     ///
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
-    ///
-    /// # Panics
-    /// If the view has a [range tombstone](View::range_tombstone).
     pub fn step<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<(u32, i64)>> {
-        assert!(
-            view.range_tombstone().is_none(),
-            "the history must be complete"
-        );
         let state = State::load(view)?;
         let is_fully_compacted = CompactionProgress::load(view)?.finished >= state.compacted;
         let superseded = &mut self.superseded;

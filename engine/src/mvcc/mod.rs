@@ -77,7 +77,7 @@ pub use crate::deprecated::mvcc::{
 };
 
 pub(crate) use compact::DeadRowLookup;
-pub(crate) use digest::{DigestInput, Mixer};
+pub(crate) use digest::Mixer;
 pub(crate) use history::{ReadPoint, Version, common_key_row};
 pub(crate) use pieces::{append_whole, is_piece, whole_blob};
 pub(crate) use prefetch::with_blob_prefetch;

@@ -1,7 +1,7 @@
 //! Iterates over the keys of a range as of a revision. Such a *walk* runs in slices (bounded steps).
 
 use super::history::{ReadPoint, Version, current_version, decode_key_row, key_row, version_at};
-use crate::btree::{Cursor, Entry, RangeTombstone, TreeId, View};
+use crate::btree::{Cursor, Entry, TreeId, View};
 use crate::command::Interval;
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
@@ -81,15 +81,10 @@ impl Walk {
         }
         let mut cursor = view.cursor(TreeId::Keys);
         let mut entry = self.begin(&mut cursor, spec)?;
-        let tombstone = range_tombstone_at(view, spec.at);
         while let Some(current_entry) = entry {
             let key = current_entry.key()?;
             if is_past_range(spec, &key) {
                 break;
-            }
-            if let Some(tombstone) = tombstone.filter(|tombstone| tombstone.contains(&key)) {
-                entry = seek_past(&mut cursor, spec, tombstone)?;
-                continue;
             }
             if !budget.take() {
                 return Ok(Step::Yield);
@@ -118,12 +113,22 @@ impl Walk {
         spec: &WalkSpec<'_>,
     ) -> Outcome<Option<Entry<'v>>> {
         let first = match (self.started, spec.backward, spec.interval) {
-            (true, false, _) => at_or_after(cursor, spec, &self.resume)?,
+            (true, false, _) if spec.reads_current() => cursor.seek_live(&self.resume)?,
+            (true, false, _) => cursor.seek(&self.resume)?,
             (true, true, _) => at_or_before(cursor, spec, &self.resume)?,
-            (false, false, interval) => at_or_after(cursor, spec, interval.start())?,
+            (false, false, interval) if spec.reads_current() => {
+                cursor.seek_live(interval.start())?
+            }
+            (false, false, interval) => cursor.seek(interval.start())?,
             (false, true, Interval::From(_)) if spec.reads_current() => cursor.previous_live()?,
             (false, true, Interval::From(_)) => cursor.last()?,
-            (false, true, Interval::Range(_, to)) => before(cursor, spec, to)?,
+            (false, true, Interval::Range(_, to)) => {
+                // The range end is exclusive.
+                return match at_or_before(cursor, spec, to)? {
+                    Some(entry) if entry.key()? == to => advance(cursor, spec),
+                    entry => Ok(entry),
+                };
+            }
             (false, true, Interval::Key(key)) => at_or_before(cursor, spec, key)?,
         };
         match first {
@@ -140,50 +145,6 @@ fn advance<'v>(cursor: &mut Cursor<'v>, spec: &WalkSpec<'_>) -> Outcome<Option<E
         (true, false) => cursor.previous(),
         (false, true) => cursor.next_live(),
         (false, false) => cursor.next(),
-    }
-}
-
-/// The view's range tombstone, if it applies to a read at revision `at`.
-#[inline]
-pub(super) fn range_tombstone_at(view: &impl View, at: i64) -> Option<&RangeTombstone> {
-    view.range_tombstone()
-        .filter(|tombstone| tombstone.revision <= at)
-}
-
-/// Moves the cursor past the tombstone's range, in the direction of the walk.
-fn seek_past<'v>(
-    cursor: &mut Cursor<'v>,
-    spec: &WalkSpec<'_>,
-    tombstone: &RangeTombstone,
-) -> Outcome<Option<Entry<'v>>> {
-    match &tombstone.end {
-        _ if spec.backward => before(cursor, spec, &tombstone.start),
-        Some(end) => at_or_after(cursor, spec, end),
-        None => Ok(None),
-    }
-}
-
-fn at_or_after<'v>(
-    cursor: &mut Cursor<'v>,
-    spec: &WalkSpec<'_>,
-    key: &[u8],
-) -> Outcome<Option<Entry<'v>>> {
-    if spec.reads_current() {
-        cursor.seek_live(key)
-    } else {
-        cursor.seek(key)
-    }
-}
-
-/// Only for a backward walk.
-fn before<'v>(
-    cursor: &mut Cursor<'v>,
-    spec: &WalkSpec<'_>,
-    key: &[u8],
-) -> Outcome<Option<Entry<'v>>> {
-    match at_or_before(cursor, spec, key)? {
-        Some(entry) if entry.key()? == key => advance(cursor, spec),
-        entry => Ok(entry),
     }
 }
 
@@ -228,9 +189,6 @@ pub(crate) fn single_version<'v, V: View>(
     at: i64,
     point: ReadPoint,
 ) -> Outcome<Option<Version<'v>>> {
-    if range_tombstone_at(view, at).is_some_and(|tombstone| tombstone.contains(key)) {
-        return Ok(None);
-    }
     match key_row(view, key, point.compacted)? {
         None => Ok(None),
         Some(row) => version_at(view, key, &row, at, point.compacted),

@@ -17,7 +17,7 @@ use std::ops::ControlFlow;
 /// Reads the events of a key range between two main revisions, in order.
 ///
 /// Several watchers can share one scan whose range covers all of theirs. A scan runs in slices (bounded steps), and later slices
-/// may use newer views. A scan ends early, before the revision of a [range tombstone](View::range_tombstone).
+/// may use newer views.
 #[derive(Debug)]
 pub struct WatchScan<'r> {
     interval: Interval<'r>,
@@ -27,7 +27,6 @@ pub struct WatchScan<'r> {
     revisions: usize,
     newest: i64,
     message: Vec<u8>,
-    stops_at_range_tombstone: bool,
 }
 
 /// The consumer of a scan's events.
@@ -83,7 +82,6 @@ impl<'r> WatchScan<'r> {
             revisions: 0,
             newest: 0,
             message: Vec::new(),
-            stops_at_range_tombstone: true,
         }
     }
 
@@ -91,14 +89,6 @@ impl<'r> WatchScan<'r> {
     #[must_use]
     pub fn starting_at(mut self, revision: Revision) -> Self {
         self.next = revision;
-        self
-    }
-
-    /// Continues through the revision of a range tombstone, omitting the deletes that are not stored yet. For simulators.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn past_range_tombstone(mut self) -> Self {
-        self.stops_at_range_tombstone = false;
         self
     }
 
@@ -132,11 +122,7 @@ impl<'r> WatchScan<'r> {
                 compacted: state.compacted,
             }));
         }
-        let tombstone = view
-            .range_tombstone()
-            .filter(|_| self.stops_at_range_tombstone);
-        let last_complete = tombstone.map_or(state.revision, |tombstone| tombstone.revision - 1);
-        let last = self.last.min(last_complete);
+        let last = self.last.min(state.revision);
         let mut cursor = view.cursor(TreeId::Revisions);
         let mut entry = seek_change(&mut cursor, self.next)?;
         while let Some(current_entry) = entry {

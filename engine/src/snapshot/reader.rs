@@ -33,14 +33,7 @@ impl SnapshotReader {
     ///
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError). The records appended before the error remain part of the stream.
-    ///
-    /// # Panics
-    /// If the view has a [range tombstone](View::range_tombstone).
     pub fn step(&mut self, view: &impl View, limit: usize, into: &mut Vec<u8>) -> Outcome<bool> {
-        assert!(
-            view.range_tombstone().is_none(),
-            "the history must be complete"
-        );
         while let Some(&tree) = TreeId::ALL[..TreeId::SNAPSHOT_COUNT].get(self.tree) {
             let mut cursor = view.cursor(tree).for_full_scan();
             let mut entry = cursor.seek(&self.resume)?;

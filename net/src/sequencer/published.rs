@@ -56,10 +56,6 @@ pub(crate) struct Published {
     pub(crate) hashes: AtomicU32,
     /// The number of snapshots being streamed to clients.
     pub(crate) snapshots: AtomicU32,
-    /// The number of hashes and snapshots that wait for a background delete. No further one starts meanwhile.
-    pub(crate) history_waiters: AtomicU32,
-    /// The first revision whose watch events wait for a background delete, or 0.
-    first_delayed_revision: AtomicI64,
     /// Recent `HashKV` results.
     pub(crate) hash_cache: HashCache,
     /// The error that stopped the node, such as a disk failure or corruption.
@@ -121,8 +117,6 @@ impl Published {
             auth_outdated: AtomicBool::default(),
             hashes: AtomicU32::default(),
             snapshots: AtomicU32::default(),
-            history_waiters: AtomicU32::default(),
-            first_delayed_revision: AtomicI64::default(),
             hash_cache: HashCache::default(),
             failed: Mutex::default(),
         }
@@ -166,17 +160,6 @@ impl Published {
             .store(status.auth_outdated, Ordering::Release);
         self.linearizable
             .store(status.linearizable, Ordering::Release);
-    }
-
-    /// Call this after the turn's events are in the event ring, and before its replies are sent.
-    pub(crate) fn set_first_delayed_revision(&self, revision: Option<i64>) {
-        self.first_delayed_revision
-            .store(revision.unwrap_or(0), Ordering::Release);
-    }
-
-    /// The first revision whose watch events wait for a background delete, if any.
-    pub(crate) fn first_delayed_revision(&self) -> Option<i64> {
-        Some(self.first_delayed_revision.load(Ordering::Acquire)).filter(|revision| *revision != 0)
     }
 
     pub(crate) fn term(&self) -> u64 {

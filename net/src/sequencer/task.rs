@@ -25,14 +25,13 @@ use crate::reactor::{self, MailboxReceiver, MailboxSender, Priority, Signal, Wat
 use reeve_engine::auth::TokenChange;
 use reeve_engine::members::MemberRecord;
 use reeve_engine::pages::Corruption;
-use reeve_node::{BackgroundDeleteOptions, Node, NodeError, Turn};
+use reeve_node::{Node, NodeError, Turn};
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::os::fd::{AsFd, OwnedFd};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -323,8 +322,6 @@ impl Sequencer {
             self.propose_parked();
         }
         self.node.keep_events(self.events.is_watched());
-        self.node
-            .delete_in_background(self.background_delete_options());
         let now_ms = self.now_ms();
         self.node.turn(now_ms, &mut self.turn)?;
         self.wakeup.completions_collected();
@@ -364,17 +361,6 @@ impl Sequencer {
             self.turn.work_left = true;
         }
         Ok(())
-    }
-
-    fn background_delete_options(&self) -> Option<BackgroundDeleteOptions> {
-        if self.published.history_waiters.load(Ordering::Relaxed) > 0 {
-            return None;
-        }
-        #[cfg(feature = "simulation")]
-        if let Some(host) = crate::simulation::host() {
-            return Some(host.background_deletes());
-        }
-        Some(BackgroundDeleteOptions::default())
     }
 
     /// Applies this turn's changes to the simple tokens. Changes are ignored while the member catches up after a start:
@@ -454,8 +440,6 @@ impl Sequencer {
                 has_events = true;
             }
         }
-        self.published
-            .set_first_delayed_revision(self.node.first_delayed_revision());
         self.dispatch_reads();
         for answered in self.turn.answers.drain(..) {
             let sequence = answered.request.sequence;

@@ -1,7 +1,6 @@
 //! The Maintenance service: Status, Hash, HashKV and MoveLeader. The other methods have their own modules.
 
 mod defragment;
-mod history;
 mod permit;
 mod snapshot;
 
@@ -13,7 +12,6 @@ use crate::metrics::{DurationHistogram, observe};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_if_needed};
 use crate::sequencer::{SequencerHandle, StoreReader};
-use history::pin_history;
 use permit::Permit;
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
 use reeve_engine::mvcc::{Budget, HashKvTask, HashTask, KvHash, State, Step};
@@ -139,7 +137,8 @@ async fn hash(
     let _permit = permit_to_hash(&handle).await?;
     let started_at = Instant::now();
     let mut task = HashTask::new();
-    let (store, pin) = pin_history(&handle, || false).await?;
+    let store = handle.store();
+    let pin = store.pin();
     let (hash, revision) = finish(&store, &mut || {
         let view = store.view_pinned(&pin);
         view.map(|view| task.step(&view, &mut Budget::new(RECORDS_PER_SLICE)))
@@ -165,7 +164,8 @@ pub(super) async fn hash_up_to(handle: &SequencerHandle, revision: i64) -> Resul
     }
     let started_at = Instant::now();
     let mut task = HashKvTask::new(revision * i64::from(!is_planted(Bug::HashOfCurrentRevision)));
-    let (store, pin) = pin_history(handle, || false).await?;
+    let store = handle.store();
+    let pin = store.pin();
     let hash = finish(&store, &mut || {
         let view = store.view_pinned(&pin);
         view.map(|view| task.step(&view, &mut Budget::new(RECORDS_PER_SLICE)))

@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 
 use super::random::Random;
-use crate::btree::{InsertQueue, RangeTombstone, Record, Rooted, Store, TreeId, TreeRoot, View};
+use crate::btree::{InsertQueue, Record, Rooted, Store, TreeId, TreeRoot, View};
 use crate::pages::{Outcome, PageAccessError, Pages};
 use crate::rows::Writer;
 
@@ -61,10 +61,6 @@ impl<V: View> Rooted for FaultyView<'_, V> {
 }
 
 impl<V: View> View for FaultyView<'_, V> {
-    fn range_tombstone(&self) -> Option<&RangeTombstone> {
-        self.view.range_tombstone()
-    }
-
     fn get(&self, tree: TreeId, key: &[u8]) -> Outcome<Option<Record<'_>>> {
         self.faults.maybe_fault()?;
         self.view.get(tree, key)
@@ -105,10 +101,6 @@ impl Rooted for FaultyStore<'_> {
 }
 
 impl View for FaultyStore<'_> {
-    fn range_tombstone(&self) -> Option<&RangeTombstone> {
-        self.store.range_tombstone()
-    }
-
     fn get(&self, tree: TreeId, key: &[u8]) -> Outcome<Option<Record<'_>>> {
         self.faults.maybe_fault()?;
         self.store.get(tree, key)

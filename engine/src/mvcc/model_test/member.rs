@@ -1,9 +1,5 @@
 //! A test member: a store with methods to apply commands and run reads.
 
-mod overtaking;
-
-pub(super) use overtaking::Overtaking;
-
 use bytes::Bytes;
 
 use super::faults::{Faults, FaultyStore, FaultyView};

@@ -8,7 +8,6 @@
 //!
 //! `REEVE_MVCC_OPERATIONS` sets the number of operations and `REEVE_MVCC_SEED` the seed.
 
-mod background_deletes;
 mod faults;
 mod generate;
 mod member;

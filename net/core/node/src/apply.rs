@@ -2,16 +2,11 @@
 //!
 //! Entries are applied in order. The changes of a batch become visible together, when the store's root is published to readers, and
 //! only then are the batch's results returned. One entry, such as a delete of millions of keys, may take many turns (calls of
-//! `Node::turn`); no root is published until that entry is complete or has moved to the [`background`].
-
-mod background;
-
-pub use background::BackgroundDeleteOptions;
+//! `Node::turn`); no root is published until that entry is complete.
 
 use crate::measured::{AppliedCommands, Measurements, count_applied};
 use crate::recent_digests::RecentDigests;
 use crate::{NodeError, NodeOptions, prefetch};
-use background::RunningDelete;
 use bytes::Bytes;
 use reeve_engine::alarms::Alarm;
 use reeve_engine::apply::{Applied, Applier, ApplyTask};
@@ -58,14 +53,12 @@ pub(crate) struct Limits {
     pub(crate) force_next: bool,
     /// The time of the current turn.
     pub(crate) now_ms: u64,
-    /// Whether a large delete may move to the background.
-    pub(crate) background_deletes: Option<BackgroundDeleteOptions>,
 }
 
 /// Why applying has paused.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// Nothing is left to apply, or the next entry waits for the background delete.
+    /// Nothing is left to apply.
     Idle,
     /// The turn's work budget is used up, or finished entries should be published before a potentially slow entry starts.
     Budget,
@@ -111,9 +104,6 @@ pub(crate) struct Pipeline {
     current_command: Bytes,
     /// The time of the turn in which `current` started.
     current_since_ms: u64,
-    background: Option<Box<RunningDelete>>,
-    /// See [`Pipeline::take_delete_events`].
-    delete_events: Option<(i64, Events)>,
     /// The latest entry ran out of budget before it finished. Its results are published before the next entry starts. Otherwise a
     /// series of such entries could end every turn in the middle of an entry, and unpublished results would pile up.
     has_yielded: bool,
@@ -170,8 +160,6 @@ impl Pipeline {
             current: None,
             current_command: Bytes::new(),
             current_since_ms: 0,
-            background: None,
-            delete_events: None,
             has_yielded: false,
             long_entries: Vec::new(),
             applied: Vec::new(),
@@ -220,7 +208,7 @@ impl Pipeline {
 
     /// Whether there is nothing to apply.
     pub(crate) fn is_idle(&self) -> bool {
-        self.entries.is_empty() && !self.is_inside_entry()
+        self.entries.is_empty() && self.current.is_none()
     }
 
     /// Moves the counters into `measured`, or discards them if the host does not measure.
@@ -239,11 +227,6 @@ impl Pipeline {
     /// Takes the auth token changes since the last call.
     pub(crate) fn take_token_changes(&mut self) -> std::vec::Drain<'_, TokenChange> {
         self.token_changes.drain(..)
-    }
-
-    /// The last index whose digest is known. It is behind the applied index during a background delete.
-    pub(crate) fn digest_index(&self) -> u64 {
-        self.recent_digests.last_index()
     }
 
     /// The state digest at `index`, if that entry was applied recently.
@@ -269,17 +252,16 @@ impl Pipeline {
         self.entries.len()
     }
 
-    /// Drops all unpublished work, because a snapshot replaces it. A background delete stays unfinished until the store is replaced.
+    /// Drops all unpublished work, because a snapshot replaces it.
     pub(crate) fn abandon(&mut self) {
         self.entries.clear();
         self.current = None;
         self.unpublished.clear();
     }
 
-    /// Whether an entry is partly applied. While it is, the store must not be checkpointed, sent to a peer or modified by
-    /// anything else.
+    /// Whether an entry is partly applied. While it is, the store must not be published or modified by anything else.
     pub(crate) fn is_inside_entry(&self) -> bool {
-        self.current.is_some() || self.background.is_some()
+        self.current.is_some()
     }
 
     /// Applies entries until a limit is reached.
@@ -299,9 +281,6 @@ impl Pipeline {
                     // Publish the finished entries and respond before the next one starts.
                     return Ok(Pause::Budget);
                 }
-                if let Some(pause) = self.overtaking_pause(store, limits)? {
-                    return Ok(pause);
-                }
                 if let Some(pages) = self.lacks_free_pages(store, limits) {
                     return Ok(Pause::FreePages(pages));
                 }
@@ -316,7 +295,7 @@ impl Pipeline {
                         self.skip(&entry);
                     }
                     EntryKind::Command => {
-                        let task = self.task(&entry, limits)?;
+                        let task = self.task(&entry)?;
                         // No client waits for a lease expiry, so consecutive expiries are published together.
                         let is_expiry =
                             task.may_change_many_keys() && task.request() == RequestId::default();
@@ -376,14 +355,11 @@ impl Pipeline {
         }
     }
 
-    fn task(&self, entry: &Entry, limits: &Limits) -> Result<ApplyTask, NodeError> {
+    fn task(&self, entry: &Entry) -> Result<ApplyTask, NodeError> {
         let index = entry.index;
         let task = ApplyTask::new(index, entry.term, &entry.data, ResponseMode::Wanted);
         let mut task = task.map_err(|source| NodeError::Entry { index, source })?;
         task.limit_response(self.response_limit);
-        if let Some(options) = limits.background_deletes {
-            task.yield_after_deleting(options.keys_per_turn);
-        }
         // Only the process that proposed the command needs the response. Skip it if that was another member, or this member before
         // a restart.
         if task.request().member != self.nonce {
@@ -395,7 +371,7 @@ impl Pipeline {
     fn skip(&mut self, entry: &Entry) {
         self.applier.skip(entry.index, entry.term);
         self.follows_short_expiry = false;
-        self.note_digest();
+        self.recent_digests.note(&self.applier.state());
         self.dirty = true;
     }
 
@@ -411,7 +387,6 @@ impl Pipeline {
         let outcome = match task.step(&mut self.applier, store, &mut limits.budget, events) {
             Ok(Step::Yield) => {
                 self.has_yielded = true;
-                self.move_to_background(store, limits, events);
                 return Ok(Some(Pause::Budget));
             }
             Ok(Step::Done(applied)) => Ok(applied),
@@ -426,43 +401,18 @@ impl Pipeline {
             }
             Err(error) => return Pause::from_page_error(error).map(Some),
         };
-        let identity = (task.request(), task.name());
-        self.current = None;
-        self.note_digest();
-        let took_ms = limits.now_ms.saturating_sub(self.current_since_ms);
-        let command = std::mem::take(&mut self.current_command);
-        self.note_duration(&command, took_ms);
-        self.record_result(identity, outcome, took_ms)?;
-        Ok(None)
-    }
-
-    /// Records the digest after the last applied entry. A background delete records it later instead.
-    fn note_digest(&mut self) {
-        if self.background.is_none() {
-            let state = self.applier.state();
-            self.recent_digests.note(state.applied_index, state.digest);
-        }
-    }
-
-    fn note_duration(&mut self, command: &Bytes, took_ms: u64) {
-        if took_ms > 0 {
-            let command = command.clone();
-            self.long_entries.push(LongEntry { command, took_ms });
-        }
-    }
-
-    /// Records the result of a finished command, given its request ID and name.
-    #[inline]
-    fn record_result(
-        &mut self,
-        (request, name): (RequestId, &'static str),
-        outcome: Result<Applied, Refusal>,
-        took_ms: u64,
-    ) -> Result<(), NodeError> {
+        let request = task.request();
         // As in etcd, compacting an already compacted revision counts as a success.
         let is_success = matches!(outcome, Ok(_) | Err(Refusal::Compacted { .. }));
-        count_applied(&mut self.applied, name, is_success);
+        count_applied(&mut self.applied, task.name(), is_success);
+        self.recent_digests.note(&self.applier.state());
+        self.current = None;
         self.dirty = true;
+        let took_ms = limits.now_ms.saturating_sub(self.current_since_ms);
+        if took_ms > 0 {
+            let command = self.current_command.clone();
+            self.long_entries.push(LongEntry { command, took_ms });
+        }
         match &outcome {
             Ok(Applied::MemberAttributes(record)) => {
                 self.note_member(record.id, Some(record.clone()));
@@ -490,12 +440,12 @@ impl Pipeline {
                 took_ms,
             });
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Publishes the root if entries have finished and none is in progress. Returns what publishing has to wait for, if anything.
     pub(crate) fn publish(&mut self, store: &mut Store) -> Result<Option<Pause>, NodeError> {
-        if !self.dirty || self.current.is_some() {
+        if !self.dirty || self.is_inside_entry() {
             return Ok(None);
         }
         if let Err(error) = self.applier.save(store) {

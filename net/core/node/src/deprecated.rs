@@ -1,4 +1,4 @@
-//! The former names of renamed public items.
+//! Deprecated public items, mostly former names.
 
 #![allow(deprecated)]
 
@@ -102,5 +102,37 @@ impl crate::NodeError {
     #[must_use]
     pub fn from_stop(error: PageAccessError) -> Self {
         Self::from_page_error(error)
+    }
+}
+
+/// The settings of background deletes, which have been removed.
+#[deprecated(note = "deletes are applied in log order")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackgroundDeleteOptions {
+    /// Has no effect.
+    pub keys_per_turn: u32,
+    /// Has no effect.
+    pub pause_ms: u64,
+}
+
+impl Default for BackgroundDeleteOptions {
+    fn default() -> Self {
+        Self {
+            keys_per_turn: 1024,
+            pause_ms: 0,
+        }
+    }
+}
+
+impl<D: Disk> Node<D> {
+    /// Has no effect.
+    #[deprecated(note = "deletes are applied in log order")]
+    pub fn delete_in_background(&mut self, _options: Option<BackgroundDeleteOptions>) {}
+
+    /// Always `None`.
+    #[deprecated(note = "the events of a revision are published with it")]
+    #[must_use]
+    pub fn first_delayed_revision(&self) -> Option<i64> {
+        None
     }
 }

@@ -30,11 +30,12 @@ mod recent_digests;
 mod restored;
 mod writes;
 
-pub use apply::{BackgroundDeleteOptions, CommandResult, LongEntry};
+pub use apply::{CommandResult, LongEntry};
 pub use checkpoint_reason::CheckpointReason;
 #[allow(deprecated)]
 pub use deprecated::{
-    Answered, LeaseAnswer, LeaseQuestion, Measured, Parcel, ParcelError, TooManyQuestions,
+    Answered, BackgroundDeleteOptions, LeaseAnswer, LeaseQuestion, Measured, Parcel, ParcelError,
+    TooManyQuestions,
 };
 pub use error::NodeError;
 pub use measured::{AppliedCommands, Measurements, Transfer, TransferStep};

@@ -4,7 +4,7 @@ use reeve_engine::mvcc::{Digest, State};
 use std::collections::VecDeque;
 
 /// Number of digests kept. It exceeds the number of entries applied in one event loop iteration, so a pending digest request is
-/// answered before its index is evicted. The end of a background delete can add more at once; that check is then skipped.
+/// answered before its index is evicted.
 const CAPACITY: usize = 8192;
 
 /// A ring buffer of the most recent digests.
@@ -26,17 +26,12 @@ impl RecentDigests {
     }
 
     /// Records the digest after the next entry.
-    pub(crate) fn note(&mut self, index: u64, digest: Digest) {
+    pub(crate) fn note(&mut self, state: &State) {
         if self.values.len() == CAPACITY {
             self.values.pop_front();
         }
-        self.last_index = index;
-        self.values.push_back(digest.value);
-    }
-
-    /// The index of the newest digest.
-    pub(crate) fn last_index(&self) -> u64 {
-        self.last_index
+        self.last_index = state.applied_index;
+        self.values.push_back(state.digest.value);
     }
 
     /// The digest at `index`, if that entry was applied recently.
@@ -68,7 +63,7 @@ mod tests {
     fn only_recent_digests_are_kept() {
         let mut recent = RecentDigests::new(&state(5));
         let last = 5 + CAPACITY as u64;
-        (6..=last).for_each(|index| recent.note(index, state(index).digest));
+        (6..=last).for_each(|index| recent.note(&state(index)));
         let known = |index| recent.at(index).map(|digest| digest.value);
         assert_eq!(known(5), None);
         assert_eq!(known(6), Some(60));

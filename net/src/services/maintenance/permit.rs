@@ -11,7 +11,7 @@ use std::time::Duration;
 /// How often to check for a free permit.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Selects the counter of one kind of read, such as running hashes.
+/// Selects the counter of running hashes or that of running snapshots.
 pub(super) type Counter = fn(&Published) -> &AtomicU32;
 
 /// Permission to run one long read. Dropping it releases the permit.

@@ -8,7 +8,7 @@ use crate::planted::{Bug, is_planted};
 use crate::reactor::yield_if_needed;
 use crate::sequencer::Failure;
 use crate::services::pinned_read::PinnedRead;
-use reeve_engine::btree::{ReadView, View};
+use reeve_engine::btree::ReadView;
 use reeve_engine::command::{Interval, Refusal};
 use reeve_engine::mvcc::{Budget, Event, Observer, Revision, State, Step, WatchScan};
 use reeve_engine::pages::PageAccessError;
@@ -40,9 +40,15 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
         return false;
     };
     let read = Rc::new(PinnedRead::new(hub.handle()));
-    let Some(mut scan) = read.view(|view| begin_scan(view, &catch_up)) else {
-        return false;
-    };
+    let to = catch_up
+        .to
+        .min(catch_up.from.saturating_add(REVISIONS_PER_SCAN));
+    let mut scan = WatchScan::new(
+        Interval::From(&[]),
+        catch_up.from,
+        to,
+        MAX_REVISIONS_PER_RESPONSE,
+    );
     let mut deliveries = hub.deliveries();
     let mut compacted = 0;
     let next = loop {
@@ -98,24 +104,6 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
     };
     hub.finish_scan(&catch_up, scanned).await;
     true
-}
-
-/// Returns `None` while a background delete blocks the scan. The event batch that follows that delete wakes the hub.
-fn begin_scan(view: &ReadView<'_>, catch_up: &CatchUp) -> Option<WatchScan<'static>> {
-    let from = catch_up.from;
-    if view
-        .range_tombstone()
-        .is_some_and(|tombstone| tombstone.revision <= from)
-    {
-        return None;
-    }
-    let to = catch_up.to.min(from.saturating_add(REVISIONS_PER_SCAN));
-    Some(WatchScan::new(
-        Interval::From(&[]),
-        from,
-        to,
-        MAX_REVISIONS_PER_RESPONSE,
-    ))
 }
 
 /// Gathers the events of one slice of a scan.

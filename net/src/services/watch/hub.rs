@@ -75,9 +75,6 @@ struct HubState {
     /// The watchers of closed streams that have not been removed yet.
     closed: Vec<btree_map::IntoValues<i64, WatcherNumber>>,
     progress_requests: VecDeque<ProgressRequest>,
-    /// The streams that requested progress during a background delete, and the revision that each must reach. They do not wait
-    /// for the response, so that they can create and cancel watchers meanwhile.
-    delayed_progress: BTreeMap<u64, i64>,
     index: WatcherIndex,
     lagging: LaggingWatchers,
     /// The stream that comes first in the next scan.
@@ -143,7 +140,6 @@ impl Hub {
         let Some(stream) = state.streams.remove(&number) else {
             return;
         };
-        state.delayed_progress.remove(&number);
         adjust_gauge(Gauge::WatchStreams, -1);
         if is_planted(Bug::ClosedWatchersKept) {
             return;
@@ -193,10 +189,6 @@ impl Hub {
             return Ok(Creation::TooMany);
         }
         let current = self.register_watcher(state)?;
-        if let Some(revision) = state.delayed_progress.get_mut(&stream) {
-            // Progress must not be older than the revision that the new watcher is told.
-            *revision = current;
-        }
         let Some(open) = state.streams.get_mut(&stream) else {
             unreachable!("the stream must still be open");
         };
@@ -285,14 +277,6 @@ impl Hub {
     /// Responds to a progress request once the events that are now in the event ring have been delivered. So if a client requests
     /// progress after its write has completed, the reported revision includes that write.
     pub(super) async fn request_progress(&self, stream: u64) {
-        if let Some(delayed) = self.handle.published.first_delayed_revision() {
-            let revision = self.current_revision().unwrap_or(delayed);
-            self.state
-                .borrow_mut()
-                .delayed_progress
-                .insert(stream, revision);
-            return self.wakeup.raise();
-        }
         let response_sent = Rc::<Signal>::default();
         self.state
             .borrow_mut()
@@ -323,15 +307,6 @@ impl Hub {
             self.report_progress(state, request.stream);
             request.response_sent.raise();
         }
-        let mut delayed = std::mem::take(&mut state.delayed_progress);
-        delayed.retain(|&stream, &mut revision| {
-            let is_due = revision <= state.revision && !state.lagging.has_stream(stream);
-            if is_due {
-                self.report_progress(state, stream);
-            }
-            !is_due && !state.watchers.is_empty()
-        });
-        state.delayed_progress = delayed;
     }
 
     /// Sends a progress response if all watchers of the stream are live and have reached their start revisions.
@@ -400,7 +375,7 @@ impl Hub {
             };
             let is_quiet =
                 now.saturating_duration_since(watcher.last_sent) >= self.progress_interval;
-            // A watcher that was created during a background delete has been told a revision that the hub has not reached.
+            // A new watcher may have been told a revision that the hub has not reached.
             let is_ahead = watcher.next_revision > state.revision + 1;
             if is_quiet
                 && !is_ahead

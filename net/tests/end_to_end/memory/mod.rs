@@ -8,11 +8,11 @@
 //! | `REEVE_MEMORY_REACTORS` | the value of `--reactors` (default: 2) |
 //! | `REEVE_MEMORY_WAIT_MS` | fail if a bystander's put takes this long; otherwise the time is only printed |
 
-mod background_delete;
 mod elections;
 mod fixture;
 mod gateway;
 mod hold_and_wait;
+mod large_delete;
 mod ranges;
 mod requests;
 mod results;

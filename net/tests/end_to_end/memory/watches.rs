@@ -128,16 +128,20 @@ fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u
             prev_kv: false,
         };
         let mut client = fixture.client().await;
-        fixture.start_bystander(None);
         let started_at = Instant::now();
         // Deleting millions of keys can take longer than the request timeout. The delete is applied nevertheless.
         let deleted = client.call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete);
         if let Err(status) = deleted.await {
             assert_eq!(status.message(), "etcdserver: request timed out");
-            fixture.wait_for_metric("etcd_debugging_mvcc_keys_total", |keys| keys <= 1.0);
+            fixture.wait_for_metric("etcd_debugging_mvcc_keys_total", |keys| keys == 0.0);
         }
         let took = started_at.elapsed();
-        notice(&format!("deleting {keys} keys took {took:?}"));
+        notice(&format!(
+            "deleting {keys} keys blocked writes for up to {took:?}"
+        ));
+        // Writes are applied in order, so the bystander's put has to wait for the delete. It must not also wait for the delivery of
+        // the delete events.
+        fixture.start_bystander(None);
         client.put(&key(0), b"after").await.expect("put failed");
         // Only the first watchers are read, to limit the test's time. The events of the others stay pending in the server.
         let read = (MAX_EVENTS_READ / keys).clamp(2, streams) as usize;

@@ -304,9 +304,7 @@ impl<D: Disk> Node<D> {
 
     /// The number of free pages needed for `bytes` and all earlier reservations, if `min_free` pages must remain free.
     fn pages_needed(&self, bytes: u64, min_free: u64) -> u64 {
-        (self.admission.reserved.bytes + bytes).div_ceil(PAGE)
-            + self.pipeline.background_pages()
-            + min_free
+        (self.admission.reserved.bytes + bytes).div_ceil(PAGE) + min_free
     }
 
     /// Pages by which the file must grow to fit `demand`.
@@ -333,9 +331,6 @@ impl<D: Disk> Node<D> {
             // Contiguous free pages can be guaranteed only if no earlier proposal can still allocate them.
             if !self.admission.reservations.is_empty() {
                 self.admission.awaits_earlier_proposals = true;
-                return Err(ProposalRefusal::AwaitsRoom);
-            }
-            if self.pipeline.has_background_delete() {
                 return Err(ProposalRefusal::AwaitsRoom);
             }
             // Doubled for the same reason as in `shortfall`.
@@ -384,14 +379,6 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Grows the file until `pages` are free, unless the disk has ever been full.
-    pub(super) fn request_free_pages(&mut self, pages: u64) {
-        let shortfall = pages.saturating_sub(self.store.free_pages());
-        if !self.store.was_refused_space() && self.checkpoints.may_grow_by(shortfall) {
-            self.admission.requested_pages = self.admission.requested_pages.max(shortfall);
-        }
-    }
-
     /// Whether the next entry should wait for free pages from file growth or a checkpoint.
     pub(super) fn awaits_free_pages(&mut self) -> bool {
         if self.admission.next_entry_pages == 0 {
@@ -431,9 +418,6 @@ impl<D: Disk> Node<D> {
 
     /// Releases the reservations of applied entries.
     pub(super) fn release_reservations(&mut self, turn: &mut Turn) {
-        if self.pipeline.awaits_background_estimate() {
-            return;
-        }
         let applied = match self.raft.is_leader() {
             true => self.pipeline.applier().state().applied_index,
             // The remaining entries are now the next leader's responsibility.

@@ -491,6 +491,7 @@ impl<D: Disk> Node<D> {
     /// Starts a checkpoint if the state is consistent. If it is not, as in the middle of a very large entry, spills the dirty pages
     /// once they exceed the limit. Returns whether a job started.
     fn begin_write_out(&mut self) -> bool {
+        let options = &self.options.checkpoints;
         let plan = self.write_plan();
         let state = self.pipeline.applier().state();
         // A checkpoint may hold only entries that are durable in this member's WAL, because the replay after a restart continues
@@ -503,7 +504,7 @@ impl<D: Disk> Node<D> {
         let matches_previous = !self.has_changed_since_checkpoint();
         let job = if is_consistent {
             self.store.begin_checkpoint(applied, plan)
-        } else if self.store.dirty_bytes() >= self.spill_threshold() {
+        } else if self.store.dirty_bytes() >= options.dirty_limit {
             self.store.begin_spill(plan)
         } else {
             None

@@ -3,7 +3,6 @@
 mod admission;
 mod auth_state;
 mod auto_compaction;
-mod background_delete;
 mod checkpoint_options;
 mod checkpoints;
 mod corruption_check;
@@ -34,7 +33,7 @@ pub use step::StepRefusal;
 pub use turn::{PublishedRoot, Turn};
 pub use version::CLUSTER_VERSION;
 
-use crate::apply::{BackgroundDeleteOptions, Limits, Pause, Pipeline};
+use crate::apply::{Limits, Pause, Pipeline};
 use crate::forwarding::{DedupTable, Forwarding};
 use crate::prefetch::Prefetcher;
 use crate::reads::WaitingReads;
@@ -84,7 +83,6 @@ pub struct Node<D> {
     wal: Wal,
     store: Store,
     pipeline: Pipeline,
-    background_deletes: Option<BackgroundDeleteOptions>,
     lessor: Lessor,
     housekeeping: Housekeeping,
     prefetcher: Prefetcher,
@@ -160,7 +158,6 @@ impl<D: Disk> Node<D> {
             wal,
             store,
             pipeline,
-            background_deletes: None,
             lessor,
             housekeeping,
             prefetcher: Prefetcher::default(),
@@ -348,7 +345,11 @@ impl<D: Disk> Node<D> {
             // Respond to the finished entries. The remaining entries wait until pages have been written.
             self.publish(turn)?;
         } else if !self.waits_for_pages {
-            self.run_pipeline(now_ms, turn)?;
+            match self.run_pipeline(now_ms, turn)? {
+                Pause::Idle => {}
+                Pause::Budget => turn.work_left = true,
+                pause => self.wait(pause, turn),
+            }
             self.publish(turn)?;
         }
         turn.token_changes
@@ -382,17 +383,15 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    fn run_pipeline(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
+    fn run_pipeline(&mut self, now_ms: u64, turn: &mut Turn) -> Result<Pause, NodeError> {
         self.admission.lacks_space = false;
         if self.pipeline.is_idle() {
-            return Ok(());
+            return Ok(Pause::Idle);
         }
         let started_at = turn.measured.begin();
         let pause = self.apply_entries(now_ms, turn)?;
-        self.wait(pause, turn);
-        self.continue_background_delete(now_ms, turn)?;
         self.pipeline.report_counts(started_at, &mut turn.measured);
-        Ok(())
+        Ok(pause)
     }
 
     fn apply_entries(&mut self, now_ms: u64, turn: &mut Turn) -> Result<Pause, NodeError> {
@@ -407,7 +406,6 @@ impl<D: Disk> Node<D> {
             // If an entry was waiting for free pages, it now has them or no more can be provided, so it starts regardless.
             force_next: self.admission.take_next_entry_pages() > 0,
             now_ms,
-            background_deletes: self.background_delete_options(),
         };
         loop {
             let pause = self
@@ -459,15 +457,22 @@ impl<D: Disk> Node<D> {
         if let Some(pause) = self.pipeline.publish(&mut self.store)? {
             self.wait(pause, turn);
         }
-        if self.pipeline.is_dirty() || self.pipeline.has_background_delete() {
+        let revision = self.pipeline.applier().state().revision;
+        if self.pipeline.is_dirty() || revision == self.published_revision {
             return Ok(());
         }
-        if let Some((revision, mut events)) = self.pipeline.take_delete_events() {
-            turn.room_settled = true;
-            turn.add_published(&mut self.published_revision, revision, &mut events);
-        }
-        let revision = self.pipeline.applier().state().revision;
-        turn.add_published(&mut self.published_revision, revision, &mut self.events);
+        let after_revision = std::mem::replace(&mut self.published_revision, revision);
+        let events = if self.events.has_gap() {
+            self.events.clear();
+            None
+        } else {
+            Some(std::mem::take(&mut self.events))
+        };
+        turn.published.push(PublishedRoot {
+            after_revision,
+            revision,
+            events,
+        });
         Ok(())
     }
 
@@ -475,11 +480,8 @@ impl<D: Disk> Node<D> {
         match pause {
             Pause::Pages(faults) => {
                 self.prefetcher.activate();
-                // The background delete and a later entry can both miss pages in one turn.
-                if !std::mem::replace(&mut self.waits_for_pages, true) {
-                    turn.faults.clear();
-                }
-                turn.faults.extend(faults);
+                self.waits_for_pages = true;
+                turn.faults = faults;
             }
             // The file is grown at the end of the turn, and the completion triggers another turn.
             Pause::NoSpace => self.admission.lacks_space = true,
@@ -487,8 +489,7 @@ impl<D: Disk> Node<D> {
                 self.admission.next_entry_pages = pages;
                 turn.work_left = true;
             }
-            Pause::Budget => turn.work_left = true,
-            Pause::Idle | Pause::Configuration => {}
+            Pause::Idle | Pause::Budget | Pause::Configuration => {}
         }
     }
 }

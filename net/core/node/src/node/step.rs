@@ -181,10 +181,6 @@ impl<D: Disk> Node<D> {
     /// Reports forwarded requests that were lost in a leader change, so that the host proposes them again instead of letting their
     /// clients time out. Call it only after the results of all applied entries have been returned.
     pub(super) fn report_lost_requests(&mut self, turn: &mut Turn) {
-        if self.pipeline.has_background_delete() {
-            // The delete is applied but has no result yet, so it would look lost.
-            return;
-        }
         let applied_term = self.pipeline.applier().state().applied_term;
         let lost = self.forwarding.take_lost(applied_term);
         turn.room_settled |= !lost.is_empty();

@@ -78,29 +78,3 @@ pub struct Turn {
     /// Further counters and timings, which the host drains.
     pub measured: Measurements,
 }
-
-impl Turn {
-    /// Advances `published_revision` to `revision`, and takes the events in between.
-    pub(super) fn add_published(
-        &mut self,
-        published_revision: &mut i64,
-        revision: i64,
-        events: &mut Events,
-    ) {
-        let after_revision = std::mem::replace(published_revision, revision);
-        if after_revision == revision {
-            return;
-        }
-        let events = if events.has_gap() {
-            events.clear();
-            None
-        } else {
-            Some(std::mem::take(events))
-        };
-        self.published.push(PublishedRoot {
-            after_revision,
-            revision,
-            events,
-        });
-    }
-}

@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used)]
 
 mod admission;
-mod background_delete;
 mod cold_pages;
 mod compaction;
 mod defragmentation;
@@ -32,8 +31,8 @@ use reeve_engine::pages::{
 };
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_node::{
-    BackgroundDeleteOptions, CheckpointOptions, MemberRecord, Node, NodeOptions, Planted,
-    ProposalRefusal, SimulatedPageFiles, SnapshotOptions, Turn,
+    CheckpointOptions, MemberRecord, Node, NodeOptions, Planted, ProposalRefusal,
+    SimulatedPageFiles, SnapshotOptions, Turn,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -142,10 +141,7 @@ impl Member {
             range_bytes: 64 << 20,
             sizes: StoreOptions::default(),
         });
-        let mut started = Node::start(options, disk, log, opened, page_files).unwrap();
-        started
-            .node
-            .delete_in_background(Some(BackgroundDeleteOptions::default()));
+        let started = Node::start(options, disk, log, opened, page_files).unwrap();
         let turn = Turn::default();
         Member {
             node: started.node,

@@ -4,7 +4,6 @@
 //! reads. It is never written to disk, and only a few pieces of it are in memory at a time.
 
 use super::check_leader;
-use super::history::pin_history;
 use super::permit::Permit;
 use crate::grpc::{Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode};
 use crate::metrics::{DurationHistogram, observe};
@@ -66,8 +65,7 @@ async fn snapshot(
     let target = downgrade::target(&handle).await?;
     let version = target.and_then(|target| Version::parse(&target));
     let version = version.unwrap_or(Version::NEWEST);
-    let (store, pin) = pin_history(&handle, || sink.is_closed()).await?;
-    let mut source = Source { store, pin };
+    let mut source = Source::new(handle.store());
     let layout = source.measure(&sink, version).await?;
     let mut sender = Sender::new(sink, layout.bytes(), version);
     let (mut writer, mut contents) = (FileWriter::writing(layout), Contents::new(true, version));
@@ -98,6 +96,11 @@ struct Source {
 }
 
 impl Source {
+    fn new(store: Rc<StoreReader>) -> Self {
+        let pin = store.pin();
+        Source { store, pin }
+    }
+
     /// The first pass, which computes the file's layout from lengths only.
     async fn measure(&mut self, sink: &ResponseSink, version: Version) -> Result<Layout, Status> {
         let (mut writer, mut contents) = (FileWriter::measuring(), Contents::new(false, version));

@@ -4,7 +4,7 @@
 
 use crate::random::{chance, pick};
 use crate::scheduler::{MICROSECOND, MILLISECOND, SECOND};
-use reeve_node::{BackgroundDeleteOptions, Planted};
+use reeve_node::Planted;
 
 /// Declares the kinds of fault and their names in the summary.
 macro_rules! faults {
@@ -95,7 +95,6 @@ pub(crate) struct Storage {
     pub(crate) catchup_entries: u64,
     pub(crate) large_store_keys: u64,
     pub(crate) has_auto_compaction: bool,
-    pub(crate) background_deletes: BackgroundDeleteOptions,
 }
 
 /// The clients of a run.
@@ -210,7 +209,6 @@ impl Options {
                 catchup_entries: pick(&[0, 10, 100_000]),
                 large_store_keys: pick(&[10, u64::MAX]),
                 has_auto_compaction: chance(15),
-                background_deletes: BackgroundDeleteOptions::default(),
             },
             workload,
             faults,
@@ -218,14 +216,6 @@ impl Options {
             restores: chance(15),
             planted,
         }
-    }
-
-    /// Makes even small deletes run in the background, long enough for requests and faults to arrive meanwhile.
-    pub(crate) fn slow_down_deletes(&mut self) {
-        self.storage.background_deletes = BackgroundDeleteOptions {
-            keys_per_turn: 1 + (self.workload.keys_per_zone / 30) as u32,
-            pause_ms: 20,
-        };
     }
 
     pub(crate) fn has(&self, wanted: SeedProperty) -> bool {

@@ -97,11 +97,7 @@ impl Run {
         let planted = Planted::named(name).unwrap_or_default();
         planted.plant_in_engine();
         reeve_net::plant_bug(name);
-        let mut options = Options::draw(planted);
-        // Slow deletes reduce the traffic in which a planted bug could show.
-        if self.seed.is_multiple_of(2) && self.planted.is_none() {
-            options.slow_down_deletes();
-        }
+        let options = Options::draw(planted);
         report::log(format_args!("{options:?}"));
         let world = World::new(options);
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| simulate(&world))) {

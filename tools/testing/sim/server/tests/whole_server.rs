@@ -29,7 +29,6 @@ const EXPECTED_EVENTS: &[&str] = &[
     "abandoned watchers",
     "auth changes",
     "auth errors",
-    "background deletes",
     "bursts",
     "compactions",
     "elections",

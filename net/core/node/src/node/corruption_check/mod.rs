@@ -27,7 +27,7 @@ use crate::{NodeError, NodeMessage};
 use confirmation::Confirmation;
 use reeve_engine::command::ALARM_FORMAT;
 use reeve_engine::disk::Disk;
-use reeve_engine::mvcc::Digest;
+use reeve_engine::mvcc::{Digest, State};
 use reeve_raft::MemberId;
 use replies::RecentReplies;
 use std::collections::{BTreeMap, BTreeSet};
@@ -219,8 +219,8 @@ impl<D: Disk> Node<D> {
         if self.corruption_checks.pending_requests.is_empty() {
             return;
         }
-        let digest_index = self.pipeline.digest_index();
-        let ready = |index: &u64| *index <= digest_index;
+        let applied = self.pipeline.applier().state().applied_index;
+        let ready = |index: &u64| *index <= applied;
         let mut pending_requests = std::mem::take(&mut self.corruption_checks.pending_requests);
         for (from, index) in pending_requests.extract_if(.., |_, index| ready(index)) {
             // If the index is too old, there is no response. The next check uses a newer index.
@@ -240,13 +240,14 @@ impl<D: Disk> Node<D> {
         sent.or_else(|| self.pipeline.digest_at(index))
     }
 
-    /// Requests the digests of all other members at the index of this member's newest digest.
+    /// Requests the digests of all other members at the applied index.
     fn start_check(&mut self, turn: &mut Turn) {
         let own = self.options.member_id;
-        let index = self.pipeline.digest_index();
-        let Some(digest) = self.pipeline.digest_at(index) else {
-            unreachable!("the newest digest must be known");
-        };
+        let State {
+            applied_index: index,
+            digest,
+            ..
+        } = self.pipeline.applier().state();
         let request = DigestRequest { index }.encode();
         let before = turn.parcels.len();
         turn.parcels.extend(

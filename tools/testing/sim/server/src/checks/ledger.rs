@@ -5,7 +5,7 @@ use bytes::Bytes;
 use prost::Message;
 use reeve_api::mvccpb::event::EventType;
 use reeve_api::mvccpb::{Event, KeyValue};
-use reeve_engine::btree::{RangeTombstone, Reader, View};
+use reeve_engine::btree::Reader;
 use reeve_engine::command::Interval;
 use reeve_engine::mvcc::{Budget, State, Step, WatchScan};
 use std::collections::BTreeMap;
@@ -73,8 +73,7 @@ impl Ledger {
         if last <= self.revision() || self.is_frozen {
             return Ok(last);
         }
-        let mut scan = WatchScan::new(Interval::From(&[]), self.revision() + 1, last, usize::MAX)
-            .past_range_tombstone();
+        let mut scan = WatchScan::new(Interval::From(&[]), self.revision() + 1, last, usize::MAX);
         let mut messages = Vec::new();
         loop {
             let step = space.with_pages(|| {
@@ -88,42 +87,11 @@ impl Ledger {
                 Step::Yield => {}
             }
         }
-        let tombstone = reader.view().range_tombstone().cloned();
-        let mut tombstone = tombstone.filter(|tombstone| tombstone.revision > self.revision());
         for (revision, message) in messages {
-            if let Some(tombstone) = tombstone.take_if(|tombstone| tombstone.revision < revision) {
-                self.record_remaining_deletes(&tombstone)?;
-            }
             let event = Event::decode(message).map_err(|error| error.to_string())?;
             self.record(revision, event)?;
         }
-        if let Some(tombstone) = tombstone {
-            self.record_remaining_deletes(&tombstone)?;
-        }
         Ok(last)
-    }
-
-    /// Records the events that a background delete has not stored yet.
-    fn record_remaining_deletes(&mut self, tombstone: &RangeTombstone) -> Result<(), String> {
-        crate::report::count("background deletes");
-        let (end, revision) = (
-            tombstone.end.as_deref().unwrap_or(&[0xff]),
-            tombstone.revision,
-        );
-        let deletion = |pair: &KeyValue| Event {
-            r#type: EventType::Delete.into(),
-            kv: Some(KeyValue {
-                key: pair.key.clone(),
-                mod_revision: revision,
-                ..KeyValue::default()
-            }),
-            prev_kv: None,
-        };
-        let remaining = self.range(&tombstone.start, end, revision);
-        let events: Vec<Event> = remaining.into_iter().map(deletion).collect();
-        events
-            .into_iter()
-            .try_for_each(|event| self.record(revision, event))
     }
 
     fn record(&mut self, revision: i64, mut event: Event) -> Result<(), String> {

@@ -6,7 +6,7 @@ use crate::scheduler::{self, MICROSECOND};
 use reeve_engine::btree::Reader;
 use reeve_engine::wal::Identity;
 use reeve_net::simulation::{Host, SocketId, Storage};
-use reeve_node::{BackgroundDeleteOptions, NodeOptions};
+use reeve_node::NodeOptions;
 use reeve_sim_interpose::outside;
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -42,10 +42,6 @@ impl Host for Machine {
 
     fn command_format(&self) -> u64 {
         self.format.get()
-    }
-
-    fn background_deletes(&self) -> BackgroundDeleteOptions {
-        self.options().storage.background_deletes
     }
 
     fn poll_stop_signal(&self, context: &mut Context<'_>) -> Poll<i32> {
