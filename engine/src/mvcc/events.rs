@@ -17,11 +17,14 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::OnceLock;
 
-/// The events of a revision are dropped if they exceed this size. Watchers then read them from the store, a few at a time.
+/// The events of a revision are dropped if they take more memory than this. Watchers then read them from the store, a few at a time.
 const REVISION_BYTES_LIMIT: usize = 16 << 20;
 
 /// Limit on the total decompressed size of a batch's compressed values. Revisions that would exceed it are dropped.
 const DEFERRED_BYTES_LIMIT: usize = 16 << 20;
+
+/// A batch tracks its lowest and highest key once one of its revisions has this many events.
+const LARGE_REVISION_EVENTS: usize = 1024;
 
 /// The encoded field `type = DELETE` of `mvccpb.Event`. PUT is 0 and therefore omitted.
 const TYPE_DELETE: [u8; 2] = [1 << 3, 1];
@@ -189,6 +192,8 @@ pub struct Events {
     /// Total size of the compressed events after decompression.
     deferred_bytes: usize,
     decompressed: OnceLock<DecompressedEvents>,
+    /// See [`Events::key_bounds`].
+    key_bounds: Option<[Vec<u8>; 2]>,
 }
 
 /// The events with compressed values, re-encoded with their values decompressed.
@@ -236,6 +241,7 @@ impl Events {
         self.has_gap = false;
         self.deferred_bytes = 0;
         self.decompressed.take();
+        self.key_bounds = None;
     }
 
     /// Drops the events, which leaves a gap, if they take more than `bytes` of memory.
@@ -276,6 +282,15 @@ impl Events {
     pub fn omitted_revisions(&self) -> &[i64] {
         self.decompressed()
             .map_or(&self.oversized, |decompressed| &decompressed.omitted)
+    }
+
+    /// The lowest and the highest changed key, including those of omitted revisions. Known only if a revision is large. Watchers of
+    /// other keys can skip such a batch.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn key_bounds(&self) -> Option<(&[u8], &[u8])> {
+        let [lowest, highest] = self.key_bounds.as_ref()?;
+        Some((lowest, highest))
     }
 
     /// Total size of the messages with all values decompressed.
@@ -359,6 +374,9 @@ impl Events {
             return;
         }
         self.begin(revision.main);
+        if let Some(bounds) = &mut self.key_bounds {
+            widen(bounds, pair.key);
+        }
         if self.oversized.last() == Some(&revision.main) {
             return;
         }
@@ -384,15 +402,32 @@ impl Events {
             let frame = self.bytes.len() - start - bytes.len() + FIELD_HEAD_BYTES;
             self.deferred_bytes += frame + value.length();
         }
-        if self.bytes.len() - self.revision_start.bytes > REVISION_BYTES_LIMIT
-            || self.deferred_bytes > DEFERRED_BYTES_LIMIT
-        {
-            self.bytes.truncate(self.revision_start.bytes);
-            self.bytes.shrink_to(REVISION_BYTES_LIMIT);
-            self.locations.truncate(self.revision_start.locations);
-            self.locations.shrink_to(1024);
-            self.deferred_bytes = self.revision_start.deferred_bytes;
-            self.oversized.push(revision.main);
+        self.limit_revision(pair.key);
+    }
+
+    /// Drops the events of the current revision if they have become too large. `key` is that of the last event.
+    fn limit_revision(&mut self, key: &[u8]) {
+        let start = self.revision_start;
+        let locations = &self.locations[start.locations..];
+        // The location of a delete is larger than its message.
+        let bytes = self.bytes.len() - start.bytes + size_of_val(locations);
+        let is_oversized =
+            bytes > REVISION_BYTES_LIMIT || self.deferred_bytes > DEFERRED_BYTES_LIMIT;
+        if self.key_bounds.is_none() && (is_oversized || locations.len() >= LARGE_REVISION_EVENTS) {
+            let mut bounds = [key.to_vec(), key.to_vec()];
+            for location in &self.locations {
+                widen(&mut bounds, &self.bytes[location.key.clone()]);
+            }
+            self.key_bounds = Some(bounds);
+        }
+        if is_oversized {
+            // Free the memory too, because the owner of a batch counts only the remaining events.
+            self.bytes.truncate(start.bytes);
+            self.bytes.shrink_to_fit();
+            self.locations.truncate(start.locations);
+            self.locations.shrink_to_fit();
+            self.deferred_bytes = start.deferred_bytes;
+            self.oversized.push(start.main);
         }
     }
 
@@ -419,9 +454,37 @@ impl Events {
     }
 }
 
+/// Extends the bounds to include `key`.
+fn widen([lowest, highest]: &mut [Vec<u8>; 2], key: &[u8]) {
+    if key > &highest[..] {
+        key.clone_into(highest);
+    } else if key < &lowest[..] {
+        key.clone_into(lowest);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_delete_stays_within_the_limit_and_frees_its_memory() {
+        let mut events = Events::new();
+        events.delete(Revision::new(2, 0), b"earlier", None);
+        assert_eq!(events.key_bounds(), None);
+        for number in 0..300_000 {
+            let key = format!("k/{number:06}");
+            events.delete(Revision::new(3, number), key.as_bytes(), None);
+            let bytes = events.bytes.len() + size_of_val(&events.locations[..]);
+            assert!(bytes <= REVISION_BYTES_LIMIT + 1000, "{bytes} bytes");
+        }
+        assert_eq!((events.len(), events.omitted_revisions()), (1, &[3][..]));
+        assert!(events.bytes.capacity() + events.locations.capacity() < 1000);
+        assert_eq!(
+            events.key_bounds(),
+            Some((&b"earlier"[..], &b"k/299999"[..]))
+        );
+    }
 
     #[test]
     fn unrecorded_events_leave_a_gap() {

@@ -65,6 +65,11 @@ impl WatchedKeys {
         self.start().len() + self.end().map_or(0, <[u8]>::len)
     }
 
+    /// Whether any key from `lowest` to `highest`, inclusive, is watched.
+    pub(crate) fn overlaps(&self, (lowest, highest): (&[u8], &[u8])) -> bool {
+        self.contains(lowest) || (lowest..=highest).contains(&self.start())
+    }
+
     /// Whether the key is watched.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         match self {

@@ -16,7 +16,7 @@ use crate::services::watch::previous::{Prefetcher, read_previous};
 use crate::services::watch::response::{Head, event_length, put_event};
 use crate::services::watch::send_timer::SendTimer;
 use crate::services::watch::watcher::{WatchOptions, Watcher};
-use reeve_engine::mvcc::{Event, State};
+use reeve_engine::mvcc::{Event, Events, State};
 
 /// Batches that are taken from the ring at a time.
 const BATCHES_PER_READ: usize = 64;
@@ -70,16 +70,18 @@ impl Hub {
         }
         self.state.borrow_mut().delivering_revision = batch.revision;
         let has_gap = follows_loss || batch.after_revision > delivered;
-        let events = batch
-            .events
-            .as_ref()
-            .filter(|events| !has_gap && events.omitted_revisions().is_empty());
-        let Some(events) = events else {
+        let events = batch.events.as_ref().filter(|_| !has_gap);
+        // Watchers of other keys must not wait for a large revision, because a compaction could overtake them.
+        let bounds = events.and_then(Events::key_bounds);
+        let Some(events) = events.filter(|events| events.omitted_revisions().is_empty()) else {
             if is_planted(Bug::RingGapIgnored) {
                 return;
             }
-            return self.mark_all_lagging(delivered + 1).await;
+            return self.mark_all_lagging(delivered + 1, bounds).await;
         };
+        if bounds.is_some_and(|bounds| self.can_skip(events.len(), bounds)) {
+            return;
+        }
         // Each transaction is sent in its own message, as in etcd.
         let mut events = events.iter().peekable();
         while let Some(first) = events.next() {
@@ -93,9 +95,16 @@ impl Hub {
                 self.deliver_single(&first, scratch).await
             };
             if outcome.is_err() {
-                return self.mark_all_lagging(revision).await;
+                return self.mark_all_lagging(revision, bounds).await;
             }
         }
+    }
+
+    /// Whether no key within `bounds` is watched. False if checking that would cost more than looking up the `events`.
+    fn can_skip(&self, events: usize, bounds: (&[u8], &[u8])) -> bool {
+        let watchers = &self.state.borrow().watchers;
+        let mut watched = watchers.values().map(|watcher| &watcher.group.watched);
+        watchers.len() <= events && !watched.any(|keys| keys.overlaps(bounds))
     }
 
     /// Finds the watchers of an event, and reads its previous value if one of them wants that.
@@ -240,12 +249,17 @@ impl Hub {
         Ok(())
     }
 
-    /// Makes every live watcher catch up from the store, starting at `revision`.
-    async fn mark_all_lagging(&self, revision: i64) {
+    /// Makes every live watcher catch up from the store, starting at `revision`. If the batch's keys are known to be within
+    /// `bounds`, watchers of other keys stay live.
+    async fn mark_all_lagging(&self, revision: i64, bounds: Option<(&[u8], &[u8])>) {
         let numbers: Vec<WatcherNumber> = self.state.borrow().watchers.keys().copied().collect();
         for numbers in numbers.chunks(WATCHERS_PER_SLICE) {
             for &number in numbers {
-                self.state.borrow_mut().mark_lagging(number, revision);
+                let state = &mut *self.state.borrow_mut();
+                let watcher = state.watchers.get(&number).zip(bounds);
+                if watcher.is_none_or(|(watcher, bounds)| watcher.group.watched.overlaps(bounds)) {
+                    state.mark_lagging(number, revision);
+                }
             }
             yield_if_needed().await;
         }
