@@ -272,6 +272,15 @@ fn unknown_values_from_a_later_release_are_reported() {
     let unknown = |field, value| Err(CommandError::Unknown { field, value });
     assert_eq!(Command::parse(&later), unknown("Command.body", 200));
 
+    // Each kind is either unknown or decodes as a different command.
+    let (grant, revoke) = (encode(grant(5)), encode(revoke(5)));
+    let mut names = std::collections::BTreeSet::new();
+    for kind in 0..=u8::MAX {
+        if let Ok(command) = Command::parse(&with_byte_changed(&grant, &revoke, kind)) {
+            assert!(names.insert(command.body.name()), "kind {kind}");
+        }
+    }
+
     let put = |prev_kv| {
         Body::Put(Put {
             key: b"k",

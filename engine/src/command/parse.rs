@@ -112,42 +112,40 @@ pub fn has_packed_values(command: &[u8]) -> bool {
 
 fn read_body(root: Node<'_>) -> Result<Body<'_>, CommandError> {
     let member = root.byte(command::BODY_TYPE);
-    let unknown = CommandError::Unknown {
-        field: "Command.body",
-        value: member,
+    // The verifier skips the body of an unknown kind, so only the arm of a known kind may read it.
+    let body = || {
+        root.node(command::BODY)
+            .ok_or(unknown("Command.body", member))
     };
-    if !(command::PUT..=command::DOWNGRADE).contains(&member) {
-        return Err(unknown);
-    }
-    let node = root.node(command::BODY).ok_or(unknown)?;
     Ok(match member {
-        command::PUT => Body::Put(read_put(node)?),
-        command::DELETE_RANGE => Body::DeleteRange(read_delete_range(node)?),
-        command::TXN => Body::Txn(read_txn(node, 1)?),
-        command::COMPACT => Body::Compact(read_compact(node)?),
+        command::PUT => Body::Put(read_put(body()?)?),
+        command::DELETE_RANGE => Body::DeleteRange(read_delete_range(body()?)?),
+        command::TXN => Body::Txn(read_txn(body()?, 1)?),
+        command::COMPACT => Body::Compact(read_compact(body()?)?),
         command::LEASE_GRANT => Body::LeaseGrant(LeaseGrant {
-            id: node.signed(lease_grant::ID),
-            ttl: node.signed(lease_grant::TTL),
+            id: body()?.signed(lease_grant::ID),
+            ttl: body()?.signed(lease_grant::TTL),
         }),
         command::LEASE_REVOKE => Body::LeaseRevoke(LeaseRevoke {
-            id: node.signed(lease_revoke::ID),
-            expired_in_term: node.unsigned(lease_revoke::EXPIRED_IN_TERM),
+            id: body()?.signed(lease_revoke::ID),
+            expired_in_term: body()?.unsigned(lease_revoke::EXPIRED_IN_TERM),
         }),
         command::MEMBER_ATTRIBUTES => Body::MemberAttributes(MemberAttributes {
-            member: node.unsigned(member_attributes::MEMBER),
-            name: node.bytes(member_attributes::NAME),
-            client_urls: node.bytes(member_attributes::CLIENT_URLS),
-            format: node.unsigned(member_attributes::FORMAT),
+            member: body()?.unsigned(member_attributes::MEMBER),
+            name: body()?.bytes(member_attributes::NAME),
+            client_urls: body()?.bytes(member_attributes::CLIENT_URLS),
+            format: body()?.unsigned(member_attributes::FORMAT),
         }),
         command::CLUSTER_VERSION => Body::ClusterVersion(ClusterVersion {
-            version: node.bytes(cluster_version::VERSION),
-            format: node.unsigned(cluster_version::FORMAT),
+            version: body()?.bytes(cluster_version::VERSION),
+            format: body()?.unsigned(cluster_version::FORMAT),
         }),
-        command::ALARM => Body::Alarm(read_alarm(node)?),
-        command::AUTH => Body::Auth(auth::read(node)?),
-        _ => Body::Downgrade(Downgrade {
-            target: node.bytes(downgrade::TARGET),
+        command::ALARM => Body::Alarm(read_alarm(body()?)?),
+        command::AUTH => Body::Auth(auth::read(body()?)?),
+        command::DOWNGRADE => Body::Downgrade(Downgrade {
+            target: body()?.bytes(downgrade::TARGET),
         }),
+        _ => return Err(unknown("Command.body", member)),
     })
 }
 
@@ -285,22 +283,19 @@ fn read_operations<'a>(
 
 fn read_operation<'a>(node: impl Fields<'a>, depth: usize) -> Result<Operation<'a>, CommandError> {
     let member = node.union_member(operation::BODY_TYPE);
-    if member > operation::TXN {
-        return Err(unknown("Operation.body", member));
-    }
-    // The verifier skips the body of an empty union, so it must not be read.
-    if member == 0 {
-        return Ok(Operation::Unset);
-    }
-    let Some(body) = node.node(operation::BODY) else {
-        return Ok(Operation::Unset);
+    // The verifier skips the body of an empty union or an unknown kind, so only the arm of a known kind may read it.
+    let body = || node.node(operation::BODY);
+    let operation = match member {
+        0 => None,
+        operation::RANGE => body().map(|body| read_range(body).map(Operation::Range)),
+        operation::PUT => body().map(|body| read_put(body).map(Operation::Put)),
+        operation::DELETE_RANGE => {
+            body().map(|body| read_delete_range(body).map(Operation::DeleteRange))
+        }
+        operation::TXN => body().map(|body| read_txn(body, depth + 1).map(Operation::Txn)),
+        _ => return Err(unknown("Operation.body", member)),
     };
-    Ok(match member {
-        operation::RANGE => Operation::Range(read_range(body)?),
-        operation::PUT => Operation::Put(read_put(body)?),
-        operation::DELETE_RANGE => Operation::DeleteRange(read_delete_range(body)?),
-        _ => Operation::Txn(read_txn(body, depth + 1)?),
-    })
+    operation.unwrap_or(Ok(Operation::Unset))
 }
 
 fn read_compact(node: Node<'_>) -> Result<Compact, CommandError> {
