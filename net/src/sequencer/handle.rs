@@ -388,7 +388,7 @@ impl SequencerHandle {
     }
 
     /// Waits until this member's readers can see every auth change (users, roles, enabling or disabling auth) that was committed
-    /// before this call. Unlike [`linearizable`](Self::linearizable), it does not wait for a follower to apply unrelated entries. A
+    /// before this call. Unlike [`linearizable`](Self::linearizable), it does not wait for unrelated entries to be applied. A
     /// timeout produces the same errors as for a proposal.
     pub(crate) async fn confirm_auth_state(&self) -> Result<(), Failure> {
         self.published.check_serving()?;

@@ -93,6 +93,8 @@ pub(crate) enum LeaseQuery {
     Leader(Vec<LeaseRequest>),
     /// List the IDs of all leases on this member.
     List,
+    /// List the keys that committed but unapplied entries may attach to these leases.
+    PendingKeys(Vec<i64>),
 }
 
 /// A message from the sequencer to a reactor.
@@ -145,6 +147,8 @@ pub(crate) enum Reply {
     Lease(Vec<LeaseResponse>),
     /// The IDs of all leases.
     Leases(Vec<i64>),
+    /// The keys that may be about to be attached to leases, if they are known.
+    PendingKeys(Option<Vec<bytes::Bytes>>),
     /// The requested operation has started.
     Begun,
     /// A member's replication progress.

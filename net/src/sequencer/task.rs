@@ -267,6 +267,10 @@ impl Sequencer {
                         let ids = self.node.lessor().ids().collect();
                         self.reply(sequence, Ok(Reply::Leases(ids)));
                     }
+                    LeaseQuery::PendingKeys(leases) => {
+                        let keys = self.node.pending_lease_keys(&leases);
+                        self.reply(sequence, Ok(Reply::PendingKeys(keys)));
+                    }
                     LeaseQuery::Leader(batch) => self.lease_batches.add(sequence, batch, now),
                 },
                 Submission::ChangeMember(change) => {

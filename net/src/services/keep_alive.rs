@@ -13,6 +13,7 @@ use crate::sequencer::{Failure, LeaseQuery, Reply, SequencerHandle};
 use prost::Message;
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::auth::Need;
+use reeve_engine::command::Interval;
 use reeve_engine::mvcc::State;
 use reeve_node::{LeaseRequest, LeaseResponse};
 use std::collections::VecDeque;
@@ -148,14 +149,19 @@ async fn try_renew(
     context: &RequestContext,
     mut ids: Vec<i64>,
 ) -> Result<RenewedBatch, Status> {
-    handle.confirm_for_leases().await.map_err(leader_error)?;
+    handle.confirm_auth_state().await.map_err(leader_error)?;
     handle.require_user(context)?;
+    let is_allowed = is_certainly_allowed(handle, context, &ids).await;
+    if !is_allowed {
+        // Whether to refuse depends on the current keys of the leases.
+        handle.linearizable().await.map_err(leader_error)?;
+    }
     let mut renewed = RenewedBatch {
         // The header is built before the renewal, as in etcd.
         header: Some(header(handle).await?),
         ..RenewedBatch::default()
     };
-    if let Some((index, status)) = first_refused(handle, context, &ids).await {
+    if !is_allowed && let Some((index, status)) = first_refused(handle, context, &ids).await {
         ids.truncate(index);
         renewed.failure = Some(status);
     }
@@ -176,6 +182,31 @@ async fn try_renew(
         renewed.leases.push((id, ttl));
     }
     Ok(renewed)
+}
+
+/// Whether the caller may renew all the leases, whatever the effect of the entries that this member has yet to apply. This spares a
+/// renewal the wait for those entries. The auth state must have been confirmed.
+async fn is_certainly_allowed(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    ids: &[i64],
+) -> bool {
+    if !handle.published.auth().enabled {
+        return true;
+    }
+    // Check the pending keys first. Any that are applied meanwhile are then among the attached keys.
+    if !handle.published.reads_are_linearizable() {
+        let query = LeaseQuery::PendingKeys(ids.to_vec());
+        let Ok(Reply::PendingKeys(Some(keys))) = handle.query_leases(query).await else {
+            return false;
+        };
+        let needs = keys.iter().map(|key| Need::Write(Interval::Key(key)));
+        let needs: Vec<_> = needs.collect();
+        if handle.require(context, &needs).await.is_err() {
+            return false;
+        }
+    }
+    first_refused(handle, context, ids).await.is_none()
 }
 
 /// The position of the first lease that the caller may not renew, and the reason.

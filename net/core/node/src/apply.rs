@@ -100,8 +100,8 @@ fn check_format(members: &MemberTable, format: u64) -> Result<(), NodeError> {
 pub(crate) struct Pipeline {
     entries: VecDeque<Entry>,
     current: Option<ApplyTask>,
-    /// The command that `current` applies.
-    current_command: Bytes,
+    /// The entries that have started since the root was last published. `current` applies the last one.
+    started: Vec<Entry>,
     /// The time of the turn in which `current` started.
     current_since_ms: u64,
     /// The latest entry ran out of budget before it finished. Its results are published before the next entry starts. Otherwise a
@@ -158,7 +158,7 @@ impl Pipeline {
             applies_first_entry_twice: options.planted.applies_twice(),
             entries: VecDeque::new(),
             current: None,
-            current_command: Bytes::new(),
+            started: Vec::new(),
             current_since_ms: 0,
             has_yielded: false,
             long_entries: Vec::new(),
@@ -256,7 +256,18 @@ impl Pipeline {
     pub(crate) fn abandon(&mut self) {
         self.entries.clear();
         self.current = None;
+        self.started.clear();
         self.unpublished.clear();
+    }
+
+    /// The unpublished entries after `index`, whether they have started or not.
+    pub(crate) fn unpublished_after(&self, index: u64) -> impl Iterator<Item = &Entry> {
+        let is_earlier = |entry: &Entry| entry.index <= index;
+        let started = &self.started[self.started.partition_point(is_earlier)..];
+        let queued = self
+            .entries
+            .range(self.entries.partition_point(is_earlier)..);
+        started.iter().chain(queued)
     }
 
     /// Whether an entry is partly applied. While it is, the store must not be published or modified by anything else.
@@ -292,7 +303,7 @@ impl Pipeline {
                     EntryKind::Command
                         if self.skipped_index_remainder == Some(entry.index % 16) =>
                     {
-                        self.skip(&entry);
+                        self.skip(entry);
                     }
                     EntryKind::Command => {
                         let task = self.task(&entry)?;
@@ -306,10 +317,10 @@ impl Pipeline {
                         }
                         self.follows_short_expiry = is_expiry;
                         self.current = Some(task);
-                        self.current_command = entry.data;
+                        self.started.push(entry);
                         self.current_since_ms = limits.now_ms;
                     }
-                    EntryKind::Empty => self.skip(&entry),
+                    EntryKind::Empty => self.skip(entry),
                     EntryKind::Configuration => {
                         self.entries.push_front(entry);
                         return Ok(Pause::Configuration);
@@ -348,7 +359,7 @@ impl Pipeline {
     /// Marks the next entry, which is not a command, as applied with the given result.
     pub(crate) fn finish_next(&mut self, result: CommandResult) {
         if let Some(entry) = self.entries.pop_front() {
-            self.skip(&entry);
+            self.skip(entry);
         }
         if result.request.member == self.nonce {
             self.unpublished.push(result);
@@ -368,8 +379,9 @@ impl Pipeline {
         Ok(task)
     }
 
-    fn skip(&mut self, entry: &Entry) {
+    fn skip(&mut self, entry: Entry) {
         self.applier.skip(entry.index, entry.term);
+        self.started.push(entry);
         self.follows_short_expiry = false;
         self.recent_digests.note(&self.applier.state());
         self.dirty = true;
@@ -381,7 +393,7 @@ impl Pipeline {
         limits: &mut Limits,
         events: &mut Events,
     ) -> Result<Option<Pause>, NodeError> {
-        let Some(task) = &mut self.current else {
+        let (Some(task), Some(entry)) = (&mut self.current, self.started.last()) else {
             unreachable!("an entry must be in progress");
         };
         let outcome = match task.step(&mut self.applier, store, &mut limits.budget, events) {
@@ -394,7 +406,7 @@ impl Pipeline {
             Err(PageAccessError::NeedPages(mut faults)) => {
                 let next = self.entries.iter();
                 let next = next.filter(|entry| entry.kind == EntryKind::Command);
-                let commands = [&self.current_command].into_iter();
+                let commands = [&entry.data].into_iter();
                 let commands = commands.chain(next.map(|entry| &entry.data));
                 prefetch::add_upcoming(store, commands, &mut faults);
                 return Ok(Some(Pause::Pages(faults)));
@@ -410,7 +422,7 @@ impl Pipeline {
         self.dirty = true;
         let took_ms = limits.now_ms.saturating_sub(self.current_since_ms);
         if took_ms > 0 {
-            let command = self.current_command.clone();
+            let command = entry.data.clone();
             self.long_entries.push(LongEntry { command, took_ms });
         }
         match &outcome {
@@ -452,6 +464,7 @@ impl Pipeline {
             return Pause::from_page_error(error).map(Some);
         }
         store.publish();
+        self.started.clear();
         self.dirty = false;
         Ok(None)
     }

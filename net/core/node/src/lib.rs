@@ -18,6 +18,7 @@ mod deprecated;
 mod error;
 mod forwarding;
 pub mod identity;
+mod lookahead;
 mod measured;
 mod membership;
 mod node;

@@ -1,10 +1,10 @@
 //! Confirms that this member's auth state (users, roles, and whether authentication is enabled) is current, even if the member is
 //! behind in applying other entries.
 //!
-//! A confirmation is a ReadIndex request. Normally it completes when that index is applied. If applying stalls (a full disk, a
-//! snapshot transfer), the member asks the leader for its applied index and auth state. When the leader is at or past the read
-//! index and has the same auth state, no entry in between changes any permission, so the confirmation completes early. A leader of
-//! an older release ignores the request, and the confirmation waits for the index.
+//! A confirmation is a ReadIndex request. It completes once this member has the committed entries up to the read index, and none of
+//! the unapplied ones changes the auth state. If the entries do not arrive (a full disk, a snapshot transfer), the member asks the
+//! leader for its applied index and auth state. When the leader is at or past the read index and has the same auth state, no entry
+//! in between changes any permission, so the confirmation completes too. A leader of an older release ignores the request.
 //!
 //! The request has no body. The response is the applied index (u64), the auth revision (u64) and the auth-enabled flag (u8),
 //! little-endian.
@@ -12,7 +12,7 @@
 use crate::node::{Node, Turn};
 use crate::node_message::{NodeMessage, NodeMessageError, encode_node_message};
 use crate::reads::WaitingReads;
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use reeve_engine::auth::AuthState;
 use reeve_engine::disk::Disk;
 use reeve_raft::{MemberId, ReadError, ReadId, ReadReady};
@@ -22,6 +22,9 @@ pub(super) const KIND_AUTH_STATE_REQUEST: u8 = 48;
 pub(super) const KIND_AUTH_STATE_RESPONSE: u8 = 49;
 
 const RESPONSE_BYTES: usize = 17;
+
+/// The most keys that [`Node::pending_lease_keys`] returns.
+const MAX_PENDING_KEYS: usize = 4096;
 
 /// The pending auth state confirmations.
 #[derive(Debug, Default)]
@@ -52,6 +55,11 @@ impl AuthConfirmations {
         }
     }
 
+    /// Whether the next confirmation waits for an entry after `index`.
+    pub(super) fn waits_beyond(&self, index: u64) -> bool {
+        self.awaiting_apply.first_index() > Some(index)
+    }
+
     /// Detects, once per heartbeat interval, whether applying has stalled.
     pub(super) fn tick(&mut self) {
         let index = self.awaiting_apply.first_index();
@@ -70,6 +78,21 @@ impl<D: Disk> Node<D> {
         self.raft.read_index(id)?;
         self.auth_confirmations.awaiting_read_index.insert(id);
         Ok(())
+    }
+
+    /// The keys that unpublished entries may attach to these leases, up to at least the read index of every completed
+    /// [confirmation](Self::confirm_auth_state). `None` if they are unknown or too many.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pending_lease_keys(&self, leases: &[i64]) -> Option<Vec<Bytes>> {
+        let report = self.auth_confirmations.leader_report;
+        if report.is_some_and(|(index, _)| index > self.lookahead.scanned()) {
+            // The leader's report can complete a confirmation whose entries this member has not seen.
+            return None;
+        }
+        let keys = leases.iter().flat_map(|id| self.lookahead.attachments(*id));
+        let keys: Vec<Bytes> = keys.take(MAX_PENDING_KEYS + 1).cloned().collect();
+        (keys.len() <= MAX_PENDING_KEYS).then_some(keys)
     }
 
     /// Whether the leader has reported an auth change that this member has not applied.
@@ -92,7 +115,7 @@ impl<D: Disk> Node<D> {
             Some((index, state)) if state == confirmations.published => index,
             _ => 0,
         };
-        let confirmed = confirmed.max(self.raft.applied_index());
+        let confirmed = confirmed.max(self.lookahead.auth_unchanged_until());
         confirmations
             .awaiting_apply
             .take_ready(confirmed, &mut turn.reads);

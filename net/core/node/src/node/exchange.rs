@@ -30,6 +30,7 @@ impl<D: Disk> Node<D> {
             self.pipeline.queue(self.output.committed.drain(..));
             self.start_log_reads()?;
             self.auth_confirmations.take_from(&mut self.output.reads);
+            self.lease_requests.take_from(&mut self.output.reads);
             self.reads.await_index(self.output.reads.drain(..));
             for id in self.output.refused.drain(..) {
                 turn.refused.extend(self.forwarding.refused(id));

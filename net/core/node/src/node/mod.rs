@@ -35,6 +35,7 @@ pub use version::CLUSTER_VERSION;
 
 use crate::apply::{Limits, Pause, Pipeline};
 use crate::forwarding::{DedupTable, Forwarding};
+use crate::lookahead::Lookahead;
 use crate::prefetch::Prefetcher;
 use crate::reads::WaitingReads;
 use crate::writes::Writes;
@@ -83,6 +84,7 @@ pub struct Node<D> {
     wal: Wal,
     store: Store,
     pipeline: Pipeline,
+    lookahead: Lookahead,
     lessor: Lessor,
     housekeeping: Housekeeping,
     prefetcher: Prefetcher,
@@ -158,6 +160,7 @@ impl<D: Disk> Node<D> {
             wal,
             store,
             pipeline,
+            lookahead: Lookahead::default(),
             lessor,
             housekeeping,
             prefetcher: Prefetcher::default(),
@@ -281,6 +284,7 @@ impl<D: Disk> Node<D> {
             self.raft.applied_index()
         };
         self.reads.take_ready(readable_index, &mut turn.reads);
+        self.look_ahead(turn);
         self.end_lease_rounds(now_ms, turn);
         self.advance_auth_confirmations(turn);
         turn.work_left |= self.can_expire_more(now_ms);
@@ -299,6 +303,19 @@ impl<D: Disk> Node<D> {
         // The next turn may be far off. Unpin the store's epoch, so that retired pages can be reclaimed meanwhile.
         self.store.unpin();
         Ok(())
+    }
+
+    /// Scans the unpublished entries if lease renewals or auth confirmations would otherwise wait for them.
+    fn look_ahead(&mut self, turn: &mut Turn) {
+        self.lookahead.published(self.raft.applied_index());
+        let scanned = self.lookahead.scanned();
+        if self.lease_requests.waits_beyond(scanned)
+            || self.auth_confirmations.waits_beyond(scanned)
+        {
+            turn.work_left |= self
+                .lookahead
+                .scan(self.pipeline.unpublished_after(scanned));
+        }
     }
 
     /// Dispatches completed disk operations.

@@ -6,6 +6,7 @@ mod auto_compaction;
 mod corruption_check;
 mod forwarding;
 mod full_disks;
+mod large_delete;
 mod leases;
 mod membership;
 mod sizes;
@@ -258,73 +259,74 @@ impl Cluster {
 
     /// Runs turns and delivers messages until the cluster is idle.
     fn settle(&mut self) {
-        loop {
-            let mut messages: Vec<Message> = Vec::new();
-            let mut node_messages: Vec<(MemberId, NodeMessage)> = Vec::new();
-            let mut busy = false;
-            for (id, member) in &mut self.members {
-                if self.dead.contains(id) {
-                    continue;
-                }
-                let device = &self.devices[id];
-                device.advance_to(self.now_ms * 1_000_000);
-                let outcome = member.node.turn(self.now_ms, &mut member.turn);
-                if self.may_fail == Some(*id) && outcome.is_err() {
-                    self.dead.insert(*id);
-                    continue;
-                }
-                outcome.unwrap();
-                if std::mem::take(&mut member.turn.store_replaced) {
-                    member.space = Arc::clone(member.node.reader().space());
-                }
-                let faults = std::mem::take(&mut member.turn.faults);
-                if !faults.is_empty() {
-                    member.space.load_pages(&faults).unwrap();
-                    member.node.pages_arrived();
-                    busy = true;
-                }
-                let faults = std::mem::take(&mut member.turn.background_faults);
-                if !faults.is_empty() {
-                    member.space.load_pages(&faults).unwrap();
-                    member.node.background_pages_arrived();
-                    busy = true;
-                }
-                node_messages.extend(
-                    member
-                        .turn
-                        .parcels
-                        .drain(..)
-                        .map(|node_message| (*id, node_message)),
-                );
-                busy |= member.turn.work_left;
-                // Do not wait for delayed disk operations.
-                let is_delayed = device.next_due().is_some_and(|due| due > device.now());
-                busy |= member.node.disk().outstanding() > 0 && !is_delayed;
-                messages.append(&mut member.turn.messages);
-                self.notices.append(&mut member.turn.notices);
-                self.reports.append(&mut member.turn.reports);
-                self.refused.append(&mut member.turn.refused);
+        while self.run_turns() {}
+    }
+
+    /// Runs one turn on each member and delivers the messages. Returns whether work is left.
+    fn run_turns(&mut self) -> bool {
+        let mut messages: Vec<Message> = Vec::new();
+        let mut node_messages: Vec<(MemberId, NodeMessage)> = Vec::new();
+        let mut busy = false;
+        for (id, member) in &mut self.members {
+            if self.dead.contains(id) {
+                continue;
             }
-            busy |= !messages.is_empty() || !node_messages.is_empty();
-            for message in messages {
-                let reachable = !self.partitioned.contains(&message.from)
-                    && !self.partitioned.contains(&message.to);
-                let alive = reachable && !self.dead.contains(&message.to);
-                if alive && let Some(member) = self.members.get_mut(&message.to) {
-                    member.node.step(message.from, message).unwrap();
-                }
+            let device = &self.devices[id];
+            device.advance_to(self.now_ms * 1_000_000);
+            let outcome = member.node.turn(self.now_ms, &mut member.turn);
+            if self.may_fail == Some(*id) && outcome.is_err() {
+                self.dead.insert(*id);
+                continue;
             }
-            for (from, node_message) in node_messages {
-                let reachable = !self.partitioned.contains(&from)
-                    && !self.partitioned.contains(&node_message.to);
-                if reachable && !self.dead.contains(&node_message.to) {
-                    self.deliver_node_message(from, &node_message);
-                }
+            outcome.unwrap();
+            if std::mem::take(&mut member.turn.store_replaced) {
+                member.space = Arc::clone(member.node.reader().space());
             }
-            if !busy {
-                return;
+            let faults = std::mem::take(&mut member.turn.faults);
+            if !faults.is_empty() {
+                member.space.load_pages(&faults).unwrap();
+                member.node.pages_arrived();
+                busy = true;
+            }
+            let faults = std::mem::take(&mut member.turn.background_faults);
+            if !faults.is_empty() {
+                member.space.load_pages(&faults).unwrap();
+                member.node.background_pages_arrived();
+                busy = true;
+            }
+            node_messages.extend(
+                member
+                    .turn
+                    .parcels
+                    .drain(..)
+                    .map(|node_message| (*id, node_message)),
+            );
+            busy |= member.turn.work_left;
+            // Do not wait for delayed disk operations.
+            let is_delayed = device.next_due().is_some_and(|due| due > device.now());
+            busy |= member.node.disk().outstanding() > 0 && !is_delayed;
+            messages.append(&mut member.turn.messages);
+            self.notices.append(&mut member.turn.notices);
+            self.reports.append(&mut member.turn.reports);
+            self.refused.append(&mut member.turn.refused);
+        }
+        busy |= !messages.is_empty() || !node_messages.is_empty();
+        for message in messages {
+            let reachable = !self.partitioned.contains(&message.from)
+                && !self.partitioned.contains(&message.to);
+            let alive = reachable && !self.dead.contains(&message.to);
+            if alive && let Some(member) = self.members.get_mut(&message.to) {
+                member.node.step(message.from, message).unwrap();
             }
         }
+        for (from, node_message) in node_messages {
+            let reachable =
+                !self.partitioned.contains(&from) && !self.partitioned.contains(&node_message.to);
+            if reachable && !self.dead.contains(&node_message.to) {
+                self.deliver_node_message(from, &node_message);
+            }
+        }
+        busy
     }
 
     fn deliver_node_message(&mut self, from: MemberId, node_message: &NodeMessage) {

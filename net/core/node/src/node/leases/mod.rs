@@ -2,8 +2,9 @@
 //!
 //! A follower forwards requests in node messages (peer messages outside Raft), and resends them after a timeout or a leader change.
 //! The leader first renews the lease and then confirms its leadership with a ReadIndex round. Any later leader is elected after
-//! that round began and gives every lease its full TTL again, so the renewal survives a leader change. When the round completes,
-//! all entries of earlier terms are applied too, so a lease that one of those entries revoked is not reported as alive.
+//! that round began and gives every lease its full TTL again, so the renewal survives a leader change. A response reflects all entries
+//! up to the round's read index, so a lease that one of them revokes is not reported as alive. A request waits for those entries
+//! to be applied only if one of them grants or revokes its lease.
 
 mod expiry;
 mod wire;
@@ -15,8 +16,8 @@ use crate::node::{Node, Turn};
 use crate::node_message::{NodeMessage, NodeMessageError, encode_node_message};
 use reeve_engine::disk::Disk;
 use reeve_engine::lease::Renewal;
-use reeve_raft::{MemberId, ReadId};
-use std::collections::BTreeMap;
+use reeve_raft::{MemberId, ReadId, ReadReady};
+use std::collections::{BTreeMap, VecDeque};
 
 /// The first ID of the ReadIndex rounds for lease requests. The host's own read IDs must be below this value.
 pub(crate) const FIRST_ROUND: ReadId = 1 << 63;
@@ -103,6 +104,8 @@ pub(crate) struct LeaseRequests {
     leader_queue: Vec<LeaderRequest>,
     /// Requests that wait for a ReadIndex round, by the round's ID.
     rounds: BTreeMap<ReadId, Vec<LeaderRequest>>,
+    /// The rounds that have their read index and have not been checked against the unapplied entries, oldest first.
+    confirmed: VecDeque<ReadReady>,
     next_round: ReadId,
     /// Keepalives for expired leases, which wait for the revoke to be applied.
     awaiting_revoke: BTreeMap<Requester, LeaseRequest>,
@@ -125,6 +128,7 @@ impl LeaseRequests {
             timeout_ticks: u64::from(election_ticks.saturating_mul(EXPIRY_ELECTION_TIMEOUTS)),
             leader_queue: Vec::new(),
             rounds: BTreeMap::new(),
+            confirmed: VecDeque::new(),
             next_round: FIRST_ROUND,
             awaiting_revoke: BTreeMap::new(),
             has_changed: false,
@@ -150,6 +154,17 @@ impl LeaseRequests {
         }
     }
 
+    /// Moves the lease rounds out of `reads`, which have just received their read index.
+    pub(crate) fn take_from(&mut self, reads: &mut Vec<ReadReady>) {
+        let rounds = reads.extract_if(.., |read| read.id >= FIRST_ROUND);
+        self.confirmed.extend(rounds);
+    }
+
+    /// Whether a round waits for an entry after `index`.
+    pub(crate) fn waits_beyond(&self, index: u64) -> bool {
+        self.confirmed.iter().any(|round| round.index > index)
+    }
+
     /// Records that a lease was granted or revoked.
     pub(crate) fn changed(&mut self) {
         self.has_changed = true;
@@ -169,6 +184,7 @@ impl LeaseRequests {
     pub(crate) fn restart(&mut self) {
         self.leader_queue.clear();
         self.rounds.clear();
+        self.confirmed.clear();
         self.awaiting_revoke.clear();
         for outstanding in self.outstanding.values_mut() {
             outstanding.sent_at_tick = None;
@@ -324,27 +340,46 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Removes the completed lease rounds from the turn's reads, and responds to their requests.
-    pub(crate) fn end_lease_rounds(&mut self, now_ms: u64, turn: &mut Turn) {
-        let confirmed_rounds: Vec<ReadId> =
-            turn.reads.extract_if(.., |id| *id >= FIRST_ROUND).collect();
-        let mut responses: BTreeMap<MemberId, Vec<(u64, LeaseResponse)>> = BTreeMap::new();
-        for id in confirmed_rounds {
+    /// Takes the requests whose response no unapplied entry can change. Removes the completed lease rounds from the turn's reads.
+    fn take_answerable(&mut self, turn: &mut Turn) -> Vec<LeaderRequest> {
+        let (requests, lookahead) = (&mut self.lease_requests, &self.lookahead);
+        let mut answerable = Vec::new();
+        for id in turn.reads.extract_if(.., |id| *id >= FIRST_ROUND) {
             // Rounds started before a leader change have been discarded.
-            let group = self.lease_requests.rounds.remove(&id);
-            for pending in group.into_iter().flatten() {
-                let Some(response) = self.lease_response(pending, now_ms) else {
-                    turn.work_left = true;
-                    continue;
-                };
-                match pending.requester {
-                    Requester::Local(number) => self.complete_lease_request(number, response, turn),
-                    Requester::Peer(member, number) => {
-                        responses
-                            .entry(member)
-                            .or_default()
-                            .push((number, response));
-                    }
+            answerable.extend(requests.rounds.remove(&id).into_iter().flatten());
+        }
+        while !requests.confirmed.is_empty()
+            && requests.confirmed[0].index <= lookahead.scanned()
+            && let Some(round) = requests.confirmed.pop_front()
+        {
+            let mut group = requests.rounds.remove(&round.id).unwrap_or_default();
+            let is_applied = round.index <= self.raft.applied_index();
+            answerable.extend(group.extract_if(.., |pending| {
+                is_applied || !lookahead.changes_lease(pending.request.lease())
+            }));
+            if !group.is_empty() {
+                requests.rounds.insert(round.id, group);
+                self.reads.await_index(std::iter::once(round));
+            }
+        }
+        answerable
+    }
+
+    /// Responds to the requests of the completed lease rounds.
+    pub(crate) fn end_lease_rounds(&mut self, now_ms: u64, turn: &mut Turn) {
+        let mut responses: BTreeMap<MemberId, Vec<(u64, LeaseResponse)>> = BTreeMap::new();
+        for pending in self.take_answerable(turn) {
+            let Some(response) = self.lease_response(pending, now_ms) else {
+                turn.work_left = true;
+                continue;
+            };
+            match pending.requester {
+                Requester::Local(number) => self.complete_lease_request(number, response, turn),
+                Requester::Peer(member, number) => {
+                    responses
+                        .entry(member)
+                        .or_default()
+                        .push((number, response));
                 }
             }
         }
