@@ -1,7 +1,7 @@
 //! The server binary.
 
 use reeve_net::bootstrap::{ClientOptions, rebuild_with};
-use reeve_net::config::{self, Config, ConfigError, Outcome};
+use reeve_net::config::{self, Config, ConfigError, Outcome, RootPassword};
 use reeve_net::start::{
     Member, OpenError, Opened, STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, bind_peers,
     configure_allocator, fit_into_memory, lock_memory, open, reactor_count, repair_if_due,
@@ -27,10 +27,7 @@ fn main() -> ExitCode {
     if reeve_proxy::is_proxy_command(&arguments) {
         return run_proxy(&arguments);
     }
-    let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();
-    let environment: BTreeMap<String, String> = std::env::vars_os()
-        .map(|(name, value)| (text(name), text(value)))
-        .collect();
+    let environment = environment();
     let rebuilds = arguments.get(1).is_some_and(|first| first == "rebuild");
     let client = rebuilds.then(|| ClientOptions::extract(&mut arguments, &environment));
     let rebuild = match client.transpose() {
@@ -51,6 +48,13 @@ fn main() -> ExitCode {
         }
         Err(error) => refuse(&error, &arguments),
     }
+}
+
+fn environment() -> BTreeMap<String, String> {
+    let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();
+    std::env::vars_os()
+        .map(|(name, value)| (text(name), text(value)))
+        .collect()
 }
 
 /// Reports an invalid configuration in the same way as etcd.
@@ -162,6 +166,8 @@ fn fail(reason: &str, code: ExitCode) -> ExitCode {
 
 /// Locks the data directory and serves. Returns the signal or other reason that stopped the server.
 fn serve(config: &Config) -> Result<i32, OpenError> {
+    let root_password = RootPassword::from_environment(&environment());
+    let root_password = root_password.map_err(|error| error.to_string())?;
     fit_into_memory(reactor_count(config));
     if config.memory_mlock {
         lock_memory()?;
@@ -185,6 +191,9 @@ fn serve(config: &Config) -> Result<i32, OpenError> {
     let reactors = reactor_count(&config);
     let peers = bind_peers(&config).map_err(|error| error.to_string())?;
     let member = Member::new(config, &directory, bootstrap, reactors, peers, credentials)?;
+    if let Some(password) = root_password {
+        member.require_authentication(password);
+    }
     member.launch().map_err(|error| {
         if member.needs_repair() {
             OpenError::NeedsRepair(error.to_string())

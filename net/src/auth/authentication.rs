@@ -4,7 +4,10 @@ use super::credentials::CallCredentials;
 use super::hashing::{Busy, HashingThread};
 use super::jwt::{JwtError, JwtTokens};
 use super::simple::SimpleTokens;
+use crate::config::RootPassword;
 use reeve_engine::auth::{AuthRefusal, AuthState, Secret, TokenChange};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 /// bcrypt ignores anything beyond this length.
@@ -96,6 +99,10 @@ pub(crate) struct Authentication {
     tokens: Tokens,
     hashing: HashingThread,
     cost: u32,
+    /// If set, the member serves no client until authentication is enabled.
+    root_password: OnceLock<RootPassword>,
+    /// The member is still waiting for that.
+    is_awaited: AtomicBool,
 }
 
 impl Authentication {
@@ -114,7 +121,28 @@ impl Authentication {
             tokens,
             hashing,
             cost,
+            root_password: OnceLock::new(),
+            is_awaited: AtomicBool::new(false),
         })
+    }
+
+    /// Requires authentication to be enabled at startup. Only the first call has an effect.
+    pub(crate) fn require(&self, password: RootPassword) {
+        self.root_password.get_or_init(|| password);
+        self.is_awaited.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn root_password(&self) -> Option<&RootPassword> {
+        self.root_password.get()
+    }
+
+    /// Whether the member is not ready because authentication is required but not enabled yet.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.is_awaited.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn confirm_enabled(&self) {
+        self.is_awaited.store(false, Ordering::Release);
     }
 
     /// Uses simple tokens and the lowest bcrypt cost.

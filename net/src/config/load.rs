@@ -208,6 +208,19 @@ pub(super) fn variable_name(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 
+/// The warning for a variable that belongs to no flag. Its value is logged unless the name suggests a secret.
+fn unrecognized(name: &str, value: &str) -> Notice {
+    let secret_words = ["PASS", "SECRET", "TOKEN", "USER", "AUTH"];
+    let may_be_secret = secret_words.iter().any(|word| name.contains(word));
+    let value = if may_be_secret { "***" } else { value };
+    let mut fields = vec![("environment-variable", format!("{name}={value}"))];
+    if let Some(suffix) = name.strip_prefix("ETCD_ROOT_PASSWORD") {
+        let hint = format!("set REEVE_ROOT_PASSWORD{suffix} to enable authentication");
+        fields.push(("hint", hint));
+    }
+    notice(Level::Warn, "unrecognized environment variable", fields)
+}
+
 /// Applies the environment to flags that are not on the command line.
 fn apply_environment(
     config: &mut Config,
@@ -224,13 +237,7 @@ fn apply_environment(
         .filter(|(name, _)| name.starts_with("ETCD_"))
     {
         let Some(flag) = by_variable.get(name).filter(|flag| flag.name != "version") else {
-            let text = format!("{name}={value}");
-            let fields = vec![("environment-variable", text)];
-            notices.push(notice(
-                Level::Warn,
-                "unrecognized environment variable",
-                fields,
-            ));
+            notices.push(unrecognized(name, value));
             continue;
         };
         if line.iter().any(|given| given.flag.name == flag.name) {

@@ -15,6 +15,7 @@ mod logging;
 mod number;
 mod parse;
 mod resolve;
+mod root_password;
 mod security;
 mod table;
 mod tracing;
@@ -31,6 +32,8 @@ pub use gates::FeatureGates;
 pub use io::Io;
 pub use load::{ConfigError, Loaded, Notice, Outcome, load, without_secrets};
 pub(crate) use resolve::urls_equivalent;
+#[doc(hidden)]
+pub use root_password::{RootPassword, RootPasswordError};
 pub(crate) use security::is_unset;
 pub use security::{TlsVersion, TransportSecurity};
 pub use tracing::Tracing;

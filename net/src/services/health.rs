@@ -15,6 +15,9 @@ use reeve_engine::mvcc::State;
 use std::collections::HashMap;
 use std::rc::Rc;
 
+/// Why a member with a root password is not ready.
+const AUTHENTICATION_AWAITED: &str = "authentication is not enabled yet";
+
 /// Registers the service. The only known service name is the empty one.
 pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
     let check_handle = Rc::clone(handle);
@@ -101,6 +104,9 @@ impl Source for Member {
         Box::pin(async move {
             match check {
                 Check::SerializableRead => read(&handle, true).await.map_err(error_text),
+                Check::LinearizableRead if handle.access.authentication.is_awaited() => {
+                    Err(AUTHENTICATION_AWAITED.to_owned())
+                }
                 Check::LinearizableRead => read(&handle, false).await.map_err(error_text),
                 Check::DataCorruption => match alarm::table(&handle).await {
                     Ok(alarms) if alarms.is_corrupt() => Err("alarm activated: CORRUPT".to_owned()),
@@ -172,6 +178,9 @@ async fn health(handle: Rc<SequencerHandle>, request: HealthRequest) -> Health {
     }
     if handle.published.leader() == 0 && !request.serializable {
         return unhealthy("RAFT NO LEADER".to_owned());
+    }
+    if handle.access.authentication.is_awaited() && !request.serializable {
+        return unhealthy(AUTHENTICATION_AWAITED.to_owned());
     }
     match read(&handle, request.serializable).await {
         Ok(()) => Health {

@@ -31,6 +31,7 @@ mod watch_guard;
 mod write_message;
 mod write_response;
 
+pub(crate) use auth::require_authentication;
 pub(crate) use cluster::{Cluster, ClusterOptions};
 pub(crate) use delivery::spawn_delivery;
 pub(crate) use lease::LeaseIds;

@@ -250,6 +250,8 @@ where
     until_zero(&shared.unready, &shared.stop).await;
     let part = shared.listeners.take(index);
     let finish = match (service, part) {
+        // The setup may have been interrupted, so the clients that wait in the listen queue must not be served.
+        (Some(service), _) if shared.stop.reason().is_some() => Some(service.finish),
         (Some(service), Some(part)) => Some(serve(index, &shared, service, part).await),
         _ => None,
     };

@@ -197,6 +197,12 @@ impl Member {
         launch_with(&self.config, on_bound, setup)
     }
 
+    /// Makes [`launch`](Self::launch) enable authentication before it accepts any client.
+    #[doc(hidden)]
+    pub fn require_authentication(&self, password: crate::config::RootPassword) {
+        self.authentication.require(password);
+    }
+
     /// Whether the member has failed because its data is corrupt or lost, so that a restart cannot help.
     #[must_use]
     pub fn needs_repair(&self) -> bool {
@@ -263,11 +269,13 @@ impl Member {
         // This cannot fail, because nothing else sets the cell.
         let _ = peer_source.set(peer);
         let ready = async {
-            if setup.index == client_reactors(setup.count).start {
-                self.enter_cluster_forwarding(&handle, cluster).await
+            let is_first = setup.index == client_reactors(setup.count).start;
+            if is_first {
+                self.enter_cluster_forwarding(&handle, cluster).await?;
             } else {
-                self.until_serving(&handle).await
+                self.until_serving(&handle).await?;
             }
+            crate::services::require_authentication(&handle, is_first).await
         };
         let stopped = async {
             while setup.stop.reason().is_none() {

@@ -4,6 +4,9 @@
 
 mod listing;
 mod login;
+mod root_password;
+
+pub(crate) use root_password::require_authentication;
 
 use super::command_format::wait_for_format;
 use super::errors;

@@ -1,6 +1,7 @@
 //! Authorization in a cluster: on members with a stale auth state, after restarts, and on the peer port.
 
 mod peer_port;
+mod root_password;
 mod stale;
 mod tokens;
 
