@@ -1,13 +1,17 @@
 //! Tests `deploy/Dockerfile`: runs its default command in a network namespace, under a container engine's default seccomp
 //! restrictions.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::host::Host;
 use super::profile::run_confined;
 use super::seccomp::container_default_profile;
-use super::{Processes, assert_one_cluster, file};
-use reeve_testing::{programs, scheduler};
+use super::{Processes, assert_one_cluster, file, path_with};
+use reeve_testing::server::Launch;
+use reeve_testing::{ports, programs, scheduler};
 
 #[test]
 fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
@@ -49,4 +53,68 @@ fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
         assert_one_cluster(&["127.0.0.2:2379".to_owned()]);
     });
     assert!(volume.path().join("data").is_dir(), "no data directory");
+}
+
+/// Runs the image's command with these variables, in place of the server.
+fn start_script(folder: &Path, variables: &[(&str, &str)]) -> Launch {
+    // The script sets the data directory and the URLs through variables, which conflict with the flags of a `Launch`.
+    let wrapper = folder.join("start");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/image/reeve-start");
+    let text = format!("#!/bin/sh\nexec sh '{}'\n", script.display());
+    std::fs::write(&wrapper, text).expect("failed to write the file");
+    std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).expect("chmod failed");
+    let server = programs::under_test();
+    let path = path_with(server.parent().expect("no parent directory"));
+    let peer_url = format!("http://127.0.0.1:{}", ports::free());
+    let launch = Launch::program(wrapper)
+        .environment("PATH", &path)
+        .environment("ETCD_DATA_DIR", &folder.join("data").to_string_lossy())
+        .environment("ETCD_LISTEN_PEER_URLS", &peer_url);
+    let set = |launch: Launch, (name, value): &(&str, &str)| launch.environment(name, value);
+    variables.iter().fold(launch, set)
+}
+
+#[test]
+fn the_root_password_of_the_image_applies_with_any_tls_settings() {
+    let _permit = scheduler::shared();
+    let Some(reevectl) = programs::built_program("reevectl") else {
+        return;
+    };
+    if !programs::only_for_reeve("the_root_password_of_the_image_applies_with_any_tls_settings") {
+        return;
+    }
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
+    let url = format!("https://127.0.0.1:{}", ports::free());
+    let password = "it's a $ecret";
+    let variables = [
+        ("ETCD_ROOT_PASSWORD", password),
+        ("ETCD_LISTEN_CLIENT_URLS", &url),
+        ("ETCD_CFG_CLIENT_AUTO_TLS", "true"),
+        ("ETCD_CFG_BCRYPT_COST", "4"),
+    ];
+    let server = start_script(folder.path(), &variables).start();
+    let put = |user: &str| {
+        let output = Command::new(&reevectl)
+            .args(["--insecure-skip-tls-verify", "--endpoints", &url])
+            .args(["--command-timeout=60s", "--user", user, "put", "k", "v"])
+            .output()
+            .expect("failed to run reevectl");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+    assert!(put("").contains("user name is empty"));
+    assert_eq!(put(&format!("root:{password}")), "OK\n");
+    assert!(!server.stderr.lines_so_far().concat().contains(password));
+    drop(server);
+
+    for (variable, error) in [
+        (("ETCD_ROOT_PASSWORD", ""), "the root password is empty"),
+        (("ALLOW_NONE_AUTHENTICATION", "no"), "ETCD_ROOT_PASSWORD"),
+        (("ETCD_START_FROM_SNAPSHOT", "yes"), "is not a file"),
+    ] {
+        let empty = tempfile::tempdir_in(folder.path()).expect("failed to create a temp dir");
+        let exit = start_script(empty.path(), &[variable]).run_until_exit();
+        assert_eq!(exit.code, Some(2), "{}", exit.stderr);
+        assert!(exit.stderr.contains(error), "{}", exit.stderr);
+    }
 }
