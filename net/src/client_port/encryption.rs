@@ -1,9 +1,9 @@
 //! TLS handshakes on the client port.
 
 use crate::reactor::{self, Background};
-use crate::tls::{Credentials, ServerSettings};
+use crate::tls::Credentials;
 use crate::transport::{Rejections, RemoteAddress, Socket, Supervised, TlsStream, TransportStream};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::io;
 use std::net::Shutdown;
 use std::rc::{Rc, Weak};
@@ -24,16 +24,10 @@ const LINGER: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct TlsAcceptor {
     credentials: Arc<Credentials>,
-    /// The most recently loaded TLS settings.
-    current: RefCell<Option<CachedSettings>>,
+    /// When this reactor last checked the files. Their contents are shared by the whole process.
+    checked_at: Cell<Option<Instant>>,
     handshakes: Background,
     rejections: Rejections,
-}
-
-#[derive(Clone, Debug)]
-struct CachedSettings {
-    settings: ServerSettings,
-    checked_at: Instant,
 }
 
 impl TlsAcceptor {
@@ -41,7 +35,7 @@ impl TlsAcceptor {
     pub(super) fn new(credentials: Arc<Credentials>) -> Rc<Self> {
         Rc::new(TlsAcceptor {
             credentials,
-            current: RefCell::default(),
+            checked_at: Cell::default(),
             handshakes: Background::new(HANDSHAKE_SHARES),
             rejections: Rejections::default(),
         })
@@ -75,11 +69,8 @@ impl TlsAcceptor {
         if !handshake.begin() {
             return None;
         }
-        let session = match self.settings().await {
-            Ok(settings) => settings.session(),
-            Err(error) => Err(error),
-        };
-        let stream = match session {
+        self.reload_if_due().await;
+        let stream = match self.credentials.last_valid_server_session() {
             Ok(session) => TlsStream::accepted(socket, session),
             Err(error) => {
                 self.rejections.report("client", remote, "", &error);
@@ -103,37 +94,15 @@ impl TlsAcceptor {
         }
     }
 
-    /// The current TLS settings. The files are read on a blocking thread. If they are invalid, for example in the middle of a
-    /// rotation, the previous settings stay in effect.
-    async fn settings(&self) -> Result<ServerSettings, String> {
+    /// Reloads changed files on a blocking thread.
+    async fn reload_if_due(&self) {
         let now = Instant::now();
-        let known = self.current.borrow().clone();
-        if let Some(known) = &known
-            && now.duration_since(known.checked_at) < RELOAD_INTERVAL
-        {
-            return Ok(known.settings.clone());
+        let is_recent = |checked_at| now.duration_since(checked_at) < RELOAD_INTERVAL;
+        if !self.checked_at.get().is_some_and(is_recent) {
+            let credentials = Arc::clone(&self.credentials);
+            reactor::spawn_blocking(move || credentials.refresh()).await;
+            self.checked_at.set(Some(now));
         }
-        let credentials = Arc::clone(&self.credentials);
-        let read = reactor::spawn_blocking(move || credentials.server_settings()).await;
-        let settings = match (read, known) {
-            (Ok(settings), _) => settings,
-            (Err(error), None) => return Err(error),
-            (Err(error), Some(known)) => {
-                if let Some(repeated) = self.rejections.should_log(error.clone()) {
-                    crate::warn!(
-                        "changed TLS files cannot be used; keeping the previous ones",
-                        "error" => error,
-                        "repeated" => repeated,
-                    );
-                }
-                known.settings
-            }
-        };
-        *self.current.borrow_mut() = Some(CachedSettings {
-            settings: settings.clone(),
-            checked_at: now,
-        });
-        Ok(settings)
     }
 }
 

@@ -1,7 +1,9 @@
 //! The member's certificate and trusted CAs, for the peer port or the client port.
 
 use crate::config::{Config, TlsVersion, TransportSecurity, Url, is_unset};
-use reeve_tls::{Loader, Peer, Protocol, Reason, SelfSigned, Settings, Tls, Verification, Version};
+use reeve_tls::{
+    FileError, Loader, Peer, Protocol, Reason, SelfSigned, Settings, Tls, Verification, Version,
+};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, ServerConnection};
 use std::net::IpAddr;
@@ -75,28 +77,12 @@ impl Side {
 pub struct Credentials {
     side: Side,
     security: TransportSecurity,
-    server_loader: Loader,
+    server_loader: Arc<Loader>,
     client_loader: Loader,
+    /// The name that dialed peers' certificates must be valid for, instead of their host names.
+    discovery_domain: Option<String>,
     /// The address to dial from, if one is configured. A peer checks this address against the SANs of the certificate.
     pub(crate) source_address: Option<IpAddr>,
-}
-
-/// The loaded files for accepted connections.
-#[derive(Clone, Debug)]
-pub(crate) struct ServerSettings(Tls);
-
-impl ServerSettings {
-    /// A session for an accepted connection.
-    ///
-    /// # Errors
-    /// rustls refuses the configuration.
-    pub(crate) fn session(&self) -> Result<ServerSession, String> {
-        let reason = Reason::default();
-        let config = self.0.server_config(&reason);
-        let connection = config.and_then(|config| ServerConnection::new(Arc::new(config)));
-        let connection = connection.map_err(|error| reason.describe(&error))?;
-        Ok(ServerSession { connection, reason })
-    }
 }
 
 /// An accepted connection before its handshake.
@@ -180,8 +166,9 @@ impl Credentials {
         let credentials = Credentials {
             side,
             security,
-            server_loader,
+            server_loader: Arc::new(server_loader),
             client_loader,
+            discovery_domain: discovery_domain(config).filter(|_| side == Side::Peers),
             source_address: config.peer_source_address().filter(|_| side == Side::Peers),
         };
         credentials.check(config)?;
@@ -250,11 +237,27 @@ impl Credentials {
                 security.allowed_names, security.allowed_hostnames
             ));
         }
-        self.server_session()?;
+        self.load_files()
+    }
+
+    /// Loads the files for the first time, when an invalid file is an error.
+    fn load_files(&self) -> Result<(), String> {
+        self.require_cas(self.server_loader.load())?;
+        self.last_valid_server_session()?;
         if self.side == Side::Peers {
-            self.load(&self.client_loader)?;
+            self.require_cas(self.client_loader.load())?;
         }
-        Ok(())
+        let security = &self.security;
+        if security.verifies_certificates() && !security.asks_for_certificates() {
+            let prefix = self.side.prefix();
+            crate::warn!(format!(
+                "the CRL and the allowed names do not restrict incoming {} connections, because no certificate is \
+                 required: set {prefix}trusted-ca-file",
+                self.side.name()
+            ));
+        }
+        let started = self.server_loader.keep_refreshed(warn_about_invalid_file);
+        started.map_err(|error| format!("failed to start the TLS reload thread: {error}"))
     }
 
     /// Whether any listener of this port, or any metrics listener, uses TLS.
@@ -278,15 +281,23 @@ impl Credentials {
     /// # Errors
     /// A file cannot be used.
     pub(crate) fn server_session(&self) -> Result<ServerSession, String> {
-        self.server_settings()?.session()
+        self.refresh();
+        self.last_valid_server_session()
     }
 
-    /// The current settings for accepted connections. Blocks to reload changed files.
-    ///
-    /// # Errors
-    /// A file cannot be used.
-    pub(crate) fn server_settings(&self) -> Result<ServerSettings, String> {
-        self.load(&self.server_loader).map(ServerSettings)
+    /// Reloads the changed files for accepted connections. Blocks.
+    pub(crate) fn refresh(&self) {
+        self.server_loader.refresh(warn_about_invalid_file);
+    }
+
+    /// Like [`Credentials::server_session`], but does not check the files for changes, and so does not block.
+    pub(crate) fn last_valid_server_session(&self) -> Result<ServerSession, String> {
+        let reason = Reason::default();
+        let tls = self.require_cas(self.server_loader.last_valid())?;
+        let config = tls.server_config(&reason);
+        let connection = config.and_then(|config| ServerConnection::new(Arc::new(config)));
+        let connection = connection.map_err(|error| reason.describe(&error))?;
+        Ok(ServerSession { connection, reason })
     }
 
     /// A session for a connection to `url`. Blocks to reload changed files.
@@ -314,17 +325,19 @@ impl Credentials {
         let host = if url.is_unix() {
             "localhost"
         } else {
-            &url.host
+            self.discovery_domain.as_ref().unwrap_or(&url.host)
         };
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| format!("{url}: the host is not a valid TLS server name"))?;
-        let config = self.load(&self.client_loader)?.client_config(Some(reason));
+        self.client_loader.refresh(warn_about_invalid_file);
+        let tls = self.require_cas(self.client_loader.last_valid())?;
+        let config = tls.client_config(Some(reason));
         let config = config.map_err(|error| reason.describe(&error))?;
         Ok((Arc::new(config), name))
     }
 
-    fn load(&self, loader: &Loader) -> Result<Tls, String> {
-        let tls = loader.load().map_err(|error| error.to_string())?;
+    fn require_cas(&self, loaded: Result<Tls, FileError>) -> Result<Tls, String> {
+        let tls = loaded.map_err(|error| error.to_string())?;
         if tls.lacks_cas() {
             let prefix = self.side.prefix();
             return Err(format!(
@@ -333,6 +346,23 @@ impl Credentials {
         }
         Ok(tls)
     }
+}
+
+fn warn_about_invalid_file(error: &FileError) {
+    crate::warn!(
+        "changed TLS files cannot be used; keeping the previous ones",
+        "error" => error.to_string(),
+    );
+}
+
+/// The domain of `--discovery-srv`, if the peers were just found there and only the system's CAs vouch for them. A forged SRV record
+/// could name any host that has a public certificate, so etcd requires a certificate for the domain itself.
+fn discovery_domain(config: &Config) -> Option<String> {
+    // The two flags exclude each other, so an initial cluster is the result of the discovery.
+    let has_discovered =
+        !config.discovery_srv.is_empty() && config.initial_cluster.contains("https://");
+    let trusts_system = is_unset(&config.peer_transport_security.trusted_ca_file);
+    (has_discovered && trusts_system).then(|| config.discovery_srv.trim_end_matches('.').to_owned())
 }
 
 fn if_set(path: &Path) -> Option<PathBuf> {

@@ -5,7 +5,7 @@
 //!
 //! * a client or connecting peer must present a valid, unrevoked certificate if a CA file or client authentication is set;
 //! * a connecting peer's SANs, if it has any, must match the address that it connects from;
-//! * a dialed peer's certificate must be valid for the dialed host;
+//! * a dialed peer's certificate must be valid for the dialed host or, after SRV discovery without a CA file, for the domain;
 //! * allowed common names or host names apply in both directions;
 //! * with auto TLS, no certificate is verified.
 
@@ -13,7 +13,7 @@ mod credentials;
 mod origin;
 
 pub use credentials::Credentials;
-pub(crate) use credentials::{ClientSession, ServerSession, ServerSettings};
+pub(crate) use credentials::{ClientSession, ServerSession};
 pub(crate) use origin::check_origin;
 
 /// The certificate's common name, which is empty if it has none.

@@ -396,7 +396,10 @@ fn new_files_take_effect_without_a_restart() {
     assert_error(&outcome, "has expired");
     std::fs::write(&fixture.member.cert_file, "nothing").unwrap();
     let (outcome, _) = exchange(&member, &other, "127.0.0.1");
-    assert_error(&outcome, "failed to find any PEM certificate");
+    // The member still presents its previous certificate.
+    assert_error(&outcome, "has expired");
+    fixture.with(LOCAL);
+    assert_eq!(exchange(&member, &other, "127.0.0.1"), (Ok(()), Ok(())));
 }
 
 #[test]

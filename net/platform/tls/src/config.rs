@@ -1,7 +1,7 @@
 //! Builds rustls configurations from certificate, key, CA and CRL files.
 
 use crate::error_text::Reason;
-use crate::files::{self, FileCache, FileError};
+use crate::files::{self, FileCache, FileError, Registry};
 use crate::protocol::Protocol;
 use crate::verifier::{AnyCertificate, Policy, Verifier};
 use crate::x509::TrustStore;
@@ -13,6 +13,17 @@ use rustls::{ClientConfig, ServerConfig};
 use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
+use std::{io, thread};
+
+/// How often [`Loader::keep_refreshed`] checks the files.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+type RevokedSerials = HashSet<Vec<u8>>;
+
+static IDENTITIES: Registry<CertifiedKey> = Registry::new();
+static TRUST_STORES: Registry<TrustStore> = Registry::new();
+static REVOKED_SERIALS: Registry<RevokedSerials> = Registry::new();
 
 /// The configuration of one side of a connection.
 #[derive(Clone, Debug)]
@@ -51,24 +62,39 @@ pub struct Verification {
     pub flag_prefix: &'static str,
 }
 
-/// Loads the files of [`Settings`], and reloads those that have changed.
+/// Loads the files of [`Settings`], and reloads those that have changed. All loaders in a process share the last valid contents of
+/// each file. A certificate and its key count as one file.
 #[derive(Debug)]
 pub struct Loader {
     settings: Settings,
-    identity: FileCache<CertifiedKey>,
-    trust_store: FileCache<TrustStore>,
-    revoked_serials: FileCache<HashSet<Vec<u8>>>,
+    identity: Option<Arc<FileCache<CertifiedKey>>>,
+    trust_store: Option<Arc<FileCache<TrustStore>>>,
+    revoked_serials: Option<Arc<FileCache<RevokedSerials>>>,
 }
 
 impl Loader {
     /// Creates a loader. No file is read until [`load`](Self::load) is called.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
+        let (ca_file, crl_file) = match &settings.peer {
+            Peer::Unverified => (None, None),
+            Peer::Verified(checks) => (checks.ca_file.as_deref(), checks.crl_file.as_deref()),
+        };
         Loader {
+            identity: settings.identity.as_ref().map(|(certificate, key)| {
+                IDENTITIES.cache(&[certificate, key], |paths| {
+                    files::read_identity(&paths[0], &paths[1])
+                })
+            }),
+            trust_store: ca_file.map(|path| {
+                TRUST_STORES.cache(&[path], |paths| {
+                    files::read_certificates(&paths[0]).map(TrustStore)
+                })
+            }),
+            revoked_serials: crl_file.map(|path| {
+                REVOKED_SERIALS.cache(&[path], |paths| files::read_revoked_serials(&paths[0]))
+            }),
             settings,
-            identity: FileCache::default(),
-            trust_store: FileCache::default(),
-            revoked_serials: FileCache::default(),
         }
     }
 
@@ -77,45 +103,80 @@ impl Loader {
     /// # Errors
     /// [`FileError`].
     pub fn load(&self) -> Result<Tls, FileError> {
+        self.trust_store
+            .as_deref()
+            .map(FileCache::get)
+            .transpose()?;
+        let revoked_serials = self.revoked_serials.as_deref();
+        revoked_serials.map(FileCache::get).transpose()?;
+        self.identity()?;
+        self.last_valid()
+    }
+
+    /// Reloads each changed file on its own, so that an invalid certificate cannot delay a new CRL. Calls `report` once for each
+    /// new error. Blocks on file I/O.
+    #[doc(hidden)]
+    pub fn refresh(&self, report: fn(&FileError)) {
+        if let Some(cache) = &self.revoked_serials {
+            cache.refresh(report);
+        }
+        if let Some(cache) = &self.trust_store {
+            cache.refresh(report);
+        }
+        if let Some(cache) = &self.identity {
+            cache.refresh(report);
+        }
+    }
+
+    /// Refreshes the files in the background until the loader is dropped. Otherwise, a revocation would be lost if its file became
+    /// invalid before the next connection arrived. Does nothing if there is no CA file or CRL.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    #[doc(hidden)]
+    pub fn keep_refreshed(self: &Arc<Self>, report: fn(&FileError)) -> io::Result<()> {
+        if self.trust_store.is_none() && self.revoked_serials.is_none() {
+            return Ok(());
+        }
+        let loader = Arc::downgrade(self);
+        let poll = move || {
+            while loader.upgrade().map(|live| live.refresh(report)).is_some() {
+                thread::sleep(POLL_INTERVAL);
+            }
+        };
+        let builder = thread::Builder::new().name("tls-files".to_owned());
+        builder.spawn(poll).map(drop)
+    }
+
+    /// The last valid contents of each file. Reads only files that have never been loaded.
+    ///
+    /// # Errors
+    /// A file has never been valid.
+    #[doc(hidden)]
+    pub fn last_valid(&self) -> Result<Tls, FileError> {
         let policy = match &self.settings.peer {
             Peer::Unverified => None,
-            Peer::Verified(verification) => Some(Arc::new(self.policy(verification)?)),
+            Peer::Verified(verification) => Some(Arc::new(Policy::new(
+                verification.clone(),
+                last_valid(self.trust_store.as_deref())?.unwrap_or_else(files::system_trust_store),
+                last_valid(self.revoked_serials.as_deref())?.unwrap_or_default(),
+            ))),
         };
         Ok(Tls {
             protocol: self.settings.protocol.clone(),
-            identity: self.identity()?,
+            identity: last_valid(self.identity.as_deref())?,
             policy,
             alpn: self.settings.alpn,
         })
     }
 
     pub(crate) fn identity(&self) -> Result<Option<Arc<CertifiedKey>>, FileError> {
-        let Some((certificate, key)) = &self.settings.identity else {
-            return Ok(None);
-        };
-        let read = || files::read_identity(certificate, key);
-        self.identity.get(&[certificate, key], read).map(Some)
+        self.identity.as_deref().map(FileCache::get).transpose()
     }
+}
 
-    fn policy(&self, verification: &Verification) -> Result<Policy, FileError> {
-        let trust_store = match &verification.ca_file {
-            Some(path) => self
-                .trust_store
-                .get(&[path], || files::read_certificates(path).map(TrustStore))?,
-            None => files::system_trust_store(),
-        };
-        let revoked_serials = match &verification.crl_file {
-            Some(path) => self
-                .revoked_serials
-                .get(&[path], || files::read_revoked_serials(path))?,
-            None => Arc::default(),
-        };
-        Ok(Policy::new(
-            verification.clone(),
-            trust_store,
-            revoked_serials,
-        ))
-    }
+fn last_valid<T>(cache: Option<&FileCache<T>>) -> Result<Option<Arc<T>>, FileError> {
+    cache.map(FileCache::last_valid).transpose()
 }
 
 /// [`Settings`] with their files loaded. Making a configuration from it does not block.

@@ -4,10 +4,16 @@ use super::name_server::NameServer;
 use super::{ports_for, programs_for, without_initial_cluster};
 use crate::members::{Cluster, name};
 use reeve_api::etcdserverpb::{MemberListRequest, MemberListResponse, cluster_methods};
+use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::grpc::Client;
-use reeve_testing::{run, scheduler};
+use reeve_testing::server::Membership;
+use reeve_testing::{programs, run, scheduler};
+use std::sync::Mutex;
 
 const DOMAIN: &str = "cluster.test";
+
+/// All name servers listen on the same address.
+static NAME_SERVER: Mutex<()> = Mutex::new(());
 
 /// Names and peer URLs of the members.
 async fn names_and_peer_urls(endpoint: &str) -> Vec<(String, Vec<String>)> {
@@ -28,6 +34,7 @@ async fn names_and_peer_urls(endpoint: &str) -> Vec<(String, Vec<String>)> {
 #[test]
 fn members_bootstrap_from_srv_records() {
     let _permit = scheduler::shared();
+    let _only_name_server = NAME_SERVER.lock();
     let test = "members_bootstrap_from_srv_records";
     let member_ports = ports_for(3);
     let host = |member: usize| format!("{}.{DOMAIN}", name(member));
@@ -80,6 +87,59 @@ fn members_bootstrap_from_srv_records() {
         cluster.restart(leader);
     }
     assert!(ids.windows(2).all(|pair| pair[0] == pair[1]), "{ids:?}");
+}
+
+#[test]
+fn without_a_ca_file_discovered_peers_need_a_certificate_for_the_domain() {
+    let _permit = scheduler::shared();
+    let _only_name_server = NAME_SERVER.lock();
+    let test = "without_a_ca_file_discovered_peers_need_a_certificate_for_the_domain";
+    if !programs::only_for_reeve(test) {
+        return;
+    }
+    let member_ports = ports_for(2);
+    let host = |member: usize| format!("{}.elsewhere.test", name(member));
+    let service = format!("_etcd-server-ssl._tcp.{DOMAIN}");
+    let records = (0..2).map(|member| (service.clone(), host(member), member_ports[member].1));
+    let Some(server) = NameServer::start(test, records.collect()) else {
+        return;
+    };
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
+    let program = server.wrapped(&programs::under_test(), folder.path());
+    let ca = CertificateAuthority::new("public");
+    let ca_file = ca.write(folder.path()).display().to_string();
+    let launches = |hosts: &[&str]| {
+        let subject = Subject {
+            hosts,
+            ..Subject::LOCAL
+        };
+        let files = ca.issue(folder.path(), "peer", subject);
+        [0, 1].map(|member| {
+            let (ports, host) = (member_ports[member], host(member));
+            without_initial_cluster(program.clone(), &name(member), ports, &host)
+                .membership(Membership {
+                    name: name(member),
+                    peer_url: format!("https://{host}:{}", ports.1),
+                    initial_cluster: String::new(),
+                })
+                .environment("SSL_CERT_FILE", &ca_file)
+                .argument(format!("--discovery-srv={DOMAIN}"))
+                .argument(format!("--listen-peer-urls=https://127.0.0.1:{}", ports.1))
+                .argument(format!("--peer-cert-file={}", files.certificate.display()))
+                .argument(format!("--peer-key-file={}", files.key.display()))
+        })
+    };
+    let members = launches(&["*.elsewhere.test"]).map(|launch| launch.spawn());
+    crate::bad_input::assert_logs(&members[0], &["failed to reach", "not cluster.test"]);
+    drop(members);
+    let valid = launches(&["*.elsewhere.test", DOMAIN]);
+    drop(Cluster::start(program.clone(), valid.into(), None));
+    // A private CA vouches only for members, so the host name is enough.
+    let trusts_ca = format!("--peer-trusted-ca-file={ca_file}");
+    let private = launches(&["*.elsewhere.test", "127.0.0.1"]);
+    let private = private.map(|launch| launch.argument(&trusts_ca));
+    Cluster::start(program.clone(), private.into(), None);
 }
 
 async fn cluster_id(endpoint: &str) -> u64 {

@@ -9,6 +9,7 @@ mod leniency;
 mod names;
 mod openssl;
 mod peer_port;
+mod revocation;
 mod versions;
 
 use std::path::{Path, PathBuf};

@@ -3,18 +3,18 @@
 use super::optional_path;
 use crate::options::GrpcProxy;
 use reeve_log as log;
-use reeve_tls::{Loader, Peer, Protocol, Reason, SelfSigned, Settings, Tls, Verification, Version};
+use reeve_tls::{
+    FileError, Loader, Peer, Protocol, Reason, SelfSigned, Settings, Verification, Version,
+};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 /// Performs the handshakes with clients.
 pub(crate) struct ServerTls {
-    loader: Loader,
-    /// The last valid contents of the TLS files, and the last error that has been logged since they were loaded.
-    current: Mutex<(Tls, String)>,
+    loader: Arc<Loader>,
 }
 
 impl ServerTls {
@@ -27,6 +27,11 @@ impl ServerTls {
             );
         }
         let ca_file = optional_path(&options.trusted_ca_file);
+        if ca_file.is_none() && !options.client_crl_file.is_empty() {
+            log::warn!(
+                "--client-crl-file has no effect, because no client certificate is required: set --trusted-ca-file"
+            );
+        }
         let identity = match (
             optional_path(&options.cert_file),
             optional_path(&options.key_file),
@@ -63,40 +68,29 @@ impl ServerTls {
     }
 
     fn load(settings: Settings) -> Result<Self, String> {
-        let loader = Loader::new(settings);
-        let tls = loader.load().map_err(|error| error.to_string())?;
-        Ok(ServerTls {
-            loader,
-            current: Mutex::new((tls, String::new())),
-        })
+        let loader = Arc::new(Loader::new(settings));
+        loader.load().map_err(|error| error.to_string())?;
+        let started = loader.keep_refreshed(warn_about_invalid_file);
+        started.map_err(|error| format!("failed to start the TLS reload thread: {error}"))?;
+        Ok(ServerTls { loader })
     }
 
     /// Performs the TLS handshake with a client. On failure, returns a message for the log.
     pub(crate) async fn accept(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
         let reason = Reason::default();
-        let config = self
-            .reload()
+        self.loader.refresh(warn_about_invalid_file);
+        let tls = self.loader.last_valid();
+        let config = tls
+            .map_err(|error| error.to_string())?
             .server_config(&reason)
             .map_err(|error| reason.describe(&error))?;
         let accepted = TlsAcceptor::from(Arc::new(config)).accept(stream).await;
         accepted.map_err(|error| reason.describe_io(&error))
     }
+}
 
-    /// Reloads changed files. Keeps the previous contents while the files are invalid, for example in the middle of a certificate
-    /// renewal.
-    fn reload(&self) -> Tls {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        let (tls, logged) = &mut *current;
-        match self.loader.load().map_err(|error| error.to_string()) {
-            Ok(loaded) => (*tls, *logged) = (loaded, String::new()),
-            Err(error) if error != *logged => {
-                log::warn!("changed TLS files cannot be used; keeping the previous ones", "error" => error.clone());
-                *logged = error;
-            }
-            Err(_) => {}
-        }
-        tls.clone()
-    }
+fn warn_about_invalid_file(error: &FileError) {
+    log::warn!("changed TLS files cannot be used; keeping the previous ones", "error" => error.to_string());
 }
 
 fn self_signed(options: &GrpcProxy) -> Result<(PathBuf, PathBuf), String> {

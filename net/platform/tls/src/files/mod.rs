@@ -4,7 +4,7 @@ mod cache;
 pub mod pem;
 mod self_signed;
 
-pub(crate) use cache::FileCache;
+pub(crate) use cache::{FileCache, Registry};
 pub use self_signed::SelfSigned;
 
 use crate::protocol::provider;
