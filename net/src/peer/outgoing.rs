@@ -336,6 +336,17 @@ impl Outgoing {
             "remote-peer-urls" => DisplayValue(&*self.address.borrow()),
             "error" => text,
         );
+        if let DialError::Refused(Refusal::WrongCluster { answering, .. }) = error {
+            // This is etcd's line. Bitnami's start script waits for exactly this error text.
+            crate::warn!(
+                "request sent was ignored by remote peer due to cluster ID mismatch",
+                "remote-peer-id" => format!("{:x}", self.peer),
+                "remote-peer-cluster-id" => format!("{answering:x}"),
+                "local-member-id" => format!("{:x}", links.local.member),
+                "local-member-cluster-id" => format!("{:x}", links.local.cluster),
+                "error" => "cluster ID mismatch",
+            );
+        }
     }
 }
 

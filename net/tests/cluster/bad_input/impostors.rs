@@ -75,6 +75,8 @@ fn a_different_cluster_token_is_rejected() {
         &impostor,
         &["different bootstrap flags", "--initial-cluster-token"],
     );
+    // Bitnami's start script waits for this text.
+    assert_logs(&impostor, &[r#""error":"cluster ID mismatch""#]);
     drop(impostor);
     // The real member can still rejoin.
     cluster.restart(2);
