@@ -226,6 +226,10 @@ impl Backend for RouterBackend {
         })
     }
 
+    fn count_expiry(&self) {
+        crate::metrics::count(crate::metrics::Count::V2Expiries, 1);
+    }
+
     fn warn(&self, message: &'static str, error: &str) {
         crate::warn!(message, "error" => error.to_owned());
     }

@@ -70,3 +70,16 @@ fn ttls_survive_a_restart_and_each_expiry_has_its_own_index() {
     }
     assert_eq!(expired, 40);
 }
+
+/// Zabbix's template for etcd reads both metrics.
+#[test]
+fn expired_keys_are_counted_in_the_metrics() {
+    let server = servers::reeve().start();
+    let mut client = Client::new(&server);
+    client.ok("PUT", "/key", "value=x&ttl=0");
+    eventually("the expiry is counted", || {
+        let metrics = client.request("GET", "/metrics", "").body;
+        assert!(metrics.contains("\netcd_debugging_mvcc_pending_events_total 0\n"));
+        metrics.contains("\netcd_debugging_store_expires_total 1\n")
+    });
+}

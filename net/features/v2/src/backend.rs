@@ -60,6 +60,9 @@ pub trait Backend {
     fn reserve_for_listing(&self) -> LocalFuture<usize>;
     /// Logs a warning.
     fn warn(&self, message: &'static str, error: &str);
+    /// Counts an expired node in the server's metrics.
+    #[doc(hidden)]
+    fn count_expiry(&self) {}
 }
 
 /// A failed v3 call.

@@ -5,6 +5,7 @@ use super::response::Head;
 use super::streamed::StreamedEvents;
 use crate::budget::budget;
 use crate::grpc::{ResponseSink, Status};
+use crate::metrics::{Gauge, adjust_gauge};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::Signal;
 use crate::services::watch_guard::WatchGuard;
@@ -125,6 +126,13 @@ pub(super) struct Outbox {
     pub(super) needs_flush: Signal,
 }
 
+impl Drop for Outbox {
+    fn drop(&mut self) {
+        let unsent = i64::try_from(self.deferred.get_mut().len()).unwrap_or(0);
+        adjust_gauge(Gauge::PendingEvents, -unsent);
+    }
+}
+
 impl Outbox {
     pub(super) fn new(sink: ResponseSink, guard: &Rc<WatchGuard>) -> Rc<Self> {
         Rc::new(Outbox {
@@ -143,6 +151,7 @@ impl Outbox {
 
     fn defer(&self, deferred: Deferred) {
         self.deferred.borrow_mut().push_back(deferred);
+        adjust_gauge(Gauge::PendingEvents, 1);
         self.is_busy.set(true);
         self.needs_flush.raise();
     }
@@ -163,6 +172,7 @@ impl Outbox {
     pub(super) async fn flush(&self) -> Result<(), Status> {
         loop {
             let next = self.deferred.borrow_mut().pop_front();
+            adjust_gauge(Gauge::PendingEvents, -i64::from(next.is_some()));
             match next {
                 Some(Deferred::Streamed(_)) if !self.guard.allows_delivery() => {}
                 Some(Deferred::Streamed(events)) => events.send(&self.sink).await?,

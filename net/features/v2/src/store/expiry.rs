@@ -132,6 +132,7 @@ impl Expiry<'_> {
             match result {
                 Ok(_) => {
                     self.counters.count_expiry();
+                    session.backend.count_expiry();
                     self.last_error = None;
                 }
                 // The node has changed, and the watch is about to deliver its new state.
