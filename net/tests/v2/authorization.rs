@@ -114,3 +114,25 @@ fn cached_logins_follow_token_expiry_and_password_changes() {
     assert_eq!(writer.error("GET", "/teams/a/key", ""), 110);
     Client::with_login(&server, "writer:other").ok("GET", "/teams/a/key", "");
 }
+
+#[test]
+fn concurrent_requests_share_one_login_after_an_auth_change() {
+    let server = start("--auth-token=simple");
+    let mut admin = Client::new(&server);
+    let login = json!({"name": "root", "password": "secret"});
+    let token = admin.v3("auth/authenticate", login)["token"].clone();
+    admin.authorization = token.as_str().map(str::to_owned);
+    admin.v3("auth/role/add", json!({"name": "unrelated"}));
+    for (login, status) in [("reader:secret", 200), ("reader:wrong", 401)] {
+        let mut clients: Vec<Client> = (0..200)
+            .map(|_| Client::with_login(&server, login))
+            .collect();
+        for client in &mut clients {
+            client.send("GET", "/v2/keys/teams/a/key", "");
+        }
+        for client in &mut clients {
+            let response = client.receive("GET");
+            assert_eq!(response.status, status, "{response:?}");
+        }
+    }
+}

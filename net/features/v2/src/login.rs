@@ -7,10 +7,18 @@ use reeve_api::etcdserverpb::{self as pb, auth_methods};
 use ring::digest::{SHA256, digest};
 use std::collections::HashMap;
 use std::rc::Rc;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::OnceCell;
 
 /// The cache is emptied when it holds this many tokens.
 const MAX_CACHED_LOGINS: usize = 10_000;
+
+/// How many tokens a request tries. A cached token may have expired, and a new one may race with a change of users or roles.
+const MAX_ATTEMPTS: usize = 4;
+
+/// The outcome of one Authenticate call, which all concurrent requests with the same credentials share. The server queues only a
+/// few password checks per user.
+type Login = Arc<OnceCell<Result<String, RpcError>>>;
 
 /// A cache of v3 tokens by credentials. v2 clients send their password with every request, and without the cache each request would
 /// cost a bcrypt comparison and a Raft entry.
@@ -22,7 +30,7 @@ struct Cache {
     /// The auth revision of the tokens. Any change to users or roles empties the cache.
     auth_revision: u64,
     /// Keyed by the SHA-256 hash of `name:password`, so that no password is retained.
-    tokens: HashMap<Vec<u8>, String>,
+    logins: HashMap<Vec<u8>, Login>,
 }
 
 impl Logins {
@@ -40,8 +48,7 @@ impl Logins {
             backend: Rc::clone(backend),
             credentials: Credentials::Anonymous,
         };
-        let (Some(auth_revision), Some(header)) = (backend.status().auth_revision, authorization)
-        else {
+        let (Some(_), Some(header)) = (backend.status().auth_revision, authorization) else {
             return request(&session).await;
         };
         let Some(basic) = basic_credentials(header) else {
@@ -49,36 +56,45 @@ impl Logins {
             return request(&session).await;
         };
         let id = digest(&SHA256, basic.as_bytes()).as_ref().to_vec();
-        let cached = self.cache(auth_revision).tokens.get(&id).cloned();
-        if let Some(token) = cached {
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            session.credentials = Credentials::Anonymous;
+            let login = self.login(&id, backend.status().auth_revision.unwrap_or(0));
+            let token = login.get_or_init(|| authenticate(&session, &basic)).await;
+            let token = token.clone().inspect_err(|_| self.forget(&id, &login))?;
             session.credentials = Credentials::Token(token);
             match request(&session).await {
-                Err(Error::Rpc(RpcError::InvalidToken(_))) => {}
+                Err(Error::Rpc(RpcError::InvalidToken(_))) if attempts < MAX_ATTEMPTS => {
+                    self.forget(&id, &login);
+                }
                 result => return result,
             }
         }
-        session.credentials = Credentials::Anonymous;
-        let token = authenticate(&session, &basic).await?;
-        self.cache_token(auth_revision, id, &token);
-        session.credentials = Credentials::Token(token);
-        request(&session).await
     }
 
-    fn cache_token(&self, auth_revision: u64, id: Vec<u8>, token: &str) {
-        let mut cache = self.cache(auth_revision);
-        if cache.tokens.len() >= MAX_CACHED_LOGINS {
-            cache.tokens.clear();
+    /// The cached or pending login for these credentials, or else a new one.
+    fn login(&self, id: &[u8], auth_revision: u64) -> Login {
+        let mut cache = self.cache();
+        let is_full = cache.logins.len() >= MAX_CACHED_LOGINS && !cache.logins.contains_key(id);
+        if auth_revision > cache.auth_revision || is_full {
+            cache.auth_revision = cache.auth_revision.max(auth_revision);
+            cache.logins.clear();
         }
-        cache.tokens.insert(id, token.to_owned());
+        Arc::clone(cache.logins.entry(id.to_vec()).or_default())
     }
 
-    fn cache(&self, auth_revision: u64) -> MutexGuard<'_, Cache> {
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if cache.auth_revision != auth_revision {
-            cache.auth_revision = auth_revision;
-            cache.tokens.clear();
+    /// Removes a failed or expired login, unless another request has already replaced it.
+    fn forget(&self, id: &[u8], login: &Login) {
+        let mut cache = self.cache();
+        let cached = cache.logins.get(id);
+        if cached.is_some_and(|cached| Arc::ptr_eq(cached, login)) {
+            cache.logins.remove(id);
         }
-        cache
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
