@@ -4,6 +4,7 @@ mod access;
 mod backup;
 mod check;
 mod copy;
+mod current_member;
 mod endpoint;
 mod export;
 mod groups;

@@ -1,5 +1,6 @@
 //! Process, network and disk faults under client load. Afterwards, the clients' history must be linearizable and complete.
 
+mod backups;
 mod disk_full;
 mod failover;
 mod kills;

@@ -11,8 +11,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<(), Failu
     context.globals.login()?;
     let fetch = async |path: &Path| {
         // Log in for each backup, because tokens expire in between.
-        let connected = context.connect().await;
-        let (client, _) = connected.map_err(|failure| failure.text)?;
+        let connected = super::current_member::connect(context).await;
+        let client = connected.map_err(|failure| failure.text)?;
         let client = client.without_timeout();
         save_snapshot(client.inner(), path, |_, _| {})
             .await

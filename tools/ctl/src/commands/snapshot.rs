@@ -12,7 +12,12 @@ use std::path::Path;
 pub(super) async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
     let SnapshotCommand::Save { args } = command;
     let path = super::single_argument(&args, "snapshot save expects one argument <filename>")?;
-    let (client, _) = context.connect().await?;
+    // A single endpoint is used as it is, because that is how the data of a cluster without a quorum is saved.
+    let client = if context.globals.endpoints.len() > 1 {
+        super::current_member::connect(context).await?
+    } else {
+        context.connect().await?.0
+    };
     let client = client.without_timeout();
     let mut progress: Option<Progress> = None;
     let received = move |bytes: u64, remaining: u64| {
