@@ -1,5 +1,6 @@
 //! Backups in an S3 bucket. An object appears only when it is complete: the service verifies the SHA-256 of each part.
 
+mod listing;
 mod settings;
 mod transport;
 

@@ -230,6 +230,47 @@ async fn an_instance_role_is_used_without_keys() {
 }
 
 #[tokio::test]
+async fn incomplete_credentials_never_fall_back_to_the_instance_role() {
+    let mock = Mock::start();
+    for half in [
+        ("AWS_ACCESS_KEY_ID", "key"),
+        ("AWS_SECRET_ACCESS_KEY", "secret"),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "/nonexistent"),
+        ("AWS_ROLE_ARN", "role"),
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &mock.url),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "/nonexistent"),
+    ] {
+        for disabled in ["true", "false"] {
+            let opened = open(&mock, &[half, ("AWS_EC2_METADATA_DISABLED", disabled)]).await;
+            let error = opened.err().unwrap().to_string();
+            assert!(error.contains(half.0), "{error}");
+        }
+    }
+    assert!(mock.state().requests.is_empty());
+}
+
+#[tokio::test]
+async fn unrelated_keys_do_not_break_the_listing() {
+    let mock = Mock::start();
+    let bucket = open(&mock, &KEYS).await.unwrap();
+    let prefix = PREFIX.replace('&', "&amp;").replace('\'', "&#39;");
+    let backup = name(100).to_string();
+    let objects = [".", "..", "tab&#9;", "&#x0;", &backup, "/notes.txt"].map(|key| {
+        format!(
+            "<Contents><Key>{prefix}/{key}</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+        )
+    });
+    let listing = format!(
+        "<ListBucketResult>{}<CommonPrefixes><Prefix>{prefix}//</Prefix></CommonPrefixes></ListBucketResult>",
+        objects.concat()
+    );
+    mock.inject(move |_| Some((200, listing.clone())));
+    let names = bucket.names().await.unwrap();
+    let names: Vec<String> = names.iter().map(Name::to_string).collect();
+    assert_eq!(names, [backup]);
+}
+
+#[tokio::test]
 async fn a_web_identity_is_exchanged_over_verified_tls() {
     let (mock, certificate) = Mock::start_tls();
     let directory = tempfile::tempdir().unwrap();

@@ -17,13 +17,16 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(14 * 60);
 const MAX_RETRIES: usize = 4;
 const FIRST_BACKOFF: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 500 });
 
-/// Variables that select a source of credentials other than the instance metadata service.
-const CREDENTIAL_SOURCES: [&str; 5] = [
-    "AWS_ACCESS_KEY_ID",
-    "AWS_SECRET_ACCESS_KEY",
-    "AWS_WEB_IDENTITY_TOKEN_FILE",
-    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+/// The sources of credentials other than the instance metadata service. Each needs all of its variables; with only some of them,
+/// `object_store` would silently use the instance's role.
+const CREDENTIAL_SOURCES: [&[&str]; 4] = [
+    &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
+    &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
+    &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
+    &[
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+    ],
 ];
 
 /// The non-empty `AWS_` variables, overridden by the flags. The type does not implement `Debug`, because the variables hold
@@ -77,7 +80,20 @@ impl Settings {
     }
 
     pub(super) fn has_credentials(&self) -> bool {
-        self.first(&CREDENTIAL_SOURCES).is_some()
+        let is_complete = |names: &&[&str]| names.iter().all(|name| self.0.contains_key(*name));
+        CREDENTIAL_SOURCES.iter().any(is_complete)
+    }
+
+    /// Refuses half of a source of credentials, unless another source is complete.
+    fn check_credentials(&self) -> Result<(), String> {
+        let mut sources = CREDENTIAL_SOURCES.iter();
+        match sources.find(|names| self.first(names).is_some()) {
+            Some(names) if !self.has_credentials() => Err(format!(
+                "incomplete S3 credentials: set both {}",
+                names.join(" and ")
+            )),
+            _ => Ok(()),
+        }
     }
 
     fn endpoint(&self) -> Option<&str> {
@@ -145,6 +161,7 @@ impl Settings {
 
     pub(super) fn builder(&self, bucket: &str) -> Result<AmazonS3Builder, BackupError> {
         self.check().map_err(BackupError::Settings)?;
+        self.check_credentials().map_err(BackupError::Settings)?;
         let is_metadata_disabled = self
             .first(&["AWS_EC2_METADATA_DISABLED"])
             .is_some_and(|value| value.eq_ignore_ascii_case("true"));

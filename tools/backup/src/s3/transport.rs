@@ -31,6 +31,7 @@ struct Service(HttpClient);
 #[async_trait::async_trait]
 impl HttpService for Service {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_listing = super::listing::is_listing(request.uri());
         let (mut head, mut frames) = self.0.execute(request).await?.into_parts();
         let mut body = Vec::new();
         while let Some(frame) = frames.frame().await {
@@ -44,6 +45,9 @@ impl HttpService for Service {
             && String::from_utf8_lossy(&body).contains(REQUEST_TIMEOUT_CODE)
         {
             head.status = StatusCode::REQUEST_TIMEOUT;
+        }
+        if is_listing {
+            body = super::listing::without_invalid_keys(&body);
         }
         Ok(HttpResponse::from_parts(head, body.into()))
     }
