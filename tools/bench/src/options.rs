@@ -313,7 +313,7 @@ fn parse_rate_list(text: &str) -> Result<RateList, String> {
 #[command(next_help_heading = "Servers")]
 pub struct TargetOptions {
     /// gRPC endpoints
-    #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379")]
+    #[arg(long, value_delimiter = ',', value_parser = reeve_cli::list_item, default_value = "127.0.0.1:2379")]
     pub endpoints: Vec<String>,
     /// Connect only to the endpoint that is the leader
     #[arg(long)]

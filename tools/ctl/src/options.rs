@@ -62,6 +62,7 @@ pub(crate) struct Globals {
         long,
         global = true,
         value_delimiter = ',',
+        value_parser = reeve_cli::list_item,
         default_value = "127.0.0.1:2379"
     )]
     pub(crate) endpoints: Vec<String>,
@@ -387,7 +388,8 @@ mod tests {
 
     #[test]
     fn variables_act_as_flags_and_conflicts_are_rejected() {
-        let environment = |name: &str| (name == "ETCDCTL_ENDPOINTS").then(|| "h:1,h:2".to_owned());
+        let environment =
+            |name: &str| (name == "ETCDCTL_ENDPOINTS").then(|| r#""h:1",h:2"#.to_owned());
         let words = |words: &[&str]| words.iter().map(OsString::from).collect();
         let with = with_environment(words(&["reevectl", "get", "a"]), environment).unwrap();
         assert_eq!(

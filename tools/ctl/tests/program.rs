@@ -115,3 +115,28 @@ fn man_pages_and_completion_cover_all_commands() {
     let refused = run(&["man-pages", "/dev/null/pages"]);
     assert_eq!(refused.status.code(), Some(6));
 }
+
+#[test]
+fn connections_go_through_the_proxy_in_the_environment() {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let proxy = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+        let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        stream.write_all(b"HTTP/1.1 403 Denied\r\n\r\n").unwrap();
+        request
+    });
+    let output = Command::new(env!("CARGO_BIN_EXE_reevectl"))
+        .env_clear()
+        .env("https_proxy", format!("http://{address}"))
+        .env("NO_PROXY", "other.invalid")
+        .env("ETCDCTL_ENDPOINTS", r#""http://db.invalid:2379""#)
+        .args(["--dial-timeout=60s", "--command-timeout=60s", "get", "a"])
+        .output()
+        .unwrap();
+    let message = String::from_utf8_lossy(&output.stderr).to_lowercase();
+    assert!(message.contains("403 denied"), "{message}");
+    assert_eq!(proxy.join().unwrap()[0], "CONNECT db.invalid:2379 HTTP/1.1");
+}

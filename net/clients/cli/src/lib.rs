@@ -53,6 +53,16 @@ pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
     format!("{count} {noun}{suffix}")
 }
 
+/// Parses one item of a comma-separated flag. Go reads such a flag as CSV, which removes the double quotes that an environment
+/// file leaves around a value.
+///
+/// # Errors
+/// None; the signature is that of a clap value parser.
+#[doc(hidden)]
+pub fn list_item(text: &str) -> Result<String, std::convert::Infallible> {
+    Ok(text.trim().trim_matches('"').to_owned())
+}
+
 pub use reeve_client::human_bytes;
 
 #[cfg(test)]

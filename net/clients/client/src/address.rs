@@ -33,9 +33,17 @@ impl Address {
             Some((scheme, _)) => return Err(format!("unsupported endpoint scheme {scheme:?}")),
             None => (is_secure, text),
         };
-        let authority = rest.split('/').next().unwrap_or_default();
+        // Like etcd's client, ignore everything in a URL but its host and port.
+        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+        let authority = authority.rsplit('@').next().unwrap_or_default();
+        // A URL escapes the `%` before an IPv6 zone.
+        let authority = if text.contains("://") {
+            authority.replacen("%25", "%", 1)
+        } else {
+            authority.to_owned()
+        };
         Ok(Address {
-            authority: with_default_host(authority),
+            authority: with_default_host(&authority),
             socket: None,
             is_secure,
         })
@@ -60,14 +68,19 @@ impl Address {
     /// The host name that the server's certificate must match.
     #[must_use]
     pub fn host(&self) -> &str {
-        let authority = &*self.authority;
-        let host = match authority.rsplit_once(':') {
-            // If the text after the last colon ends with `]`, that colon is part of an IPv6 address.
-            Some((host, port)) if !port.ends_with(']') => host,
-            _ => authority,
-        };
-        host.trim_start_matches('[').trim_end_matches(']')
+        let (host, _) = host_and_port(&self.authority);
+        host.split_once('%')
+            .map_or(host, |(address, _zone)| address)
     }
+}
+
+/// Splits `host`, `host:port`, `[ipv6]`, `[ipv6]:port` or a bare IPv6 address.
+pub(crate) fn host_and_port(authority: &str) -> (&str, Option<&str>) {
+    let (host, port) = match authority.rsplit_once(':') {
+        Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
+        _ => (authority, None),
+    };
+    (host.trim_start_matches('[').trim_end_matches(']'), port)
 }
 
 /// Completes `:2379` to `localhost:2379`: in Go an address without a host is the local machine.
@@ -158,6 +171,8 @@ mod tests {
             ("etcd.io", "etcd.io"),
             ("[::1]:1", "::1"),
             ("[::1]", "::1"),
+            ("https://[fe80::1%25eth0]:1", "fe80::1"),
+            ("https://ann:secret@etcd.io:1?query#fragment", "etcd.io"),
         ] {
             let address = Address::read(text, true).unwrap();
             assert_eq!(address.host(), host);

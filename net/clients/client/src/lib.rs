@@ -4,9 +4,11 @@
 mod address;
 mod connection;
 mod deprecated;
+mod dial;
 mod endpoint;
 mod error_text;
 mod http;
+mod no_proxy;
 mod preface;
 mod race;
 mod raw;
@@ -17,6 +19,8 @@ pub use address::{Address, with_default_host};
 pub use connection::{ConnectError, Connection};
 #[allow(deprecated)]
 pub use deprecated::{anybody, comes_from, described, harmless, is_lost, plain};
+#[doc(hidden)]
+pub use dial::dial_tcp;
 pub use error_text::{
     describe_io_error, describe_status, escape_controls, is_caused_by, is_unavailable,
 };

@@ -3,7 +3,6 @@
 //! bytes arrive.
 
 use crate::tls::Tls;
-use hyper_util::client::legacy::connect::HttpConnector;
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::pin::Pin;
@@ -14,7 +13,6 @@ use tokio::net::UnixStream;
 use tokio::sync::oneshot::Sender;
 use tonic::codegen::StdError;
 use tonic::codegen::http::Uri;
-use tower::ServiceExt as _;
 
 /// A TCP, Unix socket or TLS connection.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -41,11 +39,8 @@ impl PrefaceStream {
         let stream: Box<dyn Stream> = match socket {
             Some(socket) => Box::new(UnixStream::connect(socket).await?),
             None => {
-                let mut connector = HttpConnector::new();
-                connector.enforce_http(false);
-                connector.set_nodelay(true);
-                connector.set_connect_timeout(Some(timeout));
-                Box::new(connector.oneshot(uri).await?.into_inner())
+                let authority = uri.authority().map_or("", |authority| authority.as_str());
+                Box::new(crate::dial_tcp(authority, timeout).await?)
             }
         };
         let stream = match tls {

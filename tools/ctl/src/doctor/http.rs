@@ -4,14 +4,14 @@ use super::certificates::{self, Certificate};
 use crate::options::Globals;
 use bytes::Bytes;
 use hyper::Response;
-use reeve_client::{Address, http_get, insecure_tls_config};
+use reeve_client::{Address, dial_tcp, http_get, insecure_tls_config};
 use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -55,15 +55,8 @@ impl Http {
         if let Some(socket) = &self.address.socket {
             return Ok(Box::new(UnixStream::connect(socket).await?));
         }
-        let mut error = io::Error::other(format!("{} has no address", self.address.host()));
-        for address in tokio::net::lookup_host(&self.address.authority).await? {
-            match timeout(self.dial_timeout, TcpStream::connect(address)).await {
-                Ok(Ok(stream)) => return Ok(Box::new(stream)),
-                Ok(Err(failure)) => error = failure,
-                Err(_) => error = io::ErrorKind::TimedOut.into(),
-            }
-        }
-        Err(error)
+        let stream = dial_tcp(&self.address.authority, self.dial_timeout).await?;
+        Ok(Box::new(stream))
     }
 
     fn server_name(&self) -> Result<ServerName<'static>, String> {
