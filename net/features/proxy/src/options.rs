@@ -38,7 +38,7 @@ pub(crate) enum GrpcProxyCommand {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Members {
     /// Comma-separated cluster endpoints
-    #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379")]
+    #[arg(long, value_delimiter = ',', value_parser = reeve_cli::list_item, default_value = "127.0.0.1:2379")]
     pub(crate) endpoints: Vec<String>,
     /// DNS domain whose SRV records list the endpoints
     #[arg(long, default_value = "")]
@@ -147,7 +147,7 @@ pub(crate) struct GrpcProxy {
     #[arg(long, default_value = "")]
     pub(crate) trusted_ca_file: String,
     /// Comma-separated TLS 1.2 cipher suites for client connections
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long, value_delimiter = ',', value_parser = reeve_cli::list_item)]
     pub(crate) listen_cipher_suites: Vec<String>,
     /// Use a generated self-signed certificate for client connections
     #[arg(long)]
@@ -322,6 +322,42 @@ mod tests {
         );
         assert!(options.debug && options.namespace == "-b" && options.words == ["extra"]);
         assert_eq!(options.members.endpoints, ["a:1", "b:2"]);
+    }
+
+    #[test]
+    fn proxies_page_lists_all_flags() {
+        use std::fmt::Write as _;
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../../docs/reference/proxies.md"
+        );
+        let page = std::fs::read_to_string(path).unwrap();
+        let mut expected = format!("{}-->\n", page.split_once("-->\n").unwrap().0);
+        for proxy in Options::command().get_subcommands() {
+            let header = "| Flag | Default | Description |\n| --- | --- | --- |";
+            writeln!(
+                expected,
+                "\n## reeve {} start\n\n{header}",
+                proxy.get_name()
+            )
+            .unwrap();
+            for flag in proxy.find_subcommand("start").unwrap().get_arguments() {
+                let (Some(name), Some(help)) = (flag.get_long(), flag.get_help()) else {
+                    continue;
+                };
+                let default = flag
+                    .get_default_values()
+                    .iter()
+                    .find(|value| !value.is_empty());
+                let default = default.map(|value| format!("`{}`", value.display()));
+                let default = default.unwrap_or_default();
+                writeln!(expected, "| `--{name}` | {default} | {help} |").unwrap();
+            }
+        }
+        if std::env::var_os("REEVE_WRITE_DOCS").is_some() {
+            return std::fs::write(path, expected).unwrap();
+        }
+        assert!(page == expected, "docs/reference/proxies.md is out of date");
     }
 
     #[test]

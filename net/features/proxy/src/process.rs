@@ -2,11 +2,13 @@
 
 use reeve_log as log;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use socket2::{Domain, Socket, Type};
 use std::io;
+use std::net::{self, Ipv4Addr, Ipv6Addr};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, lookup_host};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Raises the open file limit to the hard limit. Each connection uses one or two descriptors, and the usual soft limit is low.
@@ -32,18 +34,38 @@ pub(crate) async fn wait_for_stop_signal() -> Result<(), String> {
     Ok(())
 }
 
-/// Binds a listener. As in Go, an address without a host binds all interfaces.
+/// Binds a listener as Go does: a wildcard address, or none, accepts both IPv4 and IPv6, and a host name prefers its IPv4 address.
 pub(crate) async fn listen(address: &str) -> Result<TcpListener, String> {
-    let mut bound = TcpListener::bind(with_host(address)).await;
-    if address.starts_with(':')
-        && bound
-            .as_ref()
-            .is_err_and(|error| error.kind() != io::ErrorKind::AddrInUse)
-    {
-        // The machine may not have IPv6.
-        bound = TcpListener::bind(format!("0.0.0.0{address}")).await;
-    }
+    let bound = async {
+        let resolved = lookup_host(with_host(address)).await?;
+        let chosen = resolved.min_by_key(net::SocketAddr::is_ipv6);
+        let chosen = chosen.ok_or(io::ErrorKind::AddrNotAvailable)?;
+        if !chosen.ip().is_unspecified() {
+            return bind(chosen);
+        }
+        match bind((Ipv6Addr::UNSPECIFIED, chosen.port()).into()) {
+            // The machine may not have IPv6.
+            Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
+                bind((Ipv4Addr::UNSPECIFIED, chosen.port()).into())
+            }
+            bound => bound,
+        }
+    };
+    let bound = bound.await;
     bound.map_err(|error| format!("listen tcp {address}: {error}"))
+}
+
+fn bind(address: net::SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    // The kernel reduces this to `net.core.somaxconn`.
+    socket.listen(i32::MAX)?;
+    TcpListener::from_std(socket.into())
 }
 
 /// Completes `:port` with the wildcard address.
@@ -73,5 +95,21 @@ pub(crate) fn notify_systemd_ready() {
     })();
     if let Err(error) = sent {
         log::warn!("failed to notify systemd for readiness", "error" => error.to_string());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_wildcard_address_accepts_both_ip_versions() {
+        let has_ipv6 = net::TcpListener::bind("[::1]:0").is_ok();
+        for address in ["0.0.0.0:0", "[::]:0", ":0"] {
+            let listener = listen(address).await.unwrap();
+            let port = listener.local_addr().unwrap().port();
+            net::TcpStream::connect(("127.0.0.1", port)).unwrap();
+            assert_eq!(net::TcpStream::connect(("::1", port)).is_ok(), has_ipv6);
+        }
     }
 }
