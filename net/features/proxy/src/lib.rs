@@ -8,6 +8,7 @@ mod deprecated;
 mod discovery;
 mod gateway;
 mod grpc;
+mod memory;
 mod namespace;
 mod options;
 mod process;

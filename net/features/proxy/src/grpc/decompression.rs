@@ -1,17 +1,16 @@
-//! Bounds the memory of compressed requests, which can be a thousand times larger than the bytes that the client sent.
+//! Bounds the memory of compressed requests, which can be a thousand times larger than the bytes that the client sent, and of the
+//! requests on watch and keep-alive streams.
 //!
-//! A request that does not fit is rejected and never waits. It has already been decompressed, and the requests that hold the budget
-//! may be waiting for a lock or for a slow client.
+//! A request that does not fit is rejected and never waits, because the streams that hold the budget may stay open indefinitely.
 
+use crate::memory::{Admission, Admitted, GatedBody, SMALL_MESSAGE_BYTES, too_many_requests};
 use crate::upstream::{Message, Raw};
 use bytes::Buf as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tonic::Status;
+use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder};
-
-/// Messages up to this size are not counted, so that unlocks and lease renewals succeed while the budget is exhausted.
-const SMALL_MESSAGE_BYTES: usize = 16 << 10;
 
 /// The bytes reserved by all compressed requests.
 #[derive(Clone)]
@@ -31,10 +30,10 @@ impl DecompressionBudget {
     }
 
     /// The codec for a request with these headers. Its reservation lasts until the codec and its decoder are dropped.
-    pub(super) fn codec(&self, headers: &http::HeaderMap) -> BudgetedCodec {
+    pub(super) fn codec(&self, headers: &http::HeaderMap, is_stream: bool) -> BudgetedCodec {
         let encoding = headers.get("grpc-encoding");
         let is_compressed = encoding.is_some_and(|encoding| encoding != "identity");
-        BudgetedCodec(is_compressed.then(|| {
+        BudgetedCodec((is_compressed || is_stream).then(|| {
             Arc::new(Reservation {
                 budget: self.clone(),
                 bytes: AtomicUsize::new(0),
@@ -59,7 +58,7 @@ impl Reservation {
             .fetch_update(Relaxed, Relaxed, add)
             .is_err()
         {
-            return Err(Status::resource_exhausted("etcdserver: too many requests"));
+            return Err(too_many_requests());
         }
         self.bytes.fetch_add(growth, Relaxed);
         Ok(())
@@ -76,6 +75,28 @@ impl Drop for Reservation {
 /// has ended its stream.
 #[derive(Clone)]
 pub(super) struct BudgetedCodec(Option<Arc<Reservation>>);
+
+impl BudgetedCodec {
+    /// Counts each message of a stream from its start, because a client may never send the rest. Messages over `max_bytes` are left
+    /// for the decoder to reject.
+    pub(super) fn gate(&self, body: Body, max_bytes: usize) -> Body {
+        let codec = self.clone();
+        GatedBody::wrap(body, StreamAdmission { codec, max_bytes })
+    }
+}
+
+struct StreamAdmission {
+    codec: BudgetedCodec,
+    max_bytes: usize,
+}
+
+impl Admission for StreamAdmission {
+    fn admit(&self, bytes: usize) -> Admitted {
+        let reservation = self.codec.0.as_ref().filter(|_| bytes <= self.max_bytes);
+        let outcome = reservation.map_or(Ok(()), |reservation| reservation.grow_to(bytes));
+        Box::pin(std::future::ready(outcome))
+    }
+}
 
 impl Codec for BudgetedCodec {
     type Encode = Message;

@@ -2,7 +2,6 @@
 
 use super::Proxy;
 use super::cache::{Cache, CacheKey, Interval};
-use super::methods::Method;
 use super::txn_size::check_txn_size;
 use crate::upstream::{Call, Identity};
 use bytes::Bytes;
@@ -16,7 +15,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Instant;
 use tonic::Status;
-use tonic::metadata::MetadataMap;
 
 /// A transaction with more ranges than this invalidates all keys instead, which bounds the memory that it holds while in flight.
 const MAX_WRITTEN_RANGES: usize = 512;
@@ -69,16 +67,11 @@ impl Proxy {
         self.with_cache(Cache::clear);
     }
 
-    pub(super) async fn range(
-        &self,
-        method: Method,
-        metadata: &MetadataMap,
-        message: Bytes,
-    ) -> Result<Bytes, Status> {
+    pub(super) async fn range(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
         let mut request: RangeRequest = read(message)?;
         let is_serializable = std::mem::replace(&mut request.serializable, true);
         // The cache key ignores `serializable`, so a linearizable read also fills the cache for serializable reads.
-        let cache_key = CacheKey(Identity::of(metadata), request.encode_to_vec().into());
+        let cache_key = CacheKey(Identity::of(&call.metadata), request.encode_to_vec().into());
         let (epoch, cached) = {
             let mut cache = self.cache();
             let cached = is_serializable.then(|| cache.get(&cache_key, Instant::now()));
@@ -86,6 +79,8 @@ impl Proxy {
         };
         if let Some(response) = cached.filter(|response| self.is_recent_enough(response)) {
             self.metrics.cache_hits.add(1);
+            // Encoding copies the response.
+            call.reserve_response(response.len()).await?;
             return Ok(response);
         }
         if is_serializable {
@@ -96,18 +91,18 @@ impl Proxy {
         request.serializable = is_serializable;
         self.namespace
             .add_to_request(&mut request.key, &mut request.range_end)?;
-        let call = Call::new(method.path, metadata).retryable();
         let mut response = self
             .cluster
-            .unary(&call, request.encode_to_vec().into())
+            .unary(call, request.encode_to_vec().into())
             .await?;
         let mut revision = revision_of(&response);
         if self.monotonic_reads {
             if is_serializable && revision < self.newest_revision.load(Ordering::Relaxed) {
                 request.serializable = false;
+                drop(response);
                 response = self
                     .cluster
-                    .unary(&call, request.encode_to_vec().into())
+                    .unary(call, request.encode_to_vec().into())
                     .await?;
                 revision = revision_of(&response);
             }
@@ -133,12 +128,7 @@ impl Proxy {
             || revision_of(response) >= self.newest_revision.load(Ordering::Relaxed)
     }
 
-    pub(super) async fn put(
-        &self,
-        method: Method,
-        metadata: &MetadataMap,
-        message: Bytes,
-    ) -> Result<Bytes, Status> {
+    pub(super) async fn put(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
         let mut request: PutRequest = read(message.clone())?;
         let written = [Interval(request.key.clone(), Bytes::new())];
         let message = if self.namespace.is_empty() {
@@ -148,7 +138,7 @@ impl Proxy {
                 .add_to_request(&mut request.key, &mut Bytes::new())?;
             request.encode_to_vec().into()
         };
-        let response = self.write(method, metadata, message, &written).await?;
+        let response = self.write(call, message, &written).await?;
         if self.namespace.is_empty() {
             return Ok(response);
         }
@@ -157,18 +147,13 @@ impl Proxy {
         })
     }
 
-    pub(super) async fn delete(
-        &self,
-        method: Method,
-        metadata: &MetadataMap,
-        message: Bytes,
-    ) -> Result<Bytes, Status> {
+    pub(super) async fn delete(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
         let mut request: DeleteRangeRequest = read(message)?;
         let written = [Interval(request.key.clone(), request.range_end.clone())];
         self.namespace
             .add_to_request(&mut request.key, &mut request.range_end)?;
         let message = request.encode_to_vec().into();
-        let response = self.write(method, metadata, message, &written).await?;
+        let response = self.write(call, message, &written).await?;
         if self.namespace.is_empty() {
             return Ok(response);
         }
@@ -177,12 +162,7 @@ impl Proxy {
         })
     }
 
-    pub(super) async fn txn(
-        &self,
-        method: Method,
-        metadata: &MetadataMap,
-        message: Bytes,
-    ) -> Result<Bytes, Status> {
+    pub(super) async fn txn(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
         check_txn_size(&message, self.max_send_bytes)?;
         let mut request: TxnRequest = read(message.clone())?;
         let mut written = Vec::new();
@@ -198,7 +178,7 @@ impl Proxy {
         };
         // The decoded form can be far larger than the message, so do not hold it while waiting for the cluster.
         drop(request);
-        let response = self.write(method, metadata, message, &written).await?;
+        let response = self.write(call, message, &written).await?;
         if self.namespace.is_empty() {
             return Ok(response);
         }
@@ -209,15 +189,11 @@ impl Proxy {
 
     async fn write(
         &self,
-        method: Method,
-        metadata: &MetadataMap,
+        call: &Call,
         message: Bytes,
         written: &[Interval],
     ) -> Result<Bytes, Status> {
-        let response = self
-            .cluster
-            .unary(&Call::new(method.path, metadata), message)
-            .await;
+        let response = self.cluster.unary(call, message).await;
         if self.monotonic_reads
             && let Ok(response) = &response
         {
@@ -236,43 +212,23 @@ impl Proxy {
         response
     }
 
-    pub(super) async fn compact(
-        &self,
-        method: Method,
-        metadata: &MetadataMap,
-        message: Bytes,
-    ) -> Result<Bytes, Status> {
+    pub(super) async fn compact(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
         read::<CompactionRequest>(message.clone())?;
-        let response = self
-            .cluster
-            .unary(&Call::new(method.path, metadata), message)
-            .await?;
+        let response = self.cluster.unary(call, message).await?;
         // The revisions of cached historical reads may now be compacted.
         self.clear_cache();
         Ok(response)
     }
 
     /// Revokes a lease. The proxy does not know which keys are attached to the lease, so the whole cache is cleared.
-    pub(super) async fn revoke(
-        &self,
-        method: Method,
-        metadata: &MetadataMap,
-        message: Bytes,
-    ) -> Result<Bytes, Status> {
-        let call = Call::new(method.path, metadata).retryable();
-        let response = self.cluster.unary(&call, message).await;
+    pub(super) async fn revoke(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
+        let response = self.cluster.unary(call, message).await;
         self.clear_cache();
         response
     }
 
-    pub(super) async fn time_to_live(
-        &self,
-        method: Method,
-        metadata: &MetadataMap,
-        message: Bytes,
-    ) -> Result<Bytes, Status> {
-        let call = Call::new(method.path, metadata).retryable();
-        let response = self.cluster.unary(&call, message).await?;
+    pub(super) async fn time_to_live(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
+        let response = self.cluster.unary(call, message).await?;
         if self.namespace.is_empty() {
             return Ok(response);
         }

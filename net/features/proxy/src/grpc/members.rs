@@ -2,7 +2,6 @@
 //! `--resolver-prefix`, or else this one.
 
 use super::Proxy;
-use super::methods::Method;
 use crate::upstream::{Call, Cluster};
 use bytes::Bytes;
 use prost::Message as _;
@@ -40,22 +39,14 @@ fn host_name() -> String {
 }
 
 impl Proxy {
-    pub(super) async fn member_list(
-        &self,
-        method: Method,
-        metadata: &MetadataMap,
-        message: Bytes,
-    ) -> Result<Bytes, Status> {
+    pub(super) async fn member_list(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
         if self.advertisement.url.is_empty() {
-            return self
-                .cluster
-                .unary(&Call::new(method.path, metadata).retryable(), message)
-                .await;
+            return self.cluster.unary(call, message).await;
         }
         let mut members = if self.advertisement.prefix.is_empty() {
             Vec::new()
         } else {
-            self.registered_proxies(metadata).await
+            self.registered_proxies(&call.metadata).await
         };
         if members.is_empty() {
             members.push(Member {

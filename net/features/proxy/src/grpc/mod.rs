@@ -15,6 +15,7 @@ mod serve;
 mod txn_size;
 
 use crate::discovery::discover;
+use crate::memory::Memory;
 use crate::namespace::Namespace;
 use crate::options::GrpcProxy;
 use crate::process::{listen, notify_systemd_ready, wait_for_stop_signal};
@@ -51,6 +52,7 @@ pub(crate) struct Proxy {
     cluster: Arc<Cluster>,
     namespace: Namespace,
     cache: Mutex<Cache>,
+    memory: Arc<Memory>,
     decompression: DecompressionBudget,
     max_send_bytes: usize,
     watches: Arc<Watches>,
@@ -80,6 +82,7 @@ impl Proxy {
             cluster,
             namespace,
             cache: Mutex::default(),
+            memory: Memory::new(memory),
             decompression: DecompressionBudget::new(memory),
             max_send_bytes: size_limit(options.max_send_bytes, DEFAULT_SIZE_LIMITS.0),
             metrics: Metrics::new(),

@@ -3,10 +3,11 @@
 use super::methods::{Kind, Method};
 use super::metrics::MethodCounters;
 use super::{Proxy, pages};
+use crate::memory::{CallMemory, ConnectionMemory};
 use crate::upstream::{Call, Message, client_status};
 use bytes::Bytes;
 use hyper::body::Incoming;
-use reeve_api::etcdserverpb::{cluster_methods, kv_methods, lease_methods};
+use reeve_api::etcdserverpb::{cluster_methods, kv_methods, lease_methods, maintenance_methods};
 use reeve_log as log;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,10 +23,14 @@ use tower::service_fn;
 /// The maximum size of a client request, as in etcd.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 
+/// The memory of a range stream or a snapshot: its stream window, and one chunk before and after it is encoded.
+const SERVER_STREAM_BYTES: usize = 4 << 20;
+
 /// Handles a gRPC or HTTP request.
 #[allow(clippy::too_many_lines, reason = "an arm for each method")]
 pub(super) async fn handle(
     proxy: Arc<Proxy>,
+    connection: Arc<ConnectionMemory>,
     request: http::Request<Incoming>,
     is_http_only: bool,
 ) -> http::Response<Body> {
@@ -42,23 +47,37 @@ pub(super) async fn handle(
         };
         return Status::unimplemented(text).into_http();
     };
-    let mut grpc = tonic::server::Grpc::new(proxy.decompression.codec(request.headers()))
+    let is_stream = matches!(method.kind, Kind::KeepAlive | Kind::Watch);
+    let codec = proxy.decompression.codec(request.headers(), is_stream);
+    let memory = CallMemory::new(&connection);
+    let request = request.map(|body| {
+        if is_stream {
+            codec.gate(Body::new(body), MAX_REQUEST_BYTES)
+        } else {
+            memory.gate_request(Body::new(body), MAX_REQUEST_BYTES)
+        }
+    });
+    let new_call = |metadata: &MetadataMap| Call {
+        is_retryable: method.kind != Kind::NonRetryable,
+        memory: Some(Arc::clone(&memory)),
+        ..Call::new(method.path, metadata)
+    };
+    let mut grpc = tonic::server::Grpc::new(codec)
         .accept_compressed(CompressionEncoding::Gzip)
         .max_decoding_message_size(MAX_REQUEST_BYTES)
         .max_encoding_message_size(usize::MAX);
     let meter = RequestMeter::begin(proxy, method);
-    match method.kind {
+    let response = match method.kind {
         Kind::NonRetryable | Kind::Retryable => {
             let mut meter = Some(meter);
             let service = service_fn(move |request: Request<Message>| {
-                let meter = meter.take();
+                let (meter, call) = (meter.take(), new_call(request.metadata()));
                 async move {
                     let mut meter =
                         meter.ok_or_else(|| Status::internal("handler called twice"))?;
-                    let (metadata, _, message) = request.into_parts();
+                    let message = request.into_inner();
                     meter.record(|counts| counts.received.add(1));
-                    let response =
-                        unary(&meter.proxy, method, &metadata, message.into_bytes()).await;
+                    let response = unary(&meter.proxy, &call, message.into_bytes()).await;
                     meter.record_outcome(response.as_ref().map(|_| ()));
                     response.map(|response| Response::new(Message::from(response)))
                 }
@@ -68,14 +87,13 @@ pub(super) async fn handle(
         Kind::ServerStream => {
             let mut meter = Some(meter);
             let service = service_fn(move |request: Request<Message>| {
-                let meter = meter.take();
+                let (meter, call) = (meter.take(), new_call(request.metadata()));
                 async move {
                     let mut meter =
                         meter.ok_or_else(|| Status::internal("handler called twice"))?;
-                    let (metadata, _, message) = request.into_parts();
+                    let message = request.into_inner();
                     meter.record(|counts| counts.received.add(1));
-                    let responses =
-                        server_stream(&meter.proxy, method, &metadata, message.into_bytes()).await;
+                    let responses = server_stream(&meter.proxy, &call, message.into_bytes()).await;
                     let responses =
                         responses.inspect_err(|status| meter.record_outcome(Err(status)))?;
                     let shutdown = None;
@@ -112,30 +130,24 @@ pub(super) async fn handle(
                     }))
                 }
             });
-            crate::watch::body::streaming(&mut grpc, service, request.map(Body::new)).await
+            crate::watch::body::streaming(&mut grpc, service, request).await
         }
-    }
+    };
+    response.map(|body| memory.finish(body))
 }
 
-async fn unary(
-    proxy: &Proxy,
-    method: Method,
-    metadata: &MetadataMap,
-    message: Bytes,
-) -> Result<Bytes, Status> {
-    match method.path {
-        kv_methods::RANGE => proxy.range(method, metadata, message).await,
-        kv_methods::PUT => proxy.put(method, metadata, message).await,
-        kv_methods::DELETE_RANGE => proxy.delete(method, metadata, message).await,
-        kv_methods::TXN => proxy.txn(method, metadata, message).await,
-        kv_methods::COMPACT => proxy.compact(method, metadata, message).await,
-        lease_methods::LEASE_REVOKE => proxy.revoke(method, metadata, message).await,
-        lease_methods::LEASE_TIME_TO_LIVE => proxy.time_to_live(method, metadata, message).await,
-        cluster_methods::MEMBER_LIST => proxy.member_list(method, metadata, message).await,
+async fn unary(proxy: &Proxy, call: &Call, message: Bytes) -> Result<Bytes, Status> {
+    match call.path {
+        kv_methods::RANGE => proxy.range(call, message).await,
+        kv_methods::PUT => proxy.put(call, message).await,
+        kv_methods::DELETE_RANGE => proxy.delete(call, message).await,
+        kv_methods::TXN => proxy.txn(call, message).await,
+        kv_methods::COMPACT => proxy.compact(call, message).await,
+        lease_methods::LEASE_REVOKE => proxy.revoke(call, message).await,
+        lease_methods::LEASE_TIME_TO_LIVE => proxy.time_to_live(call, message).await,
+        cluster_methods::MEMBER_LIST => proxy.member_list(call, message).await,
         _ => {
-            let mut call = Call::new(method.path, metadata);
-            call.is_retryable = method.kind == Kind::Retryable;
-            let response = proxy.cluster.unary(&call, message).await;
+            let response = proxy.cluster.unary(call, message).await;
             if !call.is_retryable {
                 // Clear the cache, because locks and elections write keys, and a user who has lost a permission must no longer get
                 // cached responses.
@@ -151,18 +163,20 @@ type ResponseStream = Pin<Box<dyn Stream<Item = Result<Message, Status>> + Send>
 
 async fn server_stream(
     proxy: &Arc<Proxy>,
-    method: Method,
-    metadata: &MetadataMap,
+    call: &Call,
     message: Bytes,
 ) -> Result<ResponseStream, Status> {
-    let call = Call::new(method.path, metadata).retryable();
-    let is_namespaced = method.path == kv_methods::RANGE_STREAM && !proxy.namespace.is_empty();
+    // The other streams have small messages, and stay open indefinitely.
+    if [kv_methods::RANGE_STREAM, maintenance_methods::SNAPSHOT].contains(&call.path) {
+        call.reserve_response(SERVER_STREAM_BYTES).await?;
+    }
+    let is_namespaced = call.path == kv_methods::RANGE_STREAM && !proxy.namespace.is_empty();
     let message = if is_namespaced {
         proxy.prefix_range_stream(message)?
     } else {
         message
     };
-    let chunks = proxy.cluster.server_stream(&call, message).await?;
+    let chunks = proxy.cluster.server_stream(call, message).await?;
     let proxy = Arc::clone(proxy);
     let forwarded = tokio_stream::StreamExt::map(chunks, move |chunk| {
         let chunk = chunk.map_err(|status| client_status(&status))?;

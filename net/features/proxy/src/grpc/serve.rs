@@ -1,6 +1,7 @@
 //! Client connections. One port serves gRPC over HTTP/2, and the HTTP endpoints over HTTP/1.1 and HTTP/2.
 
 use super::{Proxy, router};
+use crate::memory::{CONNECTION_BACKLOG_BYTES, ConnectionMemory, REQUEST_WINDOW};
 use crate::options::GrpcProxy;
 use crate::process::ACCEPT_RETRY_DELAY;
 use crate::tls::ServerTls;
@@ -28,7 +29,7 @@ const MIN_KEEPALIVE: Duration = Duration::from_secs(1);
 /// The h2 library charges each small unread DATA frame as up to 256 bytes, and closes the connection when the total exceeds half of
 /// the connection window. Go clients send each lease renewal in its own frame of 7 or more bytes, so the connection window must be
 /// large enough for a stream window full of such frames.
-const WINDOWS: (u32, u32) = (256 << 10, 20 << 20);
+const WINDOWS: (u32, u32) = (REQUEST_WINDOW, CONNECTION_BACKLOG_BYTES + (4 << 20));
 
 /// A connection is closed when its client resets more than this many streams before they are accepted.
 const MAX_PENDING_RESETS: usize = 1024;
@@ -139,15 +140,23 @@ impl Server {
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
         let (proxy, is_http_only) = (self.proxy, self.is_http_only);
         let mut shutdown = proxy.shutdown.clone();
+        let memory = ConnectionMemory::new(&proxy.memory);
+        let shared_memory = Arc::clone(&memory);
         let service = service_fn(move |request| {
-            let proxy = Arc::clone(&proxy);
-            async move { Ok::<_, Infallible>(router::handle(proxy, request, is_http_only).await) }
+            let (proxy, memory) = (Arc::clone(&proxy), Arc::clone(&shared_memory));
+            async move {
+                Ok::<_, Infallible>(router::handle(proxy, memory, request, is_http_only).await)
+            }
         });
         let connection = self.builder.serve_connection(TokioIo::new(stream), service);
         tokio::pin!(connection);
         // Connection errors are ignored: usually the client has disconnected.
         tokio::select! {
             _ = connection.as_mut() => return,
+            () = memory.evicted() => {
+                log::warn!("closing the connection of a slow client, because other requests are waiting for its memory");
+                return;
+            }
             _ = shutdown.wait_for(|shutdown| *shutdown) => connection.as_mut().graceful_shutdown(),
         }
         let _ = connection.await;

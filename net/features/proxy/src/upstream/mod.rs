@@ -3,23 +3,29 @@
 
 mod message;
 mod node;
+mod stream_limit;
 
 pub(crate) use message::{Message, Raw};
 pub(crate) use node::DialOptions;
 
+use crate::memory::CallMemory;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use node::{Node, StreamSlot};
+use node::{Node, Purpose, StreamSlot};
 use reeve_client::is_caused_by;
 use reeve_log as log;
 use std::error::Error as _;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use tonic::body::Body;
 use tonic::metadata::{KeyAndValueRef, MetadataMap};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
+use tower::Service;
 
 /// How long a request is retried while no member is reachable.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,6 +54,8 @@ pub(crate) struct Call {
     pub(crate) metadata: MetadataMap,
     /// Whether the request is safe to execute twice.
     pub(crate) is_retryable: bool,
+    /// `None` for the proxy's own requests, whose responses are small.
+    pub(crate) memory: Option<Arc<CallMemory>>,
 }
 
 impl Call {
@@ -61,6 +69,7 @@ impl Call {
             path,
             metadata: kept,
             is_retryable: false,
+            memory: None,
         }
     }
 
@@ -81,10 +90,45 @@ impl Call {
         self
     }
 
+    /// See [`CallMemory::reserve_response`].
+    pub(crate) async fn reserve_response(&self, bytes: usize) -> Result<(), Status> {
+        match &self.memory {
+            Some(memory) => memory.reserve_response(bytes).await,
+            None => Ok(()),
+        }
+    }
+
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         *request.metadata_mut() = self.metadata.clone();
         request
+    }
+}
+
+/// A connection to a member, on which a response is read only once its memory is reserved.
+struct GatedChannel {
+    channel: Channel,
+    /// The request's memory, and whether the request may be sent again.
+    gate: Option<(Arc<CallMemory>, bool)>,
+}
+
+impl Service<http::Request<Body>> for GatedChannel {
+    type Response = http::Response<Body>;
+    type Error = tonic::transport::Error;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.channel.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let (response, gate) = (self.channel.call(request), self.gate.clone());
+        Box::pin(async move {
+            Ok(response.await?.map(|body| match gate {
+                Some((memory, is_retryable)) => memory.gate_response(body, is_retryable),
+                None => body,
+            }))
+        })
     }
 }
 
@@ -168,18 +212,34 @@ impl Cluster {
     /// Sends a request and waits for the response.
     pub(crate) async fn unary(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
         self.check_size(&message)?;
-        self.send_with_failover(call, |node| {
-            let mut grpc = self.grpc(node.channel.clone());
-            let request = call.request(message.clone().into());
-            async move {
-                ready(&mut grpc).await?;
-                let response = grpc.unary(request, PathAndQuery::from_static(call.path), Raw);
-                response
-                    .await
-                    .map(|response| Message::into_bytes(response.into_inner()))
+        loop {
+            let response = self
+                .send_with_failover(call, |nodes, index| {
+                    self.send_unary(nodes, index, call, message.clone())
+                })
+                .await;
+            match &call.memory {
+                Some(memory) if response.is_err() && memory.wait_for_deferred().await? => {}
+                _ => return response,
             }
-        })
-        .await
+        }
+    }
+
+    async fn send_unary(
+        &self,
+        nodes: Arc<Vec<Node>>,
+        index: usize,
+        call: &Call,
+        message: Bytes,
+    ) -> Result<Bytes, Status> {
+        let channel = nodes[index].channel(Purpose::Requests, &self.dial_options);
+        let (channel, _slot) = channel.await?;
+        let gate = (call.memory.clone()).map(|memory| (memory, call.is_retryable));
+        let mut grpc = self.grpc(channel, gate);
+        ready(&mut grpc).await?;
+        let path = PathAndQuery::from_static(call.path);
+        let response = grpc.unary(call.request(message.into()), path, Raw).await?;
+        Ok(response.into_inner().into_bytes())
     }
 
     /// Sends a server-streaming request on its own connection, so that a slow reader does not block other clients.
@@ -189,8 +249,8 @@ impl Cluster {
         message: Bytes,
     ) -> Result<Streaming<Message>, Status> {
         self.check_size(&message)?;
-        self.send_with_failover(call, |node| {
-            let mut grpc = self.grpc(node.new_channel(&self.dial_options));
+        self.send_with_failover(call, |nodes, index| {
+            let mut grpc = self.grpc(nodes[index].new_channel(&self.dial_options), None);
             let request = call.request(message.clone().into());
             async move {
                 ready(&mut grpc).await?;
@@ -210,9 +270,13 @@ impl Cluster {
     ) -> Result<(Member, Streaming<Message>), Status> {
         let (node_index, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
         let node = nodes.get(node_index % nodes.len()).ok_or_else(no_member)?;
-        let (channel, _slot) = node.channel_for_stream(&self.dial_options);
+        let channel = node.channel(Purpose::Streams, &self.dial_options).await;
+        let (channel, _slot) = channel.map_err(|status| {
+            self.fail_over(node_index, Some(status.message()));
+            client_status(&status)
+        })?;
         let member = Member { node_index, _slot };
-        let (mut grpc, request) = (self.grpc(channel), call.request(requests));
+        let (mut grpc, request) = (self.grpc(channel, None), call.request(requests));
         let path = PathAndQuery::from_static(call.path);
         let response = match ready(&mut grpc).await {
             Ok(()) => grpc.streaming(request, path, Raw).await,
@@ -266,7 +330,7 @@ impl Cluster {
     async fn send_with_failover<T, F>(
         &self,
         call: &Call,
-        send: impl Fn(&Node) -> F,
+        send: impl Fn(Arc<Vec<Node>>, usize) -> F,
     ) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>>,
@@ -282,7 +346,7 @@ impl Cluster {
                 started_at: Instant::now(),
                 has_response: false,
             };
-            let response = send(node).await;
+            let response = send(Arc::clone(&nodes), node_index % nodes.len()).await;
             in_flight.has_response = !response.as_ref().is_err_and(is_timeout);
             drop(in_flight);
             let status = match response {
@@ -321,8 +385,12 @@ impl Cluster {
         node.get(path, &self.dial_options).await
     }
 
-    fn grpc(&self, channel: Channel) -> tonic::client::Grpc<Channel> {
-        tonic::client::Grpc::new(channel)
+    fn grpc(
+        &self,
+        channel: Channel,
+        gate: Option<(Arc<CallMemory>, bool)>,
+    ) -> tonic::client::Grpc<GatedChannel> {
+        tonic::client::Grpc::new(GatedChannel { channel, gate })
             .max_decoding_message_size(self.dial_options.max_response_bytes)
             .max_encoding_message_size(usize::MAX)
     }
@@ -356,7 +424,7 @@ impl Drop for InFlight<'_> {
 }
 
 /// Waits until the connection can accept a request.
-async fn ready(grpc: &mut tonic::client::Grpc<Channel>) -> Result<(), Status> {
+async fn ready(grpc: &mut tonic::client::Grpc<GatedChannel>) -> Result<(), Status> {
     let ready = grpc.ready().await;
     ready.map_err(|error| Status::unavailable(error.to_string()))
 }

@@ -1,5 +1,7 @@
 //! One member's address and the connections to it.
 
+use super::stream_limit::{self, MAX_STREAMS, StreamLimit};
+use crate::memory::RESPONSE_WINDOW;
 use crate::tls::ClientTls;
 use bytes::Bytes;
 use http::{StatusCode, Uri};
@@ -14,9 +16,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 /// Timeout for connecting to a member, including the TLS handshake.
@@ -31,12 +34,28 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum size of an HTTP response body.
 const MAX_HTTP_BODY_BYTES: usize = 32 << 20;
 
-/// The HTTP/2 receive windows per stream and per connection.
-const WINDOWS: (u32, u32) = (4 << 20, 64 << 20);
+/// What a connection is used for. Each purpose has its own connections.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    /// Requests with a single message.
+    Requests,
+    /// Watch and keep-alive streams.
+    Streams,
+}
 
-/// The maximum number of streams per connection. It must stay below the member's own limit, above which a new stream would wait for
-/// another to end.
-const MAX_STREAMS: usize = 512;
+impl Purpose {
+    /// The HTTP/2 receive windows per stream and per connection.
+    fn windows(self) -> (u32, u32) {
+        match self {
+            // Responses that wait for memory must not use up the connection window.
+            Purpose::Requests => (RESPONSE_WINDOW, RESPONSE_WINDOW * MAX_STREAMS as u32),
+            Purpose::Streams => (4 << 20, 64 << 20),
+        }
+    }
+}
+
+/// The connections for one purpose. The reference count of each slot tracks the streams in use.
+type Connections = Mutex<Vec<(Channel, StreamSlot)>>;
 
 /// A stream's slot on a connection, released on drop.
 pub(super) type StreamSlot = Arc<()>;
@@ -78,9 +97,11 @@ impl DialOptions {
 pub(super) struct Node {
     /// The endpoint as configured.
     pub(super) endpoint: String,
-    pub(super) channel: Channel,
-    /// The connections for long-lived streams. The reference count of each slot tracks the streams in use.
-    streams: Arc<Mutex<Vec<(Channel, StreamSlot)>>>,
+    /// Indexed by [`Purpose`].
+    connections: Arc<[Connections; 2]>,
+    stream_limit: Arc<StreamLimit>,
+    /// The transport settings that all connections have in common.
+    settings: Endpoint,
     /// Whether the last attempt failed, so that only changes are logged.
     has_failed: Arc<AtomicBool>,
     address: Address,
@@ -88,7 +109,7 @@ pub(super) struct Node {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Address {
-    /// The name that the member's certificate must match, and for TCP the host to connect to.
+    /// The name that the member's certificate must match.
     host: String,
     /// The HTTP authority of requests.
     authority: String,
@@ -98,7 +119,7 @@ struct Address {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Transport {
-    Tcp { port: u16 },
+    Tcp,
     Unix(PathBuf),
 }
 
@@ -126,9 +147,9 @@ impl Address {
             .port_u16()
             .ok_or_else(|| endpoint_error("missing port"))?;
         Ok(Address {
-            host: host.to_owned(),
+            host: parsed.host().to_owned(),
             authority: authority(host, port),
-            transport: Transport::Tcp { port },
+            transport: Transport::Tcp,
             is_secure: parsed.is_secure,
         })
     }
@@ -139,7 +160,7 @@ impl Address {
         dial.map_err(|error: io::Error| {
             let reason = reeve_tls::describe_io(&error);
             let text = match &self.transport {
-                Transport::Tcp { .. } => format!("dial tcp {}: {reason}", self.authority),
+                Transport::Tcp => format!("dial tcp {}: {reason}", self.authority),
                 Transport::Unix(path) => format!("dial unix {}: {reason}", path.display()),
             };
             io::Error::new(error.kind(), text)
@@ -148,9 +169,8 @@ impl Address {
 
     async fn connect(&self, tls: &Arc<rustls::ClientConfig>) -> io::Result<Box<dyn Stream>> {
         let stream: Box<dyn Stream> = match &self.transport {
-            Transport::Tcp { port } => {
-                let stream = TcpStream::connect((&*self.host, *port)).await?;
-                stream.set_nodelay(true)?;
+            Transport::Tcp => {
+                let stream = reeve_client::dial_tcp(&self.authority, DIAL_TIMEOUT).await?;
                 // Detect a powered-off host, so that the proxy can fail over.
                 set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
                 Box::new(stream)
@@ -173,8 +193,9 @@ impl Node {
         let address = Address::read(endpoint.trim(), dial_options.is_secure)?;
         Ok(Node {
             endpoint: endpoint.to_owned(),
-            channel: channel(&address, dial_options)?,
-            streams: Arc::default(),
+            connections: Arc::default(),
+            stream_limit: Arc::default(),
+            settings: settings(&address, dial_options)?,
             has_failed: Arc::default(),
             address,
         })
@@ -193,34 +214,82 @@ impl Node {
         }
     }
 
-    /// Returns a new, unshared connection.
+    /// Returns a new, unshared connection for one request.
     pub(super) fn new_channel(&self, dial_options: &Arc<DialOptions>) -> Channel {
-        // This cannot fail, because the same address was accepted before.
-        channel(&self.address, dial_options).unwrap_or_else(|_| self.channel.clone())
+        self.connect_lazily(Purpose::Requests, Arc::default(), dial_options)
     }
 
-    /// Returns a connection with a free slot for a long-lived stream.
-    pub(super) fn channel_for_stream(
+    fn connect_lazily(
         &self,
+        purpose: Purpose,
+        stream_limit: Arc<StreamLimit>,
         dial_options: &Arc<DialOptions>,
-    ) -> (Channel, StreamSlot) {
-        let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
-        // Earlier connections are filled first, so that later ones drain and can be closed.
-        while streams.len() > 1
-            && streams
-                .last()
-                .is_some_and(|(_, slots)| slots_in_use(slots) == 0)
-        {
-            streams.pop();
+    ) -> Channel {
+        let (stream_window, connection_window) = purpose.windows();
+        let settings = (self.settings.clone())
+            .initial_stream_window_size(stream_window)
+            .initial_connection_window_size(connection_window);
+        let shared = Arc::new((self.address.clone(), Arc::clone(dial_options), stream_limit));
+        settings.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
+            let shared = Arc::clone(&shared);
+            async move {
+                let (address, dial_options, stream_limit) = &*shared;
+                let stream = address.dial(&dial_options.tls.requests).await?;
+                Ok::<_, io::Error>(TokioIo::new(stream_limit.forget_with(stream)))
+            }
+        }))
+    }
+
+    /// Returns a connection with a free slot, so that no stream waits for another to end.
+    pub(super) async fn channel(
+        &self,
+        purpose: Purpose,
+        dial_options: &Arc<DialOptions>,
+    ) -> Result<(Channel, StreamSlot), Status> {
+        let mut limit = None;
+        loop {
+            if let Some(found) = self.take_slot(purpose, limit, dial_options) {
+                return Ok(found);
+            }
+            let probe = async {
+                let stream = self.address.dial(&dial_options.tls.requests).await?;
+                timeout(DIAL_TIMEOUT, stream_limit::probe(stream)).await?
+            };
+            let probed = self.stream_limit.get(probe).await;
+            let unsent = |error| Status::from_error(Box::new(tonic::ConnectError(Box::new(error))));
+            limit = Some(probed.map_err(unsent)?);
         }
-        let free = streams
-            .iter()
-            .find(|(_, slots)| slots_in_use(slots) < MAX_STREAMS);
-        free.cloned().unwrap_or_else(|| {
-            let added = (self.new_channel(dial_options), StreamSlot::default());
-            streams.push(added.clone());
+    }
+
+    /// Returns `None` only if `limit` is unknown and the first connection is in use.
+    fn take_slot(
+        &self,
+        purpose: Purpose,
+        limit: Option<usize>,
+        dial_options: &Arc<DialOptions>,
+    ) -> Option<(Channel, StreamSlot)> {
+        let connections = self.connections[purpose as usize].lock();
+        let mut connections = connections.unwrap_or_else(PoisonError::into_inner);
+        let is_busy = |(_, slots): &(Channel, StreamSlot)| slots_in_use(slots) > 0;
+        if limit.is_none() && connections.first().is_some_and(is_busy) {
+            return None;
+        }
+        // Earlier connections are filled first, so that later ones drain and can be closed. One idle connection is kept, so that a
+        // load near the limit does not reconnect all the time.
+        while let [.., previous, last] = &connections[..]
+            && !is_busy(previous)
+            && !is_busy(last)
+        {
+            connections.pop();
+        }
+        let free = (connections.iter()).find(|(_, slots)| slots_in_use(slots) < limit.unwrap_or(1));
+        Some(free.cloned().unwrap_or_else(|| {
+            let stream_limit = Arc::clone(&self.stream_limit);
+            let channel = self.connect_lazily(purpose, stream_limit, dial_options);
+            let added = (channel, StreamSlot::default());
+            connections.push(added.clone());
             added
-        })
+        }))
     }
 
     /// Sends an HTTP/1.1 GET request and returns the body.
@@ -252,7 +321,7 @@ fn slots_in_use(slots: &StreamSlot) -> usize {
     Arc::strong_count(slots) - 1
 }
 
-fn channel(address: &Address, dial_options: &Arc<DialOptions>) -> Result<Channel, String> {
+fn settings(address: &Address, dial_options: &DialOptions) -> Result<Endpoint, String> {
     let authority = &address.authority;
     let endpoint_error = |error: &dyn std::fmt::Display| format!("endpoint {authority}: {error}");
     let scheme = if address.is_secure { "https" } else { "http" };
@@ -261,8 +330,6 @@ fn channel(address: &Address, dial_options: &Arc<DialOptions>) -> Result<Channel
     let mut endpoint = Endpoint::from_shared(format!("http://{authority}"))
         .map_err(|error| endpoint_error(&error))?
         .origin(origin.map_err(|error| endpoint_error(&error))?)
-        .initial_stream_window_size(WINDOWS.0)
-        .initial_connection_window_size(WINDOWS.1)
         // Disable this limit, because any number of late responses to cancelled requests may arrive.
         .http2_max_local_error_reset_streams(None);
     if let Some((interval, keepalive_timeout)) = dial_options.keepalive {
@@ -271,18 +338,7 @@ fn channel(address: &Address, dial_options: &Arc<DialOptions>) -> Result<Channel
             .keep_alive_timeout(keepalive_timeout)
             .keep_alive_while_idle(dial_options.keepalive_while_idle);
     }
-    let (address, dial_options) = (address.clone(), Arc::clone(dial_options));
-    Ok(
-        endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-            let (address, dial_options) = (address.clone(), Arc::clone(&dial_options));
-            async move {
-                address
-                    .dial(&dial_options.tls.requests)
-                    .await
-                    .map(TokioIo::new)
-            }
-        })),
-    )
+    Ok(endpoint)
 }
 
 /// A plaintext or TLS connection over TCP or a Unix socket.
@@ -299,36 +355,49 @@ mod tests {
     async fn many_streams_are_spread_over_connections() {
         let dial_options = Arc::new(DialOptions::for_tests());
         let node = Node::new("127.0.0.1:1", &dial_options).unwrap();
-        let count = || node.streams.lock().unwrap().len();
-        let open = || node.channel_for_stream(&dial_options).1;
+        let count = || {
+            node.connections[Purpose::Streams as usize]
+                .lock()
+                .unwrap()
+                .len()
+        };
+        let open = || {
+            let taken = node.take_slot(Purpose::Streams, Some(MAX_STREAMS), &dial_options);
+            taken.unwrap().1
+        };
         let mut slots: Vec<StreamSlot> = (0..=2 * MAX_STREAMS).map(|_| open()).collect();
         assert_eq!(count(), 3);
         slots.truncate(MAX_STREAMS);
         drop(slots.pop());
         slots.push(open());
-        assert_eq!(count(), 1);
+        assert_eq!(count(), 2);
     }
 
     #[test]
     fn addresses_have_a_host_and_a_port() {
         let read = |text, is_secure| {
             Address::read(text, is_secure)
-                .map(|address| (address.host, address.transport, address.is_secure))
+                .map(|address| (address.host, address.authority, address.is_secure))
         };
-        let tcp = |port| Transport::Tcp { port };
-        assert_eq!(read("a:1", false), Ok(("a".to_owned(), tcp(1), false)));
-        assert_eq!(read("a:1", true), Ok(("a".to_owned(), tcp(1), true)));
+        assert_eq!(
+            read("a:1", false),
+            Ok(("a".to_owned(), "a:1".to_owned(), false))
+        );
+        assert_eq!(
+            read("a:1", true),
+            Ok(("a".to_owned(), "a:1".to_owned(), true))
+        );
         assert_eq!(
             read("http://a:1/", true),
-            Ok(("a".to_owned(), tcp(1), false))
+            Ok(("a".to_owned(), "a:1".to_owned(), false))
         );
         assert_eq!(
             read("https://[::1]:2", false),
-            Ok(("::1".to_owned(), tcp(2), true))
+            Ok(("::1".to_owned(), "[::1]:2".to_owned(), true))
         );
         assert_eq!(
             read("http://:1", true),
-            Ok(("localhost".to_owned(), tcp(1), false))
+            Ok(("localhost".to_owned(), "localhost:1".to_owned(), false))
         );
         for text in ["a", "ftp://a:1", "a:b", ""] {
             let endpoint_error = read(text, false).unwrap_err();

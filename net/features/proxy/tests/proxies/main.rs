@@ -5,8 +5,10 @@
 
 mod compare_etcd;
 mod connections;
+mod memory;
 mod operation;
 mod request_limits;
+mod stream_limit;
 mod support;
 mod watches;
 
