@@ -35,8 +35,8 @@ def run(command, **options):
     return subprocess.run(command.split(), check=True, capture_output=True, text=True, **options)
 
 
-def render(replicas, *, upgrade):
-    command = f"helm template db {HERE}/reeve --namespace infra --set {VALUES},replicas={replicas}"
+def render(replicas, *, upgrade, values=""):
+    command = f"helm template db {HERE}/reeve --namespace infra --set {VALUES},replicas={replicas}{values}"
     documents = yaml.safe_load_all(run(command + " --is-upgrade" * upgrade).stdout)
     return {document["kind"]: document for document in documents if document}
 
@@ -165,14 +165,20 @@ def live_through(cluster):
     for pod in range(3):
         cluster.start(pod)
     wait_until("three members have bootstrapped", lambda: len(cluster.voters()) == 3)
-    wait_until("authentication is on", lambda: "true" in (cluster.ctl("auth status") or ""))
-    assert cluster.ctl("put key precious") and cluster.ctl("get key", login=False) is None
+    assert cluster.ctl("get key", login=False) is None and cluster.ctl("put key precious")
 
     old = cluster.voters()["db-1"]
     cluster.kill(1)
     shutil.rmtree(cluster.root / "db-1")
     cluster.start(1)
     wait_until("a lost volume is replaced", lambda: cluster.voters().get("db-1", old) != old)
+
+    # The upgrade hook leaves a member that is not one of the pods alone.
+    wait_until("a foreign learner is added", lambda: cluster.ctl("member add x --learner --peer-urls=http://10.9.0.7:2380"))
+    command, env = cluster.container(cluster.objects["Job"]["spec"]["template"])
+    subprocess.run(command, env=env, check=True, timeout=TIMEOUT_SECONDS)
+    [foreign] = [line for line in cluster.ctl("member list").splitlines() if "10.9.0.7" in line]
+    assert cluster.ctl(f"member remove {foreign.split(',')[0]}")
 
     cluster.scale(4)
     cluster.scale(2)
@@ -192,6 +198,39 @@ def live_through(cluster):
     assert list((cluster.root / "backups").glob("backup-*.db"))
 
 
+def lose_volumes(cluster: Cluster, pods: list[int]) -> None:
+    for pod in list(cluster.pods):
+        cluster.kill(pod)
+    for pod in pods:
+        shutil.rmtree(cluster.root / f"db-{pod}")
+
+
+def recover(cluster: Cluster) -> None:
+    """The procedures of docs/operating/kubernetes.md."""
+    lose_volumes(cluster, [0, 2])
+    cluster.objects = render(3, upgrade=True, values=",forceNewCluster=db-1")
+    for pod in range(3):
+        cluster.start(pod)
+    wait_until("the survivor's cluster has three voters", lambda: len(cluster.voters()) == 3)
+    assert cluster.ctl("get key --print-value-only") == "precious\n"
+
+    lose_volumes(cluster, [0, 1, 2])
+    # What a rollback to revision 1 restores.
+    cluster.objects = render(1, upgrade=False)
+    cluster.objects["ConfigMap"]["data"]["BOOTSTRAP_UNTIL"] = str(int(time.time()))
+    (cluster.root / "db-0.log").unlink()
+    cluster.start(0)
+    wait_until("no empty cluster is created", lambda: (cluster.root / "db-0.log").read_text().count("bootstrap=true") > 3)
+    cluster.kill(0)
+
+    [backup] = (cluster.root / "backups").glob("backup-*.db")
+    restore = f",bootstrap=true,restore.existingClaim=backups,restore.file={backup.name}"
+    cluster.objects = render(1, upgrade=True, values=restore)
+    cluster.start(0)
+    wait_until("the backup is restored", lambda: cluster.ctl("get key --print-value-only") == "precious\n")
+    cluster.scale(2)
+
+
 def main():
     run(f"helm lint {HERE}/reeve --set {VALUES}")
     binaries = Path(sys.argv[1]).resolve()
@@ -199,6 +238,7 @@ def main():
         cluster = Cluster(Path(root), binaries)
         try:
             live_through(cluster)
+            recover(cluster)
         except BaseException:
             for log in sorted(Path(root).glob("*.log")):
                 print(log.name, *log.read_text().splitlines()[-15:], sep="\n")

@@ -24,7 +24,7 @@ TIMEOUT_SECONDS = 300
 DEFAULTS = "image.repository=example.org/reeve"
 ALL_FEATURES = (
     f"{DEFAULTS},tls.enabled=true,tls.issuerRef.name=ca,auth.existingSecret=root,backup.enabled=true,"
-    "backup.existingClaim=backups,monitoring.serviceMonitor=true,monitoring.alerts=true"
+    "backup.existingClaim=backups,monitoring.serviceMonitor=true,monitoring.alerts=true,serviceAccountName=db"
 )
 # The API group and resource name of each kind that the chart may contain.
 BUILT_IN = {
@@ -135,6 +135,7 @@ def check_release(root: Path, release: str, values: str) -> None:
     api = ["--kube-apiserver=https://127.0.0.1:6443", f"--kube-token={TOKEN}", f"--kube-ca-file={root}/tls.crt"]
     flags = [*api, "--kubeconfig=/dev/null", "--namespace=default", "--no-hooks"]
     run("helm", "install", release, CHART, *flags, "--set", values)
+    assert "BOOTSTRAP_UNTIL: " in run("helm", "get", "manifest", release, *flags[:-1])
     # An upgrade fails if it changes an immutable field.
     run("helm", "upgrade", release, CHART, *flags, "--reuse-values", "--set", "replicas=5")
     print(f"ok: {release} is installed and upgraded, with {', '.join(sorted(kinds))}", flush=True)

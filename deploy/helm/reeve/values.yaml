@@ -9,6 +9,21 @@ image:
 # Number of members. Change it with `helm upgrade`, not `kubectl scale`, which would leave stopped members in the cluster.
 replicas: 3
 
+# Whether pods without data create a new, empty cluster if no member responds. With null, they do so only within an hour of
+# `helm install`. Argo CD and `helm template` treat every rendering as an install, so set false there once the pods are ready.
+bootstrap: null
+
+# After a loss of quorum: the pod, such as db-1, whose data becomes a new cluster. Clear it as soon as that pod is ready.
+forceNewCluster: ""
+
+# Creates the cluster from this backup file in this PersistentVolumeClaim. Needs replicas: 1.
+restore:
+  existingClaim: ""
+  file: ""
+
+# An existing ServiceAccount for all pods, for example to give the backups an IAM role.
+serviceAccountName: ""
+
 clusterDomain: cluster.local
 
 # Further server settings, such as ETCD_QUOTA_BACKEND_BYTES: "8589934592".

@@ -25,8 +25,16 @@ ctl() { [ -n "$others" ] && reevectl --endpoints="$others" "$@"; }
 # One field of this pod's line in $members: 1 ID, 3 name, 5 client URLs, 6 whether it is a learner.
 own_field() { echo "$members" | awk -F ', ' -v url="$self" -v field="$1" '$4 == url { print $field }'; }
 
-# A member that has not started has no name yet, so all names come from the peer URLs.
-listed_cluster() { echo "$members" | awk -F ', ' '{ split($4, url, "[/.]"); printf "%s%s=%s", (NR > 1 ? "," : ""), url[3], $4 }'; }
+# A member that has not started has no name yet. Any unique name will do for it, unless it is this pod.
+listed_cluster() {
+    echo "$members" | awk -F ', ' -v self="$self" -v pod="$POD_NAME" '{
+        name = ($4 == self) ? pod : ($3 == "") ? $1 : $3
+        count = split($4, urls, ",")
+        for (i = 1; i <= count; i++) printf "%s%s=%s", (printed++ ? "," : ""), name, urls[i]
+    }'
+}
+
+may_bootstrap() { [ "$MAY_BOOTSTRAP" = true ] && { [ -z "${BOOTSTRAP_UNTIL:-}" ] || [ "$(date +%s)" -lt "$BOOTSTRAP_UNTIL" ]; }; }
 
 promote_when_caught_up() {
     while sleep 2; do
@@ -52,6 +60,11 @@ all_founders_resolve() {
 }
 
 if [ -e "$ETCD_DATA_DIR/member/reeve.pages" ] || [ -e "$ETCD_DATA_DIR/member/snap/db" ]; then
+    if [ "${FORCE_NEW_CLUSTER:-}" = "$POD_NAME" ]; then
+        log "forceNewCluster names this pod: removing all other members"
+        export ETCD_FORCE_NEW_CLUSTER=true
+        start existing "$founders"
+    fi
     # Only a quorum can confirm that this member was removed.
     if ! members=$(ctl member list 2>/dev/null) || [ -n "$(own_field 1)" ]; then
         start existing "$founders"
@@ -72,8 +85,12 @@ while :; do
     if ! members=$(ctl member list --consistency=s 2>/dev/null); then
         # A member with data may still be starting. Bootstrapping beside it would reuse an ID whose votes are lost.
         if all_founders_resolve; then silent_rounds=$((silent_rounds + 1)); else silent_rounds=0; fi
-        [ "$MAY_BOOTSTRAP" != true ] || [ "$silent_rounds" -lt 3 ] || start new "$founders"
-        log "waiting for the other members"
+        if may_bootstrap; then
+            [ "$silent_rounds" -lt 3 ] || start new "$founders"
+            log "waiting for the other members"
+        else
+            log "waiting for the other members; to create a new cluster instead, set the chart's value bootstrap=true"
+        fi
     elif [ -z "$(own_field 1)" ]; then
         log "joining as a learner"
         ctl member add "$POD_NAME" --peer-urls="$self" --learner >/dev/null || true

@@ -21,5 +21,25 @@ kind: PrometheusRule
 metadata:
   name: {{ include "reeve.name" . }}
   labels: {{ merge (include "reeve.labels" . | fromYaml) .Values.monitoring.labels | toJson }}
-spec: {{ .Files.Get "files/alerts.yml" | replace "job=\"reeve\"" (printf "job=%q" $job) | fromYaml | toJson }}
+spec:
+  groups:
+    {{- range (.Files.Get "files/alerts.yml" | replace "job=\"reeve\"" (printf "job=%q" $job) | fromYaml).groups }}
+    - {{ toJson . }}
+    {{- end }}
+    # A Pending pod has no address, so Prometheus has no target for it, and the alerts on `up` cannot fire.
+    {{- $running := printf "(sum(up{job=%q}) or vector(0))" $job }}
+    - name: reeve-pods
+      rules:
+        - alert: ReevePodMissing
+          expr: {{ printf "(count(up{job=%q}) or vector(0)) < %d" $job (int .Values.replicas) | quote }}
+          for: 10m
+          labels: { severity: ticket, job: {{ quote $job }} }
+          annotations:
+            summary: A member's pod is Pending or does not exist.
+        - alert: ReeveTooFewPods
+          expr: {{ printf "%s * 2 <= %d" $running (int .Values.replicas) | quote }}
+          for: 5m
+          labels: { severity: page, job: {{ quote $job }} }
+          annotations:
+            summary: At most half of the members' pods are running. The cluster has no quorum and cannot accept writes.
 {{- end }}

@@ -1,4 +1,6 @@
 {{- if lt (int .Values.replicas) 1 }}{{ fail "replicas must be at least 1" }}{{ end -}}
+{{- $restore := .Values.restore | default dict -}}
+{{- if and $restore.file (ne (int .Values.replicas) 1) }}{{ fail "restore.file needs replicas=1; scale up afterwards" }}{{ end -}}
 {{- $scheme := include "reeve.scheme" . -}}
 # These change without restarting the members, so they are not in the pod template.
 apiVersion: v1
@@ -8,7 +10,21 @@ metadata:
   labels: {{- include "reeve.labels" . | nindent 4 }}
 data:
   REPLICAS: {{ int .Values.replicas | quote }}
+  {{- if kindIs "bool" .Values.bootstrap }}
+  MAY_BOOTSTRAP: {{ .Values.bootstrap | quote }}
+  {{- else if .Values.bootstrap }}
+  {{- fail "bootstrap must be true, false or null" }}
+  {{- else }}
   MAY_BOOTSTRAP: {{ .Release.IsInstall | quote }}
+  {{- /* A rollback to revision 1 restores this ConfigMap, so the permission must expire. Under `helm template`, where the lookup
+         returns nothing, a time would only make each rendering differ. */}}
+  {{- if and .Release.IsInstall (lookup "v1" "ConfigMap" .Release.Namespace "") }}
+  BOOTSTRAP_UNTIL: {{ now | dateModify "+1h" | unixEpoch | quote }}
+  {{- end }}
+  {{- end }}
+  {{- with .Values.forceNewCluster }}
+  FORCE_NEW_CLUSTER: {{ quote . }}
+  {{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -68,6 +84,11 @@ spec:
             - name: ETCD_ROOT_PASSWORD
               valueFrom: { secretKeyRef: { name: {{ quote . }}, key: password } }
             {{- end }}
+            {{- with $restore.file }}
+            - { name: ETCD_START_FROM_SNAPSHOT, value: "yes" }
+            - { name: ETCD_INIT_SNAPSHOTS_DIR, value: /init-snapshot }
+            - { name: ETCD_INIT_SNAPSHOT_FILENAME, value: {{ quote . }} }
+            {{- end }}
             {{- range $name, $value := .Values.env }}
             {{- /* A number from a values file would otherwise be printed with an exponent. */}}
             - { name: {{ quote $name }}, value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }} }
@@ -92,7 +113,13 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/reeve }
             {{- include "reeve.tlsMount" . | nindent 12 }}
+            {{- if $restore.file }}
+            - { name: backups, mountPath: /init-snapshot, readOnly: true }
+            {{- end }}
       volumes: {{- include "reeve.tlsVolume" . | nindent 8 }}
+        {{- if $restore.file }}
+        - { name: backups, persistentVolumeClaim: { claimName: {{ required "restore.file needs restore.existingClaim" $restore.existingClaim | quote }} } }
+        {{- end }}
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
