@@ -34,6 +34,10 @@ impl Inflight {
     }
 }
 
+/// A peer that rejects this many probes at its own match index, with no acknowledgement in between, has lost entries. A single such
+/// rejection may be an old one that the network has delayed.
+const REJECTIONS_TO_RESET: u8 = 3;
+
 /// One peer as its leader sees it.
 #[derive(Debug)]
 pub(crate) struct Progress {
@@ -43,6 +47,8 @@ pub(crate) struct Progress {
     inflight: Inflight,
     /// A probe was sent, and no append or heartbeat response has arrived since.
     is_probe_in_flight: bool,
+    /// Rejections of the entry at `matched` since the last acknowledgement.
+    rejections_of_match: u8,
     /// Entries for this peer are being read back.
     pub(crate) is_reading_log: bool,
     /// The highest commit index sent to the peer.
@@ -66,6 +72,7 @@ impl Progress {
             phase: PeerPhase::Probe,
             inflight: Inflight::default(),
             is_probe_in_flight: false,
+            rejections_of_match: 0,
             is_reading_log: false,
             sent_commit: 0,
             known_commit: 0,
@@ -164,6 +171,7 @@ impl Progress {
     /// advanced.
     pub(crate) fn acknowledged(&mut self, index: u64, start: u64) -> bool {
         let is_new = index > self.matched;
+        self.rejections_of_match = 0;
         self.matched = self.matched.max(index);
         self.next = self.next.max(self.matched + 1);
         match self.phase {
@@ -186,6 +194,16 @@ impl Progress {
         match self.phase {
             PeerPhase::Replicate if previous > self.matched => self.probe(next),
             PeerPhase::Probe if previous + 1 == self.next && previous > self.matched => {
+                self.probe(next);
+            }
+            PeerPhase::Probe if previous + 1 == self.next && previous == self.matched => {
+                self.rejections_of_match += 1;
+                if self.rejections_of_match < REJECTIONS_TO_RESET {
+                    return false;
+                }
+                // The peer was reverted to an older copy of its data. Forget what it acknowledged, as a new leader would. A lower
+                // match index can only delay a commit.
+                (self.matched, self.known_commit, self.rejections_of_match) = (0, 0, 0);
                 self.probe(next);
             }
             _ => return false,

@@ -38,6 +38,21 @@ impl PeerWarnings {
     }
 }
 
+/// On a leader, the last index that this peer has acknowledged.
+fn match_index(node: &reeve_node::Node<crate::metrics::TimedDisk>, peer: MemberId) -> Option<u64> {
+    let mut peers = node.consensus().peers();
+    Some(peers.find(|status| status.member == peer)?.matched)
+}
+
+fn warn_of_lost_entries(peer: MemberId, acknowledged: u64) {
+    crate::warn!(
+        "a member has lost entries that it acknowledged, probably because it was started from an older copy of its data; sending \
+         them again. Use `reeve rebuild` instead: reverting members can lose writes",
+        "remote-peer-id" => format!("{peer:x}"),
+        "acknowledged-index" => acknowledged,
+    );
+}
+
 impl Sequencer {
     /// Passes received peer messages to the node. Returns whether more are waiting.
     pub(super) fn handle_peer_events(&mut self) -> bool {
@@ -50,8 +65,15 @@ impl Sequencer {
         let mut is_removed = false;
         let more = links.take_events(PEER_EVENTS_PER_TURN, |arrived| match arrived {
             PeerEvent::Message { from, message } => {
+                let is_rejection = matches!(message.body, reeve_raft::Body::AppendRejected { .. });
+                let before = is_rejection.then(|| match_index(node, from)).flatten();
                 if let Err(refusal) = node.step(from, message) {
                     peer_warnings.refused(from, &refusal);
+                }
+                if let Some(before) =
+                    before.filter(|&index| index > 0 && match_index(node, from) == Some(0))
+                {
+                    warn_of_lost_entries(from, before);
                 }
             }
             PeerEvent::Unreachable(peer) => node.peer_unreachable(peer),

@@ -307,6 +307,22 @@ fn after_a_rejection_the_leader_goes_back_and_tries_again() {
 }
 
 #[test]
+fn a_peer_that_keeps_rejecting_its_match_index_is_probed_from_its_hint() {
+    let mut lab = Lab::of(&[1, 2, 3]);
+    lab.elect(1);
+    lab.propose(1, "a");
+    lab.inject(2, 1, 1, Body::AppendResponse { index: 2 });
+    lab.raft(1).peer_unreachable(2);
+    let mut reject = || {
+        let (previous, hint) = (2, at(1, 1));
+        lab.inject(2, 1, 1, Body::AppendRejected { previous, hint });
+        let peer = lab.raft(1).peers().next().unwrap();
+        (peer.matched, peer.next)
+    };
+    assert_eq!([reject(), reject(), reject()], [(2, 3), (2, 3), (0, 2)]);
+}
+
+#[test]
 fn a_majority_match_commits_only_an_entry_of_the_current_term() {
     // Five members. The leader's log has entries of terms 1 and 2, followed by its own entry at index 3.
     let mut lab = Lab::with(&[1, 2, 3, 4, 5], &[], &[], |config| config.pre_vote = false);
