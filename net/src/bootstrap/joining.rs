@@ -50,27 +50,63 @@ pub(super) fn join(
         timeout: JOIN_TIMEOUT,
         credentials: Arc::clone(credentials),
     };
-    let remote = fetch(&client, &urls, true)
-        .map_err(|error| format!("cannot fetch cluster info from peer urls: {error}"))?;
+    let responses = urls
+        .iter()
+        .map(|url| fetch(&client, std::slice::from_ref(url), true));
+    let (remote, own) = choose(responses, |remote| validate(config, listed, &urls, remote))?;
+    check_versions(&client, &remote, own)?;
+    Ok((remote, own))
+}
+
+/// Selects the first member list that has a place for a new member, and returns it with that member's ID. A lagging peer's list may
+/// lack this member, or still have its predecessor at the same URL, so one unsuitable list is no reason to give up.
+fn choose(
+    responses: impl Iterator<Item = Result<RemoteCluster, FetchError>>,
+    validate: impl Fn(&RemoteCluster) -> Result<u64, String>,
+) -> Result<(RemoteCluster, u64), String> {
+    let (mut started, mut invalid, mut failure) = (None, None, FetchError::Unreachable);
+    for response in responses {
+        match response.map(|remote| (validate(&remote), remote)) {
+            Ok((Ok(own), remote)) => {
+                let is_new =
+                    |member: &MemberRecord| member.id == own && member.client_urls.is_empty();
+                if remote.members.iter().any(is_new) {
+                    return Ok((remote, own));
+                }
+                started.get_or_insert((remote, own));
+            }
+            Ok((Err(reason), _)) => invalid = invalid.or(Some(reason)),
+            Err(FetchError::Unreachable) => {}
+            Err(error) => failure = error,
+        }
+    }
+    // The caller reports that a started member has lost its data.
+    started.ok_or_else(|| {
+        invalid.unwrap_or_else(|| format!("cannot fetch cluster info from peer urls: {failure}"))
+    })
+}
+
+/// Checks that this member can join a cluster with this member list, and returns its ID. `urls` are those of the other members.
+fn validate(
+    config: &Config,
+    listed: &BTreeMap<String, Vec<Url>>,
+    urls: &[Url],
+    remote: &RemoteCluster,
+) -> Result<u64, String> {
     let own = find_own(&remote.members, listed, &config.name)
-        .map_err(|error| format!("error validating peerURLs {}: {error}", describe(&remote)))?;
+        .map_err(|error| format!("error validating peerURLs {}: {error}", describe(remote)))?;
     if !remote.is_reeve {
         return Err(format!(
             "the members at {} run etcd, and Reeve cannot join an etcd cluster: start a new cluster and copy the keys to it \
              (etcdctl make-mirror)",
-            url_strings(&urls).join(",")
+            url_strings(urls).join(",")
         ));
     }
-    check_versions(&client, &remote, own)?;
-    let learners = remote
-        .members
-        .iter()
-        .filter(|member| member.learner)
-        .count();
-    if learners as u64 > config.max_learners {
+    let learners = remote.members.iter().filter(|member| member.learner);
+    if learners.count() as u64 > config.max_learners {
         return Err("membership: too many learner members in cluster".to_owned());
     }
-    Ok((remote, own))
+    Ok(own)
 }
 
 /// Lazily fetches the member list from each of these URLs. One response is not enough, because a lagging member may have a stale
@@ -298,6 +334,36 @@ mod tests {
             "PeerURLs: no match found for existing member (8, [http://127.0.0.1:2])"
         );
         assert!(own(&[a, ("c", "http://127.0.0.1:2")]).is_err());
+    }
+
+    #[test]
+    fn the_list_of_a_lagging_peer_is_passed_over() {
+        let (a, b) = ("http://127.0.0.1:1", "http://127.0.0.1:2");
+        let listed = listed(&[("a", a), ("b", b)]);
+        let own_id = |lists: &[&[MemberRecord]]| {
+            let response = |members: &&[MemberRecord]| {
+                Ok(RemoteCluster {
+                    id: 1,
+                    members: members.to_vec(),
+                    is_reeve: true,
+                    is_migrated: false,
+                })
+            };
+            let validate = |remote: &RemoteCluster| find_own(&remote.members, &listed, "b");
+            choose(lists.iter().map(response), validate).map(|(_, own)| own)
+        };
+        let predecessor = MemberRecord {
+            client_urls: vec!["http://127.0.0.1:9".to_owned()],
+            ..member(8, b)
+        };
+        let before_removal = [member(7, a), predecessor];
+        let before_addition = [member(7, a)];
+        let current = [member(7, a), member(9, b)];
+        assert_eq!(own_id(&[&before_addition, &current]), Ok(9));
+        assert_eq!(own_id(&[&before_removal, &current]), Ok(9));
+        assert_eq!(own_id(&[&before_removal]), Ok(8));
+        assert!(own_id(&[&before_addition]).unwrap_err().contains("unequal"));
+        assert!(own_id(&[]).unwrap_err().contains("cannot fetch"));
     }
 
     #[test]
