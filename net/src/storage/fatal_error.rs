@@ -24,6 +24,10 @@ impl FatalError {
     /// The failure of a node whose page file is `pages`.
     pub(crate) fn of_node(error: &NodeError, pages: &Path) -> Self {
         match error {
+            // The text of this error claims that nothing was changed, which holds only while the WAL is being opened.
+            NodeError::Log(WalError::Damaged(corruption)) => {
+                FatalError::NeedsRepair(format!("write-ahead log: {corruption}. {REBUILD}"))
+            }
             NodeError::Log(error) => error.into(),
             NodeError::ReadBack(ReadError::Damaged(_)) => {
                 FatalError::NeedsRepair(format!("{error}. {REBUILD}"))

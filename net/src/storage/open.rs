@@ -41,10 +41,10 @@ pub enum StorageError {
     #[error("write-ahead log: {0}")]
     Log(#[from] WalError),
     /// The page file cannot be opened, or its meta pages or maps are corrupt.
-    #[error("page file: {0}. {advice}. The stored data was not changed", advice = intact_file_advice(.0).unwrap_or(REBUILD))]
+    #[error("page file: {0}. {advice}", advice = intact_file_advice(.0).unwrap_or(REBUILD))]
     Open(#[from] OpenError),
     /// A page is corrupt.
-    #[error("{}: {damage}. {REBUILD}. The stored data was not changed", path.display())]
+    #[error("{}: {damage}. {REBUILD}", path.display())]
     Damaged {
         /// The page file.
         path: PathBuf,
@@ -66,7 +66,7 @@ pub enum StorageError {
         source: io::Error,
     },
     /// Only one of the WAL and the page file exists.
-    #[error("{} is missing, but {} exists; a member needs both. {REBUILD}. The stored data was not changed", missing.display(), there.display())]
+    #[error("{} is missing, but {} exists; a member needs both. {REBUILD}", missing.display(), there.display())]
     Missing {
         /// The one that is missing.
         missing: PathBuf,
@@ -76,7 +76,7 @@ pub enum StorageError {
     /// The page file belongs to another member.
     #[error(
         "{} belongs to member {found:x} of cluster {cluster:x}, not to this one: check --data-dir, --initial-advertise-peer-urls \
-         and --initial-cluster-token. The stored data was not changed",
+         and --initial-cluster-token",
         path.display()
     )]
     OtherMember {
