@@ -1,8 +1,9 @@
 //! Safeguards for `--force-new-cluster`, which is meant for a single start but is easily left in a systemd unit file.
 //!
 //! Forcing a new cluster loses the writes that the other members have acknowledged since this member stopped. The flag is therefore
-//! rejected if the other members still have a quorum. To prevent accidents, the flag also applies only once. To use it again,
-//! first start the member without it.
+//! rejected if the other members still have a quorum. To prevent accidents, a flag that has already taken effect is ignored, unless
+//! the member's only peer is down. Such a peer cannot have acknowledged anything without this member, and two-node Pacemaker setups
+//! pass the flag at every failover.
 
 use crate::config::Url;
 use crate::peer::http::{CLUSTER_ID, PeerClient};
@@ -12,10 +13,10 @@ use std::io;
 use std::path::Path;
 
 /// A file in the `member` directory. It exists once the flag has taken effect.
-const MARKER_FILE: &str = "reeve.forced";
+pub(super) const MARKER_FILE: &str = "reeve.forced";
 
-const MARKER_TEXT: &str = "This member became a single-member cluster through --force-new-cluster. The flag is ignored until the member is started \
- without it, which removes this file.\n";
+const MARKER_TEXT: &str = "This member became a single-member cluster through --force-new-cluster. While this file exists, the flag is ignored unless \
+ the member's only peer is down. A start without the flag removes this file.\n";
 
 /// Whether this start should force a new cluster. `others` returns the last known peers.
 ///
@@ -38,17 +39,23 @@ pub(crate) fn should_apply(
         };
     }
     let was_done = marker.try_exists();
-    if was_done.map_err(|error| format!("{}: {error}", marker.display()))? {
-        crate::warn!(
-            "--force-new-cluster already took effect on an earlier start and is ignored: remove it. To force a new cluster \
-             again, first start this member once without the flag"
-        );
-        return Ok(false);
-    }
-    if let Some(url) = find_peer_with_quorum(cluster, &others()?, client) {
+    let was_done = was_done.map_err(|error| format!("{}: {error}", marker.display()))?;
+    let others = others()?;
+    if was_done {
+        let is_running = |peer| responding_url(cluster, peer, client, "/members").is_some();
+        if !matches!(&others[..], [peer] if !is_running(peer)) {
+            crate::warn!(
+                "--force-new-cluster already took effect on an earlier start and is ignored: remove it. To force a new cluster \
+                 again, first delete the marker file",
+                "marker" => marker.display().to_string(),
+            );
+            return Ok(false);
+        }
+    } else if let Some(url) = find_peer_with_quorum(cluster, &others, client) {
         return Err(format!(
             "--force-new-cluster: the other members still have a quorum (checked at {url}), and their acknowledged writes would \
-             be lost. Start this member without the flag. Nothing was changed"
+             be lost. Start this member without the flag. To make a separate cluster from a copy of its data, run `reeveutl \
+             snapshot restore --skip-hash-check` on member/snap/db, or start the copy on a host that cannot reach the other members"
         ));
     }
     crate::warn!(
@@ -72,10 +79,12 @@ fn find_peer_with_quorum(
     others: &[MemberRecord],
     client: &PeerClient,
 ) -> Option<String> {
+    // This request is linearizable, so a response proves that the peer has a quorum.
+    let probe = |other| responding_url(cluster, other, client, "/downgrade/enabled");
     std::thread::scope(|scope| {
         let probes: Vec<_> = others
             .iter()
-            .map(|other| scope.spawn(move || url_with_quorum(cluster, other, client)))
+            .map(|other| scope.spawn(move || probe(other)))
             .collect();
         let mut found = probes
             .into_iter()
@@ -84,18 +93,23 @@ fn find_peer_with_quorum(
     })
 }
 
-/// The URL at which a member responds to a linearizable request, which proves that it has a quorum.
-fn url_with_quorum(cluster: u64, member: &MemberRecord, client: &PeerClient) -> Option<String> {
+/// The URL at which a member of this cluster responds successfully to a request for `path`.
+fn responding_url(
+    cluster: u64,
+    member: &MemberRecord,
+    client: &PeerClient,
+    path: &str,
+) -> Option<String> {
     let urls = member.peer_urls.iter();
     let mut urls = urls.filter_map(|url| Url::parse(url).ok());
     let cluster_id = format!("{cluster:x}");
-    let has_majority = |url: &Url| {
-        let result = client.request("GET", url, "/downgrade/enabled");
+    let responds = |url: &Url| {
+        let result = client.request("GET", url, path);
         result.is_ok_and(|response| {
             response.status == 200 && response.header(CLUSTER_ID) == Some(&cluster_id)
         })
     };
-    urls.find(has_majority).map(|url| url.to_string())
+    urls.find(responds).map(|url| url.to_string())
 }
 
 #[cfg(test)]
@@ -159,5 +173,20 @@ mod tests {
         assert!(!should_apply(true));
         assert!(!should_apply(false));
         assert!(should_apply(true));
+    }
+
+    #[test]
+    fn the_flag_takes_effect_again_only_if_the_only_peer_is_down() {
+        let directory = tempfile::tempdir().unwrap();
+        mark_done(directory.path()).unwrap();
+        let should_apply =
+            |others| should_apply(true, directory.path(), 7, &client(), || Ok(others)).unwrap();
+        assert!(should_apply(vec![member("500 No")]));
+        assert!(!should_apply(vec![member("200 OK")]));
+        // Two peers may have acknowledged writes before they went down.
+        assert!(!should_apply(vec![
+            MemberRecord::bare(1),
+            MemberRecord::bare(2)
+        ]));
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! [`Bootstrap`] holds the member's identity and initial peers, and `record` stores it next to the WAL. Founders without a member
 //! list find each other through `discovery`, and a new member of an existing cluster queries its peers (`joining`). `rebuild`
-//! replaces a corrupt member. Before serving, a member may check with its peers again (`initial_check`, `force_new_cluster`), and
-//! it then publishes its attributes (`publication`).
+//! replaces a corrupt member, and `wiped` one whose data was deleted. Before serving, a member may check with its peers again
+//! (`initial_check`, `force_new_cluster`), and it then publishes its attributes (`publication`).
 
 mod command_format;
 mod difference;
@@ -14,6 +14,7 @@ mod joining;
 mod publication;
 mod rebuild;
 mod record;
+mod wiped;
 
 #[allow(deprecated, reason = "kept for programs that use it")]
 pub use crate::deprecated::NoteError;
@@ -26,6 +27,7 @@ pub(crate) use publication::{publish, request_promotion};
 pub(crate) use rebuild::{
     check_no_pending_rebuild, finish_interrupted, last_rebuild, rebuild_alone,
 };
+pub(crate) use wiped::Wiped;
 
 use crate::config::{ClusterState, Config, Url, urls_equivalent};
 use crate::storage::{FatalError, REBUILD, has_wal};
@@ -115,7 +117,8 @@ impl Bootstrap {
         if saved.begun {
             return Err(FatalError::NeedsRepair(format!(
                 "member {:x} of cluster {:x} had a WAL, but it is missing: check whether --wal-dir has changed. If the WAL is \
-                 lost, so are the member's votes and acknowledged entries. {REBUILD}. Nothing was changed",
+                 lost, so are the member's votes and acknowledged entries. {REBUILD}. To start without data, delete member/snap/db \
+                 too. Nothing was changed",
                 saved.member, saved.cluster
             )));
         }

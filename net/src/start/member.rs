@@ -34,6 +34,7 @@ use crate::tls::Credentials;
 use crate::transport::UrlListener;
 use reeve_engine::btree::Reader;
 use reeve_engine::lease::minimum_ttl;
+use reeve_import::layout::Layout;
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::path::{Path, PathBuf};
@@ -60,6 +61,7 @@ const STOP_INTERVAL: Duration = Duration::from_millis(20);
 /// The member's state that all reactors share, during startup and afterwards.
 pub struct Member {
     config: Config,
+    layout: Layout,
     pages: PathBuf,
     write_ahead_log: PathBuf,
     locks: Locks,
@@ -153,6 +155,7 @@ impl Member {
         let (to_reactors, from_sequencer): (Vec<_>, Vec<_>) =
             (0..reactors).map(|_| mailbox(REACTOR_MAILBOX)).unzip();
         Ok(Arc::new(Member {
+            layout: directory.layout().clone(),
             pages: directory.pages(),
             write_ahead_log: directory.write_ahead_log().to_path_buf(),
             locks: directory.locks(),
@@ -373,7 +376,7 @@ impl Member {
 
     /// The `member` directory.
     fn directory(&self) -> &Path {
-        self.pages.parent().unwrap_or(Path::new("."))
+        self.layout.member()
     }
 
     fn serve(

@@ -1,7 +1,9 @@
 //! Locks the data directory and determines the member's identity.
 
 use super::switch;
-use crate::bootstrap::{Bootstrap, check_no_pending_rebuild, find_by_srv, finish_interrupted};
+use crate::bootstrap::{
+    Bootstrap, Wiped, check_no_pending_rebuild, find_by_srv, finish_interrupted,
+};
 use crate::config::{ClusterState, Config};
 use crate::reactor;
 use crate::storage::{DataDirectory, FatalError, fence};
@@ -63,12 +65,16 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     finish_interrupted(&data)?;
     switch::from_etcd(config, Layout::new(&data, wal))?;
     DataDirectory::check_owner(&data, wal).map_err(|error| error.to_string())?;
+    let layout = Layout::new(&data, wal);
+    let markers = layout.check_markers();
+    markers.map_err(|failure| OpenError::NeedsRepair(failure.to_string()))?;
     let fresh = DataDirectory::is_fresh(&data, wal);
     if fresh {
         check_no_pending_rebuild(&data)?;
     }
     let mut config = config.clone();
-    let recorded = if fresh {
+    let wiped = Wiped::find(&layout);
+    let recorded = if fresh && wiped.is_none() {
         Bootstrap::from_record(&config, &data.join(MEMBER))?
     } else {
         None
@@ -90,7 +96,10 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
         None if fresh => Some(bootstrap_new_member(&config, &credentials)?),
         None => None,
     };
-    let directory = DataDirectory::open(&data, wal).map_err(|error| error.to_string())?;
+    let directory = DataDirectory::open_to_serve(&data, wal).map_err(|error| error.to_string())?;
+    if let (Some(wiped), Some(successor)) = (wiped, &new_member) {
+        wiped.replace_with(successor, directory.layout())?;
+    }
     fence::check(directory.member())?;
     let bootstrap = match new_member {
         Some(bootstrap) => {

@@ -23,6 +23,8 @@ pub(super) async fn report(published: &Published) -> ! {
             "not ready to serve client requests yet",
             "waits-for" => awaited,
             "unreachable-members" => missing,
+            "raft-term" => published.term(),
+            "raft-index" => published.committed(),
             "since" => started_at.elapsed(),
         );
         reactor::sleep(WARNING_INTERVAL).await;

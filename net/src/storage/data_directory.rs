@@ -5,10 +5,10 @@
 //!     reeve.lock              held while a server runs, and until its last write has completed
 //!     reeve.entrance          the bootstrap record: how the member entered its cluster
 //!     reeve.fenced            present if the member diverged from its peers and must not serve
-//!     reeve.pages             the page file
-//!     reeve-wal/              the WAL, unless --wal-dir is set
+//!     snap/db                 the page file
+//!     wal/                    the WAL, unless --wal-dir is set
 //!         reeve-wal.lock      a separate lock, because two data directories may name the same --wal-dir
-//!     snap/db, wal/*.wal      markers for scripts, which also keep etcd out; see `reeve_import::layout`
+//!     reeve-wal, reeve.pages  what earlier releases look for; see `old_layout`
 //! <data-dir>/member.migrating/ the copy that `reeveutl migrate` makes of a running etcd, until the cutover
 //! <data-dir>/member.new/      the new directory while `reeve rebuild` is in progress
 //! <data-dir>/member.damaged-<time>/
@@ -17,8 +17,9 @@
 
 use super::durable::sync_directory;
 use super::lock::{LockKind, Locks, await_release};
-use reeve_import::layout::{self, Kind, Layout};
-use reeve_import::member_files::{LOG, MEMBER, PAGES};
+use super::old_layout;
+use reeve_import::layout::{Kind, Layout};
+use reeve_import::member_files::MEMBER;
 use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -67,8 +68,8 @@ pub enum DataDirectoryError {
     },
     /// The directory contains data of both etcd and Reeve.
     #[error(
-        "{path} holds the files of both etcd (snap/, wal/) and Reeve (reeve.*, reeve-wal/). Move away those that are out of date. \
-         Nothing was changed"
+        "{path} holds the files of both etcd and Reeve. Move away those that are out of date. To restore a snapshot, do not copy \
+         it to snap/db: run reeveutl snapshot restore. Nothing was changed"
     )]
     Ambiguous {
         /// The `member` directory.
@@ -96,7 +97,8 @@ pub enum DataDirectoryError {
 /// A data directory, locked until this is dropped and the last write has completed.
 #[derive(Debug)]
 pub struct DataDirectory {
-    member: PathBuf,
+    layout: Layout,
+    pages: PathBuf,
     write_ahead_log: PathBuf,
     locks: Locks,
 }
@@ -107,6 +109,24 @@ impl DataDirectory {
     /// # Errors
     /// See [`DataDirectoryError`].
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirectoryError> {
+        Self::open_with(data_dir, wal_dir, |_| {})
+    }
+
+    /// Like [`DataDirectory::open`], but also converts the layout of an earlier release.
+    pub(crate) fn open_to_serve(
+        data_dir: &Path,
+        wal_dir: Option<&Path>,
+    ) -> Result<Self, DataDirectoryError> {
+        Self::open_with(data_dir, wal_dir, old_layout::convert)
+    }
+
+    /// Calls `prepare` once the `member` directory is locked, and before the files in it are located.
+    fn open_with(
+        data_dir: &Path,
+        wal_dir: Option<&Path>,
+        prepare: fn(&Layout),
+    ) -> Result<Self, DataDirectoryError> {
+        let layout = Layout::new(data_dir, wal_dir);
         let member = data_dir.join(MEMBER);
         Self::check_owner(data_dir, wal_dir)?;
         let path = data_dir.join("member.migrating");
@@ -116,14 +136,17 @@ impl DataDirectory {
         make_directory(&member)?;
         let mut locks = Locks::default();
         locks.take(LockKind::Member, &member)?;
-        let write_ahead_log = wal_directory(data_dir, wal_dir);
-        make_directory(&write_ahead_log)?;
-        locks.take(LockKind::Wal, &write_ahead_log)?;
-        for directory in [&member, &write_ahead_log] {
+        prepare(&layout);
+        let (pages, write_ahead_log) = (layout.pages(), layout.reeve_wal());
+        let page_directory = pages.parent().unwrap_or(&member);
+        for directory in [page_directory, &write_ahead_log] {
+            make_directory(directory)?;
             disable_copy_on_write(directory);
         }
+        locks.take(LockKind::Wal, &write_ahead_log)?;
         Ok(Self {
-            member,
+            layout,
+            pages,
             write_ahead_log,
             locks,
         })
@@ -132,10 +155,11 @@ impl DataDirectory {
     /// The directory of a simulated process. Its path is below a device file, so no real file can be created in it.
     #[cfg(feature = "simulation")]
     pub(crate) fn simulated() -> Self {
-        let member = Path::new("/dev/null").join(MEMBER);
+        let layout = Layout::new(Path::new("/dev/null"), None);
         Self {
-            write_ahead_log: member.join(LOG),
-            member,
+            pages: layout.pages(),
+            write_ahead_log: layout.reeve_wal(),
+            layout,
             locks: Locks::default(),
         }
     }
@@ -164,26 +188,30 @@ impl DataDirectory {
         wal_dir: Option<&Path>,
     ) -> Result<(), DataDirectoryError> {
         let member = data_dir.join(MEMBER);
-        let log = wal_directory(data_dir, wal_dir);
+        let log = Layout::new(data_dir, wal_dir).reeve_wal();
         await_release(&[(LockKind::Member, &member), (LockKind::Wal, &log)])
     }
 
     /// Whether there is no WAL yet.
     #[must_use]
     pub fn is_fresh(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
-        !has_wal(&wal_directory(data_dir, wal_dir))
+        !has_wal(&Layout::new(data_dir, wal_dir).reeve_wal())
     }
 
     /// The `member` directory.
     #[must_use]
     pub fn member(&self) -> &Path {
-        &self.member
+        self.layout.member()
+    }
+
+    pub(crate) fn layout(&self) -> &Layout {
+        &self.layout
     }
 
     /// The path of the page file.
     #[must_use]
     pub fn pages(&self) -> PathBuf {
-        self.member.join(PAGES)
+        self.pages.clone()
     }
 
     /// The WAL directory.
@@ -198,11 +226,6 @@ impl DataDirectory {
     }
 }
 
-fn wal_directory(data_dir: &Path, wal_dir: Option<&Path>) -> PathBuf {
-    let own = || data_dir.join(MEMBER).join(LOG);
-    wal_dir.map_or_else(own, Path::to_path_buf)
-}
-
 /// Whether the directory contains a WAL, that is, at least one complete segment. An interrupted first start may leave a partial
 /// segment, from which nothing was acknowledged, and the directory may contain unrelated files.
 pub(crate) fn has_wal(directory: &Path) -> bool {
@@ -213,29 +236,6 @@ pub(crate) fn has_wal(directory: &Path) -> bool {
     match std::fs::read_dir(directory) {
         Ok(mut entries) => entries.any(segment),
         Err(error) => error.kind() != io::ErrorKind::NotFound,
-    }
-}
-
-/// The highest command format used by the earlier Reeve releases that would mistake the marker files (`snap/db`, `wal/*.wal`) for
-/// etcd's data.
-const LAST_FORMAT_WITHOUT_MARKERS: u64 = 4;
-
-/// Creates the marker files `snap/db` and `wal/*.wal` in the directory `member`, whose page file must exist.
-///
-/// An earlier release would reject a directory with markers. So a directory from such a release gets them only when the upgrade can
-/// no longer be rolled back: the member has no peers, or the cluster has agreed on a newer command format.
-pub(crate) fn create_etcd_markers(
-    member: &Path,
-    is_new: bool,
-    has_peers: bool,
-    agreed_format: u64,
-) {
-    let may_roll_back = has_peers && agreed_format <= LAST_FORMAT_WITHOUT_MARKERS;
-    if may_roll_back && !is_new && !layout::has_markers(member) {
-        return;
-    }
-    if let Err(error) = layout::write_markers(member) {
-        crate::warn!("failed to create member/snap/db and member/wal", "error" => error.to_string());
     }
 }
 

@@ -8,6 +8,7 @@ mod fatal_error;
 pub(crate) mod fence;
 mod lock;
 mod log_size;
+mod old_layout;
 mod open;
 mod small_volume;
 
@@ -17,11 +18,12 @@ pub use data_directory::{DataDirectory, DataDirectoryError};
 pub use open::StorageError;
 
 pub(crate) use cache_size::{dirty_page_bytes, memory_limit, recovered_bytes};
-pub(crate) use data_directory::{create_etcd_markers, has_wal, make_directory};
+pub(crate) use data_directory::{has_wal, make_directory};
 pub(crate) use durable::{sync_parent, write_durably};
 pub(crate) use fatal_error::FatalError;
 pub(crate) use lock::{LockKind, Locks};
 pub(crate) use log_size::padding_bytes;
+pub(crate) use old_layout::{ClusterHistory, allow_downgrade};
 pub(crate) use open::{
     CLUSTER_LOG_CACHE_BYTES, LOG_CACHE_BYTES, MappedPageFiles, REBUILD, Storage, open_storage,
 };

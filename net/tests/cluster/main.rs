@@ -18,6 +18,8 @@ mod bootstrap;
 #[cfg(test)]
 mod corruption;
 #[cfg(test)]
+mod data_directory;
+#[cfg(test)]
 mod deploy;
 #[cfg(test)]
 mod differential;

@@ -138,12 +138,12 @@ fn btrfs_overwrites_in_place() {
     };
     serves_in(disk.0.path());
     let member = disk.0.path().join("data/member");
-    let log = fs::read_dir(member.join("reeve-wal")).expect("failed to list the directory");
+    let log = fs::read_dir(member.join("wal")).expect("failed to list the directory");
     let segments = log.map(|entry| entry.expect("readdir failed").path());
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|suffix| suffix == "wal");
     let files: Vec<PathBuf> = segments
         .filter(is_segment)
-        .chain([member.join("reeve.pages")])
+        .chain([member.join("snap/db")])
         .collect();
     assert!(files.len() > 1);
     for path in files {

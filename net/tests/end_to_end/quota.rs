@@ -187,7 +187,7 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
     }
     let mut server = Launch::under_test().start();
     let pages = |server: &reeve_testing::server::Server| {
-        let files = std::fs::read_dir(server.data_dir().join("member"))
+        let files = std::fs::read_dir(server.data_dir().join("member/snap"))
             .expect("failed to list the directory");
         let lengths = files.map(|entry| entry.unwrap().metadata().unwrap());
         lengths

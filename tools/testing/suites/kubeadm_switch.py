@@ -435,7 +435,7 @@ def test(options: argparse.Namespace, directory: Path, cleanup: contextlib.ExitS
     last = max(version.revision for version in stored.values())
     require(nodes[0].etcdctl("member", "list")["members"] == members, "the member list has changed")
     for node in nodes:
-        require((node.directory / "data/member/snap/db").is_symlink(), f"{node.name} has no Reeve data")
+        require((node.directory / "data/member/reeve.imported").is_file(), f"{node.name} has no Reeve data")
         header = node.etcdctl("get", "/")["header"]
         require(header["cluster_id"] == status["header"]["cluster_id"], f"{node.name} has another cluster ID")
         require(node.hash_at(preloaded) == preloaded_hash, f"the preloaded data differs on {node.name}")

@@ -5,6 +5,7 @@ use crate::member_files::{MemberFiles, disk, sizes, source, state};
 use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::pages::{PageAccessError, PageSource};
 use reeve_engine::snapshot::{BuildStatus, BuilderOptions, SnapshotBuilder, SnapshotReader};
+use reeve_import::layout::Layout;
 use std::io;
 use std::path::Path;
 
@@ -13,13 +14,15 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 pub(crate) fn defragment(data_dir: &Path, wal_dir: Option<&Path>) -> Result<String, Failure> {
     let files = MemberFiles::lock(data_dir, wal_dir)?;
-    let path = files.pages.with_extension("pages.new");
+    let path = files.pages.with_extension("defrag");
     let outcome = rewrite(&files, &path);
     if outcome.is_err() {
         // Remove the partial file, if any: the disk may be full, and no server would clean it up.
         let _ = std::fs::remove_file(&path);
     }
-    outcome
+    let summary = outcome?;
+    Layout::new(data_dir, wal_dir).refresh_downgrade_links()?;
+    Ok(summary)
 }
 
 fn rewrite(files: &MemberFiles, path: &Path) -> Result<String, Failure> {

@@ -1,8 +1,8 @@
 //! `hashkv`: computes the hash that `HashKV` returns for the same history.
 
+use crate::database_file;
 use crate::failure::Failure;
 use crate::history::{Compactions, each_change};
-use crate::snapshot_file::SnapshotFile;
 use crc32c::crc32c_append;
 use reeve_bbolt::schema::RevisionKey;
 use std::collections::HashMap;
@@ -19,7 +19,7 @@ pub(crate) struct HistoryHash {
 /// The hash up to `requested_revision`, or of all revisions if that is 0. `reeve_engine::mvcc::HashKvTask` defines which
 /// revisions are included.
 pub(crate) fn hash(path: &Path, requested_revision: i64) -> Result<HistoryHash, Failure> {
-    let file = SnapshotFile::open(path)?;
+    let file = database_file::open(path)?;
     let compacted = Compactions::read(&file)?.scheduled;
     let mut current = compacted.max(1);
     let mut newest: HashMap<Vec<u8>, RevisionKey> = HashMap::new();

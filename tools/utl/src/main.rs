@@ -1,5 +1,6 @@
 //! `reeveutl`: the equivalent of `etcdutl`, for snapshots and the files of a stopped server.
 
+mod database_file;
 mod defragment;
 mod dump;
 mod follow;

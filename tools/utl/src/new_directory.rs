@@ -3,9 +3,9 @@
 
 use crate::failure::Failure;
 use crate::initial_cluster::InitialCluster;
-use crate::member_files::{LOG, MEMBER, PAGES, create_wal};
+use crate::member_files::{LOG, MEMBER, create_wal};
 use reeve_engine::disk::FileDisk;
-use reeve_import::layout;
+use reeve_import::layout::{Layout, WAL};
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -64,7 +64,7 @@ impl NewDirectory {
         let absolute =
             |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         let relative_wal = wal.map_or_else(
-            || Some(PathBuf::from(LOG)),
+            || Some(PathBuf::from(WAL)),
             |wal| {
                 let absolute_wal = absolute(wal);
                 let relative_wal = absolute_wal.strip_prefix(absolute(&member[1]));
@@ -99,12 +99,17 @@ impl NewDirectory {
 
     /// The page file's staging path.
     pub(crate) fn pages(&self) -> PathBuf {
-        self.member[0].join(PAGES)
+        self.layout().pages()
+    }
+
+    fn layout(&self) -> Layout {
+        let wal = Some(self.staged_wal()).filter(|wal| *wal != self.member[0].join(WAL));
+        Layout::of_member(self.member[0].clone(), wal.as_deref())
     }
 
     /// Creates the staging directory if it does not exist.
     pub(crate) fn create(&self) -> Result<(), Failure> {
-        make_directory(&self.member[0])
+        make_directory(&self.member[0].join("snap"))
     }
 
     /// Creates the new member's WAL, which continues after the store's applied index.
@@ -113,7 +118,14 @@ impl NewDirectory {
         disk: &mut FileDisk,
         initial_cluster: &InitialCluster,
     ) -> Result<(), Failure> {
-        let log = self.staged_wal();
+        // An earlier release may have begun this directory, and left its page file and a WAL under their old names.
+        let (layout, log) = (self.layout(), self.staged_wal());
+        if self.pages().parent() == Some(self.staging()) {
+            let _ = fs::remove_dir_all(self.staging().join(LOG));
+            layout.request_conversion()?;
+        }
+        layout.convert()?;
+        layout.remove_downgrade_links()?;
         make_directory(&log)?;
         // Remove the segments of an earlier attempt, and nothing else: the WAL may share its directory with the page file.
         let named = |error: io::Error| Failure::at(&log, error);
@@ -127,10 +139,7 @@ impl NewDirectory {
         let identity = initial_cluster.identity();
         create_wal(disk, &log, identity, |wal| {
             initial_cluster.members().initialize_wal(wal)
-        })?;
-        // The marker files are only for other programs, and the server warns if the file system does not support them.
-        let _ = layout::write_markers(self.staging());
-        Ok(())
+        })
     }
 
     /// Durably renames the directories to their final paths. On failure, the WAL's rename is undone.

@@ -44,7 +44,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: SnapshotCommand,
     },
-    /// Prints the KV history hash of a snapshot or of etcd's `member/snap/db`.
+    /// Prints the KV history hash of a snapshot or of `member/snap/db`.
     Hashkv {
         /// Path to the snapshot file.
         file: PathBuf,

@@ -1,5 +1,6 @@
 //! `snapshot restore`: creates a data directory for a new cluster from a snapshot.
 
+use crate::database_file;
 use crate::failure::Failure;
 use crate::initial_cluster::InitialCluster;
 use crate::member_files::disk;
@@ -9,7 +10,7 @@ use crate::options::{Restore, single_argument};
 use crate::snapshot_file::SnapshotFile;
 use reeve_import::contents::import_database;
 use reeve_import::etcd::EtcdMember;
-use reeve_import::{export, layout};
+use reeve_import::layout;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -46,25 +47,21 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
             fill(&directory, &file, &initial_cluster, post_import)
         });
     }
-    let file = SnapshotFile::open(path)?;
+    let file = database_file::open(path)?;
     if !options.skip_hash_check {
         file.check_hash()?;
     }
     create_data_directory(&file, &initial_cluster, post_import, &data, wal)
 }
 
-/// Converts a copy of Reeve's `member/snap/db`, which is a page file, to a temporary snapshot file. The snapshot is unlinked once
-/// it is open.
+/// Opens a copy of Reeve's `member/snap/db`, which is a page file, as a snapshot.
 fn convert(pages: &Path, directory: &NewDirectory) -> Result<SnapshotFile, Failure> {
-    let path = directory.staging().join("converted.snapshot");
-    let revision = export::page_file_to_database(pages, &path)?;
+    let (file, revision) = database_file::convert(pages, directory.staging())?;
     warn(&format!(
         "{} ends at its last checkpoint, revision {revision}. Unless the member was stopped cleanly, later writes are only in its \
          WAL: to keep them, copy the whole data directory and start it with --force-new-cluster",
         pages.display()
     ));
-    let file = SnapshotFile::open(&path)?;
-    std::fs::remove_file(&path).map_err(|error| Failure::at(&path, error))?;
     Ok(file)
 }
 

@@ -1,8 +1,8 @@
 //! `snapshot status`: reads and hashes the whole file.
 
+use crate::database_file;
 use crate::failure::Failure;
 use crate::history::each_change;
-use crate::snapshot_file::SnapshotFile;
 use crc32c::crc32c_append;
 use reeve_bbolt::schema;
 use std::collections::HashSet;
@@ -19,7 +19,7 @@ pub(crate) struct Status {
 }
 
 pub(crate) fn status(path: &Path) -> Result<Status, Failure> {
-    let file = SnapshotFile::open(path)?;
+    let file = database_file::open(path)?;
     let with_path = |error| file.named(error);
     let mut crc = 0;
     let mut buckets = file.database.buckets();

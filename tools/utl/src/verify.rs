@@ -21,8 +21,10 @@ pub(crate) fn verify(data_dir: &Path, wal_dir: Option<&Path>) -> Result<String, 
     } else {
         format!("entries {first} to {last}")
     };
+    // Operators compare this position to find the most up-to-date member.
+    let term = log.wal.term_of(last).unwrap_or(state.applied_term);
     let summary = format!(
-        "{} is OK: {} bytes in use, revision {} at entry {}\n{} is OK: {entries}\n",
+        "{} is OK: {} bytes in use, revision {} at entry {}\n{} is OK: {entries}\nlast Raft entry: term {term}, index {last}\n",
         files.pages.display(),
         opened.store.used_bytes(),
         state.revision,

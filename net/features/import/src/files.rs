@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
@@ -59,6 +59,43 @@ pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
     sync_parent(from)
 }
 
+/// Whether two paths lead to the same file or directory.
+pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    identity(one).is_some_and(|one| Some(one) == identity(other))
+}
+
+/// Whether files can be renamed or linked from one existing directory to another. Modifies nothing.
+pub(crate) fn can_rename_between(from: &Path, to: &Path) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    // Two mounts of one file system have the same device. Linux compares the mounts before it looks up the file.
+    let name = "reeve.no-such-file";
+    let crosses_mounts = fs::rename(from.join(name), to.join(name))
+        .is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices);
+    device(from) == device(to) && !crosses_mounts
+}
+
+/// Atomically makes `to` a hard link to the file `from` or, where that is not possible, a copy of it.
+pub(crate) fn link_or_copy(from: &Path, to: &Path) -> Result<(), Failure> {
+    // Renaming one link of a file onto another would do nothing.
+    if !to.is_symlink() && is_same_file(from, to) {
+        return sync_parent(to);
+    }
+    let temporary = to.with_extension("part");
+    // A leftover may be a link to `from`, which a copy would truncate.
+    if exists(&temporary) {
+        fs::remove_file(&temporary).map_err(at(&temporary))?;
+    }
+    if fs::hard_link(from, &temporary).is_err() {
+        let copied = fs::copy(from, &temporary).and_then(|_| File::open(&temporary)?.sync_all());
+        if let Err(error) = copied {
+            let _ = fs::remove_file(&temporary);
+            return Err(Failure::at(&temporary, error));
+        }
+    }
+    rename(&temporary, to)
+}
+
 /// Removes a file or a directory tree, if it exists.
 pub(crate) fn remove(path: &Path) -> Result<(), Failure> {
     let Ok(found) = path.symlink_metadata() else {
@@ -106,6 +143,19 @@ pub(crate) fn move_entries(
     }
     sync_parent(&to.join(first))?;
     sync_parent(&from.join(first))
+}
+
+/// Moves the selected files out of a WAL directory, into its subdirectory `<owner>-original-wal`. Returns that subdirectory if there
+/// were any. Can be repeated after an interruption.
+pub(crate) fn keep_inside(
+    directory: &Path,
+    owner: &str,
+    is_selected: impl Fn(&str) -> bool,
+) -> Result<Option<PathBuf>, Failure> {
+    let staging = directory.join(format!("{owner}-original.new"));
+    move_entries(directory, &staging, is_selected)?;
+    let keep = || keep_as(&staging, &format!("{owner}-original-wal"));
+    exists(&staging).then(keep).transpose()
 }
 
 /// Renames a directory to `name`, or to `name.2` and so on if that exists. Returns the new path.

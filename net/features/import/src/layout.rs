@@ -1,15 +1,16 @@
-//! Detects whether a data directory belongs to etcd or Reeve, and writes the marker files that keep etcd from starting on Reeve's
-//! data.
+//! Finds the files in a data directory, and detects whether they belong to etcd or Reeve.
 //!
 //! ```text
-//! member/snap/db           Under etcd: the database. During an import or rollback: a text file (the fence). Under Reeve: a
-//!                          symbolic link to ../reeve.pages. etcd exits if it finds the fence or the link.
-//! member/wal/*.wal         Under etcd: the WAL. Under Reeve: one text file, for scripts that test whether a member has data.
+//! member/snap/db           Under etcd: the database. During an import or rollback: a text file (the fence). Under Reeve: the page
+//!                          file. etcd exits if it finds the fence or a page file.
+//! member/wal/              The WAL, unless --wal-dir is set. The names of the segments show whose it is.
 //! member/reeve.import/     An import in progress. Renamed to etcd-original/ when it is complete.
 //! member/reeve.imported    The etcd version that was imported.
 //! member/reeve.promote     The member was a voter in etcd, and is a learner until it has received the data of the Reeve cluster.
 //! member/reeve.rollback/   A rollback in progress. Renamed to reeve-original/ when it is complete.
 //! ```
+//!
+//! Releases up to 5540004e keep the page file and the WAL elsewhere; see the module `conversion`.
 
 use crate::failure::Failure;
 use crate::files::{self, at, exists};
@@ -20,6 +21,10 @@ use std::path::{Path, PathBuf};
 
 /// The file in the directory `member` that makes a learner request its own promotion.
 pub const PENDING_PROMOTION: &str = "reeve.promote";
+
+/// The WAL directory in the directory `member`, unless `--wal-dir` is set.
+#[doc(hidden)]
+pub const WAL: &str = "wal";
 
 pub(crate) const IMPORT: &str = "reeve.import";
 pub(crate) const ROLLBACK: &str = "reeve.rollback";
@@ -40,7 +45,7 @@ pub enum Kind {
     Fenced,
     /// A rollback was interrupted.
     RollingBack,
-    /// Both a page file and an etcd database. Only the operator knows which is current.
+    /// Files of both Reeve and etcd. Only the operator knows which is current.
     Both,
 }
 
@@ -55,8 +60,15 @@ impl Layout {
     /// The paths for `--data-dir` and `--wal-dir`.
     #[must_use]
     pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
+        Layout::of_member(data_dir.join(MEMBER), wal_dir)
+    }
+
+    /// The paths for a directory that is, or will become, the directory `member`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_member(member: PathBuf, wal_dir: Option<&Path>) -> Self {
         Layout {
-            member: data_dir.join(MEMBER),
+            member,
             wal_dir: wal_dir.map(Path::to_path_buf),
         }
     }
@@ -76,11 +88,56 @@ impl Layout {
     }
 
     pub(crate) fn etcd_wal(&self) -> PathBuf {
-        self.wal_dir.clone().unwrap_or(self.member.join("wal"))
+        self.wal_dir.clone().unwrap_or(self.member.join(WAL))
     }
 
-    pub(crate) fn reeve_wal(&self) -> PathBuf {
-        self.wal_dir.clone().unwrap_or(self.member.join(LOG))
+    /// The directory in which Reeve's WAL is, or will be created.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reeve_wal(&self) -> PathBuf {
+        let (old, wal) = (self.member.join(LOG), self.member.join(WAL));
+        match &self.wal_dir {
+            Some(wal_dir) => wal_dir.clone(),
+            None if old.is_dir() && !files::is_same_file(&old, &wal) => old,
+            None => wal,
+        }
+    }
+
+    /// The path at which the page file is, or will be created.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pages(&self) -> PathBuf {
+        let (old, database) = (self.member.join(PAGES), self.database());
+        let is_marker = is_own_link(&database) || self.is_fenced();
+        if is_marker || (!exists(&database) && exists(&old)) {
+            old
+        } else {
+            database
+        }
+    }
+
+    /// The page file, for a tool that needs one.
+    #[doc(hidden)]
+    pub fn existing_pages(&self) -> Result<PathBuf, Failure> {
+        let pages = self.pages();
+        if !pages.is_file() || (pages == self.database() && !self.has_reeve_database()) {
+            let what = "no Reeve data found: set --data-dir to the server's data directory";
+            let data_dir = self.member.parent().unwrap_or(&self.member);
+            return Err(Failure::at(data_dir, what));
+        }
+        Ok(pages)
+    }
+
+    pub(crate) fn is_fenced(&self) -> bool {
+        has_bytes_at(&self.database(), 0, FENCE)
+    }
+
+    /// Whether `member/snap/db` is a page file. If both meta pages are corrupt, the WAL next to it shows that it is one.
+    fn has_reeve_database(&self) -> bool {
+        let (old, database) = (self.member.join(PAGES), self.database());
+        let is_only_candidate = !exists(&old) || files::is_same_file(&old, &database);
+        is_page_file(&database)
+            || (is_only_candidate && !is_bbolt(&database) && has_reeve_segments(&self.reeve_wal()))
     }
 
     pub(crate) fn imported_version(&self) -> PathBuf {
@@ -94,14 +151,16 @@ impl Layout {
             return Kind::RollingBack;
         }
         let database = self.database();
-        let is_fenced = has_bytes_at(&database, 0, FENCE);
+        let is_fenced = self.is_fenced();
         if is_fenced && exists(&self.member.join(IMPORT)) {
             return Kind::Fenced;
         }
-        // Copying the directory may have replaced the symbolic link with a copy of the page file.
-        let is_reeve_file = is_fenced || is_own_link(&database) || is_page_file(&database);
+        let is_reeve_file = is_fenced || is_own_link(&database) || self.has_reeve_database();
         let has_etcd = (exists(&database) && !is_reeve_file) || self.has_etcd_wal();
-        match (has_etcd, exists(&self.member.join(PAGES))) {
+        let has_reeve = exists(&self.member.join(PAGES))
+            || is_page_file(&database)
+            || has_reeve_segments(&self.member.join(WAL));
+        match (has_etcd, has_reeve) {
             (false, _) => Kind::Reeve,
             (true, false) => Kind::Etcd,
             (true, true) => Kind::Both,
@@ -109,7 +168,7 @@ impl Layout {
     }
 
     fn has_etcd_wal(&self) -> bool {
-        [self.member.join("wal"), self.etcd_wal()]
+        [self.member.join(WAL), self.etcd_wal()]
             .iter()
             .any(|directory| {
                 let names = files::names(directory).unwrap_or_default();
@@ -141,24 +200,25 @@ pub fn has_markers(member: &Path) -> bool {
     exists(&member.join("snap").join("db"))
 }
 
-/// Creates the markers `snap/db` and `wal/*.wal` in the directory `member`. The page file must already exist; otherwise the link
-/// would dangle, and etcd would create a new database through it.
+/// Creates the markers `snap/db` and `wal/*.wal` in a directory `member` that has the page file `reeve.pages`. Never replaces data.
 pub fn write_markers(member: &Path) -> Result<(), Failure> {
-    let (snap, wal) = (member.join("snap"), member.join("wal"));
+    let (snap, wal) = (member.join("snap"), member.join(WAL));
     let database = snap.join("db");
+    // The link would dangle, and etcd would create a new database through it.
+    if !exists(&member.join(PAGES)) {
+        return Ok(());
+    }
     let mut linked = Ok(());
-    if !is_own_link(&database) {
+    if !exists(&database) {
         files::create_directory(&snap)?;
-        let link = snap.join("db.link");
-        files::remove(&link)?;
-        linked = symlink(LINK_TARGET, &link).map_err(at(&database));
+        linked = symlink(LINK_TARGET, &database).map_err(at(&database));
         match linked {
-            Ok(()) => files::rename(&link, &database)?,
+            Ok(()) => files::sync_parent(&database)?,
             // The file system does not support symbolic links. The fence file also keeps etcd from starting.
             Err(_) => files::replace(&database, FENCE)?,
         }
     }
-    // If `--wal-dir` points to this directory, it already has real segments and needs no marker.
+    // A directory with real segments needs no marker.
     if !files::names(&wal)?
         .iter()
         .any(|name| name.ends_with(".wal"))
@@ -173,12 +233,21 @@ pub fn write_markers(member: &Path) -> Result<(), Failure> {
 #[must_use]
 pub fn is_page_file(path: &Path) -> bool {
     // Rule out bbolt files first: they have user data at the offset of the second meta page, which could match by accident.
-    let is_bbolt = has_bytes_at(path, 16, &0xed0c_daed_u32.to_le_bytes());
     let offsets = [32, reeve_engine::pages::PAGE_BYTES as u64 + 32];
-    !is_bbolt
+    !is_bbolt(path)
         && offsets
             .into_iter()
             .any(|offset| has_bytes_at(path, offset, b"reevepgs"))
+}
+
+fn is_bbolt(path: &Path) -> bool {
+    has_bytes_at(path, 16, &0xed0c_daed_u32.to_le_bytes())
+}
+
+/// Whether a directory contains a segment of a Reeve WAL that may hold records.
+pub(crate) fn has_reeve_segments(directory: &Path) -> bool {
+    let is_segment = |name: &String| name.ends_with(".wal") && is_reeve_segment(name);
+    (files::names(directory).unwrap_or_default().iter()).any(is_segment)
 }
 
 /// Parses the name of an etcd segment, `<sequence>-<first index>.wal`.
@@ -223,12 +292,28 @@ mod tests {
         fs::remove_file(layout.database()).unwrap();
         fs::copy(&pages, layout.database()).unwrap();
         assert_eq!(layout.kind(), Kind::Reeve);
-        write_markers(&layout.member).unwrap();
-        assert!(is_own_link(&layout.database()));
         fs::remove_file(layout.database()).unwrap();
         fs::write(layout.database(), b"etcd's").unwrap();
         assert_eq!(layout.kind(), Kind::Both);
         fs::remove_file(&pages).unwrap();
         assert_eq!(layout.kind(), Kind::Etcd);
+    }
+
+    #[test]
+    fn the_wal_tells_a_corrupt_page_file_from_an_etcd_database() {
+        let data = tempfile::tempdir().unwrap();
+        let layout = Layout::new(data.path(), None);
+        fs::create_dir_all(layout.snap()).unwrap();
+        fs::create_dir(layout.reeve_wal()).unwrap();
+        fs::write(layout.database(), b"corrupt").unwrap();
+        assert_eq!(layout.kind(), Kind::Etcd);
+        layout.existing_pages().unwrap_err();
+        fs::write(layout.reeve_wal().join("0000000000000001.wal"), b"").unwrap();
+        assert_eq!(layout.kind(), Kind::Reeve);
+        assert_eq!(layout.existing_pages().unwrap(), layout.database());
+        // An etcd snapshot was copied over the page file.
+        let bbolt = [&[0; 16][..], &0xed0c_daed_u32.to_le_bytes()].concat();
+        fs::write(layout.database(), bbolt).unwrap();
+        assert_eq!(layout.kind(), Kind::Both);
     }
 }

@@ -9,6 +9,7 @@
 //! All functions do blocking file I/O. None uses the network.
 
 pub mod contents;
+mod conversion;
 pub mod election;
 pub mod etcd;
 pub mod export;

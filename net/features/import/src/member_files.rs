@@ -1,6 +1,7 @@
 //! The names of the files in a data directory, which the server and the tools share, and offline access to those files.
 
 use crate::failure::Failure;
+use crate::layout::Layout;
 use crate::volume::{DEFAULT_REQUEST_BYTES, Volume};
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
 use reeve_engine::disk::{Disk as _, FileDisk};
@@ -18,9 +19,9 @@ const CACHE_BYTES: u64 = 256 << 20;
 
 /// The directory below `--data-dir` that holds all files of the member.
 pub const MEMBER: &str = "member";
-/// The WAL directory in [`MEMBER`], unless `--wal-dir` is set.
+/// The WAL directory in [`MEMBER`] of releases up to 5540004e. It is now `wal`.
 pub const LOG: &str = "reeve-wal";
-/// The page file in [`MEMBER`].
+/// The page file in [`MEMBER`] of releases up to 5540004e, and in staging directories. It is now `snap/db`.
 pub const PAGES: &str = "reeve.pages";
 /// The lock file in [`MEMBER`].
 pub const MEMBER_LOCK: &str = "reeve.lock";
@@ -68,16 +69,11 @@ pub struct MemberFiles {
 impl MemberFiles {
     /// Locks the directories as a server does.
     pub fn lock(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Failure> {
-        let member = data_dir.join(MEMBER);
-        let pages = member.join(PAGES);
-        if !pages.is_file() {
-            let what = "no Reeve data found: set --data-dir to the server's data directory";
-            return Err(Failure::at(data_dir, what));
-        }
-        let log = wal_dir.map_or_else(|| member.join(LOG), Path::to_path_buf);
+        let layout = Layout::new(data_dir, wal_dir);
+        let (pages, log) = (layout.existing_pages()?, layout.reeve_wal());
         let in_use = "a running server is using this directory: stop it first";
         let locks = [
-            lock(&member, MEMBER_LOCK, in_use)?,
+            lock(layout.member(), MEMBER_LOCK, in_use)?,
             lock(&log, WAL_LOCK, in_use)?,
         ];
         Ok(MemberFiles {

@@ -9,8 +9,12 @@ use crate::etcd::{v2, wal};
 use crate::export::write_database;
 use crate::failure::Failure;
 use crate::files::{self, at, exists};
-use crate::layout::{FIRST_ETCD_SEGMENT, IMPORT, Kind, Layout, ROLLBACK, is_reeve_segment};
-use crate::member_files::{FENCED as CORRUPTION_MARKER, LOG, MEMBER_LOCK, MemberFiles, disk};
+use crate::layout::{
+    FIRST_ETCD_SEGMENT, IMPORT, Kind, Layout, ROLLBACK, WAL, is_page_file, is_reeve_segment,
+};
+use crate::member_files::{
+    FENCED as CORRUPTION_MARKER, LOG, MEMBER_LOCK, MemberFiles, PAGES, WAL_LOCK, disk,
+};
 use crate::new_store::NewStore;
 use crate::switch::Switch;
 use crate::version::Version;
@@ -63,7 +67,7 @@ pub fn roll_back(
 
 /// Writes etcd's database, snapshot file and WAL segment to a new directory. Returns the revision.
 fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, Failure> {
-    if exists(&member.pages.with_file_name(CORRUPTION_MARKER)) {
+    if exists(&draft.with_file_name(CORRUPTION_MARKER)) {
         return Err(Failure::at(
             &member.pages,
             "this member failed a corruption check: restore a snapshot instead",
@@ -137,28 +141,31 @@ fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, F
 fn install(layout: &Layout) -> Result<String, Failure> {
     let staging = layout.member.join(ROLLBACK);
     let database = staging.join("db");
-    if exists(&database) {
-        // Replace the `snap/db` link before moving the page file. Otherwise the link would dangle, and etcd would create a new
-        // database through it.
-        layout.fence()?;
-        let is_data = |name: &str| {
-            name == LOG || (name.starts_with("reeve.") && ![ROLLBACK, MEMBER_LOCK].contains(&name))
-        };
-        files::move_entries(&layout.member, &staging, is_data)?;
-        files::remove(&layout.member.join("wal").join(FIRST_ETCD_SEGMENT))?;
-        if let Some(wal_dir) = &layout.wal_dir {
-            let wal_staging = wal_dir.join("reeve-original.new");
-            files::move_entries(wal_dir, &wal_staging, is_reeve_segment)?;
-            if exists(&wal_staging) {
-                files::keep_as(&wal_staging, "reeve-original-wal")?;
-            }
-        }
+    // Once etcd's database is in place, etcd may have run.
+    let is_installed = layout.pages() == layout.database()
+        && exists(&layout.database())
+        && !is_page_file(&layout.database());
+    if is_installed {
+        files::remove(&database)?;
+    } else if exists(&database) {
+        move_reeve_files(layout, &staging)?;
         let segment = staging.join(FIRST_ETCD_SEGMENT);
         let bytes = std::fs::read(&segment).map_err(at(&segment))?;
         files::create_directory(&layout.etcd_wal())?;
         files::replace(&layout.etcd_wal().join(FIRST_ETCD_SEGMENT), &bytes)?;
-        files::move_entries(&staging, &layout.snap(), |name| name.ends_with(".snap"))?;
-        files::rename(&database, &layout.database())?;
+        // `member/snap` may be on another file system.
+        for name in files::names(&staging)? {
+            if name.ends_with(".snap") {
+                files::link_or_copy(&staging.join(&name), &layout.snap().join(&name))?;
+                files::remove(&staging.join(name))?;
+            }
+        }
+        if files::can_rename_between(&staging, &layout.snap()) {
+            files::rename(&database, &layout.database())?;
+        } else {
+            files::link_or_copy(&database, &layout.database())?;
+            files::remove(&database)?;
+        }
     }
     files::remove(&staging.join(FIRST_ETCD_SEGMENT))?;
     let originals = files::keep_as(&staging, "reeve-original")?;
@@ -166,4 +173,33 @@ fn install(layout: &Layout) -> Result<String, Failure> {
         "start etcd with the same flags. Reeve's files are kept in {}\n",
         originals.display()
     ))
+}
+
+/// Moves Reeve's files to `staging`, and leaves the fence in place of the page file.
+fn move_reeve_files(layout: &Layout, staging: &Path) -> Result<(), Failure> {
+    layout.remove_downgrade_links()?;
+    if is_page_file(&layout.database()) && layout.pages() == layout.database() {
+        files::link_or_copy(&layout.database(), &staging.join(PAGES))?;
+    }
+    // `snap/db` must exist at all times, or etcd would create a new database.
+    layout.fence()?;
+    let (old_wal, wal) = (layout.member.join(LOG), layout.member.join(WAL));
+    if old_wal.is_file() {
+        files::remove(&old_wal)?;
+    }
+    // `wal` may be a symbolic link to `reeve-wal`, which must then stay.
+    let has_old_wal = old_wal.is_dir() && !files::is_same_file(&old_wal, &wal);
+    let is_data = |name: &str| {
+        (name == LOG && has_old_wal)
+            || (name.starts_with("reeve.") && ![ROLLBACK, MEMBER_LOCK].contains(&name))
+    };
+    files::move_entries(&layout.member, staging, is_data)?;
+    files::remove(&wal.join(FIRST_ETCD_SEGMENT))?;
+    let wal = layout.etcd_wal();
+    if layout.wal_dir.is_none() && !has_old_wal && files::can_rename_between(&wal, staging) {
+        files::move_entries(&wal, &staging.join(LOG), is_reeve_segment)?;
+    } else {
+        files::keep_inside(&wal, "reeve", is_reeve_segment)?;
+    }
+    files::remove(&wal.join(WAL_LOCK))
 }

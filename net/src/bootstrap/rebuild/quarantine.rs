@@ -3,10 +3,11 @@
 //! (quarantined), and `member.new` takes its place.
 //!
 //! A separate `--wal-dir` often cannot be renamed, because it is a mount point or only root can write to its parent. So the WAL
-//! files are moved into a subdirectory of it instead.
+//! files are moved into a subdirectory of it instead. The same applies if `member/wal` is a symbolic link, which `member.new` inherits.
 
 use crate::bootstrap::Bootstrap;
 use crate::storage::{FatalError, LockKind, make_directory, sync_parent};
+use reeve_import::layout::WAL;
 use reeve_import::member_files::MEMBER;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::fs::{DirBuilder, File};
@@ -21,8 +22,8 @@ const STAGING_DIRECTORY: &str = "member.new";
 #[derive(Debug)]
 pub(super) struct Quarantine<'a> {
     data: &'a Path,
-    /// The WAL directory, if `--wal-dir` is set.
-    wal: Option<&'a Path>,
+    /// The WAL directory, if it is outside the `member` directory.
+    wal: Option<PathBuf>,
     /// The name suffix of the quarantined data.
     label: String,
 }
@@ -57,10 +58,12 @@ impl<'a> Quarantine<'a> {
                 data.display()
             ));
         }
+        let linked_wal = linked_wal(&member, wal.is_some())?;
+        let wal = wal.map(Path::to_path_buf).or(linked_wal.clone());
         let quarantine = Quarantine {
             data,
+            label: unused_suffix(data, wal.as_deref()),
             wal,
-            label: unused_suffix(data, wal),
         };
         if let Some(folder) = quarantine.wal_folder() {
             create_private_directory(&folder)
@@ -69,6 +72,10 @@ impl<'a> Quarantine<'a> {
         }
         let next = data.join(STAGING_DIRECTORY);
         make_directory(&next).map_err(|error| error.to_string())?;
+        let link = next.join(WAL);
+        if let Some(target) = linked_wal.filter(|_| !link.is_symlink()) {
+            std::os::unix::fs::symlink(target, &link).map_err(failed(&link))?;
+        }
         plan.plan(&next).map_err(|error| error.to_string())?;
         sync_parent(&next).map_err(failed(&next))?;
         Ok(quarantine)
@@ -83,7 +90,7 @@ impl<'a> Quarantine<'a> {
         let saved = bootstrap.replace_plan(&next);
         saved.map_err(io::Error::other)?;
         let mut quarantined_paths = Vec::new();
-        if let (Some(wal), Some(folder)) = (self.wal, self.wal_folder())
+        if let (Some(wal), Some(folder)) = (&self.wal, self.wal_folder())
             && move_files(wal, &folder)?
         {
             quarantined_paths.push(folder);
@@ -99,8 +106,38 @@ impl<'a> Quarantine<'a> {
 
     /// The quarantine directory for a WAL outside the data directory.
     fn wal_folder(&self) -> Option<PathBuf> {
-        self.wal.map(|wal| wal.join(&self.label))
+        self.wal.as_ref().map(|wal| wal.join(&self.label))
     }
+}
+
+/// The target of `member/wal`, if that is a symbolic link to a directory outside `member`.
+///
+/// # Errors
+/// The data is on another disk in a way that the new `member` directory cannot inherit.
+fn linked_wal(member: &Path, has_wal_dir: bool) -> Result<Option<PathBuf>, String> {
+    let (snap, wal) = (member.join("snap"), member.join(WAL));
+    let is_mounted = |path: &Path| is_mount_point(member, path).unwrap_or(false);
+    if snap.is_symlink() || is_mounted(&snap) {
+        return Err(format!(
+            "{} is a symbolic link or a mount point, and its replacement would be on another disk: move the whole data \
+             directory there and set --data-dir to it",
+            snap.display()
+        ));
+    }
+    let resolved = wal.canonicalize().ok().zip(member.canonicalize().ok());
+    let Some((target, member)) = resolved.filter(|_| !has_wal_dir) else {
+        return Ok(None);
+    };
+    if !target.starts_with(&member) {
+        return Ok(Some(target));
+    }
+    if is_mounted(&target) {
+        return Err(format!(
+            "{} is a mount point, and would move with the old data: mount it elsewhere and set --wal-dir to it",
+            target.display()
+        ));
+    }
+    Ok(None)
 }
 
 /// The record or plan of an earlier rebuild that did not finish.

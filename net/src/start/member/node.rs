@@ -7,8 +7,8 @@ use crate::log::DisplayValue;
 use crate::metrics::TimedDisk;
 use crate::sequencer::Pager;
 use crate::storage::{
-    CLUSTER_LOG_CACHE_BYTES, FatalError, LOG_CACHE_BYTES, MappedPageFiles, StorageError,
-    create_etcd_markers, dirty_page_bytes, fit_checkpoints, open_storage, padding_bytes,
+    CLUSTER_LOG_CACHE_BYTES, ClusterHistory, FatalError, LOG_CACHE_BYTES, MappedPageFiles,
+    StorageError, allow_downgrade, dirty_page_bytes, fit_checkpoints, open_storage, padding_bytes,
     recovered_bytes,
 };
 use reeve_engine::wal::{Identity, Notice};
@@ -89,7 +89,6 @@ impl Member {
             force_new_cluster: self.forces_new_cluster.load(Ordering::Acquire),
             ..self.node_options()
         };
-        let is_new = storage.log.created;
         let started = Node::start(
             options,
             storage.disk,
@@ -106,8 +105,7 @@ impl Member {
             }),
             error => FatalError::of_node(&error, &self.pages),
         })?;
-        let (members, format) = (started.node.member_records(), started.node.agreed_format());
-        create_etcd_markers(self.directory(), is_new, members.members.len() != 1, format);
+        self.allow_downgrade(&started.node)?;
         let response_limit = crate::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
         warm_up(&mut started);
@@ -119,6 +117,22 @@ impl Member {
             started.node.defragment();
         }
         Ok((started, Shared { readers }))
+    }
+
+    fn allow_downgrade(&self, node: &Node<TimedDisk>) -> Result<(), FatalError> {
+        let began_alone = self.bootstrap.founders.len() == 1;
+        let cluster = ClusterHistory {
+            has_peers: match node.member_records().members.len() {
+                // There has been no checkpoint yet.
+                0 => !began_alone,
+                members => members > 1,
+            },
+            began_alone,
+            agreed_format: node.agreed_format(),
+        };
+        let published = Arc::downgrade(&self.published);
+        let current_format = move || Some(published.upgrade()?.agreed_format());
+        allow_downgrade(&self.layout, cluster, current_format)
     }
 
     fn warn_of_unreadable_meta_page(&self, store: &reeve_engine::btree::OpenedStore) {

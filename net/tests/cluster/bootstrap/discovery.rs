@@ -394,10 +394,10 @@ fn a_member_stopped_before_creating_its_wal_reuses_the_discovery_result() {
     member.terminate();
     registry.kill();
     let folder = member.data_dir().join("member");
-    fs::remove_dir_all(folder.join("reeve-wal")).expect("failed to remove the directory");
-    fs::remove_file(folder.join("reeve.pages")).expect("failed to remove the file");
-    fs::create_dir(folder.join("reeve-wal")).expect("mkdir failed");
-    fs::write(folder.join("reeve-wal/next.spare"), [0; 4096]).expect("failed to write the file");
+    fs::remove_dir_all(folder.join("wal")).expect("failed to remove the directory");
+    fs::remove_file(folder.join("snap/db")).expect("failed to remove the file");
+    fs::create_dir(folder.join("wal")).expect("mkdir failed");
+    fs::write(folder.join("wal/next.spare"), [0; 4096]).expect("failed to write the file");
     let bootstrap_record = folder.join("reeve.entrance");
     let text = fs::read_to_string(&bootstrap_record).expect("failed to read the file");
     let unused = text.replace(r#""begun":true"#, r#""begun":false"#);

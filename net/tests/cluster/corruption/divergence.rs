@@ -114,7 +114,7 @@ fn a_diverged_member_is_reported_fenced_and_rebuilt() {
     let old_id = id(&cluster, leader, diverged);
     cluster.members[diverged].terminate();
     let data = cluster.members[diverged].data_dir().to_path_buf();
-    inject_write(&data.join("member/reeve.pages"));
+    inject_write(&data.join("member/snap/db"));
     cluster.respawn(diverged);
     run(write(&endpoints[leader], 500));
 
@@ -197,7 +197,7 @@ fn the_initial_corruption_check_stops_a_diverged_member() {
 
     restart(&mut cluster);
     let data = cluster.members[diverged].data_dir().to_path_buf();
-    let pages = data.join("member/reeve.pages");
+    let pages = data.join("member/snap/db");
     inject_write(&pages);
     cluster.respawn(diverged);
     let exit = cluster.members[diverged].wait_for_exit();
@@ -234,7 +234,7 @@ fn corruption_checks_follow_the_configured_interval() {
     run(write(&endpoints[leader], 0));
     cluster.members[diverged].terminate();
     let data = cluster.members[diverged].data_dir().to_path_buf();
-    inject_write(&data.join("member/reeve.pages"));
+    inject_write(&data.join("member/snap/db"));
     cluster.restart(diverged);
     run(write(&endpoints[leader], 500));
     // With the default interval, a check would have run by now.

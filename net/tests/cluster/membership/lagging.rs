@@ -178,7 +178,7 @@ fn the_page_file_replaced_by_a_snapshot_is_released() {
     let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
     loop {
         let maps = fs::read_to_string(&maps).expect("the member must be running");
-        let mut pages = maps.lines().filter(|line| line.contains("/reeve.pages"));
+        let mut pages = maps.lines().filter(|line| line.contains("/snap/db"));
         assert!(pages.clone().count() > 0, "no page file in:\n{maps}");
         let Some(held) = pages.find(|line| line.ends_with("(deleted)")) else {
             break;

@@ -111,7 +111,7 @@ pub fn new_member(cluster: &Cluster, number: usize) -> Launch {
 }
 
 /// Adds a learner, starts it and promotes it. Returns its ID and its index in the cluster.
-fn add_voter(cluster: &mut Cluster, number: usize) -> (u64, usize) {
+pub fn add_voter(cluster: &mut Cluster, number: usize) -> (u64, usize) {
     let launch = new_member(cluster, number);
     let endpoint = cluster.members[0].endpoint();
     let added = add(&endpoint, launch.peer_listen_port(), true);

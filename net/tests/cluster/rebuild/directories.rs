@@ -80,9 +80,7 @@ fn a_rebuilt_member_keeps_its_id_after_an_interrupted_first_start() {
     cluster.members[corrupted].terminate();
     rebuild(&cluster, corrupted);
     let unstarted_id = unstarted_member_id(&cluster, leader);
-    let wal = cluster.members[corrupted]
-        .data_dir()
-        .join("member/reeve-wal");
+    let wal = cluster.members[corrupted].data_dir().join("member/wal");
     fs::create_dir_all(&wal).expect("mkdir failed");
     fs::write(wal.join("next.spare"), vec![0; 1 << 20]).expect("failed to write the file");
     cluster.restart(corrupted);
@@ -110,8 +108,7 @@ fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
     let lost = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
     let member = cluster.members[corrupted].data_dir().join("member");
-    fs::remove_dir_all(member.join("reeve-wal")).expect("failed to remove the directory");
-    fs::remove_file(member.join("reeve.pages")).expect("failed to remove the file");
+    fs::remove_dir_all(member.join("wal")).expect("failed to remove the directory");
     let refused = |fragment: &str| {
         let exit = cluster.members[corrupted].launch().run_until_exit();
         assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
@@ -120,6 +117,8 @@ fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
         }
     };
     refused("had a WAL, but it is missing");
+    fs::remove_file(member.join("snap/db")).expect("failed to remove the file");
+    refused("was removed from cluster");
     // Even if the bootstrap record is restored from an old copy, the other members know that the ID has been used.
     let bootstrap_record = member.join("reeve.entrance");
     let text = fs::read_to_string(&bootstrap_record).expect("failed to read the file");

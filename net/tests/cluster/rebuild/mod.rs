@@ -136,11 +136,11 @@ fn a_corrupt_member_is_rebuilt_by_one_command() {
     let old_id = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
     let data = cluster.members[corrupted].data_dir().to_path_buf();
-    corrupt(&data.join("member/reeve.pages"));
+    corrupt(&data.join("member/snap/db"));
 
     let exit = cluster.members[corrupted].launch().run_until_exit();
     assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
-    for error in ["reeve.pages", "reeve rebuild"] {
+    for error in ["snap/db", "reeve rebuild"] {
         assert!(exit.stderr.contains(error), "{}", exit.stderr);
     }
 

@@ -96,7 +96,7 @@ fn a_member_that_reads_a_corrupt_page_stops_and_is_rebuilt() {
         }
     });
     cluster.await_caught_up();
-    let file = cluster.members[1].data_dir().join("member/reeve.pages");
+    let file = cluster.members[1].data_dir().join("member/snap/db");
     // The first value is corrupted while the member is stopped, and the second while it runs.
     for (number, runs) in CORRUPTED.into_iter().zip([false, true]) {
         let old = id_of(&cluster, 0, 1);
@@ -120,7 +120,7 @@ fn a_member_that_reads_a_corrupt_page_stops_and_is_rebuilt() {
         let exit_line = exit_line.unwrap_or_else(|| panic!("{}", exit.stderr));
         // Bitnami's start script deletes the data directory after a line of level fatal.
         assert!(exit_line.contains(r#""level":"error""#), "{exit_line}");
-        for fragment in ["reeve.pages", "page ", "is corrupt", "reeve rebuild"] {
+        for fragment in ["snap/db", "page ", "is corrupt", "reeve rebuild"] {
             assert!(exit_line.contains(fragment), "{exit_line}");
         }
         rebuild(&cluster, 1);

@@ -120,7 +120,7 @@ fn an_interrupted_rebuild_of_a_voter_still_promotes_it() {
     cluster.members[1].terminate();
     interrupt(&mut cluster, 1, 2, 0);
     // The old member ID cannot be read from the WAL either.
-    let wal = cluster.members[1].data_dir().join("member/reeve-wal");
+    let wal = cluster.members[1].data_dir().join("member/wal");
     for entry in fs::read_dir(wal).expect("failed to list the directory") {
         let path = entry.expect("failed to read the file").path();
         fs::write(path, b"damaged").expect("failed to write the file");

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use reeve_import::election::Stage;
-use reeve_import::layout::Layout;
+use reeve_import::layout::{Layout, is_page_file};
 use reeve_import::switch::Switch;
 
 use super::{
@@ -68,11 +68,10 @@ fn populate(oracle: &Oracle, server: &Server) {
     );
 }
 
-fn has_markers(data: &Path) -> bool {
-    let wal = fs::read_dir(data.join("member/wal")).expect("a directory");
-    let mut names = wal.map(|entry| entry.expect("an entry").path());
-    data.join("member/snap/db").is_file()
-        && names.any(|name| name.extension() == Some("wal".as_ref()))
+fn has_reeve_files(data: &Path, wal: &Path) -> bool {
+    let database = data.join("member/snap/db");
+    let has_pages = !database.is_symlink() && is_page_file(&database);
+    has_pages && wal.join("0000000000000001.wal").is_file()
 }
 
 #[test]
@@ -108,7 +107,7 @@ fn a_killed_etcd_with_auth_and_a_wal_dir_is_imported_and_rolled_back() {
     );
     assert_eq!(state(&oracle, &reeve), expected);
     assert!(fs::read(data.join("member/etcd-original/snap/db")).is_ok_and(|kept| kept == original));
-    assert!(has_markers(&data));
+    assert!(has_reeve_files(&data, &folder.path().join("wal")));
     ctl(&oracle, &reeve, "--user=app:app put app/2 later");
     let expected = state(&oracle, &reeve);
     let rollback = ["rollback", &data_flag(&data), &wal];
@@ -167,7 +166,10 @@ fn a_copy_of_member_snap_db_is_restored() {
         return;
     };
     let mut reeve = Launch::under_test().start();
-    assert!(has_markers(reeve.data_dir()));
+    assert!(has_reeve_files(
+        reeve.data_dir(),
+        &reeve.data_dir().join("member/wal")
+    ));
     ctl(&oracle, &reeve, "put a 1");
     reeve.terminate();
     assert_etcd_refuses(&oracle, reeve.launch());
@@ -188,7 +190,7 @@ fn a_copy_of_member_snap_db_is_restored() {
         succeeded && printed.contains("last checkpoint, revision 2"),
         "{printed}"
     );
-    assert!(has_markers(&data));
+    assert!(has_reeve_files(&data, &data.join("member/wal")));
     let restored = Launch::under_test().data_dir(&data).start();
     assert_eq!(ctl(&oracle, &restored, "get a"), "a\n1\n");
     reeve.restart();
@@ -255,7 +257,7 @@ fn an_interrupted_install_and_an_interrupted_rollback_are_resumed() {
     fs::create_dir(&obstacle).expect("a directory");
     let rollback = ["rollback", &data_flag(etcd.data_dir())];
     assert!(!tool(&reeveutl, &rollback).0);
-    assert!(!member.join("reeve.pages").exists());
+    assert!(!is_page_file(&member.join("snap/db")));
     assert_etcd_refuses(&oracle, etcd.launch());
     assert_exits(reeve.launch(), "rollback");
     fs::remove_dir(obstacle).expect("a directory");

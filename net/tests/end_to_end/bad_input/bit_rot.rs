@@ -96,7 +96,7 @@ fn write_block(file: &File, offset: u64) {
 /// Changes one byte in every copy of the value in the page file, and returns the page numbers. Some of those pages may belong only
 /// to an older checkpoint.
 fn corrupt(server: &Server, number: u32, change: Change) -> Vec<u64> {
-    let path = server.data_dir().join("member/reeve.pages");
+    let path = server.data_dir().join("member/snap/db");
     let (bytes, value) = (
         fs::read(&path).expect("failed to read the file"),
         value(number),
@@ -121,7 +121,7 @@ fn assert_exits_and_names_page(mut server: Server, pages: &[u64]) {
         exit.stderr.contains(&name)
     };
     assert!(pages.iter().any(is_named), "{pages:?}:\n{}", exit.stderr);
-    assert!(exit.stderr.contains("reeve.pages"), "{}", exit.stderr);
+    assert!(exit.stderr.contains("snap/db"), "{}", exit.stderr);
 }
 
 #[test]

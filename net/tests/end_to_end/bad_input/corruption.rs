@@ -18,7 +18,7 @@ use reeve_testing::{notice, rounds, run, scheduler};
 
 const KEYS: u64 = 1000;
 
-const WAL: &str = "member/reeve-wal";
+const WAL: &str = "member/wal";
 
 /// The WAL segment that is being prepared. It holds no records.
 const SPARE: &str = "next.spare";
@@ -58,9 +58,8 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     let found = contents(folder).into_iter();
     found
         .filter(|(_, bytes)| !bytes.is_empty())
-        // These files hold no data. They exist only for scripts that expect etcd's directory layout.
-        .filter(|(path, _)| !path.ancestors().any(|above| above.ends_with("member/wal")))
-        .filter(|(path, _)| !path.ends_with("member/snap/db"))
+        // This file holds no data. It only keeps earlier releases from starting.
+        .filter(|(path, _)| !path.ends_with("member/reeve-wal"))
         .map(|(path, _)| path)
         .collect()
 }

@@ -3,11 +3,12 @@
 use super::command;
 use super::line::{Line, Lines};
 use crate::failure::Failure;
-use crate::member_files::{LOG, MEMBER, WAL_LOCK, lock};
+use crate::member_files::{WAL_LOCK, lock};
 use crate::options::MemberDirectory;
 use reeve_engine::disk::BLOCK_BYTES;
 use reeve_engine::mvcc::Field;
 use reeve_engine::wal::{Entry, Finding, Inspected, Record, SegmentInspector};
+use reeve_import::layout::Layout;
 use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
@@ -16,8 +17,7 @@ use std::path::{Path, PathBuf};
 const COMMAND: u8 = 0;
 
 pub(super) fn dump(files: &MemberDirectory, from: u64, lines: &mut Lines) -> Result<(), Failure> {
-    let default_directory = || files.data_dir.join(MEMBER).join(LOG);
-    let directory = files.wal_dir.clone().unwrap_or_else(default_directory);
+    let directory = Layout::new(&files.data_dir, files.wal_dir.as_deref()).reeve_wal();
     let segments = segments(&directory)?;
     let in_use = "a running server is using this directory: stop it first";
     let _lock = lock(&directory, WAL_LOCK, in_use)?;

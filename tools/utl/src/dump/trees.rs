@@ -2,11 +2,12 @@
 
 use super::line::{Line, Lines};
 use crate::failure::Failure;
-use crate::member_files::{MEMBER, MEMBER_LOCK, PAGES, disk, lock, sizes, source};
+use crate::member_files::{MEMBER_LOCK, disk, lock, sizes, source};
 use crate::options::MemberDirectory;
 use reeve_engine::btree::{Entry, InspectedPage, Store, TreeId, TreeInspector, blocking_read};
 use reeve_engine::mvcc::describe_row;
 use reeve_engine::pages::{Corruption, PageSpace};
+use reeve_import::layout::Layout;
 
 /// What to print for a tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,14 +42,10 @@ fn with_store(
     lines: &mut Lines,
     inspect: impl FnOnce(&mut Store, &mut Lines),
 ) -> Result<(), Failure> {
-    let member = files.data_dir.join(MEMBER);
-    let path = member.join(PAGES);
-    if !path.is_file() {
-        let what = "no Reeve data found: set --data-dir to the server's data directory";
-        return Err(Failure::at(&files.data_dir, what));
-    }
+    let layout = Layout::new(&files.data_dir, files.wal_dir.as_deref());
+    let path = layout.existing_pages()?;
     let in_use = "a running server is using this directory: stop it first";
-    let _lock = lock(&member, MEMBER_LOCK, in_use)?;
+    let _lock = lock(layout.member(), MEMBER_LOCK, in_use)?;
     let mut disk = disk()?;
     let opened = Store::open(&mut disk, &path, source(&path)?, &sizes(&path), |_| true);
     let mut opened = opened.map_err(|error| Failure::at(&path, error))?;

@@ -11,7 +11,7 @@
 //! reeve.lock         held during the migration
 //! migration.json     the source cluster and the new member, see `record`
 //! etcd.snapshot      a snapshot that has not been imported yet
-//! reeve.pages        the store; its import is complete once the snapshot is gone
+//! snap/db            the store; its import is complete once the snapshot is gone
 //! ```
 
 mod changes;

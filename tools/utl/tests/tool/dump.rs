@@ -14,7 +14,7 @@ fn dump(data: &Path, what: &[&str]) -> CommandOutput {
 }
 
 fn segment(data: &Path) -> PathBuf {
-    let entries = std::fs::read_dir(data.join("member/reeve-wal")).unwrap();
+    let entries = std::fs::read_dir(data.join("member/wal")).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
     paths.sort();
@@ -91,7 +91,7 @@ fn dump_reports_and_skips_corruption() {
         .unwrap();
     let bytes = reeve_engine::pages::PAGE_BYTES as u64;
     corrupt(
-        &data.join("member/reeve.pages"),
+        &data.join("member/snap/db"),
         number(leaf, "page") * bytes + 500,
     );
     let revisions = dump(&data, &["tree", "revisions"]).stdout;

@@ -3,13 +3,78 @@
 use super::{Switch, threaded_disk};
 use crate::election::Stage;
 use crate::failure::Failure;
-use crate::files::{self, exists};
-use crate::layout::{PENDING_PROMOTION, etcd_segment_name, is_reeve_segment};
+use crate::files::{self, at, exists};
+use crate::layout::{Layout, PENDING_PROMOTION, WAL, etcd_segment_name, is_reeve_segment};
 use crate::member_files::{PAGES, create_wal};
+use crate::volume::{DEFAULT_REQUEST_BYTES, Volume};
+use reeve_engine::pages::create_page_file;
 use reeve_engine::wal::{HardState, Record as WalRecord};
-use std::path::PathBuf;
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use std::path::{Path, PathBuf};
 
 const ORIGINALS: &str = "etcd-original";
+
+impl Layout {
+    /// Checks that an in-place migration can move etcd's files and create Reeve's, as the current user. Modifies nothing, so etcd
+    /// may be running.
+    #[doc(hidden)]
+    pub fn check_renames(&self) -> Result<(), Failure> {
+        let (snap, wal) = (self.snap(), self.etcd_wal());
+        for directory in [&self.member, &snap, &wal] {
+            let access = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
+            accessat(CWD, directory, access, AtFlags::EACCESS).map_err(|error| {
+                let what = format!("the import must rename files in this directory: {error}");
+                Failure::at(directory, what)
+            })?;
+        }
+        if !files::can_rename_between(&snap, &self.member) {
+            let what = "this directory is on another file system than member/, so etcd's database cannot be kept: move member/ \
+                        there as a whole, or copy the data with `reeveutl migrate --from`";
+            return Err(Failure::at(&snap, what));
+        }
+        if self.database().is_symlink() {
+            let what = "this is a symbolic link, and Reeve's data would not be stored at its target: move the file here, or copy \
+                        the data with `reeveutl migrate --from`";
+            return Err(Failure::at(&self.database(), what));
+        }
+        let needed = 2 * Volume::of(&wal).segment_bytes(DEFAULT_REQUEST_BYTES);
+        let is_separate = !files::can_rename_between(&wal, &self.member);
+        match files::free_bytes(&wal) {
+            Some(free) if is_separate && free < needed => {
+                let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
+                let what = format!(
+                    "not enough disk space: Reeve's WAL needs {needed} MiB in addition to etcd's, and {free} MiB are free"
+                );
+                Err(Failure::at(&wal, what))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`Layout::check_renames`], but also renames a file of its own as [`Switch::install`] will rename etcd's.
+    pub(super) fn try_renames(&self) -> Result<(), Failure> {
+        self.check_renames()?;
+        let wal = self.etcd_wal();
+        try_rename(&self.snap(), &self.member)?;
+        let is_separate = self.keeps_etcd_wal_inside(&wal);
+        try_rename(&wal, if is_separate { &wal } else { &self.member })
+    }
+
+    /// Whether etcd's segments stay in a subdirectory of this WAL directory, because it may be on another file system.
+    fn keeps_etcd_wal_inside(&self, wal: &Path) -> bool {
+        wal != self.member.join(WAL) || !files::can_rename_between(wal, &self.member)
+    }
+}
+
+/// Moves a new file from the directory `from` to a new subdirectory of `to`, and removes both.
+fn try_rename(from: &Path, to: &Path) -> Result<(), Failure> {
+    let (file, directory) = (from.join("reeve.trial"), to.join("reeve.trial.d"));
+    let tried = files::create(&file)
+        .and_then(|_| files::create_directory(&directory))
+        .and_then(|()| std::fs::rename(&file, directory.join("file")).map_err(at(&file)));
+    let removed = files::remove(&file).and(files::remove(&directory));
+    tried.and(removed)
+}
 
 impl Switch {
     /// Puts Reeve's files in place. The stage must be [`Stage::Seed`] or [`Stage::Joins`]. Returns the directories in which etcd's
@@ -23,25 +88,27 @@ impl Switch {
         );
         let mut kept_directories = Vec::new();
         files::move_entries(&layout.snap(), &staging.join("snap"), |name| name != "db")?;
-        files::move_entries(
-            &layout.member.join("wal"),
-            &staging.join("wal"),
-            is_etcd_wal_file,
-        )?;
-        if let Some(wal_dir) = &layout.wal_dir {
-            // `--wal-dir` is usually on another file system, so etcd's WAL files are kept in a subdirectory of it.
-            let wal_staging = wal_dir.join("etcd-original.new");
-            files::move_entries(wal_dir, &wal_staging, is_etcd_wal_file)?;
-            if exists(&wal_staging) {
-                kept_directories.push(files::keep_as(&wal_staging, "etcd-original-wal")?);
+        for wal in [layout.member.join(WAL), layout.etcd_wal()] {
+            if layout.keeps_etcd_wal_inside(&wal) {
+                kept_directories.extend(files::keep_inside(&wal, "etcd", is_etcd_wal_file)?);
+            } else {
+                files::move_entries(&wal, &staging.join(WAL), is_etcd_wal_file)?;
             }
         }
+        // The fence must stay until the import is complete, so the page file moves to `snap/db` when the member starts.
+        let installed_pages = layout.member.join(PAGES);
         let pages = staging.join(PAGES);
         if !is_seed {
             files::remove(&pages)?;
+            if !exists(&installed_pages) {
+                let identity = [self.report().cluster, self.report().member];
+                let mut disk = threaded_disk(&installed_pages)?;
+                let created = create_page_file(&mut disk, &installed_pages, identity);
+                created.map_err(|error| Failure::at(&installed_pages, error))?;
+            }
         } else if exists(&pages) {
             self.write_origin()?;
-            files::rename(&pages, &layout.member.join(PAGES))?;
+            files::rename(&pages, &installed_pages)?;
         }
         self.create_wal(is_seed)?;
         if !is_seed && self.report().is_voter() {

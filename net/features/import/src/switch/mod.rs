@@ -173,6 +173,7 @@ impl Switch {
         assert!(stage != Stage::Seed || imported == Imported::Complete);
         let was_ready = self.report().stage == Stage::Ready;
         if was_ready {
+            self.layout.try_renames()?;
             if stage == Stage::Joins || imported == Imported::Nothing {
                 self.discard()?;
             }

@@ -41,7 +41,7 @@ func persistedRequests(t *testing.T, logger *zap.Logger, cluster *e2e.EtcdProces
 
 // walEntries reads the WAL in a Reeve data directory with the program in WAL_TO_ETCD_BIN (tools/utl/examples/wal_to_etcd.rs).
 func walEntries(t *testing.T, dataDirectory string) []*raftpb.Entry {
-	segments, err := filepath.Glob(filepath.Join(dataDirectory, "member/reeve-wal/*.wal"))
+	segments, err := filepath.Glob(filepath.Join(dataDirectory, "member/wal/*.wal"))
 	require.NoError(t, err)
 	command := exec.Command(os.Getenv("WAL_TO_ETCD_BIN"), segments...)
 	command.Stderr = t.Output()

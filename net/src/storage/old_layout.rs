@@ -1,0 +1,95 @@
+//! Decides when a data directory of an earlier release is converted, and how long that release can still run on it.
+//!
+//! `reeve_import` has the file operations, in its module `conversion`. A member can be downgraded until its cluster agrees on a command
+//! format that the earlier release does not know, so the directory stays compatible with that release for the same time.
+
+use super::fatal_error::FatalError;
+use reeve_import::layout::Layout;
+use std::time::Duration;
+
+/// The highest command format of the releases that refuse a directory with `member/snap/db`.
+const LAST_FORMAT_WITHOUT_MARKERS: u64 = 4;
+
+/// The highest command format of the releases that look for `member/reeve.pages` and `member/reeve-wal`.
+const LAST_FORMAT_WITH_OLD_LAYOUT: u64 = 5;
+
+/// How often the downgrade links are checked.
+const LINK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Converts the directory if necessary. After a failure, the member runs on the files where they are.
+pub(super) fn convert(layout: &Layout) {
+    match layout.convert() {
+        Ok(false) => {}
+        Ok(true) => crate::info!("moved the data to member/snap/db and the WAL directory"),
+        Err(error) => crate::warn!(
+            "failed to update the layout of the data directory; copies of member/snap and member/wal may lack data",
+            "error" => error.to_string(),
+        ),
+    }
+}
+
+/// The member's cluster as of its last checkpoint.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClusterHistory {
+    pub(crate) has_peers: bool,
+    /// The cluster was bootstrapped with this member alone.
+    pub(crate) began_alone: bool,
+    pub(crate) agreed_format: u64,
+}
+
+/// Keeps the directory compatible with an earlier release while a downgrade is possible. `current_format` returns the agreed
+/// command format, or `None` once the member has stopped.
+///
+/// # Errors
+/// The operator has deleted `member/snap` and `member/wal`, but the data was elsewhere.
+pub(crate) fn allow_downgrade(
+    layout: &Layout,
+    cluster: ClusterHistory,
+    current_format: impl Fn() -> Option<u64> + Send + 'static,
+) -> Result<(), FatalError> {
+    let is_upgraded = cluster.agreed_format > LAST_FORMAT_WITHOUT_MARKERS;
+    let result = if layout.lacks_markers() {
+        if is_upgraded && cluster.began_alone && !cluster.has_peers {
+            // A single member has had markers since its first start with such a format.
+            let failure = layout.deleted_marker("snap/db");
+            return Err(FatalError::NeedsRepair(failure.to_string()));
+        }
+        if cluster.has_peers && !is_upgraded {
+            return Ok(());
+        }
+        crate::warn!(
+            "the data moves to member/snap and member/wal when this member is next restarted"
+        );
+        layout.request_conversion()
+    } else if !cluster.has_peers {
+        layout.remove_downgrade_links()
+    } else if layout.has_downgrade_links() {
+        let layout = layout.clone();
+        // Removing the last link to a large file takes too long for a reactor.
+        let thread = std::thread::Builder::new().name("downgrade-links".to_owned());
+        let spawned = thread.spawn(move || maintain_links(&layout, current_format));
+        return spawned.map(drop).map_err(|error| error.to_string().into());
+    } else {
+        Ok(())
+    };
+    if let Err(error) = result {
+        crate::warn!("failed to update the layout of the data directory", "error" => error.to_string());
+    }
+    Ok(())
+}
+
+fn maintain_links(layout: &Layout, current_format: impl Fn() -> Option<u64>) {
+    let mut has_warned = false;
+    while let Some(format) = current_format().filter(|_| layout.has_downgrade_links()) {
+        let result = if format > LAST_FORMAT_WITH_OLD_LAYOUT {
+            layout.remove_downgrade_links()
+        } else {
+            layout.refresh_downgrade_links()
+        };
+        if let (Err(error), false) = (result, has_warned) {
+            has_warned = true;
+            crate::warn!("failed to update member/reeve.pages for the previous release", "error" => error.to_string());
+        }
+        std::thread::sleep(LINK_INTERVAL);
+    }
+}
