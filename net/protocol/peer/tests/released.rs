@@ -20,9 +20,10 @@ use reeve_raft::{
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-const RELEASES: [(&str, &str); 2] = [
+const RELEASES: [(&str, &str); 3] = [
     ("694e89e", include_str!("released/694e89e")),
     ("c491ea5", include_str!("released/c491ea5")),
+    ("5540004e", include_str!("released/5540004e")),
 ];
 
 /// Any item that members exchange.

@@ -13,6 +13,7 @@ use reeve_api::etcdserverpb::{
 };
 
 use super::workload::{compact, delete, put};
+use reeve_import::layout::Layout;
 use reeve_testing::grpc::Client;
 
 /// The prefix of the keys that make the store large.
@@ -33,7 +34,7 @@ fn key(number: usize) -> String {
 
 fn meta_page(data_dir: &Path) -> [u8; 1024] {
     let mut page = [0; 1024];
-    let file = File::open(data_dir.join("member/reeve.pages")).expect("failed to open the file");
+    let file = File::open(Layout::new(data_dir, None).pages()).expect("failed to open the file");
     file.read_exact_at(&mut page, 0)
         .expect("failed to read the file");
     page
@@ -42,6 +43,11 @@ fn meta_page(data_dir: &Path) -> [u8; 1024] {
 /// Whether the page file in this data directory has the layout of a large store.
 pub fn has_layout(data_dir: &Path) -> bool {
     meta_page(data_dir)[48] & FEATURES == FEATURES
+}
+
+/// Whether the page file in this data directory has the feature bit for compressed values.
+pub fn has_packed_values(data_dir: &Path) -> bool {
+    meta_page(data_dir)[48] & 0b100 != 0
 }
 
 async fn put_all(client: &mut Client, numbers: Vec<usize>, value: &'static str) {

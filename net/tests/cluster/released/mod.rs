@@ -5,6 +5,9 @@
 
 mod dump;
 mod large;
+mod layout;
+mod migration;
+mod v2;
 mod workload;
 
 use std::fs::{self, File};
@@ -22,9 +25,15 @@ use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Membership};
 use reeve_testing::{notice, programs, run, scheduler};
 
-/// Each release with its fixtures. The first release had no separate layout for large stores.
-const RELEASES: [(&str, &[(&str, usize)]); 2] =
-    [("694e89e", FIXTURES.split_at(3).0), ("c491ea5", &FIXTURES)];
+/// Each release with its fixtures. The first release had no separate layout for large stores, and the latest did not change it.
+const RELEASES: [(&str, &[(&str, usize)]); 3] = [
+    ("694e89e", FIXTURES.split_at(3).0),
+    ("c491ea5", &FIXTURES),
+    (PREVIOUS, FIXTURES.split_at(3).0),
+];
+
+/// The latest release. It is the first with packed values, v2 keys and in-place migration from etcd.
+const PREVIOUS: &str = "5540004e";
 
 /// Each fixture and its number of members:
 ///
@@ -57,12 +66,50 @@ fn launches(program: &Path, folder: &Path, members: usize) -> Vec<Launch> {
                 initial_cluster: initial_cluster.clone(),
             })
             .argument("--checkpoint-bytes=1048576")
+            .argument("--enable-v2")
     };
     (0..members).map(launch).collect()
 }
 
 fn temporary() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir")
+}
+
+fn unpack(release: &str, fixture: &str) -> TempDir {
+    let folder = temporary();
+    let archive = fixtures_dir().join(format!("{release}/{fixture}.tar.gz"));
+    let archive = File::open(&archive).expect("failed to open the file");
+    let unpacked = tar::Archive::new(GzDecoder::new(archive)).unpack(folder.path());
+    unpacked.expect("invalid archive");
+    folder
+}
+
+/// The dump that was recorded with a fixture.
+fn answers(release: &str, fixture: &str) -> String {
+    let path = fixtures_dir().join(format!("{release}/{fixture}.answers"));
+    fs::read_to_string(path).expect("failed to read the file")
+}
+
+fn state(endpoint: &str, has_v2_keys: bool) -> String {
+    let v3 = run(dump::state(endpoint));
+    if has_v2_keys {
+        v3 + &v2::state(endpoint)
+    } else {
+        v3
+    }
+}
+
+/// The server of a release. Prints a skip notice if it has not been built.
+fn release_build(test: &str, release: &str) -> Option<PathBuf> {
+    let builds = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released");
+    let program = builds.join(release).join("reeve");
+    if !program.is_file() {
+        notice(&format!(
+            "skipped {test}: no build of {release}; net/tests/cluster/released/build builds it"
+        ));
+        return None;
+    }
+    programs::only_for_reeve(test).then_some(program)
 }
 
 /// Asserts that two texts are equal, and reports the first line that differs.
@@ -86,18 +133,10 @@ fn data_from_earlier_releases_opens_intact() {
     }
     for (release, fixtures) in RELEASES {
         for &(fixture, members) in fixtures {
-            let folder = temporary();
-            let archive = fixtures_dir()
-                .join(release)
-                .join(format!("{fixture}.tar.gz"));
-            let archive = File::open(&archive).expect("failed to open the file");
-            let unpacked = tar::Archive::new(GzDecoder::new(archive)).unpack(folder.path());
-            unpacked.expect("invalid archive");
-            let responses = fixtures_dir()
-                .join(release)
-                .join(format!("{fixture}.answers"));
-            let mut expected = fs::read_to_string(responses).expect("failed to read the file");
-            assert!(fixture != "large" || large::has_layout(&folder.path().join(name(0))));
+            let (folder, mut expected) = (unpack(release, fixture), answers(release, fixture));
+            let (data, is_previous) = (folder.path().join(name(0)), release == PREVIOUS);
+            assert!(fixture != "stopped" || large::has_packed_values(&data) == is_previous);
+            assert!(fixture != "large" || large::has_layout(&data));
             let program = programs::under_test();
             let launches = launches(&program, folder.path(), members);
             let mut cluster = Cluster::start(program, launches, None);
@@ -106,7 +145,7 @@ fn data_from_earlier_releases_opens_intact() {
             for ordinal in ["first", "second", "third"] {
                 for endpoint in cluster.endpoints() {
                     let label = format!("{release}, {fixture}, {ordinal} start");
-                    assert_same(&run(dump::state(&endpoint)), &expected, &label);
+                    assert_same(&state(&endpoint, is_previous), &expected, &label);
                 }
                 if ordinal == "third" {
                     break;
@@ -114,7 +153,7 @@ fn data_from_earlier_releases_opens_intact() {
                 if ordinal == "second" {
                     let first = cluster.endpoints().remove(0);
                     run(workload::resume(&first));
-                    expected = run(dump::state(&first));
+                    expected = state(&first, is_previous);
                 }
                 for member in 0..members {
                     cluster.members[member].terminate();
@@ -124,6 +163,13 @@ fn data_from_earlier_releases_opens_intact() {
                     assert!(server.wait_until_ready());
                 }
             }
+            // Members with peers are converted only after a checkpoint has recorded the upgrade of the cluster.
+            let database = data.join("member/snap/db").symlink_metadata();
+            let is_converted = database.is_ok_and(|database| database.is_file());
+            assert!(
+                is_converted || (members > 1 && !is_previous),
+                "{release}, {fixture}"
+            );
         }
     }
 }
@@ -135,7 +181,10 @@ fn record() {
         return;
     };
     let folder = PathBuf::from(folder);
-    for (fixture, members) in FIXTURES {
+    migration::record(&folder);
+    // `large` is worth its size only for a release that changes that layout.
+    let has_large = std::env::var_os("REEVE_RECORD_LARGE").is_some();
+    for &(fixture, members) in &FIXTURES[..3 + usize::from(has_large)] {
         let program = programs::under_test();
         let launches = launches(&program, &folder.join(fixture), members);
         let mut cluster = Cluster::start(program, launches, None);
@@ -147,10 +196,11 @@ fn record() {
             ));
         }
         run(workload::populate(&first));
+        v2::populate(&first);
         let responses: Vec<String> = cluster
             .endpoints()
             .iter()
-            .map(|endpoint| run(dump::state(endpoint)))
+            .map(|endpoint| state(endpoint, true))
             .collect();
         assert!(responses.iter().all(|response| *response == responses[0]));
         fs::write(folder.join(format!("{fixture}.answers")), &responses[0])
@@ -177,17 +227,9 @@ fn a_release_is_upgraded_member_by_member() {
         return;
     }
     for (release, _) in RELEASES {
-        let older = Path::new(env!("CARGO_TARGET_TMPDIR"))
-            .with_file_name("released")
-            .join(release)
-            .join("reeve");
-        if !older.is_file() {
-            notice(&format!(
-                "skipped {test}: no build of {release}; net/tests/cluster/released/build builds it"
-            ));
-            continue;
+        if let Some(older) = release_build(test, release) {
+            upgrade(test, older);
         }
-        upgrade(test, older);
     }
 }
 

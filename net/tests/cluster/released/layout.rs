@@ -1,0 +1,104 @@
+//! The conversion of 5540004e's data directories, which have `member/reeve.pages` and `member/reeve-wal`.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use super::{PREVIOUS, release_build, unpack};
+use crate::data_directory::{assert_refused, count, put, shell};
+use crate::members::{Plan, name};
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{programs, scheduler};
+
+const IS_CONVERTED: &str = "test -f member/snap/db; test ! -L member/snap/db; ls member/wal/????????????????.wal >/dev/null";
+
+#[test]
+fn a_wipe_before_the_upgrade_is_refused() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("released::wipe") {
+        return;
+    }
+    for wipe in [
+        "rm member/snap/* member/wal/*",
+        "rm member/snap/*",
+        "rm member/wal/*",
+        "rm -r member/snap member/wal",
+    ] {
+        let folder = unpack(PREVIOUS, "stopped");
+        let data = folder.path().join(name(0));
+        shell(&data, wipe);
+        let launch = Launch::under_test().data_dir(&data);
+        assert_refused(launch.clone(), "was deleted");
+        shell(&data, "touch member/reeve.convert");
+        assert!(count(&launch.start()) > 100);
+        shell(&data, IS_CONVERTED);
+    }
+}
+
+#[test]
+fn the_previous_release_does_not_start_empty_on_a_converted_directory() {
+    let test = "released::converted";
+    let _permit = scheduler::shared();
+    let Some(older) = release_build(test, PREVIOUS) else {
+        return;
+    };
+    let mut server = Launch::program(older.clone()).start();
+    put(&server, "key");
+    server.terminate();
+    let newer = server.launch().with_program(&programs::under_test());
+    newer.clone().start().terminate();
+    shell(server.data_dir(), IS_CONVERTED);
+    // The bootstrap record must not be the only obstacle: a restored directory has none.
+    shell(server.data_dir(), "rm member/reeve.entrance");
+    let exit = server.launch().run_until_exit();
+    assert!(exit.stderr.contains("member/reeve-wal"), "{}", exit.stderr);
+    assert_eq!(count(&newer.start()), 1);
+}
+
+#[test]
+fn a_converted_member_can_be_downgraded_until_the_cluster_is_upgraded() {
+    let test = "released::downgrade";
+    let _permit = scheduler::shared();
+    let Some(older) = release_build(test, PREVIOUS) else {
+        return;
+    };
+    let mut cluster = Plan::new(3)
+        .program(older.clone())
+        .without_proxies()
+        .start();
+    let replace = |server: &mut Server, program: &Path| {
+        server.terminate();
+        *server = server.launch().with_program(program).start();
+    };
+    let server = &mut cluster.members[0];
+    replace(server, &programs::under_test());
+    shell(server.data_dir(), IS_CONVERTED);
+    put(server, "key");
+    let member = server.data_dir().join("member");
+    let inode = |name: &str| {
+        let metadata = member.join(name).metadata().ok();
+        metadata.map(|metadata| metadata.ino())
+    };
+    // A snapshot from the leader replaces the page file, which leaves the link out of date in the same way.
+    shell(&member, "echo stale > stale; mv stale reeve.pages");
+    await_true("the link", || inode("reeve.pages") == inode("snap/db"));
+    replace(server, &older);
+    assert_eq!(count(server), 1);
+    // The links are needed until the cluster has a command format that the release does not know.
+    for server in &mut cluster.members {
+        server.terminate();
+        let launch = server.launch().with_program(&programs::under_test());
+        *server = launch.environment("REEVE_COMMAND_FORMAT", "6").start();
+    }
+    await_true("the guard", || member.join("reeve-wal").is_file());
+    assert_eq!(inode("reeve.pages"), None);
+    assert_eq!(count(&cluster.members[0]), 1);
+}
+
+fn await_true(what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out: {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
