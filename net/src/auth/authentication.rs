@@ -145,6 +145,16 @@ impl Authentication {
         self.is_awaited.store(false, Ordering::Release);
     }
 
+    /// Parses the server's token settings, and loads their keys.
+    ///
+    /// # Errors
+    /// A message for the operator.
+    pub(crate) fn for_config(config: &crate::config::Config) -> Result<Self, String> {
+        TokenOptions::parse(&config.auth_token, config.auth_token_ttl)
+            .and_then(|options| Self::start(&options, config.bcrypt_cost))
+            .map_err(|error| error.to_string())
+    }
+
     /// Uses simple tokens and the lowest bcrypt cost.
     #[cfg(test)]
     pub(crate) fn for_tests() -> std::sync::Arc<Self> {

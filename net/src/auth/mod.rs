@@ -23,6 +23,6 @@ mod signatures;
 mod simple;
 
 pub(crate) use access::{Access, Proposer};
-pub(crate) use authentication::{Authentication, CallerIdentity, PasswordError, TokenOptions};
+pub(crate) use authentication::{Authentication, CallerIdentity, PasswordError};
 pub(crate) use freshness::{Freshness, freshness};
 pub(crate) use rules::{Rule, rule};

@@ -10,12 +10,20 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The default space quota, which is the same as etcd's.
-pub(crate) const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 /// The name and value of a log field.
 pub type Field = (&'static str, Box<dyn LogValue>);
 
 impl Config {
+    /// The space quota in effect; 0 if there is none.
+    pub(crate) fn quota_bytes(&self) -> u64 {
+        match self.quota_backend_bytes {
+            0 => DEFAULT_QUOTA_BYTES,
+            bytes => u64::try_from(bytes).unwrap_or(0),
+        }
+    }
+
     /// The configuration as log fields, without any secrets.
     #[must_use]
     pub fn described(&self) -> Vec<Field> {

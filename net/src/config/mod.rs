@@ -25,7 +25,6 @@ mod without_effect;
 mod yaml;
 
 pub use defaults::{ClusterState, Config, Discovery};
-pub(crate) use described::DEFAULT_QUOTA_BYTES;
 pub use described::Field;
 pub(crate) use flags::parse_bool;
 pub use gates::FeatureGates;

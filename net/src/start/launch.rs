@@ -301,7 +301,7 @@ async fn serve(
         if let Some(mode) = shared.console {
             announce_console(&shared.addresses, mode);
         }
-        notify::systemd(notify::READY);
+        notify::ready();
     }
     shared.stop.raised(index).await;
     listener_tasks.close().await;

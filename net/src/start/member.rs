@@ -12,9 +12,9 @@ mod warm_up;
 use super::launch::{LaunchError, ReactorSetup, Service, launch_with};
 use super::switch::JoiningMember;
 use super::waiting;
-use crate::auth::{Authentication, TokenOptions};
+use crate::auth::Authentication;
 use crate::bootstrap::{Bootstrap, Rebuilt, force_new_cluster, publish, request_promotion};
-use crate::config::{Config, DEFAULT_QUOTA_BYTES};
+use crate::config::Config;
 use crate::console::{Console, console_mode};
 use crate::endpoints::HttpOptions;
 use crate::peer::http::{PeerSource, handler};
@@ -123,10 +123,8 @@ impl Member {
         peer_listeners: Vec<UrlListener>,
         credentials: Arc<Credentials>,
     ) -> Result<Arc<Self>, String> {
-        let authentication = TokenOptions::parse(&config.auth_token, config.auth_token_ttl)
-            .and_then(|options| Authentication::start(&options, config.bcrypt_cost))
-            .map_err(|error| error.to_string())?;
-        let authentication = Arc::new(authentication);
+        // A migration from etcd tries whatever can fail here before it fences the directory; see `switch::run`.
+        let authentication = Arc::new(Authentication::for_config(&config)?);
         if config.trace_puts {
             crate::metrics::trace_puts();
         }
@@ -147,10 +145,7 @@ impl Member {
             slow_request: config.warning_unary_request_duration,
             slow_apply: config.warning_apply_duration,
         };
-        let quota = match config.quota_backend_bytes {
-            0 => DEFAULT_QUOTA_BYTES,
-            bytes => u64::try_from(bytes).unwrap_or(0),
-        };
+        let quota = config.quota_bytes();
         let (sequencer, submissions) = mailbox(SEQUENCER_MAILBOX);
         let (to_reactors, from_sequencer): (Vec<_>, Vec<_>) =
             (0..reactors).map(|_| mailbox(REACTOR_MAILBOX)).unzip();

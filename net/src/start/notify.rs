@@ -5,18 +5,51 @@ use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// The environment variable that names the socket.
 const SOCKET: &str = "NOTIFY_SOCKET";
 
 /// The server is ready for clients.
-pub(super) const READY: &str = "READY=1";
+const READY: &str = "READY=1";
 
 /// Asks systemd to extend the startup timeout by one minute.
-pub(super) const EXTEND_TIMEOUT: &str = "EXTEND_TIMEOUT_USEC=60000000";
+const EXTEND_TIMEOUT: &str = "EXTEND_TIMEOUT_USEC=60000000";
+
+const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The server is shutting down.
 pub(super) const STOPPING: &str = "STOPPING=1";
+
+static IS_READY: AtomicBool = AtomicBool::new(false);
+
+/// Reports that the server is ready for clients.
+pub(super) fn ready() {
+    IS_READY.store(true, Ordering::Release);
+    systemd(READY);
+}
+
+/// Keeps systemd from timing out until [`ready`] is called. An import, a recovery or the wait for the other members can take longer
+/// than the 90 s that etcd's units allow, and a restart would only begin it again.
+pub(super) fn extend_timeout_until_ready() {
+    if std::env::var_os(SOCKET).is_none() {
+        return;
+    }
+    let extend = || {
+        loop {
+            std::thread::sleep(EXTEND_INTERVAL);
+            if IS_READY.load(Ordering::Acquire) {
+                return;
+            }
+            systemd(EXTEND_TIMEOUT);
+        }
+    };
+    let builder = std::thread::Builder::new().name("notify".to_owned());
+    if let Err(error) = builder.spawn(extend) {
+        crate::warn!("failed to extend systemd's startup timeout", "error" => error.to_string());
+    }
+}
 
 /// Notifies systemd, if the socket is set. A failure is only logged.
 pub(super) fn systemd(state: &str) {

@@ -1,6 +1,6 @@
 //! Locks the data directory and determines the member's identity.
 
-use super::switch;
+use super::{notify, switch};
 use crate::bootstrap::{
     Bootstrap, Wiped, check_no_pending_rebuild, find_by_srv, finish_interrupted,
 };
@@ -59,6 +59,7 @@ impl From<FatalError> for OpenError {
 /// # Errors
 /// [`OpenError`]. If the member cannot bootstrap or join its cluster, no files are left behind.
 pub fn open(config: &Config) -> Result<Opened, OpenError> {
+    notify::extend_timeout_until_ready();
     let wal = Some(&*config.wal_dir).filter(|path| !path.as_os_str().is_empty());
     let data = config.data_directory();
     DataDirectory::await_release(&data, wal).map_err(|error| error.to_string())?;

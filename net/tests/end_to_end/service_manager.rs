@@ -4,8 +4,10 @@ use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
 use reeve_testing::programs::only_for_reeve;
-use reeve_testing::scheduler;
 use reeve_testing::server::Launch;
+use reeve_testing::{ports, scheduler};
+
+const EXTEND: &str = "EXTEND_TIMEOUT_USEC=";
 
 #[test]
 fn systemd_is_notified_of_readiness_and_shutdown() {
@@ -30,7 +32,20 @@ fn systemd_is_notified_of_readiness_and_shutdown() {
     let mut server = Launch::under_test()
         .environment("NOTIFY_SOCKET", path)
         .start();
-    assert_eq!(next_notification(), "READY=1");
+    // A slow start extends the timeout first.
+    let next_state =
+        || std::iter::repeat_with(next_notification).find(|state| !state.starts_with(EXTEND));
+    assert_eq!(next_state().as_deref(), Some("READY=1"));
     server.terminate();
-    assert_eq!(next_notification(), "STOPPING=1");
+    assert_eq!(next_state().as_deref(), Some("STOPPING=1"));
+
+    // The other member never starts.
+    let own = format!("http://127.0.0.1:{}", server.peer_port());
+    let other = format!("http://127.0.0.1:{}", ports::free());
+    let _waiting = server
+        .launch()
+        .data_dir(folder.path().join("data"))
+        .argument(format!("--initial-cluster=default={own},other={other}"))
+        .spawn();
+    assert!(next_notification().starts_with(EXTEND));
 }

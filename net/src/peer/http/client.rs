@@ -6,7 +6,7 @@ use bytes::Bytes;
 use reeve_client::{BlockingHttp, HttpError, HttpSocket};
 use reeve_tls::Reason;
 use socket2::{Domain, Socket, Type};
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
@@ -14,6 +14,9 @@ use std::time::{Duration, Instant};
 
 /// The maximum response size, enough for a list of hundreds of members.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
+
+/// The maximum size of a response to [`PeerClient::exchange`].
+const MAX_RAW_RESPONSE_BYTES: u64 = 1024;
 
 /// Why a request to a peer failed.
 #[derive(Debug, thiserror::Error)]
@@ -147,6 +150,40 @@ impl PeerClient {
             headers: head.headers,
             body: body.into(),
         })
+    }
+
+    /// Sends bytes that are not HTTP, and returns what the peer sends until it closes the connection.
+    ///
+    /// # Errors
+    /// The connection failed before any response had arrived.
+    pub(crate) fn exchange(&self, url: &Url, request: &[u8]) -> io::Result<Vec<u8>> {
+        let mut socket = if url.is_unix() {
+            Socket::from(UnixStream::connect(&url.path)?)
+        } else {
+            let deadline = Instant::now() + self.timeout;
+            Socket::from(connect(url, self.credentials.source_address, deadline)?)
+        };
+        socket.set_read_timeout(Some(self.timeout))?;
+        socket.set_write_timeout(Some(self.timeout))?;
+        if !url.is_secure() {
+            return exchange_on(socket, request);
+        }
+        let session = self.credentials.client_session(url);
+        let mut connection = session.map_err(io::Error::other)?.connection;
+        exchange_on(rustls::Stream::new(&mut connection, &mut socket), request)
+    }
+}
+
+fn exchange_on(mut stream: impl Read + Write, request: &[u8]) -> io::Result<Vec<u8>> {
+    stream.write_all(request)?;
+    stream.flush()?;
+    let mut response = Vec::new();
+    match stream
+        .take(MAX_RAW_RESPONSE_BYTES)
+        .read_to_end(&mut response)
+    {
+        Err(error) if response.is_empty() => Err(error),
+        _ => Ok(response),
     }
 }
 

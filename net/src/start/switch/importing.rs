@@ -4,11 +4,11 @@ use super::OUTAGE_INTERVAL;
 use super::log_transfer::{self, TransferError};
 use super::survey::Survey;
 use crate::peer::http::PeerClient;
-use crate::start::notify;
-use reeve_import::election::{Imported, Report, Stage, Step};
+use reeve_import::election::{Imported, Stage, Step};
 use reeve_import::etcd::Replayed;
 use reeve_import::failure::Failure;
 use reeve_import::switch::Switch;
+use reeve_import::switch::size::is_near_quota;
 use reeve_node::MemberRecord;
 use std::time::{Duration, Instant};
 
@@ -22,9 +22,9 @@ const SLOW_SWITCH: &str =
 
 /// Whether this member can fence its directory without an import. That is the case if it completes a majority in which a peer can
 /// provide the data.
-pub(super) fn may_skip(switch: &Switch, peers: &[Report]) -> Result<bool, Failure> {
-    let own = switch.report();
-    if own.next_step(peers) != Some(Step::Enter(Stage::Fenced)) {
+pub(super) fn may_skip(switch: &Switch, survey: &Survey) -> Result<bool, Failure> {
+    let (own, peers) = (switch.report(), survey.reports());
+    if own.next_step(&peers) != Some(Step::Enter(Stage::Fenced)) {
         return Ok(false);
     }
     let mut obstacle = None;
@@ -47,10 +47,12 @@ pub(super) fn may_skip(switch: &Switch, peers: &[Report]) -> Result<bool, Failur
                 !is_purged
             }
         };
-        if can_provide && switch.has_space_for_snapshot() {
+        if can_provide && switch.is_expected_to_fit(&survey.standby) {
             return Ok(true);
         } else if can_provide {
-            obstacle = Some("free disk space is low, so the import must check that the data fits");
+            obstacle = Some(
+                "the disk space or the quota is low, so the import must check that the data fits",
+            );
         }
     }
     if let Some(reason) = obstacle {
@@ -68,11 +70,18 @@ pub(super) fn import(switch: &mut Switch) -> Result<(), Failure> {
         if logged.is_none_or(|logged| logged.elapsed() >= PROGRESS_INTERVAL) {
             logged = Some(Instant::now());
             crate::info!("importing etcd's data", "imported-bytes" => done, "database-bytes" => total);
-            notify::systemd(notify::EXTEND_TIMEOUT);
         }
     };
     let replayed = switch.import(&mut progress)?;
     log_replay("imported etcd's data", switch, &replayed, begun);
+    let (used, quota) = (switch.status().imported_bytes(), switch.quota_bytes);
+    if is_near_quota(used, quota) {
+        crate::warn!(
+            "the imported data almost reaches the space quota; raise --quota-backend-bytes before you replace the next member",
+            "in-use-bytes" => used,
+            "quota-size-bytes" => quota,
+        );
+    }
     Ok(())
 }
 

@@ -5,31 +5,39 @@
 //! converts the files. The member that completes the majority normally imports nothing: it sends the end of its Raft log to a
 //! member that has already imported its data (`log_transfer`). That member starts as the only voter, and the others are promoted
 //! once they have received a snapshot (`joining`).
+//!
+//! Whatever can fail is tried while etcd can still start: the settings and listeners first, the quota and the disk space in the
+//! import, and the membership and the peer connections in `obstacles`.
 
 mod arrivals;
+mod first_bytes;
 mod forward;
 mod importing;
 mod joining;
 mod log_transfer;
+mod obstacles;
+mod probe;
+mod reminder;
 mod standby;
 mod survey;
 
 pub(super) use joining::JoiningMember;
 
-use super::notify;
 use super::opening::OpenError;
-use crate::auth::TokenOptions;
+use crate::auth::Authentication;
 use crate::bootstrap::Bootstrap;
 use crate::config::Config;
 use crate::peer::http::PeerClient;
 use crate::reactor;
 use crate::tls::Credentials;
 use importing::Importer;
+use obstacles::{Obstacle, Obstacles};
 use reeve_import::election::{Imported, Report, Stage, Step};
 use reeve_import::failure::Failure;
 use reeve_import::layout::{Kind, Layout};
 use reeve_import::switch::{Status, Switch};
 use reeve_node::MemberRecord;
+use reminder::Reminder;
 use standby::Standby;
 use std::time::{Duration, Instant};
 use survey::Survey;
@@ -44,8 +52,6 @@ const OUTAGE_INTERVAL: Duration = Duration::from_millis(50);
 /// While etcd has no quorum, a member waits this long for unreachable peers before it starts an import that one of them may make
 /// unnecessary. The network of a new container often fails for the first moments.
 const IMPORT_DELAY: Duration = Duration::from_secs(5);
-
-const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Why the migration from etcd failed.
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +76,7 @@ enum SwitchError {
     NotMigrated(u64),
     #[error(
         "etcd has committed entries that the Reeve cluster lacks (up to index {0}), so both may have accepted writes. Stop etcd on \
-         all members, and see \"Two clusters\" in the migration guide"
+         all members, and see \"Two clusters\" in docs/operating/migration-failures.md"
     )]
     Diverged(u64),
     #[error(
@@ -121,17 +127,16 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
     }
     // Check the settings now, so that invalid ones fail while it is still possible to go back to etcd.
     config.check_bootstrap(false).map_err(SwitchError::Setup)?;
-    let tokens = TokenOptions::parse(&config.auth_token, config.auth_token_ttl);
-    tokens.map_err(|error| SwitchError::Setup(error.to_string()))?;
+    Authentication::for_config(config).map_err(SwitchError::Setup)?;
     let client = PeerClient {
         timeout: PEER_TIMEOUT,
         credentials: Credentials::for_peers(config).map_err(SwitchError::Setup)?,
     };
     let standby = Standby::start(config, &client.credentials).map_err(SwitchError::Setup)?;
     crate::info!("found an etcd data directory", "path" => layout.member().display().to_string());
-    notify::systemd(notify::EXTEND_TIMEOUT);
     let mut switch = Switch::open(layout.clone())?;
     switch.max_request_bytes = config.max_request_bytes;
+    switch.quota_bytes = config.quota_bytes();
     let peers = match elect(config, &mut switch, &standby, &client) {
         Ok(peers) => peers,
         Err(error @ SwitchError::Files(_)) => {
@@ -173,7 +178,7 @@ fn elect(
     let (cluster, own) = (switch.report().cluster, switch.report().member);
     let mut members = switch.status().members();
     let (mut importer, mut reminder) = (Importer::new(client), Reminder::default());
-    let begun = Instant::now();
+    let (mut obstacles, begun) = (Obstacles::new(client), Instant::now());
     loop {
         let stage = switch.report().stage;
         if stage == Stage::Seed {
@@ -183,6 +188,7 @@ fn elect(
         if stage == Stage::Joins {
             return Ok(members);
         }
+        obstacles.observe(switch.status(), &survey);
         if config.force_new_cluster {
             check_may_force(switch.report(), &survey)?;
             if let Some(peer) = survey.unreported.first() {
@@ -198,6 +204,8 @@ fn elect(
             std::thread::sleep(OUTAGE_INTERVAL);
             continue;
         } else if needs_import(config, switch, &survey)? {
+            standby.forward_to(&survey.etcd_client_urls());
+            standby.set_unready(Some("importing etcd's data".to_owned()));
             importing::import(switch)?;
             continue;
         } else if config.force_new_cluster {
@@ -205,27 +213,56 @@ fn elect(
         } else {
             switch.report().next_step(&survey.reports())
         };
-        if let Some(next) = next {
-            match next {
-                Step::Enter(stage) => enter(switch, stage, &survey)?,
-                Step::CompleteFrom(source) => {
-                    importer.complete(switch, source, &survey, &members)?;
-                }
-            }
-            // A member that continues alone must not publish an earlier vote, which could elect a second seed.
-            if !config.force_new_cluster {
-                standby.publish(switch, &[]);
-            }
-            continue;
-        }
-        let is_forwarding = standby.publish(switch, &survey.etcd_client_urls());
-        reminder.log(is_forwarding, switch.report(), &survey);
-        std::thread::sleep(if is_forwarding {
-            STANDBY_INTERVAL
+        let obstacle = if config.force_new_cluster {
+            None
         } else {
-            OUTAGE_INTERVAL
-        });
+            let checked = obstacles.check(switch.status(), next, &survey, &members);
+            checked.err()
+        };
+        let Some(next) = next.filter(|_| obstacle.is_none()) else {
+            wait(switch, standby, &survey, &members, obstacle, &mut reminder);
+            continue;
+        };
+        standby.forward_to(&[]);
+        standby.set_unready(Some("the switch is in progress".to_owned()));
+        match next {
+            Step::Enter(stage) => enter(switch, stage, &survey)?,
+            Step::CompleteFrom(source) => importer.complete(switch, source, &survey, &members)?,
+        }
+        // A member that continues alone must not publish an earlier vote, which could elect a second seed.
+        if !config.force_new_cluster {
+            standby.publish(switch);
+        }
     }
+}
+
+/// Publishes the state of a member that has no step to take, and sleeps until the next poll.
+fn wait(
+    switch: &Switch,
+    standby: &Standby,
+    survey: &Survey,
+    members: &[MemberRecord],
+    obstacle: Option<Obstacle>,
+    reminder: &mut Reminder,
+) {
+    standby.publish(switch);
+    let is_forwarding = standby.forward_to(&survey.etcd_client_urls());
+    if let Some(obstacle) = obstacle {
+        standby.set_unready(Some(obstacle.to_string()));
+        reminder.log_obstacle(&obstacle);
+    } else if is_forwarding {
+        standby.set_unready(None);
+        reminder.log_forwarding(survey);
+    } else {
+        let reason = reminder::explain(switch.report(), survey, members);
+        standby.set_unready(Some(reason.clone()));
+        reminder.log_waiting(&reason, switch.report(), survey);
+    }
+    std::thread::sleep(if is_forwarding {
+        STANDBY_INTERVAL
+    } else {
+        OUTAGE_INTERVAL
+    });
 }
 
 /// Whether this member has not started its import, and an unreachable peer could be needed for a majority that runs Reeve.
@@ -241,7 +278,7 @@ fn may_have_missed_peer(switch: &Switch, survey: &Survey) -> bool {
 fn needs_import(config: &Config, switch: &Switch, survey: &Survey) -> Result<bool, Failure> {
     Ok(match (switch.report().stage, switch.report().imported) {
         (Stage::Ready, Imported::Nothing) => {
-            config.force_new_cluster || !importing::may_skip(switch, &survey.reports())?
+            config.force_new_cluster || !importing::may_skip(switch, survey)?
         }
         // The peer that was to provide the data has gone back to etcd.
         (Stage::Fenced, Imported::Nothing) => survey.etcd_has_quorum(),
@@ -315,59 +352,5 @@ fn log_stage(stage: Stage) {
             "the cluster continues with this member's data; any other members are learners until they have received it"
         ),
         Stage::Joins => crate::info!("joining the Reeve cluster, which will send a snapshot"),
-    }
-}
-
-/// Periodically logs why the member is waiting.
-#[derive(Default)]
-struct Reminder(Option<(bool, Instant)>);
-
-impl Reminder {
-    /// Whether to log now. If so, restarts the interval.
-    fn is_due(&mut self, is_forwarding: bool) -> bool {
-        let is_recent = |(was, when): (bool, Instant)| {
-            was == is_forwarding && when.elapsed() < REMINDER_INTERVAL
-        };
-        if self.0.is_some_and(is_recent) {
-            return false;
-        }
-        self.0 = Some((is_forwarding, Instant::now()));
-        true
-    }
-
-    fn log_unreported(&mut self, peer: u64) {
-        if self.is_due(false) {
-            crate::warn!(
-                "--force-new-cluster: waiting for a member to report its Raft log; it is still importing, or also has the flag",
-                "remote-member-id" => format!("{peer:x}"),
-            );
-            notify::systemd(notify::EXTEND_TIMEOUT);
-        }
-    }
-
-    fn log(&mut self, is_forwarding: bool, report: &Report, survey: &Survey) {
-        if !self.is_due(is_forwarding) {
-            return;
-        }
-        let message = if is_forwarding {
-            "forwarding clients to etcd until a majority runs Reeve; the cluster tolerates one failure fewer"
-        } else {
-            "waiting for a majority of the members to run Reeve; not serving clients"
-        };
-        crate::warn!(
-            message,
-            "stage" => format!("{:?}", report.stage),
-            "last-term" => report.position.term,
-            "last-index" => report.position.index,
-            "etcd-peers" => survey.etcd.len() as u64,
-            "reeve-peers" => survey.standby.len() as u64,
-            "unreachable" => survey.errors.join("; "),
-        );
-        // Notify systemd, so that it does not time out while this member waits for the next member to be migrated.
-        notify::systemd(if is_forwarding {
-            notify::READY
-        } else {
-            notify::EXTEND_TIMEOUT
-        });
     }
 }

@@ -1,10 +1,12 @@
 //! The standby server, which runs during a migration from etcd until the member has a store. It serves the health endpoints. On
 //! the peer port, it serves this member's election status and its Raft log from etcd. While etcd has a quorum, it forwards client
-//! connections to etcd.
+//! connections to etcd, also during the import.
 
 use super::arrivals::Arrivals;
+use super::first_bytes::may_be_health_check;
 use super::forward::{self, MAX_CLIENTS, OpenSockets, Upstream};
 use super::log_transfer::{self, CHUNK_TIMEOUT, LogServer};
+use super::probe::{PROBE, RESPONDS_TO_PROBES};
 use crate::client_port::{MetricsPort, Server, ServerOptions};
 use crate::config::{Config, ETCD_VERSION, Url};
 use crate::endpoints::{
@@ -26,8 +28,9 @@ use crate::transport::{
 use futures_lite::FutureExt as _;
 use reeve_import::election::{Imported, Stage};
 use reeve_import::switch::Switch;
+use std::cell::{Cell, RefCell};
 use std::future::ready;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -41,6 +44,9 @@ const PEER_TIMEOUT: Duration = CHUNK_TIMEOUT;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// While the member is not ready, a client connection is closed if it can be neither forwarded nor served within this time.
+const ROUTING_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// State shared between the thread that runs the migration and the reactor (event loop thread) that serves the ports.
 #[derive(Default)]
 struct State {
@@ -49,6 +55,10 @@ struct State {
     /// Set while a peer may need this member's log.
     log: Option<Arc<LogServer>>,
     upstreams: Vec<Upstream>,
+    /// Whether the member reports that it is ready. It then forwards health checks too.
+    is_ready: bool,
+    /// Why the member is not ready, if that is known yet.
+    unready_reason: Option<String>,
     is_stopping: bool,
 }
 
@@ -60,8 +70,13 @@ impl Shared {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is_forwarding(&self) -> bool {
-        !self.get().upstreams.is_empty()
+    fn readiness(&self) -> Result<(), String> {
+        let state = self.get();
+        match &state.unready_reason {
+            _ if state.is_ready => Ok(()),
+            Some(reason) => Err(format!("{REASON}: {reason}")),
+            None => Err(REASON.to_owned()),
+        }
     }
 }
 
@@ -122,10 +137,8 @@ impl Standby {
         })
     }
 
-    /// Sets the status and log that peers see, and the etcd URLs to which new client connections are forwarded. Returns whether
-    /// clients are forwarded. Blocks.
-    pub(super) fn publish(&self, switch: &Switch, etcd_urls: &[Url]) -> bool {
-        let upstreams = forward::resolve(etcd_urls, &self.own_addresses);
+    /// Sets the status and log that peers see.
+    pub(super) fn publish(&self, switch: &Switch) {
         let mut state = self.shared.get();
         state.status = serde_json::to_vec(switch.status()).unwrap_or_default();
         let report = switch.report();
@@ -134,8 +147,20 @@ impl Standby {
         } else if state.log.is_none() {
             state.log = Some(Arc::new(LogServer::new(report.cluster, switch.log())));
         }
+    }
+
+    /// Sets the etcd URLs to which new client connections are forwarded. Returns whether any of them can be used. Blocks.
+    pub(super) fn forward_to(&self, etcd_urls: &[Url]) -> bool {
+        let upstreams = forward::resolve(etcd_urls, &self.own_addresses);
+        let mut state = self.shared.get();
         state.upstreams = upstreams;
         !state.upstreams.is_empty()
+    }
+
+    /// Sets the reason that the health checks report. `None` makes the member ready.
+    pub(super) fn set_unready(&self, reason: Option<String>) {
+        let mut state = self.shared.get();
+        (state.is_ready, state.unready_reason) = (reason.is_none(), reason);
     }
 }
 
@@ -159,23 +184,29 @@ async fn serve(
     let (mut acceptors, open) = (Vec::new(), Rc::new(OpenSockets::default()));
     let mut clients = Arrivals::accept(clients, forward::max_clients(), &mut acceptors);
     let mut peers = Arrivals::accept(peers, MAX_PEERS, &mut acceptors);
-    let (mut local, connections) = (LocalServer::start(&setup), Connections::new());
-    let (mut turn, mut was_forwarding, names) = (0, false, Rc::new(NameResolver::default()));
+    let routes = Rc::new(ClientRoutes {
+        shared: setup.shared.clone(),
+        local: RefCell::new(LocalServer::start(&setup)),
+        open: Rc::clone(&open),
+        turn: Cell::new(0),
+    });
+    let (connections, names) = (Connections::new(), Rc::new(NameResolver::default()));
+    let (mut routing, mut was_forwarding) = (Vec::<Task<()>>::new(), false);
     while !setup.shared.get().is_stopping {
-        let is_forwarding = setup.shared.is_forwarding();
+        let is_forwarding = !setup.shared.get().upstreams.is_empty();
         if is_forwarding && !was_forwarding {
             // Close the connections whose requests were being rejected locally, so that their clients reconnect and are forwarded.
-            let old = std::mem::replace(&mut local, LocalServer::start(&setup));
+            let old = routes.local.replace(LocalServer::start(&setup));
             old.server.stop(POLL_INTERVAL).await;
         }
         was_forwarding = is_forwarding;
+        routing.retain(|task| !task.is_finished());
         clients.drain(MAX_CLIENTS, |arrival| {
-            turn += 1;
-            let addresses = forward::choose(&setup.shared.get().upstreams, &arrival, turn);
-            if addresses.is_empty() {
-                local.serve(arrival);
+            if setup.shared.get().is_ready || arrival.traffic == Traffic::Http {
+                routes.forward_or_serve(arrival);
             } else {
-                reactor::spawn(forward::forward(arrival, addresses, Rc::clone(&open))).detach();
+                let routed = Rc::clone(&routes).route_while_unready(arrival);
+                routing.push(reactor::spawn(routed.or(reactor::sleep(ROUTING_TIMEOUT))));
             }
         });
         peers.drain(MAX_PEERS, |arrival| {
@@ -195,8 +226,12 @@ async fn serve(
     for acceptor in acceptors {
         acceptor.cancel().await;
     }
+    for task in routing {
+        task.cancel().await;
+    }
     open.close_all();
-    local.server.stop(POLL_INTERVAL).await;
+    let server = Rc::clone(&routes.local.borrow().server);
+    server.stop(POLL_INTERVAL).await;
     if let Ok(metrics) = metrics {
         metrics.close().await;
     }
@@ -209,6 +244,46 @@ impl Setup {
         let mut endpoints = Endpoints::new(Rc::new(self.shared.clone()));
         endpoints.options = self.options.clone();
         endpoints
+    }
+}
+
+/// Decides where each client connection is served.
+struct ClientRoutes {
+    shared: Shared,
+    local: RefCell<LocalServer>,
+    open: Rc<OpenSockets>,
+    turn: Cell<usize>,
+}
+
+impl ClientRoutes {
+    fn forward_or_serve(&self, arrival: Arrival) {
+        let turn = self.turn.replace(self.turn.get().wrapping_add(1));
+        let addresses = forward::choose(&self.shared.get().upstreams, &arrival, turn);
+        if addresses.is_empty() {
+            self.local.borrow().serve(arrival);
+        } else {
+            reactor::spawn(forward::forward(arrival, addresses, Rc::clone(&self.open))).detach();
+        }
+    }
+
+    /// A forwarded health check would report etcd's readiness, and the operator would replace the next member too early.
+    async fn route_while_unready(self: Rc<Self>, mut arrival: Arrival) {
+        let Some(is_check) = may_be_health_check(&mut arrival.stream, arrival.is_secure).await
+        else {
+            return;
+        };
+        if is_check && !self.shared.get().is_ready {
+            return self.local.borrow().serve(arrival);
+        }
+        // etcd's client does not retry a rejected write, but it uses the other members while a TLS handshake is pending.
+        let is_undecided = || {
+            let state = self.shared.get();
+            state.upstreams.is_empty() && state.status.is_empty()
+        };
+        while arrival.is_secure && is_undecided() {
+            reactor::sleep(POLL_INTERVAL).await;
+        }
+        self.forward_or_serve(arrival);
     }
 }
 
@@ -255,8 +330,8 @@ impl LocalServer {
 
 impl Source for Shared {
     fn health(&self, request: HealthRequest) -> SourceFuture<Health> {
-        let healthy = request.serializable || self.is_forwarding();
-        let reason = if healthy { "" } else { REASON }.to_owned();
+        let reason = self.readiness().err().filter(|_| !request.serializable);
+        let (healthy, reason) = (reason.is_none(), reason.unwrap_or_default());
         Box::pin(ready(Health { healthy, reason }))
     }
 
@@ -273,11 +348,10 @@ impl Source for Shared {
     }
 
     fn check(&self, check: Check) -> SourceFuture<Result<(), String>> {
-        let passes = check != Check::LinearizableRead || self.is_forwarding();
-        Box::pin(ready(if passes {
-            Ok(())
+        Box::pin(ready(if check == Check::LinearizableRead {
+            self.readiness()
         } else {
-            Err(REASON.to_owned())
+            Ok(())
         }))
     }
 
@@ -319,21 +393,34 @@ async fn serve_peer(
     } else {
         TransportStream::plain(socket)
     };
-    let connection = http::Connection::new(&Rc::new(stream), PEER_TIMEOUT);
     let requests = PeerRequests {
         shared: &setup.shared,
         origin,
         names: &names,
     };
-    http::serve(
-        &connections,
-        &connection,
-        Vec::new(),
-        &requests,
-        PEER_TIMEOUT,
-    )
-    .await;
+    let first = read_probe(&stream).await;
+    if first == PROBE {
+        let reason = requests.check_origin().await.err().unwrap_or_default();
+        // The prober reports a response that does not arrive.
+        let _ = stream.write_all(&[PROBE, reason.as_bytes()].concat()).await;
+        stream.shutdown(Shutdown::Write);
+    } else {
+        let connection = http::Connection::new(&Rc::new(stream), PEER_TIMEOUT);
+        http::serve(&connections, &connection, first, &requests, PEER_TIMEOUT).await;
+    }
     drop(arrival.slot);
+}
+
+/// Reads until it is clear whether the connection starts with [`PROBE`].
+async fn read_probe(stream: &TransportStream) -> Vec<u8> {
+    let (mut first, mut buffer) = (Vec::new(), [0; 512]);
+    while first.len() < PROBE.len() && PROBE.starts_with(&first) {
+        match stream.read(&mut buffer).await {
+            Ok(count @ 1..) => first.extend_from_slice(&buffer[..count]),
+            _ => break,
+        }
+    }
+    first
 }
 
 /// Handles the requests of one connection to the peer port.
@@ -345,11 +432,16 @@ struct PeerRequests<'a> {
 }
 
 impl PeerRequests<'_> {
+    async fn check_origin(&self) -> Result<(), String> {
+        match &self.origin {
+            Some((certificate, from)) => check_origin(certificate, *from, self.names).await,
+            None => Ok(()),
+        }
+    }
+
     /// The log holds keys and values, so the peer must pass the same checks as for a Raft connection.
     async fn log_chunk(&self, arguments: &str) -> Response {
-        if let Some((certificate, from)) = &self.origin
-            && let Err(reason) = check_origin(certificate, *from, self.names).await
-        {
+        if let Err(reason) = self.check_origin().await {
             return Response::error(401, &reason);
         }
         let Some(log) = self.shared.get().log.clone() else {
@@ -370,7 +462,10 @@ impl Handler for PeerRequests<'_> {
         let response = match request.path.as_str() {
             "/members" => {
                 let status = self.shared.get().status.clone();
-                Some(Response::new(503, "application/json", status).with(STANDBY, "1"))
+                Some(
+                    Response::new(503, "application/json", status)
+                        .with(STANDBY, RESPONDS_TO_PROBES),
+                )
             }
             path if path.starts_with(log_transfer::PATH) => None,
             _ => Some(Response::error(503, REASON)),

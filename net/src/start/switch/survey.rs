@@ -93,6 +93,12 @@ impl Survey {
         }
     }
 
+    /// The IDs of the members in standby, including those that report no status.
+    pub(super) fn in_standby(&self) -> impl Iterator<Item = u64> {
+        let reported = self.standby.iter().map(|status| status.report.member);
+        reported.chain(self.unreported.iter().copied())
+    }
+
     /// The election reports of the members in standby.
     pub(super) fn reports(&self) -> Vec<Report> {
         let standby = self.standby.iter();

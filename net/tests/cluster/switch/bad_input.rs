@@ -15,7 +15,7 @@ use reeve_testing::small_disk::SmallDisk;
 use reeve_testing::{programs, scheduler};
 
 /// Every path with a hash of its content.
-fn fingerprint(directory: &Path) -> BTreeMap<PathBuf, u64> {
+pub(super) fn fingerprint(directory: &Path) -> BTreeMap<PathBuf, u64> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(directory).expect("a directory") {
         let path = entry.expect("an entry").path();

@@ -2,8 +2,10 @@
 //! etcd.
 
 mod bad_input;
+mod importing;
 mod old_etcd;
 mod pause;
+mod refusals;
 mod rolling;
 mod secured;
 mod shared_port;

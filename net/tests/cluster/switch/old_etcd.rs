@@ -13,7 +13,7 @@ use reeve_testing::server::{Launch, Server};
 use reeve_testing::{notice, programs, scheduler};
 
 /// The path of etcd 3.4, or `None` if the test is skipped.
-fn old_etcd() -> Option<PathBuf> {
+pub(super) fn old_etcd() -> Option<PathBuf> {
     let program = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("etcd-3.4/etcd");
     if program.is_file() {
         return Some(program);

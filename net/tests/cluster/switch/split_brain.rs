@@ -21,7 +21,7 @@ use reeve_testing::server::Server;
 
 const FORCE: &str = "--force-new-cluster";
 
-fn copy_directory(from: &Path, to: &Path) {
+pub(super) fn copy_directory(from: &Path, to: &Path) {
     let _ = fs::remove_dir_all(to);
     let [from, to] = [from, to].map(|path| path.display().to_string());
     let (succeeded, printed) = tool(Path::new("cp"), &["-a", &from, &to]);
@@ -29,7 +29,7 @@ fn copy_directory(from: &Path, to: &Path) {
 }
 
 /// Retries a command, which can fail during a leader election or while a member starts.
-fn await_success(oracle: &Oracle, server: &Server, command: &str) {
+pub(super) fn await_success(oracle: &Oracle, server: &Server, command: &str) {
     await_true(command, || try_ctl(oracle, server, command).code == Some(0));
 }
 

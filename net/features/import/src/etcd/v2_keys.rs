@@ -36,8 +36,8 @@ pub(super) fn import(v2: &V2Store, commands: &mut Commands<'_, '_>) -> Result<()
     }
     let (count, prefix) = (store.node_count(), reeve_v2::PREFIX);
     commands.warn(format!(
-        "etcd's v2 store has keys: {count} keys and directories were imported below {prefix}. Start every member with \
-         --enable-v2 to serve and expire them"
+        "etcd's v2 store has keys: {count} keys and directories were imported below {prefix}, where v3 ranges and \
+         watches over / include them. Start every member with --enable-v2 to serve and expire them"
     ));
     if store.had_authentication() {
         commands.warn(

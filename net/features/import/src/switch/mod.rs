@@ -11,6 +11,8 @@
 //!    directory to `etcd-original`.
 
 mod install;
+#[doc(hidden)]
+pub mod size;
 mod status;
 mod store;
 
@@ -38,6 +40,9 @@ pub struct Switch {
     source: Option<EtcdMember>,
     /// The server's `--max-request-bytes`, on which the space for the WAL depends.
     pub max_request_bytes: u64,
+    /// The server's space quota, which the imported data must stay below; 0 if there is none.
+    #[doc(hidden)]
+    pub quota_bytes: u64,
 }
 
 impl Switch {
@@ -53,6 +58,7 @@ impl Switch {
                 status,
                 source: None,
                 max_request_bytes: DEFAULT_REQUEST_BYTES,
+                quota_bytes: 0,
             });
         }
         // This must be fast: if stopping this member cost etcd its quorum, writes are paused while it runs.
@@ -76,6 +82,7 @@ impl Switch {
             status: Status::of(&source)?,
             source: Some(source),
             max_request_bytes: DEFAULT_REQUEST_BYTES,
+            quota_bytes: 0,
         })
     }
 

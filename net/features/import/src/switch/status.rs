@@ -28,6 +28,16 @@ pub struct Status {
     pub(super) alarms: Alarms,
     /// The applied index and the revision of this member's etcd database.
     pub(super) database: (u64, i64),
+    /// Set once the member has imported its data. Earlier releases do not report it.
+    #[serde(default)]
+    pub(super) sizes: Option<Sizes>,
+}
+
+/// The size of a member's data before and after its import.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Sizes {
+    pub(super) database_bytes: u64,
+    pub(super) imported_bytes: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -67,6 +77,7 @@ impl Status {
             removed: source.membership.removed.clone(),
             alarms: Alarms::default(),
             database: (source.applied, current_revision(&source.file)?),
+            sizes: None,
         })
     }
 
@@ -83,6 +94,13 @@ impl Status {
             removed: peer.removed.clone(),
             ..self.clone()
         }
+    }
+
+    /// The bytes in use after this member's import; 0 before it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn imported_bytes(&self) -> u64 {
+        self.sizes.map_or(0, |sizes| sizes.imported_bytes)
     }
 
     /// The cluster's members according to this member's Raft log.

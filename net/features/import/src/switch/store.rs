@@ -3,6 +3,8 @@
 //! The page file is built in two parts. The first part takes time proportional to the database size, and includes only committed entries.
 //! The second part applies the rest of this member's log or a peer's log, and takes time proportional to those entries.
 
+use super::size::{GROWTH_FACTOR, check_quota, used_bytes};
+use super::status::Sizes;
 use super::{Status, Switch, threaded_disk};
 use crate::contents::import_database;
 use crate::election::{Imported, Stage};
@@ -10,6 +12,7 @@ use crate::etcd::{Alarms, EtcdMember, Extent, LogSuffix, Replayed};
 use crate::failure::Failure;
 use crate::files;
 use crate::history::each_change;
+use crate::layout::Layout;
 use crate::member_files::PAGES;
 use crate::new_store::NewStore;
 use crate::origin::Origin;
@@ -46,6 +49,10 @@ impl Switch {
         let replayed = source.replay_part(0, source.commit, alarms, &mut store)?;
         self.check_alarms(&replayed)?;
         store.finish(members.applied())?;
+        self.status.sizes = Some(Sizes {
+            database_bytes: source.file.database.bytes(),
+            imported_bytes: self.check_imported_size(&pages)?,
+        });
         self.status.alarms = replayed.alarms.clone();
         self.set_imported(Imported::Committed(source.commit))?;
         self.source = Some(source);
@@ -80,6 +87,10 @@ impl Switch {
         let replayed = self.replay_and_compare(&source, index, database, &mut store)?;
         self.check_alarms(&replayed)?;
         self.finish_store(store, &status)?;
+        // The rest of the log and the v2 keys have been added. With several members, a refusal now would extend the outage.
+        if status.members().len() == 1 {
+            self.check_imported_size(&pages)?;
+        }
         self.status = status;
         self.set_imported(Imported::Complete)?;
         Ok(replayed)
@@ -95,10 +106,43 @@ impl Switch {
     /// Whether there is enough free space for a snapshot of the data, going by the size of etcd's database. Reads no records.
     #[must_use]
     pub fn has_space_for_snapshot(&self) -> bool {
-        let free = files::free_bytes(&self.layout.member);
-        let wal_free = self.layout.wal_dir.as_deref().and_then(files::free_bytes);
-        free.is_none_or(|free| free >= self.database_bytes() / 4 * 5 + self.spare_bytes())
-            && wal_free.is_none_or(|free| free >= self.wal_bytes())
+        let bytes = self.database_bytes().saturating_mul(GROWTH_FACTOR);
+        check_free_space(&self.layout, bytes, self.max_request_bytes).is_ok()
+    }
+
+    /// Whether a snapshot of the data will fit on the disk and below the quota, going by the imports of these peers and by how much
+    /// larger etcd's database is here. Reads no records.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_expected_to_fit(&self, peers: &[Status]) -> bool {
+        // etcd extends its file 16 MiB ahead of the pages that it uses, which would hide the growth.
+        let source = self.source.as_ref();
+        let database_bytes =
+            source.map_or(self.database_bytes(), |source| source.file.database.bytes());
+        let extrapolate = |sizes: Sizes| {
+            let growth = database_bytes.saturating_sub(sizes.database_bytes);
+            let growth = growth.saturating_mul(GROWTH_FACTOR);
+            sizes.imported_bytes.saturating_add(growth)
+        };
+        let estimates = peers.iter().filter_map(|peer| peer.sizes).map(extrapolate);
+        let bytes = estimates.max();
+        let bytes = bytes.unwrap_or(database_bytes.saturating_mul(GROWTH_FACTOR));
+        // A store that is built from a snapshot can be somewhat larger than the sender's.
+        let on_disk = bytes.saturating_add(bytes / 4);
+        check_quota(bytes, self.quota_bytes).is_ok()
+            && check_free_space(&self.layout, on_disk, self.max_request_bytes).is_ok()
+    }
+
+    /// Fails unless a server on the closed page file `pages` would have the quota and the disk space to accept writes. Returns
+    /// the bytes in use.
+    fn check_imported_size(&self, pages: &Path) -> Result<u64, Failure> {
+        let imported_bytes = used_bytes(pages)?;
+        let within_quota = check_quota(imported_bytes, self.quota_bytes);
+        within_quota.map_err(|error| Failure::at(&self.layout.member, error))?;
+        let allocated = pages.metadata().map_err(files::at(pages))?.blocks() * 512;
+        let needed = imported_bytes + spare_bytes(&self.layout, self.max_request_bytes);
+        require_space(&self.layout.member, needed, allocated)?;
+        Ok(imported_bytes)
     }
 
     fn read_source(&self) -> Result<EtcdMember, Failure> {
@@ -177,42 +221,57 @@ impl Switch {
 
     /// Fails unless there is enough free space for a second copy of etcd's data.
     pub(super) fn check_space(&self, source: &EtcdMember) -> Result<(), Failure> {
-        if let Some(wal_dir) = &self.layout.wal_dir {
-            require_space(wal_dir, self.wal_bytes())?;
-        }
-        let Some(free) = files::free_bytes(&self.layout.member) else {
-            return Ok(());
-        };
-        if free / 3 >= source.file.database.bytes() + self.spare_bytes() {
+        let check = |bytes| check_free_space(&self.layout, bytes, self.max_request_bytes);
+        if check(source.file.database.bytes().saturating_mul(3)).is_ok() {
             return Ok(());
         }
-        // Much of etcd's file may be free pages, so estimate the space from the actual records.
-        let mut needed = self.spare_bytes();
-        each_change(&source.file, |_, value, _| {
-            needed += value.len() as u64 * 5 / 4 + BYTES_PER_CHANGE;
+        // Much of etcd's file may be free pages, so estimate the space from the actual records. Each record includes its key, which
+        // the store keeps a second time in its index, and a third time if the key has a lease.
+        let mut bytes = 0;
+        each_change(&source.file, |_, record, pair| {
+            let indexed = pair.key.len() * (1 + usize::from(pair.lease != 0));
+            bytes += (record.len() + indexed) as u64 * 5 / 4 + BYTES_PER_CHANGE;
             Ok(())
         })?;
-        require_space(&self.layout.member, needed)
-    }
-
-    /// The space that an empty store needs on the volume of the data directory.
-    fn spare_bytes(&self) -> u64 {
-        let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
-        let wal_device = self.layout.wal_dir.as_deref().and_then(device);
-        let has_wal = wal_device.is_none() || wal_device == device(&self.layout.member);
-        Volume::of(&self.layout.member).reserve_bytes()
-            + GROWTH_BYTES
-            + u64::from(has_wal) * self.wal_bytes()
-    }
-
-    /// The space for the WAL's current and next segment.
-    fn wal_bytes(&self) -> u64 {
-        2 * Volume::of(&self.layout.reeve_wal()).segment_bytes(self.max_request_bytes)
+        check(bytes)
     }
 }
 
-fn require_space(directory: &Path, needed: u64) -> Result<(), Failure> {
-    let Some(free) = files::free_bytes(directory).filter(|free| *free < needed) else {
+/// Fails unless the volumes of a data directory have free space for a store with `store_bytes` in use, and for its WAL.
+pub(super) fn check_free_space(
+    layout: &Layout,
+    store_bytes: u64,
+    max_request_bytes: u64,
+) -> Result<(), Failure> {
+    if let Some(wal_dir) = &layout.wal_dir {
+        require_space(wal_dir, wal_bytes(layout, max_request_bytes), 0)?;
+    }
+    let needed = store_bytes.saturating_add(spare_bytes(layout, max_request_bytes));
+    require_space(&layout.member, needed, 0)
+}
+
+/// The space that an empty store needs on the volume of the data directory.
+fn spare_bytes(layout: &Layout, max_request_bytes: u64) -> u64 {
+    let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+    let wal_device = layout.wal_dir.as_deref().and_then(device);
+    let has_wal = wal_device.is_none() || wal_device == device(&layout.member);
+    Volume::of(&layout.member).reserve_bytes()
+        + GROWTH_BYTES
+        + u64::from(has_wal) * wal_bytes(layout, max_request_bytes)
+}
+
+/// The space for the WAL's current and next segment.
+fn wal_bytes(layout: &Layout, max_request_bytes: u64) -> u64 {
+    2 * Volume::of(&layout.reeve_wal()).segment_bytes(max_request_bytes)
+}
+
+/// `allocated` is the part of the space that the import has taken already. The directory need not exist yet.
+fn require_space(directory: &Path, needed: u64, allocated: u64) -> Result<(), Failure> {
+    let path = Path::new(".").join(directory);
+    let existing = path.ancestors().find(|path| path.exists());
+    let free = existing.and_then(files::free_bytes);
+    let free = free.map(|free| free.saturating_add(allocated));
+    let Some(free) = free.filter(|free| *free < needed) else {
         return Ok(());
     };
     let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
