@@ -1,11 +1,13 @@
 //! `reeveutl`: the equivalent of `etcdutl`, for snapshots and the files of a stopped server.
 
+mod check;
 mod database_file;
 mod defragment;
 mod dump;
 mod follow;
 mod hash;
 mod initial_cluster;
+mod member_flags;
 mod migrate;
 mod new_directory;
 mod options;
@@ -34,24 +36,22 @@ fn main() -> ExitCode {
         }
     };
     let (text, code) = match run(&options) {
-        Ok(text) => (text, ExitCode::SUCCESS),
+        Ok(outcome) => outcome,
         Err(failure) => {
             let text = reeve_cli::escape_controls(&failure.to_string());
             let _ = writeln!(std::io::stderr(), "Error: {text}");
             return ExitCode::from(failure.code());
         }
     };
-    match std::io::stdout().write_all(text.as_bytes()) {
-        Ok(()) => code,
-        // A closed pipe is not an error.
-        Err(_) => ExitCode::SUCCESS,
-    }
+    // A closed pipe is not an error.
+    let _ = std::io::stdout().write_all(text.as_bytes());
+    code
 }
 
-/// Runs the command and returns its output.
-fn run(options: &Options) -> Result<String, Failure> {
+/// Runs the command and returns its output and exit code.
+fn run(options: &Options) -> Result<(String, ExitCode), Failure> {
     let format = options.write_out;
-    match &options.command {
+    let output = match &options.command {
         Command::Snapshot { command } => match command {
             SnapshotCommand::Status { files } => {
                 let file = options::single_argument(files, "snapshot status")?;
@@ -63,11 +63,21 @@ fn run(options: &Options) -> Result<String, Failure> {
         Command::Defrag { data_dir, wal_dir } => {
             defragment::defragment(data_dir, wal_dir.as_deref())
         }
+        Command::Migrate(migrate) if migrate.check => {
+            let findings = check::check(migrate)?;
+            let code = if findings.is_blocked() {
+                check::BLOCKED
+            } else {
+                0
+            };
+            return Ok((findings.format(format), ExitCode::from(code)));
+        }
         Command::Migrate(migrate) => migrate::migrate(migrate),
         Command::Rollback(rollback) => migrate::roll_back(rollback),
         Command::Verify { data_dir, wal_dir } => verify::verify(data_dir, wal_dir.as_deref()),
         Command::Dump { command } => dump::dump(command, format == Format::Json),
         Command::Completion { shell } => Ok(reeve_cli::completion(&options::program(), *shell)),
         Command::Version => Ok(output::version()),
-    }
+    };
+    Ok((output?, ExitCode::SUCCESS))
 }

@@ -4,19 +4,27 @@
 use crate::failure::Failure;
 use crate::follow::follow;
 use crate::initial_cluster::InitialCluster;
+use crate::member_flags::MemberFlags;
 use crate::options::{ConnectionFlags, Membership, Migrate, Rollback};
 use crate::restore::{PostImport, create_data_directory};
 use reeve_import::etcd::EtcdMember;
 use reeve_import::layout::{Kind, Layout};
 use reeve_import::{Version, rollback};
 
+pub(crate) const NO_ETCD_DATA: &str = "no etcd data here: --from must be the data directory of a stopped etcd, or the URL of a running one (http://...)";
+
+pub(crate) fn missing_source() -> Failure {
+    let what =
+        "--from is missing: the data directory of a stopped etcd, or the URL of a running one";
+    Failure::Arguments(what.to_owned())
+}
+
 pub(crate) fn migrate(options: &Migrate) -> Result<String, Failure> {
     let Some(from) = &options.from else {
         return change_storage_version(options);
     };
-    let urls = from.to_str().filter(|from| from.contains("://"));
-    if let Some(urls) = urls {
-        return follow(options, urls.split(',').map(str::to_owned).collect());
+    if let Some(endpoints) = options.endpoints() {
+        return follow(options, endpoints);
     }
     if options.cut_over || options.connection != ConnectionFlags::default() {
         let what = "--cut-over and the connection flags require a running etcd: --from=http://...";
@@ -24,8 +32,7 @@ pub(crate) fn migrate(options: &Migrate) -> Result<String, Failure> {
     }
     let source = Layout::new(from, options.from_wal_dir.as_deref());
     if source.kind() != Kind::Etcd {
-        let what = "no etcd data here: --from must be the data directory of a stopped etcd, or the URL of a running one (http://...)";
-        return Err(Failure::at(from, what));
+        return Err(Failure::at(from, NO_ETCD_DATA));
     }
     let member = EtcdMember::open(&source)?;
     if member.has_undecided_requests() {
@@ -34,7 +41,7 @@ pub(crate) fn migrate(options: &Migrate) -> Result<String, Failure> {
         return Err(Failure::at(from, what));
     }
     let initial_cluster = InitialCluster::new(&membership(&options.membership, &member)?)?;
-    let (data, wal) = (&options.data_dir, options.wal_dir.as_deref());
+    let (data, wal) = (options.data_dir()?, options.wal_dir.as_deref());
     create_data_directory(
         &member.file,
         &initial_cluster,
@@ -62,11 +69,9 @@ pub(crate) fn roll_back(options: &Rollback) -> Result<String, Failure> {
 
 /// Handles etcdutl's form of `migrate`, which changes the storage version. Reeve's files need no such change.
 fn change_storage_version(options: &Migrate) -> Result<String, Failure> {
-    let data = &options.data_dir;
+    let data = options.data_dir()?;
     let Some(version) = &options.target_version else {
-        let what =
-            "--from is missing: the data directory of a stopped etcd, or the URL of a running one";
-        return Err(Failure::Arguments(what.to_owned()));
+        return Err(missing_source());
     };
     if version.split('.').count() != 2 || Version::parse(version).is_none() {
         return Err(Failure::Arguments(format!(
@@ -81,21 +86,19 @@ fn change_storage_version(options: &Migrate) -> Result<String, Failure> {
     Ok("Nothing to do: Reeve's files are the same for all etcd API versions\n".to_owned())
 }
 
-/// A single member keeps its name and peer URLs, unless flags are given.
-fn membership(options: &Membership, source: &EtcdMember) -> Result<Membership, Failure> {
-    if *options != Membership::default() {
-        return Ok(options.clone());
-    }
+/// A single member keeps its name and peer URLs, unless flags replace them.
+fn membership(flags: &MemberFlags, source: &EtcdMember) -> Result<Membership, Failure> {
     let members: Vec<_> = source.membership.members.values().collect();
-    let [member] = members[..] else {
+    let resolved = match members[..] {
+        [member] => flags.resolve(Some((&member.name, &member.peer_urls))),
+        // Without --initial-cluster, each member would become a cluster of its own.
+        _ => flags
+            .resolve(None)
+            .filter(|_| flags.initial_cluster.is_some()),
+    };
+    resolved.ok_or_else(|| {
         let what = "etcd had several members. Run this command for each new member, with the same --from and with that member's \
                     --name, --initial-cluster and --initial-advertise-peer-urls";
-        return Err(Failure::Arguments(what.to_owned()));
-    };
-    let name = if member.name.is_empty() {
-        "default"
-    } else {
-        &member.name
-    };
-    Ok(Membership::single_member(name, &member.peer_urls, options))
+        Failure::Arguments(what.to_owned())
+    })
 }

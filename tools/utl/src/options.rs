@@ -1,6 +1,7 @@
 //! The command line: a superset of etcdutl 3.7's.
 
 use crate::failure::Failure;
+use crate::member_flags::MemberFlags;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use reeve_cli::Shell;
 use reeve_cli::client::{Connection, ask_password, login};
@@ -206,29 +207,6 @@ pub(crate) struct Membership {
     pub(crate) initial_advertise_peer_urls: String,
 }
 
-impl Membership {
-    /// The flags for a single-member cluster with this name and these peer URLs.
-    pub(crate) fn single_member(name: &str, urls: &[String], others: &Membership) -> Self {
-        let parts: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
-        Membership {
-            name: name.to_owned(),
-            initial_cluster: parts.join(","),
-            initial_advertise_peer_urls: urls.join(","),
-            ..others.clone()
-        }
-    }
-
-    /// Derives `--initial-cluster` from the name and peer URLs if it is not set.
-    pub(crate) fn with_default_cluster(&self) -> Self {
-        if self.initial_cluster != Membership::default().initial_cluster {
-            return self.clone();
-        }
-        let urls = self.initial_advertise_peer_urls.split(',');
-        let urls: Vec<String> = urls.map(str::to_owned).collect();
-        Membership::single_member(&self.name, &urls, self)
-    }
-}
-
 impl Default for Membership {
     fn default() -> Self {
         Membership {
@@ -280,14 +258,21 @@ pub(crate) struct Migrate {
     /// Path to the WAL directory of the stopped etcd, if it ran with --wal-dir.
     #[arg(long, value_name = "DIR", requires = "from")]
     pub(crate) from_wal_dir: Option<PathBuf>,
-    /// Path to the Reeve data directory to create.
-    #[arg(long)]
-    pub(crate) data_dir: PathBuf,
+    /// Path to the Reeve data directory to create. With --check, the member's data directory, whose free space is checked.
+    #[arg(long, required_unless_present = "check")]
+    pub(crate) data_dir: Option<PathBuf>,
     /// Path to a dedicated WAL directory.
     #[arg(long)]
     pub(crate) wal_dir: Option<PathBuf>,
+    /// Change nothing, and report what would block an in-place migration. Imports the data into $TMPDIR to measure its size.
+    /// Exits with 0 if nothing blocks the migration, 3 if something does, and 1 if the check could not be completed.
+    #[arg(long)]
+    pub(crate) check: bool,
+    /// With --check, the space quota that Reeve will run with [default: the quota of the running etcd, or else 2 GiB].
+    #[arg(long, requires = "check", allow_negative_numbers = true)]
+    pub(crate) quota_backend_bytes: Option<i64>,
     #[command(flatten)]
-    pub(crate) membership: Membership,
+    pub(crate) membership: MemberFlags,
     /// Finish once writes to etcd have stopped and the source and destination KV hashes match. Without this flag, replication
     /// runs until Ctrl-C, and the same command resumes it.
     #[arg(long)]
@@ -300,6 +285,21 @@ pub(crate) struct Migrate {
     /// Accepted for compatibility with etcdutl.
     #[arg(long)]
     pub(crate) force: bool,
+}
+
+impl Migrate {
+    /// The client URLs in `--from`, unless it is a directory.
+    pub(crate) fn endpoints(&self) -> Option<Vec<String>> {
+        let from = self.from.as_ref()?.to_str()?;
+        let urls = from.split(',').map(str::to_owned);
+        from.contains("://").then(|| urls.collect())
+    }
+
+    /// `--data-dir`, which only `--check` may omit.
+    pub(crate) fn data_dir(&self) -> Result<&Path, Failure> {
+        let missing = || Failure::Arguments("--data-dir is missing".to_owned());
+        self.data_dir.as_deref().ok_or_else(missing)
+    }
 }
 
 #[derive(Debug, Args)]

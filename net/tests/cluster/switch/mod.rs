@@ -2,6 +2,7 @@
 //! etcd.
 
 mod bad_input;
+mod check;
 mod importing;
 mod old_etcd;
 mod pause;

@@ -24,6 +24,7 @@ mod source;
 use crate::failure::Failure;
 use crate::initial_cluster::InitialCluster;
 use crate::member_files::{MEMBER_LOCK, disk, lock};
+use crate::member_flags::MemberFlags;
 use crate::new_directory::{NewDirectory, sync};
 use crate::options::{Membership, Migrate};
 use crate::snapshot_file::SnapshotFile;
@@ -146,7 +147,7 @@ async fn migrate_live(options: &Migrate, endpoints: Vec<String>) -> Result<Strin
     Ok(format!(
         "{verified}\n{} is ready: stop etcd, and start reeve with --data-dir={}\n",
         staging.directory.member().display(),
-        options.data_dir.display(),
+        options.data_dir()?.display(),
     ))
 }
 
@@ -164,7 +165,7 @@ impl Staging {
     /// Resumes an earlier attempt, or starts a new one.
     async fn open(options: &Migrate, source: &Source) -> Result<Self, Failure> {
         let wal = options.wal_dir.as_deref();
-        let directory = NewDirectory::new(&options.data_dir, wal, "migrating")?;
+        let directory = NewDirectory::new(options.data_dir()?, wal, "migrating")?;
         let head = source
             .head()
             .await
@@ -179,9 +180,7 @@ impl Staging {
                 if record.cluster != head.cluster {
                     return refused("contains a partial copy of a different cluster");
                 }
-                let is_other = options.membership != Membership::default()
-                    && options.membership.with_default_cluster() != record.membership;
-                if is_other {
+                if !options.membership.agrees_with(&record.membership) {
                     return refused("was started with different member flags");
                 }
                 record.clone()
@@ -281,26 +280,20 @@ impl Staging {
 }
 
 /// The new member's identity from the flags, or else that of etcd's only member.
-async fn membership(options: &Membership, source: &Source) -> Result<Membership, Failure> {
-    if *options != Membership::default() {
-        return Ok(options.with_default_cluster());
-    }
+async fn membership(flags: &MemberFlags, source: &Source) -> Result<Membership, Failure> {
     let members = source
         .members()
         .await
         .map_err(|status| source.failed(&status))?;
-    match &members[..] {
-        [member] => Ok(Membership::single_member(
-            &member.name,
-            &member.peer_ur_ls,
-            options,
-        )),
-        _ => {
-            let what = "etcd has several members, but the new cluster starts with one: specify it with --name and \
-                        --initial-advertise-peer-urls. Add the others once it is running (etcdctl member add)";
-            Err(Failure::Arguments(what.to_owned()))
-        }
-    }
+    let resolved = match &members[..] {
+        [member] => flags.resolve(Some((&member.name, &member.peer_ur_ls))),
+        _ => flags.resolve(None),
+    };
+    resolved.ok_or_else(|| {
+        let what = "etcd has several members, but the new cluster starts with one: specify it with --name and \
+                    --initial-advertise-peer-urls. Add the others once it is running (etcdctl member add)";
+        Failure::Arguments(what.to_owned())
+    })
 }
 
 /// Returns a flag that the first SIGINT or SIGTERM sets. A second signal terminates the process at once.

@@ -1,0 +1,139 @@
+//! `reeveutl migrate --check`, and the membership flags of a copy.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::bad_input::fingerprint;
+use super::old_etcd::old_etcd;
+use super::refusals::{SMALL_QUOTA, cluster_with_http_proxy, put_long_keys};
+use super::rolling::etcd_cluster;
+use super::{ctl, data_flag, oracle, tool};
+use reeve_testing::http1::Http;
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{programs, scheduler};
+
+const BLOCKED: i32 = 3;
+
+fn reeveutl() -> Option<PathBuf> {
+    programs::built_program("reeveutl")
+}
+
+/// Runs the check, and asserts its exit code, that it prints each of `expected`, and that it leaves no temporary files.
+fn assert_check(reeveutl: &Path, flags: &[&str], code: i32, expected: &[&str]) -> String {
+    let scratch = tempfile::tempdir().expect("a directory");
+    let mut command = Command::new(reeveutl);
+    command.args(["migrate", "--check"]).args(flags);
+    let output = command
+        .env("TMPDIR", scratch.path())
+        .output()
+        .expect("a tool");
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{printed}");
+    for text in expected {
+        assert!(printed.contains(text), "no {text:?} in:\n{printed}");
+    }
+    assert!(fingerprint(scratch.path()).is_empty());
+    printed
+}
+
+fn from_flag(server: &Server) -> String {
+    format!("--from=http://{}", server.endpoint())
+}
+
+/// etcd 3.4 reports its quota only as a metric, and has the v2 API.
+#[test]
+fn the_size_and_v2_keys_are_reported_for_a_running_and_a_stopped_member() {
+    let test = "switch::check_size";
+    let _permit = scheduler::shared();
+    let (Some(_), Some(program), Some(reeveutl)) = (oracle(test), old_etcd(), reeveutl()) else {
+        return;
+    };
+    let launch = Launch::program(program).argument("--enable-v2");
+    let mut etcd = launch.argument(SMALL_QUOTA).start();
+    let (from, data) = (from_flag(&etcd), data_flag(etcd.data_dir()));
+    let printed = assert_check(&reeveutl, &[&from, &data], 0, &["quota of 2.5 MB"]);
+    assert!(!printed.contains("warning"), "{printed}");
+
+    put_long_keys(&etcd, test);
+    let created = Http::connect(&etcd.endpoint()).request("PUT", "/v2/keys/a?value=1", &[], "");
+    assert_eq!(created.status, 201);
+    let findings = ["exceeds the space quota", "v2 store has keys", "v3 ranges"];
+    assert_check(&reeveutl, &[&from], BLOCKED, &findings);
+    assert_check(&reeveutl, &[&data], 1, &["pass its client URL"]);
+    etcd.terminate();
+
+    let before = fingerprint(etcd.data_dir());
+    assert_check(&reeveutl, &[&data, SMALL_QUOTA], BLOCKED, &findings);
+    assert_check(&reeveutl, &[&data, "-w=json"], 0, &[r#""blockers":[]"#]);
+    assert_eq!(fingerprint(etcd.data_dir()), before);
+}
+
+#[test]
+fn an_even_number_of_voters_is_a_blocker() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::check_voters"), reeveutl()) else {
+        return;
+    };
+    let mut cluster = etcd_cluster(&oracle, 2);
+    let (from, findings) = (
+        from_flag(&cluster.members[0]),
+        ["with 2 voters", "1 blocker"],
+    );
+    assert_check(&reeveutl, &[&from], BLOCKED, &findings);
+    cluster.kill(0);
+    let data = data_flag(cluster.members[0].data_dir());
+    assert_check(&reeveutl, &[&data], BLOCKED, &findings);
+}
+
+#[test]
+fn a_stopped_voter_and_an_http_proxy_are_blockers() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::check_peers"), reeveutl()) else {
+        return;
+    };
+    let (mut cluster, _) = cluster_with_http_proxy(&oracle);
+    cluster.make_leader(1);
+    cluster.kill(2);
+    let findings = [
+        "(m1) leads to an HTTP reverse proxy",
+        "(m3) does not respond",
+        "2 blockers",
+    ];
+    assert_check(
+        &reeveutl,
+        &[&from_flag(&cluster.members[1])],
+        BLOCKED,
+        &findings,
+    );
+}
+
+#[test]
+fn a_copy_with_a_new_token_keeps_the_peer_url() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::token"), reeveutl()) else {
+        return;
+    };
+    let mut etcd = Launch::program(oracle.etcd()).start();
+    let (folder, peer_url) = (
+        etcd.data_dir().to_owned(),
+        etcd.launch().cluster_config().peer_url,
+    );
+    let copy = |from: &str, name: &str, flags: &[&str]| {
+        let data = data_flag(&folder.with_file_name(name));
+        let command = ["migrate", from, &data, "--initial-cluster-token=new"];
+        let (succeeded, printed) = tool(&reeveutl, &[&command, flags].concat());
+        assert!(succeeded, "{printed}");
+    };
+    copy(&from_flag(&etcd), "running", &["--cut-over"]);
+    let original = ctl(&oracle, &etcd, "member list");
+    etcd.terminate();
+    copy(&format!("--from={}", folder.display()), "stopped", &[]);
+    for name in ["running", "stopped"] {
+        let reeve = super::as_reeve(&etcd).data_dir(folder.with_file_name(name));
+        let members = ctl(&oracle, &reeve.start(), "member list");
+        assert!(
+            members.contains(&peer_url) && members != original,
+            "{members}"
+        );
+    }
+}
