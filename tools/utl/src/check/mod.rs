@@ -61,6 +61,11 @@ pub(crate) fn check(options: &Migrate) -> Result<Findings, Failure> {
         own.or(Some(source))
     };
     findings.check_size(options.quota_backend_bytes, target.as_ref());
+    if let Some(layout) = target.filter(|layout| layout.kind() == Kind::Etcd)
+        && let Err(failure) = layout.check_renames()
+    {
+        findings.blockers.push(failure.to_string());
+    }
     Ok(findings)
 }
 

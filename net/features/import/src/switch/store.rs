@@ -35,6 +35,10 @@ impl Switch {
     /// Imports etcd's database and the committed entries of its WAL, which leads to [`Imported::Committed`]. `progress` is called
     /// with the size of each record. After a failure, call [`Switch::abandon`].
     pub fn import(&mut self, progress: &mut dyn FnMut(u64)) -> Result<Replayed, Failure> {
+        // The first member must not report that it is ready if it could not be fenced later.
+        if self.report().stage == Stage::Ready {
+            self.layout.try_renames()?;
+        }
         let source = self.read_source()?;
         self.discard()?;
         self.discard_import()?;
