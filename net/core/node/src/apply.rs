@@ -275,6 +275,11 @@ impl Pipeline {
         self.current.is_some()
     }
 
+    /// Whether an entry is partly applied because it ran out of budget.
+    pub(crate) fn is_inside_long_entry(&self) -> bool {
+        self.is_inside_entry() && self.has_yielded
+    }
+
     /// Applies entries until a limit is reached.
     pub(crate) fn run(
         &mut self,

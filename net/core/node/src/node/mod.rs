@@ -68,6 +68,10 @@ use wal_space::{Origin, WalSpace};
 /// Records that one event loop iteration applies before it yields.
 const APPLY_BUDGET: u32 = 4096;
 
+/// The budget of a turn that continues an entry which has already used up one. A renewal needs about twenty event loop iterations,
+/// and each of them waits for a turn. Nothing is published within an entry, so short turns cost little.
+const LONG_ENTRY_BUDGET: u32 = 256;
+
 /// Pages copied per applied record; rarely exceeded. The replay at startup budgets this much
 /// memory per record.
 const PAGES_PER_RECORD: u64 = 3;
@@ -412,8 +416,12 @@ impl<D: Disk> Node<D> {
     }
 
     fn apply_entries(&mut self, now_ms: u64, turn: &mut Turn) -> Result<Pause, NodeError> {
+        let records = match self.record_budget() {
+            APPLY_BUDGET if self.pipeline.is_inside_long_entry() => LONG_ENTRY_BUDGET,
+            records => records,
+        };
         let mut limits = Limits {
-            budget: Budget::new(self.record_budget()),
+            budget: Budget::new(records),
             entries: if self.is_short_of_pages() {
                 LOW_SPACE_ENTRIES_PER_TURN
             } else {

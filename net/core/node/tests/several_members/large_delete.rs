@@ -9,9 +9,9 @@ use reeve_node::LeaseRequest::KeepAlive;
 use reeve_node::LeaseResponse::{self, KeptAlive};
 use reeve_raft::MemberId;
 
-/// Deleting them takes about 15 turns.
-const KEYS: usize = 60_000;
-const LAST_KEY: &[u8] = b"k/059999";
+/// Deleting them takes about 30 turns.
+const KEYS: usize = 12_000;
+const LAST_KEY: &[u8] = b"k/011999";
 
 /// The lease of those keys, and two leases without keys.
 const LARGE: i64 = 1;
