@@ -5,9 +5,9 @@
 use super::descent::TreePath;
 use super::root::TreeRoot;
 use super::run::{self, RunOwner};
-use crate::pages::cell::{CellKey, LONG_KEY_STORED_BYTES, RunShape};
+use crate::pages::cell::{CellKey, LONG_KEY_STORED_BYTES, PREFIX_LIMIT, RunShape};
 use crate::pages::header::{KIND_BLOB, KIND_KEY};
-use crate::pages::key_prefix::{KeyPrefix, MovedCell};
+use crate::pages::key_prefix::{KEY_PREFIX_LIMIT, KeyPrefix, MovedCell};
 use crate::pages::node_edit::NodeEdit;
 use crate::pages::{Generation, PageNumber, Reference, Workspace};
 
@@ -37,6 +37,8 @@ pub(crate) struct Editor<'a> {
     pub(crate) tree: u8,
     /// Whether rebuilt leaves use prefix compression.
     pub(crate) has_key_prefixes: bool,
+    /// Whether the tree is a key index with the dense layout.
+    pub(crate) is_dense: bool,
     pub(crate) scratch: &'a mut Scratch,
     pub(crate) last_insert: &'a mut LastInsert,
     /// Whether an operation that grows the tree may use the reserve of free pages that is kept for deletes and compaction.
@@ -99,15 +101,34 @@ impl Editor<'_> {
         NodeEdit::new(self.workspace.edit_tracked(page))
     }
 
-    /// The common key prefix for a leaf with the keys from `first` to `last`.
-    pub(crate) fn key_prefix_for(&self, first: [&[u8]; 2], last: [&[u8]; 2]) -> KeyPrefix {
-        // Cells that are already prefix-compressed may not fit in a page uncompressed. They therefore stay compressed even if the
-        // file's prefix compression flag is off.
-        if self.has_key_prefixes || !first[0].is_empty() || !last[0].is_empty() {
-            KeyPrefix::common(first, last)
+    /// The common key prefix for a leaf with the keys from `first` to `last`. `has_key_runs` reports whether any of them is in a run.
+    pub(crate) fn key_prefix_for<'k>(
+        &self,
+        first: [&'k [u8]; 2],
+        last: [&[u8]; 2],
+        has_key_runs: impl FnOnce() -> bool,
+    ) -> KeyPrefix<'k> {
+        let limit = if self.is_dense {
+            usize::MAX
+        } else if self.has_key_prefixes {
+            KEY_PREFIX_LIMIT
         } else {
-            KeyPrefix::NONE
+            0
+        };
+        // Cells that are already prefix-compressed may not fit in a page uncompressed. They therefore stay compressed even if the
+        // file's feature flags are off.
+        let limit = limit.max(first[0].len()).max(last[0].len());
+        let key_prefix = KeyPrefix::common(first, last, limit);
+        if key_prefix.length() > PREFIX_LIMIT && has_key_runs() {
+            return KeyPrefix::common(first, last, PREFIX_LIMIT);
         }
+        key_prefix
+    }
+
+    /// Whether a leaf can hold a key of this length without a run.
+    pub(crate) fn fits_in_leaf(&self, key_length: usize) -> bool {
+        key_length <= super::KEY_INLINE_LIMIT
+            || (self.is_dense && key_length <= super::DENSE_KEY_INLINE_LIMIT)
     }
 
     /// Rebuilds a leaf from the cells with these indexes.
@@ -119,12 +140,14 @@ impl Editor<'_> {
     ) {
         // A leaf with one key gets no prefix: the whole key would become the prefix, and the next inserted key would not share it.
         let key_prefix = if numbers.len() > 1 {
-            self.key_prefix_for(cell(numbers.start).key(), cell(numbers.end - 1).key())
+            let has_key_runs = || numbers.clone().any(|number| cell(number).has_key_run());
+            let (first, last) = (cell(numbers.start), cell(numbers.end - 1));
+            self.key_prefix_for(first.key(), last.key(), has_key_runs)
         } else {
             KeyPrefix::NONE
         };
         self.edit(page)
-            .rebuild(key_prefix.bytes(), numbers.map(cell));
+            .rebuild(&key_prefix.bytes(), numbers.map(cell));
     }
 
     /// Creates an empty page in this tree.

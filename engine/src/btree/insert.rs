@@ -6,7 +6,7 @@ use super::descent::{Step, TreePath, find_path, staged_leaf};
 use super::editor::{Editor, LastInsert};
 use super::search::{find, malformed};
 use super::split::{VirtualLeaf, plan_split};
-use super::{KEY_INLINE_LIMIT, RECORD_INLINE_LIMIT};
+use super::{DENSE_KEY_INLINE_LIMIT, KEY_INLINE_LIMIT, RECORD_INLINE_LIMIT};
 use crate::pages::cell::{
     CAPACITY, CELL_LIMIT, CellBlob, CellKey, LEAF_KEY, LONG_KEY_STORED_BYTES, LeafCell,
     REFERENCE_BYTES, SLOT_BYTES,
@@ -24,10 +24,20 @@ pub(crate) struct NewRecord<'a> {
     pub(crate) live: bool,
 }
 
-impl NewRecord<'_> {
+/// A record and the way in which its cell stores the key.
+#[derive(Clone, Copy, Debug)]
+struct NewCell<'a> {
+    key: &'a [u8],
+    has_key_run: bool,
+    inline: &'a [u8],
+    blob: Option<&'a [u8]>,
+    live: bool,
+}
+
+impl NewCell<'_> {
     /// Bytes of the cell without its blob.
     fn bytes_without_blob(&self) -> usize {
-        let key = if self.key.len() > KEY_INLINE_LIMIT {
+        let key = if self.has_key_run {
             LONG_KEY_STORED_BYTES + REFERENCE_BYTES
         } else {
             self.key.len()
@@ -37,8 +47,9 @@ impl NewRecord<'_> {
 
     /// Whether the blob needs a run.
     fn blob_in_run(&self) -> bool {
+        let free = CELL_LIMIT.saturating_sub(self.bytes_without_blob());
         self.blob
-            .is_some_and(|blob| self.bytes_without_blob() + blob.len() > CELL_LIMIT)
+            .is_some_and(|blob| blob.len() > free.max(REFERENCE_BYTES))
     }
 
     fn cell_bytes(&self) -> usize {
@@ -52,7 +63,7 @@ impl NewRecord<'_> {
 
     /// The part of the key that the cell will store.
     fn stored_key(&self) -> &[u8] {
-        let length = if self.key.len() > KEY_INLINE_LIMIT {
+        let length = if self.has_key_run {
             LONG_KEY_STORED_BYTES
         } else {
             self.key.len()
@@ -97,6 +108,16 @@ struct Plan {
     left_count: Option<usize>,
 }
 
+/// The result of planning an insertion.
+#[derive(Debug)]
+enum Planned {
+    Insertion(Plan),
+    /// The leaf is full, and may be able to pass records to a sibling. The insertion adds this many bytes.
+    Full(usize),
+    /// No split into two leaves works, so the leaf must first be split at this index. The new cell is then at the end of a leaf.
+    SplitFirst(usize),
+}
+
 /// A quick check of whether `key` sorts after all keys of a leaf. It may return false negatives.
 fn is_after_last_key(leaf: &Node<'_>, key: &[u8]) -> bool {
     let last = leaf.short_key(leaf.count() - 1);
@@ -112,22 +133,38 @@ impl Editor<'_> {
             record.inline.len() <= RECORD_INLINE_LIMIT,
             "the inline part exceeds RECORD_INLINE_LIMIT"
         );
+        let record = &NewCell {
+            key: record.key,
+            has_key_run: !self.fits_in_leaf(record.key.len()),
+            inline: record.inline,
+            blob: record.blob,
+            live: record.live,
+        };
         if self.root.is_empty() {
-            let runs = self.runs(record, true, 0);
+            let runs = self.runs(record, None, 0);
             self.workspace
                 .check_space_with_runs(1, runs, self.from_reserve)?;
             return self.insert_first(record).map(|()| None);
         }
-        let mut path = find_path(self.workspace, self.root, self.tree, record.key)?;
-        let plan = self.plan(&path, record)?;
+        // Making space changes no record, so a later failure still leaves the contents unchanged.
+        let mut may_balance = self.is_dense;
+        let (mut path, plan) = loop {
+            let mut path = find_path(self.workspace, self.root, self.tree, record.key)?;
+            match self.plan(&path, record, may_balance)? {
+                Planned::Insertion(plan) => break (path, plan),
+                Planned::Full(bytes) => self.balance(&mut path, bytes),
+                Planned::SplitFirst(index) => self.split_at(&mut path, index)?,
+            }
+            may_balance = false;
+        };
         let keeps_leaf = plan.left_count.is_none();
         self.apply(&mut path, record, plan);
         Ok(keeps_leaf.then_some(path))
     }
 
-    /// The lengths of the runs needed for the key, the blob and the separator of a split.
-    fn runs(&self, record: &NewRecord<'_>, is_new_key: bool, separator: u32) -> [u32; 3] {
-        let key = if is_new_key {
+    /// The lengths of the runs needed for the key, the blob and the separator of a split. `key_run` is that of the replaced record.
+    fn runs(&self, record: &NewCell<'_>, key_run: Option<Reference>, separator: u32) -> [u32; 3] {
+        let key = if record.has_key_run && key_run.is_none() {
             self.key_pages(record.key)
         } else {
             0
@@ -139,7 +176,7 @@ impl Editor<'_> {
         [key, blob, separator]
     }
 
-    fn insert_first(&mut self, record: &NewRecord<'_>) -> Outcome<()> {
+    fn insert_first(&mut self, record: &NewCell<'_>) -> Outcome<()> {
         let page = self.create(0);
         self.root.level = 0;
         self.root.reference = Reference {
@@ -160,7 +197,12 @@ impl Editor<'_> {
         Ok(())
     }
 
-    fn plan(&mut self, path: &TreePath, record: &NewRecord<'_>) -> Outcome<Plan> {
+    fn plan(
+        &mut self,
+        path: &TreePath,
+        record: &NewCell<'_>,
+        may_balance: bool,
+    ) -> Outcome<Planned> {
         let pages = self.workspace.pages();
         let leaf = staged_leaf(self.workspace, path, self.tree)?;
         let found = if path.is_rightmost && is_after_last_key(&leaf, record.key) {
@@ -180,14 +222,23 @@ impl Editor<'_> {
             replaces: found.is_ok(),
             length: record.cell_bytes(),
             key: record.key,
+            has_key_run: record.has_key_run,
         };
         let mut left_count = None;
         let mut needed = path.top as u64 + 1;
         let mut separator_run = 0;
-        if cells.keeps_key_prefix() && cells.bytes() <= CAPACITY {
+        if cells.keeps_key_prefix() && !cells.needs_shorter_prefix() && cells.bytes() <= CAPACITY {
             // The cell fits without rebuilding the leaf.
         } else if self.fits_with_new_prefix(&cells) {
             left_count = Some(cells.count());
+        } else if may_balance {
+            let growth = cells.whole_bytes().saturating_sub(leaf.whole_bytes());
+            let omitted = if cells.replaces {
+                0
+            } else {
+                leaf.key_prefix().len()
+            };
+            return Ok(Planned::Full(growth.saturating_sub(omitted)));
         } else {
             let appends = found.is_err() && index == leaf.count();
             let last = LastInsert {
@@ -196,18 +247,22 @@ impl Editor<'_> {
             };
             let is_ascending = appends && (path.is_rightmost || last == *self.last_insert);
             let separator = &mut self.scratch.separator;
-            left_count = Some(plan_split(&pages, &cells, is_ascending, separator)?);
+            left_count = plan_split(&pages, &cells, is_ascending, separator)?;
+            if left_count.is_none() {
+                return Ok(Planned::SplitFirst(index));
+            }
             needed += path.top as u64 + 2;
             separator_run = self.key_pages(&self.scratch.separator);
         }
-        let runs = self.runs(record, found.is_err(), separator_run);
+        let key_run = replaced.and_then(|replaced| replaced.key_run);
+        let runs = self.runs(record, key_run, separator_run);
         self.workspace
             .check_space_with_runs(needed, runs, self.from_reserve)?;
-        Ok(Plan {
+        Ok(Planned::Insertion(Plan {
             index,
             replaced,
             left_count,
-        })
+        }))
     }
 
     fn fits_with_new_prefix(&self, cells: &VirtualLeaf<'_>) -> bool {
@@ -215,11 +270,12 @@ impl Editor<'_> {
         let key_prefix = self.key_prefix_for(
             cells.prefix_and_suffix(0),
             cells.prefix_and_suffix(count - 1),
+            || cells.has_key_run || cells.node.has_key_runs(),
         );
         key_prefix.leaf_bytes(count, cells.whole_bytes()) <= CAPACITY
     }
 
-    fn apply(&mut self, path: &mut TreePath, record: &NewRecord<'_>, plan: Plan) {
+    fn apply(&mut self, path: &mut TreePath, record: &NewCell<'_>, plan: Plan) {
         let Plan {
             index,
             replaced,
@@ -253,18 +309,24 @@ impl Editor<'_> {
             }
         }
         self.scratch.cell = cell;
+        self.free_run(key_run.filter(|_| !record.has_key_run));
         self.free_run(replaced.and_then(|replaced| replaced.blob_run));
     }
 
-    /// Builds the cell and its runs, for a page whose key prefix has the given length. A replaced record's key run is reused.
+    /// Builds the cell and its runs, for a page whose key prefix has the given length. A replaced record's key run is reused
+    /// if the key still needs one.
     fn encode(
         &mut self,
-        record: &NewRecord<'_>,
+        record: &NewCell<'_>,
         key_run: Option<Reference>,
         key_prefix: usize,
         cell: &mut Vec<u8>,
     ) {
         let mut key = match key_run {
+            _ if !record.has_key_run => CellKey {
+                stored: record.key,
+                run: None,
+            },
             Some(run) => CellKey {
                 stored: record.stored_key(),
                 run: Some(run),
@@ -294,5 +356,10 @@ impl Editor<'_> {
 const _: () = assert!(
     LEAF_KEY + KEY_INLINE_LIMIT + RECORD_INLINE_LIMIT + 2 * REFERENCE_BYTES <= CELL_LIMIT,
     "the longest cell must fit in CELL_LIMIT"
+);
+const _: () = assert!(
+    SLOT_BYTES + LEAF_KEY + DENSE_KEY_INLINE_LIMIT + RECORD_INLINE_LIMIT + REFERENCE_BYTES
+        <= CAPACITY,
+    "the longest cell of the dense layout must fit in a page"
 );
 const _: () = assert!(SLOT_BYTES + CELL_LIMIT <= CAPACITY / 2);

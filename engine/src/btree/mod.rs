@@ -7,9 +7,12 @@
 //! [`Reader`]s on any thread see the last published root, or pin a root to keep reading it. Every operation either completes, or
 //! fails with [`PageAccessError`](crate::pages::PageAccessError) and changes nothing.
 
+mod balance;
 mod count;
 mod cursor;
 mod defragment;
+#[cfg(test)]
+mod dense_test;
 mod descent;
 mod editor;
 #[cfg(test)]
@@ -23,11 +26,13 @@ mod insert_queue_test;
 mod inspect;
 #[cfg(test)]
 mod key_prefix_test;
+mod omitted_keys;
 mod range_tombstone;
 mod reader;
 mod record;
 mod refill_leaves;
 mod remove;
+mod repack;
 mod root;
 mod run;
 mod scrub;
@@ -49,6 +54,8 @@ pub use insert_queue::InsertQueue;
 pub use inspect::{InspectedPage, TreeInspector, blocking_read};
 pub use reader::{Pinned, ReadView, Reader};
 pub use record::{Entry, Record};
+#[doc(hidden)]
+pub use repack::RepackTask;
 pub use scrub::Scrub;
 pub use store::{OpenedStore, Store, StoreOptions};
 pub use verify::TreeStats;
@@ -60,14 +67,18 @@ pub use crate::deprecated::btree::{Census, patiently};
 pub use range_tombstone::RangeTombstone;
 
 pub(crate) use crate::pages::key_prefix::KEY_PREFIX_LIMIT;
+pub(crate) use omitted_keys::omitted_key_bytes;
 pub(crate) use run::{RUN_LIMIT, blob_pages};
 pub(crate) use tree_end::TreeEnd;
 
 #[cfg(test)]
-pub(crate) use {root::TreeRoot, view::sealed::Rooted};
+pub(crate) use {root::TreeRoot, store::DENSE_LAYOUT_FORMAT, view::sealed::Rooted};
 
-/// Keys up to this length are stored entirely in the tree's pages. For longer keys, only a prefix is.
+/// Keys up to this length are stored entirely in the tree's pages. For longer keys, only a prefix may be.
 pub const KEY_INLINE_LIMIT: usize = crate::pages::PAGE_BYTES / 8;
+
+/// With the dense layout, the leaves of the key indexes hold keys up to this length. A longer key would fill most of a page anyway.
+const DENSE_KEY_INLINE_LIMIT: usize = 6000;
 
 /// The maximum length of a record's inline part. The blob is also stored in the leaf if key, inline part and blob together fit in
 /// about half a page. Otherwise it goes to overflow pages.

@@ -134,6 +134,10 @@ impl Rooted for ReadView<'_> {
         self.root.has_packed_values
     }
 
+    fn has_dense_layout(&self) -> bool {
+        self.root.has_dense_layout
+    }
+
     fn lend(&self, value: Vec<u8>) -> &[u8] {
         self.lent.keep(value)
     }

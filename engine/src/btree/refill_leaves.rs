@@ -87,7 +87,7 @@ impl Editor<'_> {
         let fits = |at: &usize| {
             let cell = right.moved_cell(*at);
             uncompressed_bytes += cell.size_with_prefix(0);
-            let key_prefix = self.key_prefix_for(first, cell.key());
+            let key_prefix = self.key_prefix_for(first, cell.key(), || true);
             // In a corrupt file the two leaves may be out of order.
             boundary_cells
                 .iter()

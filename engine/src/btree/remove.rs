@@ -80,14 +80,14 @@ impl Editor<'_> {
             .check_space(2 * (path.top as u64 + 1), self.from_reserve)?;
         self.make_writable(&mut path);
         let index = path.steps[1].index;
-        if index > 0 && self.merge_pair(&path, 0, index) {
+        if index > 0 && self.merge_pair(&path, 0, index, self.merge_thresholds().merged) {
             self.rebalance(&path, 1);
         }
         Ok(())
     }
 
     /// Removes empty pages and merges small ones, from the page of `path` at level `from` upwards.
-    fn rebalance(&mut self, path: &TreePath, from: usize) {
+    pub(super) fn rebalance(&mut self, path: &TreePath, from: usize) {
         for level in from..=path.top {
             let page = path.steps[level].page;
             let node = self.edit(page);
@@ -172,7 +172,7 @@ impl Editor<'_> {
             [after, before]
         };
         for right in pairs.into_iter().filter(|right| (1..count).contains(right)) {
-            if self.merge_pair(path, level, right) {
+            if self.merge_pair(path, level, right, self.merge_thresholds().merged) {
                 return true;
             }
         }
@@ -180,8 +180,14 @@ impl Editor<'_> {
     }
 
     /// Merges the pages at `level` that are children `right - 1` and `right` of their parent on `path`. Returns false if they are
-    /// not in memory or do not fit in one page.
-    fn merge_pair(&mut self, path: &TreePath, level: usize, right: usize) -> bool {
+    /// not in memory or take more than `limit` bytes together.
+    pub(super) fn merge_pair(
+        &mut self,
+        path: &TreePath,
+        level: usize,
+        right: usize,
+        limit: usize,
+    ) -> bool {
         let above = path.steps[level + 1].page;
         let parent = self.edit(above);
         let (left_child, right_child) = (parent.child(right - 1), parent.child(right));
@@ -190,7 +196,7 @@ impl Editor<'_> {
         };
         // Allow for the separator, which may move down into the merged page.
         let key_bytes = separator.stored.len() + separator.run.map_or(0, |_| REFERENCE_BYTES);
-        let limit = self.merge_thresholds().merged - SLOT_BYTES - key_bytes;
+        let limit = limit.saturating_sub(SLOT_BYTES + key_bytes);
         let Some((left_page, right_page)) =
             self.copy_siblings(&left_child, &right_child, level as u8, limit)
         else {
@@ -251,7 +257,8 @@ impl Editor<'_> {
         let mut bytes = left.whole_bytes() + right.whole_bytes();
         if level == 0 {
             let (first, last) = (left.moved_cell(0), right.moved_cell(right.count() - 1));
-            let key_prefix = self.key_prefix_for(first.key(), last.key());
+            let has_key_runs = || left.has_key_runs() || right.has_key_runs();
+            let key_prefix = self.key_prefix_for(first.key(), last.key(), has_key_runs);
             // In a corrupt file the two pages may be out of order.
             let inner = [left.moved_cell(left.count() - 1), right.moved_cell(0)];
             if !inner.iter().all(|cell| key_prefix.is_prefix_of(cell.key())) {

@@ -24,12 +24,14 @@ pub(crate) struct Root {
     /// The number of write-outs (jobs that write dirty pages to the file) that had finished when this state was published.
     pub(crate) write_outs: u64,
     pub(crate) trees: [TreeRoot; TreeId::COUNT],
-    /// Whether rebuilt leaves of `keys` use prefix compression. It is enabled by the first packed value or the first row of the key
-    /// metadata tree (`facts`). Releases without prefix compression reject such a file anyway, so this prevents no rollback.
+    /// Whether rebuilt leaves of `keys` use prefix compression. It is enabled by the cluster's format, the first packed value or the
+    /// first row of the key metadata tree (`facts`). Releases without prefix compression reject such a file anyway.
     pub(crate) has_key_prefixes: bool,
     /// A packed (large and possibly compressed) value has been stored, so releases that cannot read such values must refuse the
     /// file.
     pub(crate) has_packed_values: bool,
+    /// Whether the dense layout may be used. See [`Store::allow_format`](super::Store::allow_format).
+    pub(crate) has_dense_layout: bool,
 }
 
 impl Root {

@@ -1,9 +1,9 @@
 //! Splitting pages that have become too full.
 
-use super::descent::TreePath;
+use super::descent::{TreePath, staged_leaf};
 use super::editor::Editor;
 use super::run;
-use crate::pages::cell::{CAPACITY, CellKey, InnerCell, SLOT_BYTES};
+use crate::pages::cell::{CAPACITY, CellKey, InnerCell, PREFIX_LIMIT, SLOT_BYTES};
 use crate::pages::header::KIND_KEY;
 use crate::pages::key_prefix::MovedCell;
 use crate::pages::node::Node;
@@ -24,6 +24,8 @@ pub(crate) struct VirtualLeaf<'a> {
     pub(crate) length: usize,
     /// Its whole key.
     pub(crate) key: &'a [u8],
+    /// Whether that key goes into a run.
+    pub(crate) has_key_run: bool,
 }
 
 impl<'a> VirtualLeaf<'a> {
@@ -34,6 +36,11 @@ impl<'a> VirtualLeaf<'a> {
     /// Whether the new key starts with the page's key prefix. If not, it sorts before or after all other keys.
     pub(crate) fn keeps_key_prefix(&self) -> bool {
         self.node.key_prefix().is_empty() || self.key.starts_with(self.node.key_prefix())
+    }
+
+    /// Whether the page's key prefix is too long for the new cell, which stores only the start of its key.
+    pub(crate) fn needs_shorter_prefix(&self) -> bool {
+        self.has_key_run && self.node.key_prefix().len() > PREFIX_LIMIT
     }
 
     /// The index in the node of a cell that is not the new one.
@@ -93,39 +100,47 @@ impl<'a> VirtualLeaf<'a> {
     }
 }
 
-/// Returns how many cells stay in the left page, and writes the separator to `into`.
+/// Returns how many cells stay in the left page, and writes the separator to `into`. Returns `None` if no split into two pages
+/// works, which is possible only if the new cell is neither the first nor the last.
 pub(crate) fn plan_split(
     pages: &Pages<'_>,
     cells: &VirtualLeaf<'_>,
     is_ascending: bool,
     into: &mut Vec<u8>,
-) -> Outcome<usize> {
+) -> Outcome<Option<usize>> {
     let key_prefix = cells.node.key_prefix();
     into.clear();
     into.extend_from_slice(key_prefix);
     if cells.keeps_key_prefix() {
-        let left = choose_split(cells, is_ascending);
+        let Some(left) = choose_split(cells, is_ascending) else {
+            return Ok(None);
+        };
         shortest_separator(pages, &cells.key(left - 1), &cells.key(left), into)?;
-        return Ok(left);
+        return Ok(Some(left));
     }
     // The new key does not share the page's prefix. With a shorter prefix the existing cells might need many pages, so the new key
     // gets a page of its own. The separator is chosen so that all other keys on the same side of the prefix go to that page too.
     // Otherwise each of them could get a page of its own.
     if cells.index == 0 {
-        return Ok(1);
+        return Ok(Some(1));
     }
     while into.pop_if(|byte| *byte == u8::MAX).is_some() {}
     let Some(last) = into.last_mut() else {
         unreachable!("the key prefix must have a successor")
     };
     *last += 1;
-    Ok(cells.count() - 1)
+    Ok(Some(cells.count() - 1))
 }
 
-fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
+fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> Option<usize> {
     let count = cells.count();
+    if cells.needs_shorter_prefix() {
+        // The new cell needs a page of its own.
+        let is_at_end = cells.index == 0 || cells.index == count - 1;
+        return is_at_end.then_some(cells.index.max(1));
+    }
     if is_ascending {
-        return count - 1;
+        return Some(count - 1);
     }
     let key_prefix = cells.node.key_prefix().len();
     let (total, capacity) = (cells.bytes() - key_prefix, CAPACITY - key_prefix);
@@ -147,11 +162,7 @@ fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
         };
         best = best.min((class + common, distance, index));
     }
-    assert!(
-        best.2 > 0,
-        "found no split point at which both halves fit in a page"
-    );
-    best.2
+    (best.2 > 0).then_some(best.2)
 }
 
 /// Extends the key prefix in `into` to the shortest key that is greater than `low` and at most `high`.
@@ -227,6 +238,28 @@ impl Editor<'_> {
         let right = self.create(0);
         self.rebuild_leaf(right, left..count, cell);
         self.link_leaf(path, right, added_live);
+    }
+
+    /// Moves the cells from `index` on to a new leaf. The leaf of `path` must have cells on both sides of `index`.
+    pub(super) fn split_at(&mut self, path: &mut TreePath, index: usize) -> Outcome<()> {
+        let old = *staged_leaf(self.workspace, path, self.tree)?.page();
+        let node = Node::new(&old);
+        let keys = node.and_then(|node| node.key(index.checked_sub(1)?).zip(node.key(index)));
+        let (Some(node), Some((low, high))) = (node, keys) else {
+            unreachable!("the split point must be inside a valid leaf")
+        };
+        let separator = &mut self.scratch.separator;
+        node.key_prefix().clone_into(separator);
+        shortest_separator(&self.workspace.pages(), &low, &high, separator)?;
+        let runs = [self.key_pages(&self.scratch.separator), 0, 0];
+        self.workspace
+            .check_space_with_runs(2 * path.top as u64 + 3, runs, self.from_reserve)?;
+        self.make_writable(path);
+        self.rebuild_leaf(path.steps[0].page, 0..index, |at| node.moved_cell(at));
+        let right = self.create(0);
+        self.rebuild_leaf(right, index..node.count(), |at| node.moved_cell(at));
+        self.link_leaf(path, right, 0);
+        Ok(())
     }
 
     /// Adds the new leaf `right` after the leaf of `path`, with the separator that is in the scratch buffer.

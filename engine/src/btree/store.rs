@@ -22,6 +22,10 @@ use std::sync::Arc;
 /// The maximum number of pages in a store without a file (64 GiB).
 const MEMORY_PAGES: u32 = 1 << 23;
 
+/// The first command formats whose releases can all read key prefixes and the dense layout.
+const KEY_PREFIX_FORMAT: u64 = 5;
+pub(crate) const DENSE_LAYOUT_FORMAT: u64 = 6;
+
 /// The size settings of a store. All have defaults.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
@@ -95,6 +99,7 @@ impl Store {
             stamp: opened.meta.stamp,
             has_key_prefixes: opened.meta.has_key_prefixes,
             has_packed_values: opened.meta.has_packed_values,
+            has_dense_layout: opened.meta.has_dense_layout,
             ..Root::default()
         };
         for (tree, (reference, level)) in root.trees.iter_mut().zip(opened.meta.roots) {
@@ -153,6 +158,29 @@ impl Store {
         self.use_reserve = use_reserve;
     }
 
+    /// Lets the store use the page layouts that every release with command format `format` can read. It cannot be undone.
+    ///
+    /// From format 6 on, that is the *dense layout*: the key indexes share prefixes of any length, hold long keys in their leaves
+    /// and keep those leaves well filled, and the changes of long keys fill the pages of the history.
+    #[doc(hidden)]
+    #[inline]
+    pub fn allow_format(&mut self, format: u64) {
+        self.root.has_key_prefixes |= format >= KEY_PREFIX_FORMAT;
+        self.root.has_dense_layout |= format >= DENSE_LAYOUT_FORMAT;
+    }
+
+    /// The format to allow in a copy of this store, given the cluster's. A restored or imported store has the dense layout before
+    /// its cluster has agreed on a format.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn format_for_copy(&self, agreed: u64) -> u64 {
+        if self.root.has_dense_layout {
+            agreed.max(DENSE_LAYOUT_FORMAT)
+        } else {
+            agreed
+        }
+    }
+
     /// Leaves the memory reclamation epoch that the last operation entered. Call this before waiting for anything, including pages,
     /// because no memory is reclaimed while the store is in an epoch. [`Store::publish`] also leaves the epoch.
     pub fn unpin(&mut self) {
@@ -171,6 +199,7 @@ impl Store {
             self.root.has_packed_values || !self.root.tree(TreeId::Facts).is_empty();
         Editor {
             has_key_prefixes: self.root.has_key_prefixes && tree == TreeId::Keys,
+            is_dense: self.root.has_dense_layout && TreeId::KEY_INDEXES.contains(&tree),
             workspace: &mut self.workspace,
             root: &mut self.root.trees[tree as usize],
             tree: tree as u8,
@@ -280,6 +309,10 @@ impl Rooted for Store {
 
     fn has_packed_values(&self) -> bool {
         self.root.has_packed_values
+    }
+
+    fn has_dense_layout(&self) -> bool {
+        self.root.has_dense_layout
     }
 
     fn lend(&self, value: Vec<u8>) -> &[u8] {

@@ -33,6 +33,7 @@ impl Store {
             summary,
             has_key_prefixes: self.root.has_key_prefixes,
             has_packed_values: self.root.has_packed_values,
+            has_dense_layout: self.root.has_dense_layout,
             ..Meta::default()
         };
         for (slot, tree) in meta.roots.iter_mut().zip(&self.root.trees) {

@@ -23,6 +23,8 @@ pub(crate) mod sealed {
         #[doc(hidden)]
         fn has_packed_values(&self) -> bool;
         #[doc(hidden)]
+        fn has_dense_layout(&self) -> bool;
+        #[doc(hidden)]
         fn lend(&self, value: Vec<u8>) -> &[u8];
     }
 }

@@ -47,8 +47,8 @@ pub const MAX_TXN_DEPTH: usize = 256;
 /// higher number. Such a command is proposed only once the committed cluster version has reached its format, which guarantees that
 /// every member can read it.
 ///
-/// Format 1 is the base. 2 adds alarms, 3 authorization, 4 downgrades and 5 packed values.
-pub const COMMAND_FORMAT: u64 = 5;
+/// Format 1 is the base. 2 adds alarms, 3 authorization, 4 downgrades, 5 packed values and 6 the dense page layout.
+pub const COMMAND_FORMAT: u64 = 6;
 
 /// The first format with alarms.
 pub const ALARM_FORMAT: u64 = 2;

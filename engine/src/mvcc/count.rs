@@ -142,7 +142,7 @@ impl Count {
                 return Ok(Step::Yield);
             }
             if !RevisionRow::is_update(current_entry.record().inline()) {
-                *count += effect(spec, revision, current_entry.record())?;
+                *count += effect(view, spec, revision, current_entry.record())?;
             }
             *next = Revision::new(revision.main, revision.sub + 1);
             entry = cursor.next_live()?;
@@ -152,11 +152,16 @@ impl Count {
 }
 
 /// The amount to add to a count to undo this change.
-fn effect(spec: &WalkSpec<'_>, revision: Revision, record: Record<'_>) -> Outcome<i64> {
+fn effect<'v>(
+    view: &'v impl View,
+    spec: &WalkSpec<'_>,
+    revision: Revision,
+    record: Record<'v>,
+) -> Outcome<i64> {
     let change = decode_revision_row(revision, record)?;
     if !spec
         .interval
-        .contains(changed_key(revision, record, &change)?)
+        .contains(&changed_key(view, revision, record, &change)?)
     {
         return Ok(0);
     }

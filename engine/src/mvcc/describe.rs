@@ -96,7 +96,7 @@ fn change_fields(key: &[u8], inline: &[u8], blob: i64) -> Option<Vec<(&'static s
         ("revision", Field::Revision(revision)),
         ("change", Field::Word(change)),
     ];
-    let mut value = blob;
+    let mut value = row.split_length.map_or(blob, |length| length as i64);
     match row.key {
         Some(key) => fields.push(("key", Field::Bytes(key.to_vec()))),
         None => {

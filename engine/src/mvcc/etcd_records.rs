@@ -77,7 +77,7 @@ impl EtcdRecordsTask {
                 && (revision.main > state.compacted || !self.dead.contains(view, key)?);
             let mut continues = true;
             if is_included {
-                let key = changed_key(revision, record, &change)?;
+                let key = &*changed_key(view, revision, record, &change)?;
                 let version = created_version(revision, record, &change);
                 let value;
                 let mut pair = KeyValue {

@@ -8,14 +8,17 @@
 
 use crc32c::{crc32c, crc32c_append};
 
+use super::VALUE_INLINE_LIMIT;
 use super::compact::DeadRowLookup;
 use super::count::Count;
 use super::history::{
-    ReadPoint, changed_key, common_key_row, created_version, decode_key_row, decode_revision_row,
+    ReadPoint, changed_key, common_key_row, created_version, current_version, decode_key_row,
+    decode_revision_row,
 };
 use super::import::load_bump;
+use super::key_row::with_value;
 use super::key_value::KeyValue;
-use super::pieces::{is_piece, next_change, seek_change};
+use super::pieces::{is_piece, next_change, seek_change, whole_blob, whole_row};
 use super::prefetch::with_blob_prefetch;
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, RevisionRow};
@@ -199,7 +202,7 @@ impl HashKvTask {
         record: Record<'v>,
         change: &RevisionRow<'v>,
     ) -> Outcome<()> {
-        let key = changed_key(revision, record, change)?;
+        let key = &*changed_key(view, revision, record, change)?;
         let version = created_version(revision, record, change);
         let value = version.map(|version| version.value(view)).transpose()?;
         let pair = match &version {
@@ -360,18 +363,40 @@ fn hashed_form<'v, V: View>(
         if let Some((version, packed)) = version.zip(change.packed) {
             let mut blob = version.value(view)?;
             if change.key.is_none() {
-                blob = [changed_key(revision, record, &change)?, &blob]
+                blob = [changed_key(view, revision, record, &change)?, blob]
                     .concat()
                     .into();
             }
-            return Ok([RevisionRow::as_plain(record.inline(), packed).into(), blob]);
+            return Ok([
+                RevisionRow::as_plain(&whole_row(key, record), packed).into(),
+                blob,
+            ]);
         }
     }
     let inline = match tree {
-        TreeId::Keys => common_key_row(view, key, record)?,
+        TreeId::Keys => hashed_key_row(view, key, record)?,
+        TreeId::Revisions => {
+            let blob = whole_blob(view, key, record)?;
+            return Ok([whole_row(key, record), blob.unwrap_or_default()]);
+        }
         _ => record.inline().into(),
     };
     Ok([inline, record.blob()?.unwrap_or_default().into()])
+}
+
+/// A key's row with a copy of its value if that is at most [`VALUE_INLINE_LIMIT`] bytes long. The dense layout stores fewer copies.
+fn hashed_key_row<'v, V: View>(
+    view: &'v V,
+    key: &[u8],
+    record: Record<'v>,
+) -> Outcome<Cow<'v, [u8]>> {
+    let common = common_key_row(view, key, record)?;
+    let row = decode_key_row(view, key, record)?;
+    let lacks_copy = row.value.is_none() && row.value_length <= VALUE_INLINE_LIMIT as u64;
+    match current_version(&row).filter(|_| lacks_copy) {
+        Some(version) => Ok(with_value(&common, &version.value(view)?).into()),
+        None => Ok(common),
+    }
 }
 
 /// Whether a row will still exist after physical compaction has finished.

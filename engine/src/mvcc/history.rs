@@ -46,6 +46,8 @@ struct Blob<'v> {
     /// Bytes of the user key before the value.
     key_length: usize,
     packed: Option<PackedLengths>,
+    /// See [`RevisionRow::joined_length`].
+    joined_length: Option<usize>,
 }
 
 impl<'v> Blob<'v> {
@@ -54,17 +56,22 @@ impl<'v> Blob<'v> {
             record,
             key_length: change.key.map_or(change.key_length, |_| 0),
             packed: change.packed,
+            joined_length: change.joined_length(),
         }
     }
 
     fn read<V: View>(&self, view: &'v V, revision: Revision) -> Outcome<StoredBytes<'v>> {
-        let blob = self.record.blob()?.unwrap_or_default();
-        let Some(first) = blob.get(self.key_length..) else {
-            return bad_record(TreeId::Revisions, &revision.key(), "its blob is truncated");
-        };
-        let bytes = match self.packed {
-            Some(packed) => pieces::join(view, revision, first, packed.stored)?,
-            None => Cow::Borrowed(first),
+        let first = self.record.blob()?.unwrap_or_default();
+        let length = self.joined_length.unwrap_or(first.len());
+        let bytes = match pieces::join(view, revision, first, length)? {
+            _ if length < self.key_length => {
+                return bad_record(TreeId::Revisions, &revision.key(), "its blob is truncated");
+            }
+            Cow::Borrowed(blob) => Cow::Borrowed(&blob[self.key_length..]),
+            Cow::Owned(mut blob) => {
+                blob.drain(..self.key_length);
+                Cow::Owned(blob)
+            }
         };
         let is_packed = self.packed.is_some();
         Ok(StoredBytes { bytes, is_packed })
@@ -108,7 +115,8 @@ impl<'v> Version<'v> {
                 ..
             }) => packed.value as u64,
             ValueLocation::InBlob(blob) => {
-                let length = blob.record.blob_length().unwrap_or(0);
+                let joined_length = blob.joined_length.map(|length| length as u64);
+                let length = joined_length.or(blob.record.blob_length()).unwrap_or(0);
                 length.saturating_sub(blob.key_length as u64)
             }
         }
@@ -370,15 +378,26 @@ fn needed_revision<V: View>(
 }
 
 /// The user key of a change. Only a long key may require loading further pages.
-pub(crate) fn changed_key<'v>(
+#[inline]
+pub(crate) fn changed_key<'v, V: View>(
+    view: &'v V,
     revision: Revision,
     record: Record<'v>,
     change: &RevisionRow<'v>,
-) -> Outcome<&'v [u8]> {
+) -> Outcome<Cow<'v, [u8]>> {
     if let Some(key) = change.key {
-        return Ok(key);
+        return Ok(key.into());
     }
-    let blob = record.blob()?.unwrap_or_default();
-    let key = blob.get(..change.key_length);
-    key.ok_or_else(|| bad_record_error(TreeId::Revisions, &revision.key(), "its blob is truncated"))
+    let first = record.blob()?.unwrap_or_default();
+    if let Some(key) = first.get(..change.key_length) {
+        return Ok(key.into());
+    }
+    match change.split_length {
+        Some(length) if length >= change.key_length => {
+            let mut blob = pieces::join(view, revision, first, length)?.into_owned();
+            blob.truncate(change.key_length);
+            Ok(blob.into())
+        }
+        _ => bad_record(TreeId::Revisions, &revision.key(), "its blob is truncated"),
+    }
 }

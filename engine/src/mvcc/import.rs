@@ -8,6 +8,7 @@ use super::state::{CompactionProgress, State};
 use super::write::{Change, Scratch};
 use super::{Digest, NEVER_COMPACTED};
 use crate::btree::{TreeId, View};
+use crate::command::COMMAND_FORMAT;
 use crate::pages::Outcome;
 use crate::rows::Writer;
 use crate::value::{MIN_PACKED_BYTES, Packer, StoredValue};
@@ -77,6 +78,8 @@ impl HistoryImport {
     /// [`PageAccessError`](crate::pages::PageAccessError), after which the call can be retried. A change that is out of order is
     /// reported as a bad record.
     pub fn add(&mut self, store: &mut impl Writer, record: &EtcdRecord<'_>) -> Outcome<()> {
+        // The store is new, so no member needs to roll back to a release that cannot read it.
+        store.allow_format(COMMAND_FORMAT);
         let mut events = Events::new();
         events.set_enabled(false);
         let mut change = Change {

@@ -23,7 +23,6 @@
 //! The row of an existing key with a slot ends after the slot. The remaining fields are stored in that slot, with their own flags
 //! byte. See [`super::key_metadata`] for slots and [`super::spine`] for version trees.
 
-use super::VALUE_INLINE_LIMIT;
 use super::revision::Revision;
 use super::spine::{OlderTrees, VersionTree};
 use crate::rows::{RowReader, put_varint};
@@ -82,6 +81,11 @@ pub(crate) fn without_slot(row: &[u8]) -> Cow<'_, [u8]> {
         }
         _ => Cow::Borrowed(row),
     }
+}
+
+/// Adds the value to the valid row of an existing key, which must not have it yet.
+pub(crate) fn with_value(row: &[u8], value: &[u8]) -> Vec<u8> {
+    [&[row[0] | VALUE_IN_ROW], &row[1..], value].concat()
 }
 
 impl<'a> KeyRow<'a> {
@@ -174,6 +178,8 @@ pub(crate) struct LiveFields<'a> {
     pub(crate) version: i64,
     pub(crate) lease: i64,
     pub(crate) value: StoredValue<'a>,
+    /// The length up to which the row holds a copy of the value.
+    pub(crate) inline_limit: usize,
 }
 
 impl NewKeyRow<'_> {
@@ -182,7 +188,8 @@ impl NewKeyRow<'_> {
         let lease = self.pair.map_or(0, |pair| pair.lease);
         let value = self.pair.map(|pair| pair.value);
         let inline_value = value.and_then(|value| value.uncompressed());
-        let inline_value = inline_value.filter(|value| value.len() <= VALUE_INLINE_LIMIT);
+        let inline_limit = self.pair.map_or(0, |pair| pair.inline_limit);
+        let inline_value = inline_value.filter(|value| value.len() <= inline_limit);
         let has_spine = self.rank > 1 || !self.older.is_empty();
         into.push(
             flag(self.pair.is_none(), DELETED)

@@ -79,7 +79,7 @@ pub use crate::deprecated::mvcc::{
 pub(crate) use compact::DeadRowLookup;
 pub(crate) use digest::Mixer;
 pub(crate) use history::{ReadPoint, Version, common_key_row};
-pub(crate) use pieces::{append_whole, is_piece, whole_blob};
+pub(crate) use pieces::{append_whole, is_piece, whole_blob, whole_row};
 pub(crate) use prefetch::with_blob_prefetch;
 pub(crate) use response::ResponseBudget;
 pub(crate) use txn::{FlatOperation, TxnProgress};
@@ -89,6 +89,10 @@ pub(crate) use write::{BatchedDelete, Change, NewValue, Scratch, Tombstones, val
 /// Values up to this size are also stored in the key's row, so that reading them takes one lookup. At about this size, storing the
 /// copy is estimated to cost as much as the cache misses of a second lookup.
 pub const VALUE_INLINE_LIMIT: usize = 64;
+
+/// With the dense layout, only values up to this length are also stored in the key's row. A second copy of a longer value would make
+/// a store of short keys up to half as large again as etcd's.
+const DENSE_VALUE_INLINE_LIMIT: usize = 8;
 
 /// Keys longer than this are stored in the blob of a revision's row instead of its inline part.
 const KEY_INLINE_LIMIT: usize = 1024;

@@ -3,14 +3,14 @@
 //! The first piece is the blob of the change's row in `revisions`. Each further piece is the blob of a following row, whose key is
 //! the revision's key plus one byte that counts from 1. Changes are only ever appended, so pieces can be sized to fill the last
 //! leaf exactly. The whole pages of a long value go to overflow pages. If the user key is so long that it is stored in the blob,
-//! the value is not split.
+//! the dense layout splits key and value together, whether or not the value is packed. Other layouts do not split such a blob.
 //!
 //! The piece boundaries depend on the member's page layout, so hashes and snapshots use only whole values. A change is removed
 //! before its pieces, so a reader finds either a whole value or no change. Scans skip pieces.
 
 use super::revision::Revision;
 use super::revision_row::RevisionRow;
-use crate::btree::{Cursor, Entry, Record, TreeEnd, TreeId, View};
+use crate::btree::{Cursor, Entry, RECORD_INLINE_LIMIT, Record, TreeEnd, TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::{Writer, bad_record};
 use std::borrow::Cow;
@@ -49,19 +49,41 @@ pub(super) fn next_change<'v>(cursor: &mut Cursor<'v>) -> Outcome<Option<Entry<'
     }
 }
 
-/// Appends the row of a change with a packed value. `blob` is that value, preceded by the user key if the key is long. The call can
-/// be retried after a page fault or lack of space.
-pub(super) fn append_packed<W: Writer>(
+/// Appends the row of a change. `blob` is its value, preceded by the user key if the key is long. The call can be retried after a
+/// page fault or lack of space.
+#[inline]
+pub(super) fn append_change<W: Writer>(
+    store: &mut W,
+    revision: Revision,
+    (row, is_counted): (&[u8], bool),
+    blob: Option<&[u8]>,
+) -> Outcome<()> {
+    let (is_packed, has_long_key) = (
+        RevisionRow::is_packed(row),
+        RevisionRow::has_key_in_blob(row),
+    );
+    if is_packed {
+        store.note_packed_value();
+    }
+    match blob {
+        Some(blob) if has_long_key && store.has_dense_layout() => {
+            let row = RevisionRow::as_split(row, blob.len());
+            append_pieces(store, revision, (&row, is_counted), blob)
+        }
+        Some(blob) if is_packed && !has_long_key => {
+            append_pieces(store, revision, (row, is_counted), blob)
+        }
+        _ => store.insert(TreeId::Revisions, &revision.key(), row, blob, is_counted),
+    }
+}
+
+fn append_pieces<W: Writer>(
     store: &mut W,
     revision: Revision,
     (row, is_counted): (&[u8], bool),
     blob: &[u8],
 ) -> Outcome<()> {
-    store.note_packed_value();
     let key = revision.key();
-    if RevisionRow::has_key_in_blob(row) {
-        return store.insert(TreeId::Revisions, &key, row, Some(blob), is_counted);
-    }
     let (mut end, was_begun) = TreeEnd::of_revisions(store, &key)?;
     if was_begun {
         // The interrupted attempt may have split the value differently.
@@ -89,9 +111,10 @@ pub(crate) fn append_whole<W: Writer>(
     (row, is_counted): (&[u8], bool),
     blob: Option<&[u8]>,
 ) -> Outcome<()> {
-    match (Revision::from_key(key), blob) {
-        (Some(revision), Some(blob)) if RevisionRow::is_packed(row) => {
-            append_packed(store, revision, (row, is_counted), blob)
+    match Revision::from_key(key) {
+        // Marking the row as split makes it longer, and a corrupt row may have no space for that.
+        Some(revision) if row.len() <= RECORD_INLINE_LIMIT - size_of::<u32>() => {
+            append_change(store, revision, (row, is_counted), blob)
         }
         _ => store.insert(TreeId::Revisions, key, row, blob, is_counted),
     }
@@ -101,7 +124,7 @@ pub(crate) fn append_whole<W: Writer>(
 pub(super) fn remove_change<W: Writer>(store: &mut W, revision: Revision) -> Outcome<()> {
     let key = revision.key();
     store.remove(TreeId::Revisions, &key)?;
-    while store.has_packed_values() {
+    while store.has_packed_values() || store.has_dense_layout() {
         let Some(next) = store.cursor(TreeId::Revisions).seek(&key)? else {
             break;
         };
@@ -139,6 +162,18 @@ pub(super) fn join<'v, V: View>(
     bad_record(TreeId::Revisions, &revision.key(), what)
 }
 
+/// The inline part of a record of `revisions`, as it belongs to the [`whole_blob`].
+pub(crate) fn whole_row<'v>(key: &[u8], record: Record<'v>) -> Cow<'v, [u8]> {
+    let row = record.inline();
+    if RevisionRow::has_key_in_blob(row)
+        && let Some(revision) = Revision::from_key(key)
+        && RevisionRow::decode(revision, row).is_some()
+    {
+        return RevisionRow::as_whole(row);
+    }
+    row.into()
+}
+
 /// The blob of a record of `revisions`, joined with its pieces.
 pub(crate) fn whole_blob<'v, V: View>(
     view: &'v V,
@@ -148,12 +183,12 @@ pub(crate) fn whole_blob<'v, V: View>(
     let Some(blob) = record.blob()? else {
         return Ok(None);
     };
-    if RevisionRow::is_packed(record.inline())
+    if RevisionRow::may_have_pieces(record.inline())
         && let Some(revision) = Revision::from_key(key)
         && let Some(change) = RevisionRow::decode(revision, record.inline())
-        && let (Some(_), Some(packed)) = (change.key, change.packed)
+        && let Some(length) = change.joined_length()
     {
-        return join(view, revision, blob, packed.stored).map(Some);
+        return join(view, revision, blob, length).map(Some);
     }
     Ok(Some(Cow::Borrowed(blob)))
 }

@@ -8,7 +8,7 @@
 //! offset  field
 //! 0       flags: the kind in the two low bits (1 create, 2 put, 3 delete), 4 attached to a lease,
 //!         8 there is a previous change of the key, 16 there is a jump pointer,
-//!         32 the user key is at the start of the blob, 64 the value is packed
+//!         32 the user key is at the start of the blob, 64 the value is packed, 128 the blob is split
 //! 1       length of the user key (varint)
 //! ..      the user key                                          unless flag 32
 //! ..      main revision minus create revision (varint)          only for kind put
@@ -19,9 +19,11 @@
 //! ..      jump pointer, in the same encoding                    only with flag 16
 //! ..      length of the value, length of its packed form (varints)
 //!                                                               only with flag 64
+//! ..      length of the whole blob (4 bytes little-endian)      only with flag 128, which requires flag 32
 //! ```
 //!
-//! A packed value ([`crate::value`]) may continue in further rows ([`super::pieces`]).
+//! A packed value ([`crate::value`]) and a split blob may continue in further rows ([`super::pieces`]). Flag 128 and its field are
+//! local to a member: hashes and snapshots omit them.
 //!
 //! The previous change may be missing if it was compacted. A missing change after the compacted revision means corruption.
 
@@ -29,6 +31,7 @@ use super::KEY_INLINE_LIMIT;
 use super::revision::Revision;
 use crate::rows::{RowReader, put_varint, varint_length};
 use crate::value::StoredValue;
+use std::borrow::Cow;
 
 const KIND: u8 = 3;
 const LEASED: u8 = 4;
@@ -36,7 +39,7 @@ const HAS_PREVIOUS: u8 = 8;
 const HAS_JUMP: u8 = 16;
 const KEY_IN_BLOB: u8 = 32;
 const PACKED: u8 = 64;
-const KNOWN_FLAGS: u8 = KIND | LEASED | HAS_PREVIOUS | HAS_JUMP | KEY_IN_BLOB | PACKED;
+const SPLIT: u8 = 128;
 
 /// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +75,8 @@ pub(crate) struct RevisionRow<'a> {
     pub(crate) previous: Option<Revision>,
     pub(crate) jump: Option<Revision>,
     pub(crate) packed: Option<PackedLengths>,
+    /// The length of the whole blob, if it starts with the key and may continue in further rows.
+    pub(crate) split_length: Option<usize>,
 }
 
 impl<'a> RevisionRow<'a> {
@@ -85,7 +90,34 @@ impl<'a> RevisionRow<'a> {
         row.first().is_some_and(|flags| flags & KEY_IN_BLOB != 0)
     }
 
-    /// Converts a row with a packed value of these lengths into the equivalent row for a plain value.
+    /// Whether the row's blob may continue in further rows. Reads only the flags byte.
+    pub(crate) fn may_have_pieces(row: &[u8]) -> bool {
+        row.first()
+            .is_some_and(|flags| flags & (PACKED | SPLIT) != 0)
+    }
+
+    /// Marks a row whose key is in its blob as split. The blob has `length` bytes.
+    pub(crate) fn as_split(row: &[u8], length: usize) -> Vec<u8> {
+        [&[row[0] | SPLIT], &row[1..], &(length as u32).to_le_bytes()].concat()
+    }
+
+    /// Undoes [`Self::as_split`]. Any other row is returned unchanged.
+    pub(crate) fn as_whole(row: &[u8]) -> Cow<'_, [u8]> {
+        match row {
+            [flags, rest @ .., _, _, _, _] if flags & SPLIT != 0 => {
+                [&[flags & !SPLIT], rest].concat().into()
+            }
+            _ => row.into(),
+        }
+    }
+
+    /// The length of the row's blob and its pieces, if it may have pieces.
+    pub(crate) fn joined_length(&self) -> Option<usize> {
+        let packed = self.packed.filter(|_| self.key.is_some());
+        self.split_length.or(packed.map(|packed| packed.stored))
+    }
+
+    /// Converts a row that is not split, with a packed value of these lengths into the equivalent row for a plain value.
     pub(crate) fn as_plain(row: &[u8], packed: PackedLengths) -> Vec<u8> {
         let lengths = varint_length(packed.value as u64) + varint_length(packed.stored as u64);
         let mut plain = row[..row.len() - lengths].to_vec();
@@ -104,9 +136,6 @@ impl<'a> RevisionRow<'a> {
     pub(crate) fn decode(revision: Revision, row: &'a [u8]) -> Option<Self> {
         let mut reader = RowReader::new(row);
         let flags = reader.byte()?;
-        if flags & !KNOWN_FLAGS != 0 {
-            return None;
-        }
         let kind = match flags & KIND {
             1 => ChangeKind::Create,
             2 => ChangeKind::Put,
@@ -147,6 +176,11 @@ impl<'a> RevisionRow<'a> {
                 stored: reader.length()?,
             }),
         };
+        let split_length = match flags & SPLIT {
+            0 => None,
+            _ if key.is_some() => return None,
+            _ => Some(u32::from_le_bytes(reader.take(4)?.try_into().ok()?) as usize),
+        };
         let descending = previous.is_none_or(|previous| previous < revision)
             && jump.is_none_or(|jump| jump < revision);
         (reader.is_empty() && descending).then_some(Self {
@@ -159,6 +193,7 @@ impl<'a> RevisionRow<'a> {
             previous,
             jump,
             packed,
+            split_length,
         })
     }
 }

@@ -60,6 +60,7 @@ fn key_rows_round_trip() {
                 version: 300,
                 lease,
                 value: StoredValue::Plain(value),
+                inline_limit: super::VALUE_INLINE_LIMIT,
             };
             let new = NewKeyRow {
                 modified: Revision::new(1000, sub),

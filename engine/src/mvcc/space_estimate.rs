@@ -10,11 +10,14 @@
 //! with prefix compression, per key             the common prefix that its leaf stored once, and the row's growth again
 //! ```
 //!
-//! The estimate is too low for keys longer than 1 KiB. The estimate for a transaction is that of its more expensive branch.
+//! The estimate may be too low for keys that are in overflow pages, and for long common prefixes in leaves that are not in memory.
+//! The estimate for a transaction is that of its more expensive branch.
 
 use super::VALUE_INLINE_LIMIT;
 use super::history::stored_key_row;
-use crate::btree::{KEY_INLINE_LIMIT, KEY_PREFIX_LIMIT, Store, TreeId, View, blob_pages};
+use crate::btree::{
+    KEY_INLINE_LIMIT, KEY_PREFIX_LIMIT, Store, TreeId, View, blob_pages, omitted_key_bytes,
+};
 use crate::command::{
     AuthCommand, Body, Command, DeleteRange, Interval, Operation, Put, Txn, visit_lengths,
 };
@@ -348,7 +351,9 @@ impl SpaceEstimate {
             let attached =
                 view.count_leaves(TreeId::LeaseKeys, &[], None, keys.min(MAX_COUNTED_LEAVES))?;
             self.add_deleted(keys, leaves, leaves, attached.min(keys));
-            if view.has_key_prefixes() {
+            if view.has_dense_layout() {
+                self.add_omitted(view, TreeId::Keys, (from, to), keys)?;
+            } else if view.has_key_prefixes() {
                 self.bytes += keys * (KEY_PREFIX_LIMIT as u64 + TOMBSTONE_EXTRA_BYTES);
             }
         }
@@ -368,11 +373,27 @@ impl SpaceEstimate {
             let leaves =
                 view.count_leaves(TreeId::Keys, &[], None, keys.min(MAX_COUNTED_LEAVES))?;
             self.add_deleted(keys, leaves.min(keys), attached, attached);
-            if view.has_key_prefixes() {
+            if view.has_dense_layout() {
+                self.add_omitted(view, TreeId::LeaseKeys, (&from, to), keys)?;
+            } else if view.has_key_prefixes() {
                 // With prefix compression, a tombstone may be several times longer than the row. `lease_keys` stores whole keys.
                 self.bytes += keys * TOMBSTONE_EXTRA_BYTES;
             }
         }
+        Ok(())
+    }
+
+    /// Adds what the tombstones of `keys` keys need beyond their prefix-compressed rows in this range of `tree`.
+    fn add_omitted(
+        &mut self,
+        view: &impl View,
+        tree: TreeId,
+        range: (&[u8], Option<&[u8]>),
+        keys: u64,
+    ) -> Outcome<()> {
+        let omitted = omitted_key_bytes(view, tree, range, keys, MAX_COUNTED_LEAVES)?;
+        // An eighth more, because rows of up to 1 KiB do not fill their leaves completely.
+        self.bytes += omitted + omitted / 8 + keys * TOMBSTONE_EXTRA_BYTES;
         Ok(())
     }
 
@@ -516,20 +537,23 @@ mod tests {
 
     #[test]
     fn deletions_stay_within_the_estimate() {
-        for (length, value) in [(8, 0), (8, 60), (64, 8), (64, 300), (900, 5)] {
+        for (length, value) in [(8, 0), (8, 60), (64, 8), (64, 300), (900, 5), (2100, 5)] {
             // Keys usually arrive in random order. Sorted keys fill their pages and share longer prefixes.
-            for (is_large_store, has_packed_values, step) in [
-                (false, false, 0x9e37_79b9),
-                (false, true, 0x9e37_79b9),
-                (false, true, 1),
-                (true, false, 0x9e37_79b9),
-                (true, false, 1),
-                (true, true, 0x9e37_79b9),
+            for (is_large_store, format, step) in [
+                (false, 1, 0x9e37_79b9),
+                (false, 5, 0x9e37_79b9),
+                (false, 5, 1),
+                (false, 6, 0x9e37_79b9),
+                (false, 6, 1),
+                (true, 1, 0x9e37_79b9),
+                (true, 1, 1),
+                (true, 6, 0x9e37_79b9),
             ] {
-                let mut member = Member::new();
-                if has_packed_values {
-                    member.store.note_packed_value();
+                if length > KEY_INLINE_LIMIT && format < 6 {
+                    continue;
                 }
+                let mut member = Member::new();
+                member.store.allow_format(format);
                 member.apply(&Body::LeaseGrant(LeaseGrant { id: 7, ttl: 100 }));
                 let scattered = (0..3000_u32).map(|index| index.wrapping_mul(step));
                 let keys: Vec<_> = scattered
@@ -556,10 +580,7 @@ mod tests {
                     assert!(matches!(done, Ok(Step::Done(()))));
                     member.store.publish();
                 }
-                let what = format!(
-                    "{length} {} {is_large_store} {has_packed_values} {step}",
-                    value.len()
-                );
+                let what = format!("{length} {} {is_large_store} {format} {step}", value.len());
                 let revoke = LeaseRevoke {
                     id: 7,
                     expired_in_term: 0,

@@ -182,7 +182,7 @@ impl<'r> WatchScan<'r> {
         observer: &mut dyn Observer,
     ) -> Outcome<()> {
         let change = decode_revision_row(revision, record)?;
-        let key = changed_key(revision, record, &change)?;
+        let key = &*changed_key(view, revision, record, &change)?;
         if !self.interval.contains(key) || !observer.wants(key) {
             return Ok(());
         }

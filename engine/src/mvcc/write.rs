@@ -17,10 +17,11 @@ use super::key_metadata;
 use super::key_row::{KeyRow, LiveFields, NewKeyRow, encode_slot};
 use super::key_value::KeyValue;
 use super::key_values::KeyValues;
-use super::pieces::append_packed;
+use super::pieces::append_change;
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, NewRevisionRow};
 use super::spine::{self, PushResult};
+use super::{DENSE_VALUE_INLINE_LIMIT, VALUE_INLINE_LIMIT};
 use crate::btree::{TreeId, View};
 use crate::command::Put;
 use crate::lease::{lease_key, load_lease};
@@ -211,6 +212,11 @@ impl<W: Writer> Change<'_, W> {
             version: change.version,
             lease: change.lease,
             value,
+            inline_limit: if self.store.has_dense_layout() {
+                DENSE_VALUE_INLINE_LIMIT
+            } else {
+                VALUE_INLINE_LIMIT
+            },
         };
         self.write_key(change.revision, change.key, lookup, Some(live_fields))?;
         let pair = KeyValue {
@@ -252,7 +258,8 @@ impl<W: Writer> Change<'_, W> {
             previous: Some(before.modified),
             jump: lookup.pushed.jump,
         };
-        if let Some(BatchedDelete { tombstones, .. }) = batched {
+        // The change of a long key may be split into pieces, which a batch cannot do.
+        if let Some(BatchedDelete { tombstones, .. }) = batched.filter(|_| !change.key_in_blob()) {
             self.detach(before.lease, key)?;
             tombstones.push(&change, &lookup, &self.scratch.spine);
         } else {
@@ -370,13 +377,8 @@ impl<W: Writer> Change<'_, W> {
         };
         // An update is left out of the tree's subtree counts, so that counting the keys at an old revision can skip it.
         let is_counted = change.kind != ChangeKind::Put;
-        if let StoredValue::Packed(_) = value {
-            return append_packed(self.store, change.revision, (row, is_counted), blob);
-        }
         let blob = (!blob.is_empty()).then_some(blob);
-        let key = change.revision.key();
-        self.store
-            .insert(TreeId::Revisions, &key, row, blob, is_counted)
+        append_change(self.store, change.revision, (row, is_counted), blob)
     }
 
     fn write_key(

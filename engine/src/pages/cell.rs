@@ -37,13 +37,14 @@ pub(crate) const BLOB_RUN: u8 = 4;
 
 /// Bytes available for slots and cells in a page.
 pub(crate) const CAPACITY: usize = PAGE_BYTES - HEADER_BYTES;
-/// Maximum cell size. Two such cells and their slots fit in one page, so a split never needs more than two pages.
+/// Maximum size of a cell that holds its blob. Two such cells and their slots fit in one page.
 pub(crate) const CELL_LIMIT: usize = CAPACITY / 2 - SLOT_BYTES;
 
 /// Bytes of a long key that are stored in the page, counting the page's key prefix.
 pub(crate) const LONG_KEY_STORED_BYTES: usize = 256;
 /// The maximum sum of a page's key prefix length and head offset. A slot holds four key bytes (its head) from that position. The
-/// limit keeps them within the stored part of every key, so that heads sort like the whole keys.
+/// limit keeps them within the stored part of every key, so that heads sort like the whole keys. Only a leaf in which no key has a
+/// run may have a longer key prefix, and its head offset is then 0.
 pub(crate) const PREFIX_LIMIT: usize = LONG_KEY_STORED_BYTES - 4;
 
 const AMOUNT_LIMIT: u64 = 1 << 48;

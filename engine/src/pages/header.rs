@@ -13,8 +13,8 @@
 //!  24  u16  start of the cell area, which extends to the key prefix
 //!  26  u16  unused bytes within the cell area
 //!  28  u8   head offset: bytes that all keys share after the key prefix
-//!  29  u8   length of the key prefix (leaves only; see the module `key_prefix`)
-//!  30  u16  live records (leaves only)
+//!  29  u8   length of the key prefix, low 8 bits (leaves only; see the module `key_prefix`)
+//!  30  u16  low 11 bits: live records; high 5 bits: the high bits of the key prefix length (leaves only)
 //!  32       slots, free space, cells, key prefix
 //! ```
 //!
@@ -106,12 +106,12 @@ field!(
     head_offset, set_head_offset, u8, 28
 );
 field!(
-    /// Length of a leaf's key prefix.
-    key_prefix, set_key_prefix, u8, 29
+    /// The low bits of the length of a leaf's key prefix.
+    key_prefix_low, set_key_prefix_low, u8, 29
 );
 field!(
-    /// Number of live records in a leaf.
-    live, set_live, u16, 30
+    /// The number of live records in a leaf, and the high bits of the length of its key prefix.
+    live_and_prefix, set_live_and_prefix, u16, 30
 );
 field!(
     /// Length of a run's contents.
@@ -129,6 +129,28 @@ field!(
     /// Whether a run's hint is the whole key of its owner.
     run_hint_whole, set_run_hint_whole, u8, 30
 );
+
+/// The width of the count of live records.
+const LIVE_BITS: u32 = 11;
+const LIVE_MASK: u16 = (1 << LIVE_BITS) - 1;
+
+/// Length of a leaf's key prefix. It is less than the page size.
+#[inline]
+pub(crate) fn key_prefix(page: &PageBytes) -> u16 {
+    live_and_prefix(page) >> LIVE_BITS << 8 | u16::from(key_prefix_low(page))
+}
+
+/// Number of live records in a leaf.
+#[inline]
+pub(crate) fn live(page: &PageBytes) -> u16 {
+    live_and_prefix(page) & LIVE_MASK
+}
+
+#[inline]
+pub(crate) fn set_key_prefix_and_live(page: &mut [u8], key_prefix: u16, live: u16) {
+    set_key_prefix_low(page, key_prefix as u8);
+    set_live_and_prefix(page, key_prefix >> 8 << LIVE_BITS | live);
+}
 
 /// The page's own number.
 pub(crate) fn number(page: &PageBytes) -> PageNumber {

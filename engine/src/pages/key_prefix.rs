@@ -4,47 +4,51 @@
 //! are taken from the suffixes, so after comparing the prefix a search proceeds as in an uncompressed page. Inner pages have no
 //! prefix. The prefix is computed only when a page is rebuilt, so it may be shorter than the longest common one.
 
-use super::cell::{LEAF_KEY, LeafCell, SLOT_BYTES};
+use super::cell::{LEAF_KEY, LONG_KEY, LeafCell, SLOT_BYTES};
+use std::borrow::Cow;
 
-/// Maximum prefix length: one cache line. It also bounds how much a cell grows when it is written with its whole key.
+/// The maximum prefix length without the dense layout: one cache line.
 pub(crate) const KEY_PREFIX_LIMIT: usize = 64;
 
-/// An owned copy of a key prefix.
+/// A key prefix, borrowed in two parts from one of the keys that start with it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct KeyPrefix {
-    bytes: [u8; KEY_PREFIX_LIMIT],
-    length: usize,
+pub(crate) struct KeyPrefix<'a> {
+    parts: [&'a [u8]; 2],
 }
 
-impl KeyPrefix {
-    pub(crate) const NONE: KeyPrefix = KeyPrefix {
-        bytes: [0; KEY_PREFIX_LIMIT],
-        length: 0,
-    };
+impl<'a> KeyPrefix<'a> {
+    pub(crate) const NONE: Self = KeyPrefix { parts: [&[], &[]] };
 
-    /// The longest common prefix of the keys from `first` to `last`. Each key is passed as prefix and suffix.
-    pub(crate) fn common(first: [&[u8]; 2], last: [&[u8]; 2]) -> KeyPrefix {
-        let mut key_prefix = KeyPrefix::NONE;
+    /// The longest common prefix, up to `limit` bytes, of the keys from `first` to `last`. Each key is passed as prefix and suffix.
+    pub(crate) fn common(first: [&'a [u8]; 2], last: [&[u8]; 2], limit: usize) -> Self {
         let both = first.into_iter().flatten().zip(last.into_iter().flatten());
-        for (byte, _) in both.take(KEY_PREFIX_LIMIT).take_while(|(a, b)| a == b) {
-            key_prefix.bytes[key_prefix.length] = *byte;
-            key_prefix.length += 1;
+        let length = both.take(limit).take_while(|(a, b)| a == b).count();
+        let front = length.min(first[0].len());
+        KeyPrefix {
+            parts: [&first[0][..front], &first[1][..length - front]],
         }
-        key_prefix
+    }
+
+    pub(crate) fn length(&self) -> usize {
+        self.parts[0].len() + self.parts[1].len()
     }
 
     /// Whether `key`, passed as prefix and suffix, starts with this prefix.
     pub(crate) fn is_prefix_of(&self, key: [&[u8]; 2]) -> bool {
-        key.into_iter().flatten().take(self.length).eq(self.bytes())
+        let start = key.into_iter().flatten().take(self.length());
+        start.eq(self.parts.into_iter().flatten())
     }
 
-    pub(crate) fn bytes(&self) -> &[u8] {
-        &self.bytes[..self.length]
+    pub(crate) fn bytes(&self) -> Cow<'a, [u8]> {
+        match self.parts {
+            [only, []] | [[], only] => only.into(),
+            parts => parts.concat().into(),
+        }
     }
 
     /// The bytes used by a leaf with this prefix and `count` cells. `whole` is their uncompressed size, including slots.
     pub(crate) fn leaf_bytes(&self, count: usize, whole: usize) -> usize {
-        whole + self.length - count * self.length
+        whole + self.length() - count * self.length()
     }
 }
 
@@ -71,6 +75,13 @@ impl<'a> MovedCell<'a> {
     pub(crate) fn key(&self) -> [&'a [u8]; 2] {
         let rest = LeafCell::parse(self.bytes).map(|cell| cell.key.stored);
         [self.key_prefix, rest.unwrap_or_default()]
+    }
+
+    /// Whether the cell holds only the start of its key, and the whole key is in a run.
+    pub(crate) fn has_key_run(&self) -> bool {
+        self.bytes
+            .first()
+            .is_some_and(|flags| flags & LONG_KEY != 0)
     }
 
     /// The size of the cell and its slot in a page whose prefix is `key_prefix` bytes long.

@@ -6,7 +6,7 @@
 //!    40  u32  format version
 //!    44  u32  page size
 //!    48  u64  features that a reader must understand: bit 0, the tree `dead` or `facts` is not empty; bit 1, leaves may
-//!               have a common key prefix; bit 2, values may be packed
+//!               have a common key prefix; bit 2, values may be packed; bit 3, the dense layout may be used
 //!    56  u32  cipher; 0: none
 //!    60  u32  zero
 //!    64  2 u64  identity: cluster ID and member ID
@@ -43,7 +43,9 @@ const LATER_TREES: u64 = 1;
 const KEY_PREFIXES: u64 = 2;
 /// Feature bit: values may be compressed and split into pieces.
 const PACKED_VALUES: u64 = 4;
-const KNOWN_FEATURES: u64 = LATER_TREES | KEY_PREFIXES | PACKED_VALUES;
+/// Feature bit: key prefixes may exceed 64 bytes, leaves may hold keys above 1 KiB, and changes of such keys may be split into pieces.
+const DENSE_LAYOUT: u64 = 8;
+const KNOWN_FEATURES: u64 = LATER_TREES | KEY_PREFIXES | PACKED_VALUES | DENSE_LAYOUT;
 const _: () = assert!(TreeId::COUNT == 9, "a new tree needs a new feature bit");
 /// Maximum tree roots in a meta page.
 pub(crate) const ROOT_LIMIT: usize = 16;
@@ -133,6 +135,8 @@ pub(crate) struct Meta {
     pub(crate) has_key_prefixes: bool,
     /// Values may be packed (see [`crate::value`]).
     pub(crate) has_packed_values: bool,
+    /// See [`DENSE_LAYOUT`].
+    pub(crate) has_dense_layout: bool,
     pub(crate) directories: Vec<Option<MapLocation>>,
 }
 
@@ -197,7 +201,8 @@ impl Meta {
         let feature = |is_used, bit| if is_used { bit } else { 0 };
         let features = feature(has_later_trees, LATER_TREES)
             | feature(self.has_key_prefixes, KEY_PREFIXES)
-            | feature(self.has_packed_values, PACKED_VALUES);
+            | feature(self.has_packed_values, PACKED_VALUES)
+            | feature(self.has_dense_layout, DENSE_LAYOUT);
         put(AT_FEATURES, &features.to_le_bytes());
         put(AT_IDENTITY, &self.summary.identity[0].to_le_bytes());
         put(AT_IDENTITY + 8, &self.summary.identity[1].to_le_bytes());
@@ -263,6 +268,7 @@ impl Meta {
             roots: decode_roots(page)?,
             has_key_prefixes: features & KEY_PREFIXES != 0,
             has_packed_values: features & PACKED_VALUES != 0,
+            has_dense_layout: features & DENSE_LAYOUT != 0,
             directories: decode_directories(page)?,
         })
     }
@@ -330,7 +336,7 @@ mod tests {
         meta
     }
 
-    /// The first release rejects any feature bit; the second accepts bits 0 and 1.
+    /// The first release rejects any feature bit; the second accepts bits 0 and 1, and the third bits 0 to 2.
     #[test]
     fn feature_bits_make_older_releases_reject_the_file() {
         let features = |meta: &Meta| u64_at(&encoded(meta), AT_FEATURES);
@@ -346,6 +352,12 @@ mod tests {
         };
         assert_eq!(features(&packed), 4);
         assert_eq!(Meta::decode(0, &encoded(&packed)), Ok(packed));
+        let dense = Meta {
+            has_dense_layout: true,
+            ..Meta::default()
+        };
+        assert_eq!(features(&dense), 8);
+        assert_eq!(Meta::decode(0, &encoded(&dense)), Ok(dense));
     }
 
     #[test]

@@ -205,6 +205,11 @@ impl<'a> Node<'a> {
         usize::from(self.level() > 0)
     }
 
+    /// Whether any key is stored in a run.
+    pub(crate) fn has_key_runs(&self) -> bool {
+        (0..self.count()).any(|index| self.short_key(index).is_none())
+    }
+
     /// Bytes used by cells, slots and the key prefix.
     pub(crate) fn used_bytes(&self) -> usize {
         let cells = usize::from(header::cells_start(self.page));

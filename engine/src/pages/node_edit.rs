@@ -49,7 +49,12 @@ impl<'a> NodeEdit<'a> {
         header::set_cells_start(self.page.header(), end as u16);
         header::set_garbage(self.page.header(), 0);
         header::set_head_offset(self.page.header(), 0);
-        header::set_live(self.page.header(), 0);
+        self.set_live(0);
+    }
+
+    fn set_live(&mut self, live: u16) {
+        let key_prefix = header::key_prefix(&self.page);
+        header::set_key_prefix_and_live(self.page.header(), key_prefix, live);
     }
 
     /// A read-only view of the page.
@@ -84,7 +89,7 @@ impl<'a> NodeEdit<'a> {
 
     fn add_live(&mut self, before: bool, after: bool) {
         let live = header::live(&self.page) - u16::from(before) + u16::from(after);
-        header::set_live(self.page.header(), live);
+        self.set_live(live);
     }
 
     /// Ensures that the gap between slots and cells fits a cell of `length` bytes and its slot, compacting the page if needed.
@@ -179,7 +184,7 @@ impl<'a> NodeEdit<'a> {
                 .zip(high.stored)
                 .take_while(|(a, b)| a == b)
                 .count();
-            prefix = same.min(PREFIX_LIMIT - node.key_prefix().len());
+            prefix = same.min(PREFIX_LIMIT.saturating_sub(node.key_prefix().len()));
         }
         header::set_head_offset(self.page.header(), prefix as u8);
         for index in 0..count {
@@ -264,7 +269,7 @@ impl<'a> NodeEdit<'a> {
         key_prefix: &[u8],
         cells: impl Iterator<Item = MovedCell<'c>>,
     ) {
-        header::set_key_prefix(self.page.header(), key_prefix.len() as u8);
+        header::set_key_prefix_and_live(self.page.header(), key_prefix.len() as u16, 0);
         self.page
             .bytes(PAGE_BYTES - key_prefix.len()..PAGE_BYTES)
             .copy_from_slice(key_prefix);
@@ -283,7 +288,7 @@ impl<'a> NodeEdit<'a> {
             live_cells += u16::from(cell.live);
         }
         header::set_cells_start(self.page.header(), start as u16);
-        header::set_live(self.page.header(), live_cells);
+        self.set_live(live_cells);
         let gap = Self::slot_at(self.count())..usize::from(header::cells_start(&self.page));
         self.page.bytes(gap).fill(0);
         self.refresh_heads();

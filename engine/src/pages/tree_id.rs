@@ -44,6 +44,9 @@ impl TreeId {
         TreeId::Facts,
     ];
 
+    /// The trees that are ordered by user key.
+    pub(crate) const KEY_INDEXES: [TreeId; 2] = [TreeId::Keys, TreeId::LeaseKeys];
+
     /// The tree with this ID.
     #[must_use]
     pub fn from_number(number: u8) -> Option<TreeId> {

@@ -3,7 +3,6 @@
 use super::cell::{CAPACITY, CellKey, LONG_KEY_STORED_BYTES, PREFIX_LIMIT, SLOT_BYTES};
 use super::header::{self, HEADER_BYTES};
 use super::identity::{PAGE_BYTES, PageBytes};
-use super::key_prefix::KEY_PREFIX_LIMIT;
 use super::node::{Node, head_of};
 
 /// Checks the invariants that [`NodeEdit`](super::node_edit::NodeEdit) relies on, and the order of the stored parts of the keys.
@@ -18,8 +17,8 @@ pub(crate) fn validate_tree_page(page: &PageBytes) -> Result<(), &'static str> {
         return Err("cells and slots overlap");
     }
     let key_prefix = node.key_prefix().len();
-    if key_prefix > KEY_PREFIX_LIMIT || (key_prefix > 0 && node.level() > 0) {
-        return Err("the key prefix is too long");
+    if key_prefix > 0 && node.level() > 0 {
+        return Err("an inner page has a key prefix");
     }
     let mut bytes = key_prefix;
     for index in 0..node.count() {
@@ -54,13 +53,16 @@ fn check_cell(node: &Node<'_>, index: usize, start: usize) -> Result<usize, &'st
     {
         return Err("a long key has an invalid length");
     }
+    if key.run.is_some() && key_prefix > PREFIX_LIMIT {
+        return Err("the key prefix is too long");
+    }
     Ok(slot.length())
 }
 
 fn check_order(node: &Node<'_>) -> Result<(), &'static str> {
     let (first, prefix) = (node.first_key(), node.head_offset());
     let key_prefix = node.key_prefix().len();
-    if key_prefix + prefix > PREFIX_LIMIT {
+    if prefix > PREFIX_LIMIT.saturating_sub(key_prefix) {
         return Err("the common prefix is too long");
     }
     let mut last: Option<CellKey<'_>> = None;

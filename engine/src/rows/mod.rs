@@ -53,6 +53,10 @@ pub trait Writer: View {
 
     /// Sets the page file's feature flag for packed values (see [`crate::value`]), so that earlier releases refuse the file.
     fn note_packed_value(&mut self);
+
+    /// As [`Store::allow_format`].
+    #[doc(hidden)]
+    fn allow_format(&mut self, format: u64);
 }
 
 impl Writer for Store {
@@ -81,5 +85,9 @@ impl Writer for Store {
 
     fn note_packed_value(&mut self) {
         Store::note_packed_value(self);
+    }
+
+    fn allow_format(&mut self, format: u64) {
+        Store::allow_format(self, format);
     }
 }

@@ -146,6 +146,8 @@ pub struct SnapshotBuilder {
     /// The sender's summary, and the index and term of the snapshot's last entry.
     expected: Option<(StreamSummary, (u64, u64))>,
     failure: Option<DiskError>,
+    /// See [`SnapshotBuilder::with_format`].
+    format: u64,
 }
 
 impl SnapshotBuilder {
@@ -168,7 +170,15 @@ impl SnapshotBuilder {
             stream_hasher: StreamHasher::default(),
             expected: None,
             failure: None,
+            format: 0,
         }
+    }
+
+    /// Lets the new file use the layouts of this format from its first record on. See [`Store::allow_format`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_format(self, format: u64) -> Self {
+        Self { format, ..self }
     }
 
     /// The path of the new file.
@@ -353,6 +363,7 @@ impl SnapshotBuilder {
         if let Some(empty_file) = self.empty_file.take() {
             let mut store = Store::of_empty_file(empty_file, source, &self.options.store);
             store.use_reserve(true);
+            store.allow_format(self.format);
             self.store = Some(store);
         }
         self.phase = Phase::Build;

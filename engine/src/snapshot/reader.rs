@@ -4,7 +4,8 @@ use super::record::StreamRecord;
 use super::{StreamHasher, StreamSummary};
 use crate::btree::{TreeId, View};
 use crate::mvcc::{
-    DeadRowLookup, LayoutMigrationTask, common_key_row, is_piece, whole_blob, with_blob_prefetch,
+    DeadRowLookup, LayoutMigrationTask, common_key_row, is_piece, whole_blob, whole_row,
+    with_blob_prefetch,
 };
 use crate::pages::Outcome;
 
@@ -53,6 +54,7 @@ impl SnapshotReader {
                     let start = into.len();
                     let inline = match tree {
                         TreeId::Keys => common_key_row(view, key, record)?,
+                        TreeId::Revisions => whole_row(key, record),
                         _ => record.inline().into(),
                     };
                     let blob = match tree {

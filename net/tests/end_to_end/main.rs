@@ -70,6 +70,8 @@ mod snapshots;
 #[cfg(test)]
 mod sockets;
 #[cfg(test)]
+mod space;
+#[cfg(test)]
 mod surface;
 #[cfg(test)]
 mod traces;

@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use crate::member_files::{MemberFiles, disk, sizes, source, state};
 use reeve_engine::disk::{Disk as _, FileDisk};
+use reeve_engine::members::MemberTable;
 use reeve_engine::pages::{PageAccessError, PageSource};
 use reeve_engine::snapshot::{BuildStatus, BuilderOptions, SnapshotBuilder, SnapshotReader};
 use reeve_import::layout::Layout;
@@ -40,7 +41,14 @@ fn rewrite(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
         sync_bytes: 64 << 20,
         input_bytes: CHUNK_BYTES,
     };
-    let mut builder = SnapshotBuilder::new(path.to_path_buf(), 0, options);
+    let members = opened
+        .store
+        .space()
+        .with_pages(|| MemberTable::load(&opened.store));
+    let members = members.map_err(|error| Failure::at(&files.pages, error))?;
+    let agreed = members.version.map_or(0, |version| version.format);
+    let format = opened.store.format_for_copy(agreed);
+    let mut builder = SnapshotBuilder::new(path.to_path_buf(), 0, options).with_format(format);
     let reader = opened.store.reader();
     let pin = reader.pin();
     let mut stream = SnapshotReader::new();

@@ -147,7 +147,7 @@ impl SupersededScan {
             let change = decode_revision_row(revision, record)?;
             let is_put = change.kind != ChangeKind::Delete;
             let dropped_key = if !is_put && revision.main < target {
-                Some(changed_key(revision, record, &change)?.into())
+                Some(changed_key(view, revision, record, &change)?.into())
             } else {
                 None
             };
@@ -300,8 +300,8 @@ fn bytes_before(view: &impl View, previous: Revision, change: &Change) -> Outcom
 
 /// Approximate bytes of a change's row and of the pieces of its value.
 fn change_bytes(revision: Revision, record: Record<'_>) -> u64 {
-    let row = Some(record.inline()).filter(|row| RevisionRow::is_packed(row));
-    let packed = row.and_then(|row| RevisionRow::decode(revision, row)?.packed);
-    let stored = packed.map_or(0, |packed| packed.stored as u64);
+    let row = Some(record.inline()).filter(|row| RevisionRow::may_have_pieces(row));
+    let joined_length = row.and_then(|row| RevisionRow::decode(revision, row)?.joined_length());
+    let stored = joined_length.unwrap_or(0) as u64;
     row_bytes(record).saturating_add(stored.saturating_sub(record.blob_length().unwrap_or(0)))
 }

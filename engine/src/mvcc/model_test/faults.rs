@@ -55,6 +55,10 @@ impl<V: View> Rooted for FaultyView<'_, V> {
         self.view.has_packed_values()
     }
 
+    fn has_dense_layout(&self) -> bool {
+        self.view.has_dense_layout()
+    }
+
     fn lend(&self, value: Vec<u8>) -> &[u8] {
         self.view.lend(value)
     }
@@ -93,6 +97,10 @@ impl Rooted for FaultyStore<'_> {
 
     fn has_packed_values(&self) -> bool {
         self.store.has_packed_values()
+    }
+
+    fn has_dense_layout(&self) -> bool {
+        self.store.has_dense_layout()
     }
 
     fn lend(&self, value: Vec<u8>) -> &[u8] {
@@ -138,6 +146,10 @@ impl Writer for FaultyStore<'_> {
     fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
         self.faults.maybe_fault()?;
         self.store.pack(tree, key)
+    }
+
+    fn allow_format(&mut self, format: u64) {
+        self.store.allow_format(format);
     }
 
     fn note_packed_value(&mut self) {

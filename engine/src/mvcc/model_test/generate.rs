@@ -30,7 +30,9 @@ impl Generator {
             .map(|_| leak(short_key(&mut random)))
             .collect();
         let values = (0..200).map(|_| leak(value(&mut random))).collect();
-        let lengths = [1000, 1023, 1024, 1025, 1040, 2100, 5000, 9000, 70_000];
+        let lengths = [
+            1000, 1023, 1024, 1025, 1040, 2100, 5000, 6001, 8200, 9000, 70_000,
+        ];
         let mut long_keys: Vec<_> = lengths
             .iter()
             .map(|&length| leak(long(&mut random, length)))

@@ -54,6 +54,8 @@ pub(super) struct Member {
     compaction: CompactTask,
     migration: LayoutMigrationTask,
     pub(super) large_store_keys: u64,
+    /// The index from which the store uses the dense layout.
+    dense_from: u64,
     faults: Faults,
     random: Random,
     conditions: Conditions,
@@ -81,6 +83,7 @@ impl Member {
             compaction: CompactTask::new(),
             migration: LayoutMigrationTask::new(),
             large_store_keys: LARGE_STORE,
+            dense_from: [0, 200, u64::MAX][(seed % 3) as usize],
             faults: Faults::new(seed ^ 1, conditions.faults_one_in),
             random: Random::new(seed),
             conditions,
@@ -154,6 +157,9 @@ impl Member {
 
     fn apply(&mut self, command: &Bytes, response: ResponseMode) -> Response {
         self.events.clear();
+        if self.index >= self.dense_from {
+            self.store.allow_format(crate::btree::DENSE_LAYOUT_FORMAT);
+        }
         let mut task = ApplyTask::new(self.index, 1, command, response).unwrap();
         let (applier, events) = (&mut self.applier, &mut self.events);
         let applied = Self::write(

@@ -24,12 +24,12 @@ pub(crate) struct Tombstones {
 }
 
 impl Tombstones {
-    /// Queues both rows of a delete. `older` holds the key's encoded older version trees.
+    /// Queues both rows of the delete of a key that is stored in its row. `older` holds the key's encoded older version trees.
     pub(super) fn push(&mut self, change: &NewRevisionRow<'_>, lookup: &KeyLookup, older: &[u8]) {
         self.revisions.push(
             &change.revision.key(),
             |row| change.encode(StoredValue::Plain(&[]), row),
-            change.key_in_blob().then_some(change.key),
+            None,
             true,
         );
         let key_row = NewKeyRow {

@@ -401,6 +401,12 @@ impl Pipeline {
         let (Some(task), Some(entry)) = (&mut self.current, self.started.last()) else {
             unreachable!("an entry must be in progress");
         };
+        store.allow_format(
+            self.members
+                .version
+                .as_ref()
+                .map_or(0, |version| version.format),
+        );
         let outcome = match task.step(&mut self.applier, store, &mut limits.budget, events) {
             Ok(Step::Yield) => {
                 self.has_yielded = true;

@@ -1,14 +1,14 @@
 //! Online defragmentation: moves pages towards the start of the page file and truncates its free end.
 //!
-//! It runs in small steps between other work. Compacted history is removed (swept) first, so that it need not be moved. A pass then
-//! moves pages, two checkpoints free their old locations, and the file is truncated. Pages that earlier checkpoints still
+//! It runs in small steps between other work. Compacted history is removed (swept) first, so that it need not be moved, and the key
+//! indexes are repacked. A pass then moves pages, two checkpoints free their old locations, and the file is truncated. Pages that earlier checkpoints still
 //! referenced may have blocked some moves, so further passes can follow. After a crash at any point, the file is as the newest
 //! checkpoint describes it.
 
 use crate::NodeError;
 use crate::node::housekeeping::AwaitedSweep;
 use crate::node::{Node, Turn};
-use reeve_engine::btree::DefragmentTask;
+use reeve_engine::btree::{DefragmentTask, RepackTask};
 use reeve_engine::disk::Disk;
 use reeve_engine::pages::PageAccessError;
 
@@ -25,6 +25,7 @@ enum Stage {
     Idle,
     /// The pass waits for compacted history to be swept.
     Waiting(AwaitedSweep),
+    Repacking(RepackTask),
     Moving(DefragmentTask),
     /// The pass has ended and waits for `left` more checkpoints.
     AwaitingCheckpoints {
@@ -55,7 +56,7 @@ impl Defragmentation {
     /// Bytes that the running pass has moved since the last checkpoint started; 0 if no pass is running.
     pub(crate) fn moved_bytes(&self) -> u64 {
         match self.stage {
-            Stage::Moving(_) => self.moved_bytes,
+            Stage::Repacking(_) | Stage::Moving(_) => self.moved_bytes,
             _ => 0,
         }
     }
@@ -117,17 +118,20 @@ impl<D: Disk> Node<D> {
             Stage::Waiting(sweep)
                 if self.can_run_background_work() && !self.housekeeping.is_under_way(sweep) =>
             {
-                let run_pages = self.defragmentation.run_pages;
-                let task = match run_pages {
-                    0 => DefragmentTask::new(&self.store),
-                    _ => DefragmentTask::after(&mut self.store, run_pages),
-                };
-                self.defragmentation.stage = Stage::Moving(task);
+                if self.defragmentation.passes_left == MAX_PASSES - 1 {
+                    self.store.allow_format(self.agreed_format());
+                    self.defragmentation.stage = Stage::Repacking(RepackTask::default());
+                } else {
+                    self.begin_moving();
+                }
                 turn.work_left = true;
                 Ok(())
             }
-            Stage::Moving(_) if self.can_run_background_work() => {
+            Stage::Repacking(_) | Stage::Moving(_) if self.can_run_background_work() => {
                 match self.pages_to_move(PAGES_PER_TURN, now_ms) {
+                    Some(pages) if matches!(self.defragmentation.stage, Stage::Repacking(_)) => {
+                        self.repack_leaves(pages, turn)
+                    }
                     Some(pages) => self.move_pages(pages, turn),
                     None => {
                         turn.work_later = true;
@@ -164,6 +168,37 @@ impl<D: Disk> Node<D> {
             }
             _ => Ok(()),
         }
+    }
+
+    fn begin_moving(&mut self) {
+        let task = match self.defragmentation.run_pages {
+            0 => DefragmentTask::new(&self.store),
+            run_pages => DefragmentTask::after(&mut self.store, run_pages),
+        };
+        self.defragmentation.stage = Stage::Moving(task);
+    }
+
+    fn repack_leaves(&mut self, leaves: u32, turn: &mut Turn) -> Result<(), NodeError> {
+        let Stage::Repacking(task) = &mut self.defragmentation.stage else {
+            return Ok(());
+        };
+        turn.work_left = true;
+        let before = self.store.dirty_bytes();
+        // On a full disk, the remaining free pages are needed for deletes and compaction.
+        let step = if self.is_disk_full {
+            Ok(true)
+        } else {
+            task.step(&mut self.store, leaves)
+        };
+        self.defragmentation.moved_bytes += self.store.dirty_bytes().saturating_sub(before);
+        self.store.publish();
+        match step {
+            Ok(false) => {}
+            Ok(true) | Err(PageAccessError::NoSpace(_)) => self.begin_moving(),
+            Err(PageAccessError::NeedPages(faults)) => self.wait_in_background(faults, turn),
+            Err(error) => return Err(NodeError::from_page_error(error)),
+        }
+        Ok(())
     }
 
     fn move_pages(&mut self, pages: u32, turn: &mut Turn) -> Result<(), NodeError> {

@@ -12,6 +12,7 @@ mod membership;
 mod sizes;
 mod slow_disks;
 mod snapshots;
+mod space;
 
 use bytes::Bytes;
 use reeve_engine::apply::Applied;
@@ -57,6 +58,7 @@ struct Cluster {
     /// Bytes of WAL growth after which a checkpoint starts.
     checkpoint_log_bytes: u64,
     segment_bytes: u64,
+    large_store_keys: u64,
     now_ms: u64,
     sequence: u64,
     notices: Vec<String>,
@@ -110,7 +112,7 @@ fn options(cluster: &Cluster, id: MemberId, nonce: u64) -> NodeOptions {
             keep_entries: cluster.keep_entries,
             ..CheckpointOptions::default()
         },
-        large_store_keys: 20,
+        large_store_keys: cluster.large_store_keys,
         snapshots: SnapshotOptions {
             part_bytes: 256,
             window_bytes: 1024,
@@ -197,6 +199,7 @@ impl Cluster {
             checkpoint_entries: 1,
             checkpoint_log_bytes: CheckpointOptions::default().log_bytes,
             segment_bytes,
+            large_store_keys: 20,
             now_ms: 0,
             sequence: 0,
             notices: Vec::new(),

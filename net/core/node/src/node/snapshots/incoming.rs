@@ -277,12 +277,16 @@ impl<D: Disk> Node<D> {
             sync_bytes: checkpoints.sync_bytes,
             input_bytes: self.options.snapshots.part_bytes,
         };
+        let format = id
+            .format()
+            .max(self.agreed_format())
+            .min(self.options.format);
         let path = page_files::path_of(self.page_files.path(), point.point);
         self.incoming.receiving = Some(IncomingSnapshot {
             from,
             id,
             term,
-            builder: SnapshotBuilder::new(path, TOKEN_BUILDER, options),
+            builder: SnapshotBuilder::new(path, TOKEN_BUILDER, options).with_format(format),
             point,
             stage: Stage::Building,
             buffered: BTreeMap::new(),

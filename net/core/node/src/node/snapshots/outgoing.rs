@@ -460,10 +460,11 @@ impl<D: Disk> Node<D> {
         self.outgoing.started_count += 1;
         let mut transfer = OutgoingSnapshot {
             peer,
-            id: SnapshotId {
-                incarnation: self.options.incarnation,
-                number: self.outgoing.started_count,
-            },
+            id: SnapshotId::new(
+                self.options.incarnation,
+                self.outgoing.started_count,
+                self.store.format_for_copy(self.agreed_format()),
+            ),
             term,
             point,
             pin: reader.pin(),

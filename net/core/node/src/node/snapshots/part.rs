@@ -31,11 +31,28 @@ pub(crate) const KIND_ACK: u8 = 2;
 pub(crate) struct SnapshotId {
     /// The incarnation of the sending process.
     pub(crate) incarnation: u64,
-    /// A counter within that process.
+    /// A counter within that process. Its top byte is the [format](SnapshotId::format).
     pub(crate) number: u64,
 }
 
+/// The position of the format within a snapshot's number.
+const FORMAT_SHIFT: u32 = 56;
+
 impl SnapshotId {
+    pub(crate) fn new(incarnation: u64, counter: u64, format: u64) -> Self {
+        let number = format.min(u8::MAX.into()) << FORMAT_SHIFT | counter;
+        SnapshotId {
+            incarnation,
+            number,
+        }
+    }
+
+    /// The command format whose page layouts the receiver may use. The stream has it too, but only after the keys. Older releases
+    /// send 0, and treat the number as opaque.
+    pub(crate) fn format(self) -> u64 {
+        self.number >> FORMAT_SHIFT
+    }
+
     /// Reads the ID from a part or acknowledgement, even if the rest of the body is invalid.
     pub(crate) fn of_body(mut body: &[u8]) -> Option<Self> {
         Some(SnapshotId {
