@@ -251,7 +251,7 @@ impl Node {
             if let Some(found) = self.take_slot(purpose, limit, dial_options) {
                 return Ok(found);
             }
-            let probe = async {
+            let probe = || async {
                 let stream = self.address.dial(&dial_options.tls.requests).await?;
                 timeout(DIAL_TIMEOUT, stream_limit::probe(stream)).await?
             };

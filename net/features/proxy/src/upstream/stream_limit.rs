@@ -29,10 +29,10 @@ pub(super) struct StreamLimit {
 
 impl StreamLimit {
     /// The limit. If it is unknown, concurrent callers share the outcome of one `probe`.
-    pub(super) async fn get(
-        &self,
-        probe: impl Future<Output = io::Result<usize>>,
-    ) -> io::Result<usize> {
+    pub(super) async fn get<F>(&self, probe: impl FnOnce() -> F) -> io::Result<usize>
+    where
+        F: Future<Output = io::Result<usize>>,
+    {
         if let streams @ 1.. = self.streams.load(Relaxed) {
             return Ok(streams);
         }
@@ -44,7 +44,8 @@ impl StreamLimit {
         if let Some((_, error)) = failure.as_ref().filter(|(time, _)| *time > started_at) {
             return Err(io::Error::other(error.clone()));
         }
-        let probed = Box::pin(probe).await;
+        // Boxed, because the TLS handshake would otherwise enlarge the future of every request.
+        let probed = Box::pin(probe()).await;
         match &probed {
             Ok(streams) => self.streams.store(*streams, Relaxed),
             Err(error) => *failure = Some((Instant::now(), error.to_string())),
