@@ -5,6 +5,7 @@ mod auth;
 pub mod bootstrap;
 mod budget;
 mod client;
+mod client_load;
 pub mod client_port;
 pub mod config;
 mod console;

@@ -64,6 +64,10 @@ bugs! {
     SlowWatcherSkipsRevision = "slow-watcher-skips-revision",
     /// Progress is reported for a watcher that is still catching up.
     ProgressWhileLagging = "progress-while-lagging",
+    /// A read's revision is reported as a watcher's progress before the events up to that revision are delivered.
+    ProgressAheadOfEvents = "progress-ahead-of-events",
+    /// Writes enter the Raft log in order of arrival, so a flood delays all other clients.
+    WritesInArrivalOrder = "writes-in-arrival-order",
     /// Live watchers miss the events that are not in the event ring, such as those of an installed snapshot.
     RingGapIgnored = "ring-gap-ignored",
     /// A shared catch-up scan sends a watcher events from before its own start revision.

@@ -1,6 +1,7 @@
 //! Connects `reeve_v2` to the server: passes v2 HTTP requests to that crate, and the v3 calls that it makes to the gRPC router.
 
 use crate::budget::{Reservation, TooSlow, budget};
+use crate::client_load::ClientLoad;
 use crate::gateway::LocalCall;
 use crate::grpc::{ConnectionInfo, Metadata, Router, Status};
 use crate::http::{BodyAborted, BodyStream, BudgetedBody, Request, Response};
@@ -42,7 +43,7 @@ impl V2Api {
             return;
         }
         let remote = RemoteAddress::Ip(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
-        let backend = self.backend(router, remote, reactor);
+        let backend = self.backend(router, remote, reactor, ClientLoad::new(reactor));
         let service = Arc::clone(&self.service);
         reactor::spawn(async move { service.expire_keys(backend).await }).detach();
     }
@@ -72,7 +73,8 @@ impl V2Api {
             authorization: request.header("authorization"),
             body: bytes.as_deref(),
         };
-        let backend = self.backend(router, connection.remote.clone(), connection.reactor);
+        let load = Rc::clone(&connection.load);
+        let backend = self.backend(router, connection.remote.clone(), connection.reactor, load);
         let listing_memory = Rc::clone(&backend.listing_memory);
         let backend: Rc<dyn Backend> = backend;
         let response = self.service.respond(&backend, &request).await;
@@ -84,12 +86,14 @@ impl V2Api {
         router: &Rc<Router>,
         remote: RemoteAddress,
         reactor: usize,
+        load: Rc<ClientLoad>,
     ) -> Rc<RouterBackend> {
         Rc::new(RouterBackend {
             router: Rc::clone(router),
             status: Rc::clone(&self.status),
             remote,
             reactor,
+            load,
             listing_memory: Rc::default(),
         })
     }
@@ -165,6 +169,7 @@ struct RouterBackend {
     status: Rc<dyn Fn() -> MemberStatus>,
     remote: RemoteAddress,
     reactor: usize,
+    load: Rc<ClientLoad>,
     listing_memory: Rc<Cell<Option<Reservation>>>,
 }
 
@@ -183,6 +188,8 @@ impl Backend for RouterBackend {
             remote: self.remote.clone(),
             reactor: self.reactor,
             certificate_name: user,
+            load: Rc::clone(&self.load),
+            read_observer: Default::default(),
         });
         let classify = |status: Status| RpcError::from_message(&status.message);
         // The member has only one watch of its own, and key expiry must not wait for memory that clients hold.

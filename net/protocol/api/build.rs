@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 /// The files to compile, relative to `proto/`.
 const PROTO_FILES: &[&str] = &[
     "authpb/auth.proto",
+    "clientspb/clients.proto",
     "mvccpb/kv.proto",
     "membershippb/membership.proto",
     "etcdserverpb/header.proto",

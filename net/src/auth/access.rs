@@ -54,6 +54,16 @@ impl Access {
         context: &RequestContext,
         state: &AuthState,
     ) -> Result<CallerIdentity, AuthRefusal> {
+        let identity = self.verify(context, state)?;
+        context.connection.load.record_user(&identity.user);
+        Ok(identity)
+    }
+
+    fn verify(
+        &self,
+        context: &RequestContext,
+        state: &AuthState,
+    ) -> Result<CallerIdentity, AuthRefusal> {
         let credentials = CallCredentials::from_request(context);
         let CallCredentials::Token(token) = credentials else {
             return self.authentication.identify(&credentials, state);

@@ -3,6 +3,7 @@
 //! A member that is partitioned or has stopped applying entries may not know that a user was deleted or that auth was enabled. Its
 //! local auth state is sufficient only for a request that neither reveals nor changes anything newer than that state.
 
+use reeve_api::clientspb::clients_methods;
 use reeve_api::etcdserverpb::{
     auth_methods, cluster_methods, kv_methods, lease_methods, maintenance_methods, watch_methods,
 };
@@ -62,6 +63,7 @@ pub(crate) fn freshness(path: &str) -> Freshness {
         | cluster_methods::MEMBER_UPDATE
         | cluster_methods::MEMBER_PROMOTE => Freshness::InHandler,
         maintenance_methods::DEFRAGMENT
+        | clients_methods::SAMPLE
         | maintenance_methods::HASH
         | maintenance_methods::HASH_KV
         | maintenance_methods::SNAPSHOT

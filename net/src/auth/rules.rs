@@ -3,6 +3,7 @@
 //! The matches are exhaustive, so a new method of these services does not compile without a rule. Methods of any other service
 //! require the root role.
 
+use reeve_api::clientspb::clients_methods;
 use reeve_api::etcdserverpb::{
     auth_methods, cluster_methods, kv_methods, lease_methods, maintenance_methods, watch_methods,
 };
@@ -31,6 +32,7 @@ pub(crate) fn rule(path: &str) -> Option<Rule> {
     let lease = || lease_methods::Method::from_path(path).map(of_lease);
     let cluster = || cluster_methods::Method::from_path(path).map(of_cluster);
     let maintenance = || maintenance_methods::Method::from_path(path).map(of_maintenance);
+    let clients = || clients_methods::Method::from_path(path).map(of_clients);
     let auth = || auth_methods::Method::from_path(path).map(of_auth);
     let health = || health_methods::Method::from_path(path).map(of_health);
     let election = || election_methods::Method::from_path(path).map(of_election);
@@ -39,6 +41,7 @@ pub(crate) fn rule(path: &str) -> Option<Rule> {
         .or_else(lease)
         .or_else(cluster)
         .or_else(maintenance)
+        .or_else(clients)
         .or_else(auth)
         .or_else(health)
         .or_else(election)
@@ -93,6 +96,12 @@ fn of_maintenance(method: maintenance_methods::Method) -> Rule {
         | Method::Snapshot
         | Method::MoveLeader
         | Method::Downgrade => Rule::Root,
+    }
+}
+
+fn of_clients(method: clients_methods::Method) -> Rule {
+    match method {
+        clients_methods::Method::Sample => Rule::Root,
     }
 }
 

@@ -4,6 +4,7 @@ use super::encryption::Handshake;
 use super::requests::Requests;
 use super::server::Server;
 use crate::budget::budget;
+use crate::client_load::ClientLoad;
 use crate::grpc::ConnectionInfo;
 use crate::http;
 use crate::http2::{self, PREFACE};
@@ -38,7 +39,8 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
     } else {
         TransportStream::plain(socket)
     };
-    let stream = Rc::new(stream);
+    let load = ClientLoad::new(server.reactor);
+    let stream = Rc::new(stream.counted_in(&load.usage));
     let info = Rc::new(ConnectionInfo {
         remote,
         reactor: server.reactor,
@@ -47,6 +49,8 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
             .as_ref()
             .filter(|acceptor| acceptor.authenticates_clients())
             .and_then(|_| stream.certificate_name()),
+        load,
+        read_observer: Default::default(),
     });
     let connection = http::Connection::new(&stream, server.limits.handshake_timeout);
     let connections = &server.connections;

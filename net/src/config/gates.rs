@@ -11,6 +11,8 @@ pub struct FeatureGates {
     given: BTreeMap<&'static str, bool>,
     /// `--self-repair`.
     pub(crate) self_repair: bool,
+    /// The negation of `--watch-progress-on-read`. A new field in `Config` would break programs that construct one.
+    pub(super) no_watch_progress_on_read: bool,
 }
 
 /// A feature's maturity in etcd. Alpha features are off by default, and beta features are on.
@@ -97,6 +99,11 @@ impl FeatureGates {
     #[must_use]
     pub fn set_member_local_address(&self) -> bool {
         self.is_on(SET_MEMBER_LOCAL_ADDRESS)
+    }
+
+    /// Whether a read of a watched prefix causes a progress notification.
+    pub(crate) fn watch_progress_on_read(&self) -> bool {
+        !self.no_watch_progress_on_read
     }
 
     /// Each gate with the name of its stage, and whether it is on.

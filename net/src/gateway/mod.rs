@@ -97,6 +97,8 @@ impl Gateway {
             reactor: self.connection.reactor,
             // As in etcd, a client certificate does not authenticate a gateway call.
             certificate_name: None,
+            load: Rc::clone(&self.connection.load),
+            read_observer: Default::default(),
         });
         let metadata = headers::metadata(request, &self.connection.remote);
         let receiver = self.start(method.path, metadata, connection, deadline, requests)?;

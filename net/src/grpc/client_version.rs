@@ -36,6 +36,8 @@ mod tests {
                 remote: RemoteAddress::Ip(SocketAddr::from(([127, 0, 0, 1], 1))),
                 reactor: 0,
                 certificate_name: None,
+                load: Rc::default(),
+                read_observer: Default::default(),
             };
             let context = RequestContext {
                 path: "/t.T/Greet",

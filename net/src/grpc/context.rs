@@ -1,8 +1,11 @@
 //! The context of a call: its method, metadata, deadline and connection.
 
 use super::metadata::Metadata;
+use crate::client_load::ClientLoad;
 use crate::metrics::MethodCounts;
 use crate::transport::RemoteAddress;
+use bytes::Bytes;
+use std::cell::OnceCell;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -15,6 +18,32 @@ pub(crate) struct ConnectionInfo {
     pub(crate) reactor: usize,
     /// The common name of the client certificate, if certificate authentication is enabled.
     pub(crate) certificate_name: Option<String>,
+    pub(crate) load: Rc<ClientLoad>,
+    /// Set once the connection has a watcher that its reads can notify.
+    pub(crate) read_observer: OnceCell<ReadObserver>,
+}
+
+type OnRead = dyn Fn(&Bytes, i64);
+
+/// A callback for the key and the revision of a linearizable read.
+pub(crate) struct ReadObserver(Box<OnRead>);
+
+impl ReadObserver {
+    pub(crate) fn on_read(&self, key: &Bytes, revision: i64) {
+        (self.0)(key, revision);
+    }
+}
+
+impl<F: Fn(&Bytes, i64) + 'static> From<F> for ReadObserver {
+    fn from(on_read: F) -> Self {
+        ReadObserver(Box::new(on_read))
+    }
+}
+
+impl std::fmt::Debug for ReadObserver {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        to.write_str("ReadObserver")
+    }
 }
 
 /// The method, metadata, deadline and connection of a call.

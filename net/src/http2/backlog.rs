@@ -1,5 +1,5 @@
-//! Calls that have arrived and cannot start at once: because memory is short, because the client does not read its responses, or
-//! because starting them would block the reactor for too long.
+//! Calls that have arrived and cannot start at once: because memory is short, because the client does not read its responses or
+//! has too many writes pending, or because starting them would block the reactor for too long.
 
 use super::calls::ReadyCall;
 use super::inflow::RESERVATION_TIMEOUT_CHECKS;
@@ -59,7 +59,7 @@ impl Connection {
             let must_wait = is_late
                 || bytes >= LARGE_REQUEST_BYTES
                 || !queue.borrow().is_empty()
-                || self.calls.borrow().is_congested()
+                || self.calls.borrow().is_paused()
                 || needs_memory && !self.calls.borrow().may_serve(bytes);
             if must_wait {
                 queue.borrow_mut().push_back(call);
@@ -139,7 +139,7 @@ impl Connection {
 
     fn next_to_start(&self) -> Option<ReadyCall> {
         let mut calls = self.calls.borrow_mut();
-        if calls.is_congested() {
+        if calls.is_paused() {
             return None;
         }
         let mut awaiting = self.backlog.awaiting_memory.borrow_mut();

@@ -161,6 +161,11 @@ impl Calls {
             && (self.unsent() >= UNSENT_HIGH_WATER || self.budget.responses.is_exhausted())
     }
 
+    /// Whether further calls must wait before they start: for the client to read, or for its pending writes.
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_congested() || self.info.load.is_paused.get()
+    }
+
     /// Whether the call can still send a response.
     pub(super) fn is_open(&mut self, id: CallId) -> bool {
         self.table

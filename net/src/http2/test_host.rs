@@ -113,6 +113,8 @@ impl Host {
             remote,
             reactor: 0,
             certificate_name: None,
+            load: Rc::default(),
+            read_observer: Default::default(),
         };
         let mut router = Router::new();
         router.unary(UNARY, |_, message| async move { Ok(message) });

@@ -109,6 +109,7 @@ table! {
         Commit => ("etcd_disk_backend_commit_duration_seconds", "Latency of checkpoint writes.", bounds(0.001, 14)),
         Defragmentation => ("etcd_disk_backend_defrag_duration_seconds", "Duration of defragmentations.", bounds(0.1, 13)),
         Snapshot => ("etcd_disk_backend_snapshot_duration_seconds", "Time to create a snapshot and send it to a client.", bounds(0.01, 17)),
+        WriteQueue => ("reeve_write_queue_duration_seconds", "Time that a write waited for the scheduler before it entered the Raft log.", bounds(0.0005, 14)),
         Hash => ("etcd_mvcc_hash_duration_seconds", "Duration of Hash requests.", bounds(0.01, 15)),
         HashKv => ("etcd_mvcc_hash_rev_duration_seconds", "Duration of HashKV requests.", bounds(0.01, 15)),
         LeaseTtl => ("etcd_debugging_lease_ttl_total", "TTLs of granted leases, in seconds.", bounds(1.0, 24)),

@@ -3,6 +3,7 @@
 
 use super::event_ring::EventRing;
 use super::pager::PagerError;
+use super::pending_write::{PendingWrite, PendingWrites};
 use super::published::Published;
 use super::read_rounds::ReadRounds;
 use super::slots::{Slots, Ticket, Waiter};
@@ -86,6 +87,7 @@ pub(crate) struct SequencerHandle {
     auth_reads: RefCell<ReadRounds>,
     encoder: RefCell<Encoder>,
     apply_duration_ms: Cell<u32>,
+    pending_writes: Rc<PendingWrites>,
     pub(crate) access: Access,
 }
 
@@ -117,6 +119,7 @@ impl SequencerHandle {
             auth_reads: RefCell::default(),
             encoder: RefCell::new(Encoder::new()),
             apply_duration_ms: Cell::new(0),
+            pending_writes: Rc::default(),
             access: Access::new(authentication),
         }
     }
@@ -151,7 +154,21 @@ impl SequencerHandle {
         };
         let bytes = size::message_bytes(body);
         adjust_gauge(Gauge::ProposalsPending, 1);
+        let (pending, origin) = match proposer {
+            Proposer::Client(context) => {
+                let client = &context.connection.load;
+                Some(PendingWrite::new(
+                    &self.pending_writes,
+                    client,
+                    &caller.user,
+                    body,
+                ))
+            }
+            Proposer::Member | Proposer::LoggingIn(_) => None,
+        }
+        .unzip();
         let waiter: Waiter = Box::new(move |reply| {
+            drop(pending);
             adjust_gauge(Gauge::ProposalsPending, -1);
             let has_failed = !matches!(reply, Ok(_) | Err(Failure::Refused(_)));
             count(Count::ProposalsFailed, u64::from(has_failed));
@@ -180,11 +197,13 @@ impl SequencerHandle {
         };
         let encoding = self.value_encoding();
         let encoded = self.encoder.borrow_mut().encode_as(&header, body, encoding);
-        let failure = match encoded {
-            Ok(command) => match self
-                .sequencer
-                .send(priority, Submission::Propose { request, command })
-            {
+        let submission = encoded.map(|command| Submission::Propose {
+            request,
+            command,
+            origin: origin.unwrap_or_default(),
+        });
+        let failure = match submission {
+            Ok(submission) => match self.sequencer.send(priority, submission) {
                 Ok(()) => return,
                 Err(Full(_)) => Failure::TooManyRequests,
             },
@@ -309,6 +328,7 @@ impl SequencerHandle {
         let waiter = self.slots.borrow_mut().take(Ticket::unpack(reply.sequence));
         if let Some(waiter) = waiter {
             self.apply_duration_ms.set(reply.apply_duration_ms);
+            self.pending_writes.queue_time.set(reply.queue_time);
             waiter(reply.reply);
         }
     }

@@ -21,11 +21,13 @@ mod pager;
 mod pager_test;
 mod parked;
 mod peers;
+mod pending_write;
 mod proposals;
 mod published;
 mod quota;
 mod quota_exemption;
 mod read_rounds;
+mod scheduler;
 mod scrubber;
 mod slots;
 mod space_alarm;
@@ -59,6 +61,8 @@ pub(crate) enum Submission {
         request: RequestId,
         /// The encoded command.
         command: Bytes,
+        /// Used for commands of `Priority::Client`. The others are not scheduled.
+        origin: scheduler::Origin,
     },
     /// A ReadIndex request. It completes when the store version that readers see is recent enough for linearizable reads.
     Read {
@@ -134,6 +138,8 @@ pub(crate) struct SlotReply {
     pub(crate) reply: Result<Reply, Failure>,
     /// How long the command took to apply, in milliseconds. Only reported for slow commands.
     pub(crate) apply_duration_ms: u32,
+    /// How long the command waited for the scheduler.
+    queue_time: Option<std::time::Duration>,
     /// Counts a large response until it has been delivered.
     _memory: Option<Charge>,
 }

@@ -1,14 +1,72 @@
 //! Proposes the reactors' commands, and returns completed ReadIndex requests to them.
 
+use super::scheduler::{Origin, Write};
 use super::task::Sequencer;
 use super::{Failure, split_read_id};
+use crate::metrics::{DurationHistogram, observe};
 use bytes::Bytes;
 use reeve_engine::command::RequestId;
 use reeve_node::ProposalRefusal;
 use reeve_raft::ProposeError;
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 impl Sequencer {
+    /// Starts the scheduler's admissions for this turn.
+    pub(super) fn begin_admissions(&mut self, now: Instant) {
+        let unix_time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        let unix_ms = unix_time.unwrap_or_default().as_millis() as u64;
+        self.scheduler.begin_batch(now, unix_ms);
+    }
+
+    /// Passes a client's command to the scheduler, and proposes it if it need not wait.
+    pub(super) fn schedule(
+        &mut self,
+        origin: Origin,
+        request: RequestId,
+        command: Bytes,
+        now: Instant,
+    ) {
+        let write = Write {
+            sequence: request.sequence,
+            arrived_at: now,
+            command: (request, command),
+        };
+        if let Some(write) = self.scheduler.submit(origin, write) {
+            self.propose_admitted(write, now);
+        }
+    }
+
+    /// Proposes the queued commands that fit in the scheduler's window. Without a leader, parks all of them.
+    pub(super) fn propose_scheduled(&mut self, now: Instant) {
+        while let Some(write) = self.scheduler.next(now) {
+            self.propose_admitted(write, now);
+        }
+        while self.node.consensus().leader().is_none()
+            && let Some(write) = self.scheduler.take(now)
+        {
+            let (request, command) = write.command;
+            self.parked.park(request, command, write.arrived_at);
+        }
+    }
+
+    fn propose_admitted(&mut self, write: Write<(RequestId, Bytes)>, now: Instant) {
+        let queue_time = now.saturating_duration_since(write.arrived_at);
+        observe(DurationHistogram::WriteQueue, queue_time);
+        let (request, command) = write.command;
+        if let Err(failure) = self.propose(request, command, write.arrived_at) {
+            self.scheduler.cancel_last();
+            self.reply(request.sequence, Err(failure));
+        }
+    }
+
+    /// Reports to the scheduler how many of the entries applied in this turn came from other members.
+    pub(super) fn count_foreign_entries(&mut self) {
+        let applied = self.node.consensus().applied_index();
+        let entries = applied.saturating_sub(std::mem::replace(&mut self.applied_index, applied));
+        let foreign = entries.saturating_sub(self.turn.answers.len() as u64);
+        self.scheduler.record_foreign_entries(foreign);
+    }
+
     /// Proposes a command or, if that is not possible yet, queues (parks) it for a retry. The caller sends any error to the client.
     pub(super) fn propose(
         &mut self,

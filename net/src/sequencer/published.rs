@@ -4,12 +4,13 @@ use super::Failure;
 use super::hash_cache::HashCache;
 use super::quota_exemption::QuotaExemption;
 use super::space_alarm::SpaceAlarm;
+use crate::client_load::ClientRegistry;
 use crate::metrics::{Count, count};
 use crate::peer::Activity;
 use reeve_engine::auth::AuthState;
 use reeve_engine::command::Body;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The published status. The sequencer updates it after each turn (one iteration of the node's event loop).
@@ -17,6 +18,8 @@ use std::time::{Duration, Instant};
 pub(crate) struct Published {
     /// Which peers are reachable.
     pub(crate) activity: Activity,
+    /// The client connections of all reactors.
+    pub(crate) clients: Arc<ClientRegistry>,
     /// The origin of the millisecond timestamps.
     start: Instant,
     /// The time of the last leader change. If there is no leader, this is when the previous leader was lost.
@@ -117,6 +120,7 @@ impl Published {
             auth_outdated: AtomicBool::default(),
             hashes: AtomicU32::default(),
             snapshots: AtomicU32::default(),
+            clients: Arc::default(),
             hash_cache: HashCache::default(),
             failed: Mutex::default(),
         }

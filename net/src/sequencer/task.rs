@@ -11,6 +11,7 @@ use super::pager::PagerError;
 use super::parked::ParkedProposals;
 use super::peers::PeerWarnings;
 use super::quota::QuotaMonitor;
+use super::scheduler::Scheduler;
 use super::scrubber::Scrubber;
 use super::slots::Ticket;
 use super::{
@@ -22,7 +23,9 @@ use crate::metrics::{Count, PutTracePoint, TimedDisk, count, record_trace_point}
 use crate::peer::Links;
 use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, MailboxReceiver, MailboxSender, Priority, Signal, Watched};
+use bytes::Bytes;
 use reeve_engine::auth::TokenChange;
+use reeve_engine::command::RequestId;
 use reeve_engine::members::MemberRecord;
 use reeve_engine::pages::Corruption;
 use reeve_node::{Node, NodeError, Turn};
@@ -81,7 +84,10 @@ pub(crate) struct Sequencer {
     pub(super) turn: Turn,
     submissions: MailboxReceiver<Submission>,
     /// The submissions of this turn.
-    submission_batch: Vec<Submission>,
+    submission_batch: Vec<(Priority, Submission)>,
+    pub(super) scheduler: Scheduler<(RequestId, Bytes)>,
+    /// The applied index at the end of the previous turn.
+    pub(super) applied_index: u64,
     reactors: Vec<MailboxSender<ToReactor>>,
     /// Replies not yet sent, per reactor.
     unsent_replies: Vec<Vec<SlotReply>>,
@@ -150,6 +156,8 @@ impl Sequencer {
             turn: turn_with_measurements(),
             submissions,
             submission_batch: Vec::new(),
+            scheduler: Scheduler::new(timeout, election, start),
+            applied_index: node.status().applied,
             unsent_replies: reactors.iter().map(|_| Vec::new()).collect(),
             completed_reads: reactors.iter().map(|_| Vec::new()).collect(),
             reactors,
@@ -220,7 +228,7 @@ impl Sequencer {
             if self.turn.work_later {
                 self.wakeup.delayed_wakeup.raise();
             }
-            if self.turn.work_left || more {
+            if self.turn.work_left || more || self.scheduler.is_ready() {
                 reactor::yield_now().await;
             } else {
                 poll_fn(|context| self.poll_work(context)).await;
@@ -242,14 +250,21 @@ impl Sequencer {
         let now = Instant::now();
         let mut submission_batch = std::mem::take(&mut self.submission_batch);
         self.submissions
-            .drain(SUBMISSIONS_PER_TURN, |_, submission| {
-                submission_batch.push(submission);
+            .drain(SUBMISSIONS_PER_TURN, |priority, submission| {
+                submission_batch.push((priority, submission));
             });
-        for submission in submission_batch.drain(..) {
+        self.begin_admissions(now);
+        for (priority, submission) in submission_batch.drain(..) {
             match submission {
-                Submission::Propose { request, command } => {
+                Submission::Propose {
+                    request,
+                    command,
+                    origin,
+                } => {
                     record_trace_point(PutTracePoint::Dequeued);
-                    if let Err(failure) = self.propose(request, command, now) {
+                    if priority == Priority::Client {
+                        self.schedule(origin, request, command, now);
+                    } else if let Err(failure) = self.propose(request, command, now) {
                         self.reply(request.sequence, Err(failure));
                     }
                 }
@@ -289,6 +304,7 @@ impl Sequencer {
             }
         }
         self.submission_batch = submission_batch;
+        self.propose_scheduled(now);
         self.lease_batches
             .submit(|number, request| self.node.submit_lease_request(number, request).is_ok());
     }
@@ -300,6 +316,7 @@ impl Sequencer {
                 sequence,
                 reply,
                 apply_duration_ms: 0,
+                queue_time: None,
                 _memory: None,
             });
         }
@@ -361,6 +378,7 @@ impl Sequencer {
         }
         if let Some(leadership) = self.turn.leadership.take() {
             self.log_leadership(&leadership);
+            self.scheduler.abandon_all();
             self.propose_parked();
             self.turn.work_left = true;
         }
@@ -445,16 +463,20 @@ impl Sequencer {
             }
         }
         self.dispatch_reads();
+        self.count_foreign_entries();
+        let now = Instant::now();
         for answered in self.turn.answers.drain(..) {
             let sequence = answered.request.sequence;
             record_trace_point(PutTracePoint::Applied);
             self.parked.applied(sequence);
+            let queue_time = self.scheduler.complete(sequence, now);
             if let Some(replies) = self.unsent_replies.get_mut(Ticket::reactor(sequence)) {
                 let (reply, _memory) = undelivered::reply(answered.outcome);
                 replies.push(SlotReply {
                     sequence,
                     reply,
                     apply_duration_ms: u32::try_from(answered.took_ms).unwrap_or(u32::MAX),
+                    queue_time,
                     _memory,
                 });
             }

@@ -3,6 +3,7 @@
 mod alarm;
 mod auth;
 mod authorization;
+mod clients;
 mod cluster;
 mod command_format;
 mod delivery;
@@ -70,11 +71,13 @@ pub(crate) fn serve(
     });
     lock::register(&mut router, &queues);
     election::register(&mut router, &queues);
+    clients::register(&mut router, handle);
     cluster::register(&mut router, cluster);
     maintenance::register(&mut router, handle);
     auth::register(&mut router, handle);
     health::register(&mut router, handle);
     require_authorization(&mut router, handle);
+    clients::count_requests(&mut router, handle);
     (router, health::endpoints(handle))
 }
 

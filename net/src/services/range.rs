@@ -14,7 +14,7 @@ pub(super) use txn::read_only_txn;
 
 use super::estimate::{estimate, is_sorted};
 use super::pinned_read::PinnedRead;
-use super::{convert, encode, errors, kv, slow};
+use super::{convert, encode, errors, kv, slow, watch};
 use crate::budget::{Reservation, UNRESERVED_BYTES, budget};
 use crate::grpc::{RequestContext, Responder, ResponseSlot, Router, Status, decode};
 use crate::metrics::{Count, count};
@@ -122,6 +122,7 @@ fn try_at_once(
     match (step, collected.encoded) {
         (Ok(Step::Done(summary)), Some(mut message)) => {
             remaining.record(&converted, &summary, &collected.last_key);
+            watch::report_read(context, request, summary.revision);
             encode::put_range_summary(&handle.header(summary.revision), &summary, &mut message);
             Attempt::Finished(Ok(message.into()))
         }
@@ -190,6 +191,7 @@ async fn range_in_task(
         Err(status) => return responder.finish(Err(status)),
     };
     remaining.record(&converted, &range.summary, &range.last_key);
+    watch::report_read(context, request, range.summary.revision);
     let mut tail = Vec::new();
     encode::put_range_summary(
         &handle.header(range.summary.revision),

@@ -392,7 +392,8 @@ impl Member {
             self.sequencer.clone(),
             Arc::clone(&self.authentication),
         ));
-        let hub = Hub::new(Rc::clone(&handle), self.progress_interval());
+        let on_read = self.config.feature_gates.watch_progress_on_read();
+        let hub = Hub::new(Rc::clone(&handle), self.progress_interval(), on_read);
         let receiver = self.from_sequencer.get(index);
         let receiver =
             receiver.and_then(|slot| slot.lock().unwrap_or_else(PoisonError::into_inner).take());

@@ -1,14 +1,16 @@
 //! A connected stream, with or without TLS.
 
 use super::{Socket, TlsStream};
+use crate::client_load::Usage;
 use crate::tls::common_name;
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
 use std::rc::Rc;
+use std::sync::Arc;
 
-/// An accepted or dialed connection.
+/// An accepted or dialed connection, and the counters for its bytes if it is a client's.
 #[derive(Debug)]
-pub(crate) struct TransportStream(Transport);
+pub(crate) struct TransportStream(Transport, Option<Arc<Usage>>);
 
 #[derive(Debug)]
 enum Transport {
@@ -19,21 +21,34 @@ enum Transport {
 impl TransportStream {
     /// A connection without encryption.
     pub(crate) fn plain(socket: Rc<Socket>) -> Self {
-        TransportStream(Transport::Plain(socket))
+        TransportStream(Transport::Plain(socket), None)
     }
 
     /// An encrypted connection, after its handshake.
     pub(crate) fn encrypted(stream: TlsStream) -> Self {
-        TransportStream(Transport::Tls(Box::new(stream)))
+        TransportStream(Transport::Tls(Box::new(stream)), None)
+    }
+
+    /// Counts the bytes that are read and written from now on.
+    pub(crate) fn counted_in(self, usage: &Arc<Usage>) -> Self {
+        TransportStream(self.0, Some(Arc::clone(usage)))
+    }
+
+    fn count(&self, result: io::Result<usize>, add: fn(&Usage, usize)) -> io::Result<usize> {
+        if let (Ok(bytes), Some(usage)) = (&result, &self.1) {
+            add(usage, *bytes);
+        }
+        result
     }
 
     /// Reads without waiting. Returns [`io::ErrorKind::WouldBlock`] if no data is available, and 0 at the end of the stream. After
     /// a short read no data is left buffered, so it is safe to wait for [`readable`](Self::readable).
     pub(crate) fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
-        match &self.0 {
+        let read = match &self.0 {
             Transport::Plain(socket) => socket.try_read(into),
             Transport::Tls(stream) => stream.try_read(into),
-        }
+        };
+        self.count(read, Usage::add_received)
     }
 
     /// Reads, waiting until data is available.
@@ -48,19 +63,21 @@ impl TransportStream {
 
     /// Like [`try_write_pieces`](Self::try_write_pieces), for a single slice.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        match &self.0 {
+        let written = match &self.0 {
             Transport::Plain(socket) => socket.try_write(bytes),
             Transport::Tls(stream) => stream.try_write_pieces(&[IoSlice::new(bytes)]),
-        }
+        };
+        self.count(written, Usage::add_sent)
     }
 
     /// Writes without waiting. Returns [`io::ErrorKind::WouldBlock`] if the send buffer is full. With TLS, accepted bytes may stay
     /// buffered until [`try_flush`](Self::try_flush) succeeds.
     pub(crate) fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-        match &self.0 {
+        let written = match &self.0 {
             Transport::Plain(socket) => socket.try_write_pieces(pieces),
             Transport::Tls(stream) => stream.try_write_pieces(pieces),
-        }
+        };
+        self.count(written, Usage::add_sent)
     }
 
     /// Writes buffered bytes to the socket. Returns [`io::ErrorKind::WouldBlock`] if some remain.

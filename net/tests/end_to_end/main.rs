@@ -56,6 +56,8 @@ mod quota;
 #[cfg(test)]
 mod range_stream;
 #[cfg(test)]
+mod read_progress;
+#[cfg(test)]
 mod root_page;
 #[cfg(test)]
 mod service_manager;

@@ -28,6 +28,11 @@ generated!(
     "authpb"
 );
 generated!(
+    /// The load that clients cause on a member. etcd does not have this service.
+    clientspb,
+    "clientspb"
+);
+generated!(
     /// The services and messages that clients call.
     etcdserverpb,
     "etcdserverpb"

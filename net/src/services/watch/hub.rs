@@ -7,9 +7,11 @@
 
 mod lag;
 mod live;
+mod read_progress;
 
 pub(super) use lag::{CatchUp, ScanResult, ScanWatcher};
 pub(super) use live::Scratch;
+pub(in crate::services) use read_progress::report_read;
 
 use super::deliveries::Deliveries;
 use super::index::{WatchedKeys, WatcherIndex, WatcherNumber};
@@ -22,6 +24,7 @@ use crate::metrics::{DurationHistogram, Gauge, adjust_gauge, observe};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::Signal;
 use crate::sequencer::SequencerHandle;
+use read_progress::ReadProgress;
 use reeve_api::etcdserverpb::{self as pb, ResponseHeader};
 use reeve_engine::mvcc::State;
 use reeve_engine::pages::PageAccessError;
@@ -76,6 +79,7 @@ struct HubState {
     closed: Vec<btree_map::IntoValues<i64, WatcherNumber>>,
     progress_requests: VecDeque<ProgressRequest>,
     index: WatcherIndex,
+    read_progress: ReadProgress,
     lagging: LaggingWatchers,
     /// The stream that comes first in the next scan.
     next_to_catch_up: u64,
@@ -98,12 +102,18 @@ pub(crate) struct Hub {
     /// Wakes the delivery task, for example when the ring has new events or a watcher starts in the past.
     wakeup: Signal,
     progress_interval: Duration,
+    /// `--watch-progress-on-read`.
+    notifies_on_reads: bool,
     fragment_bytes: usize,
 }
 
 impl Hub {
     /// A hub without watchers.
-    pub(crate) fn new(handle: Rc<SequencerHandle>, progress_interval: Duration) -> Rc<Self> {
+    pub(crate) fn new(
+        handle: Rc<SequencerHandle>,
+        progress_interval: Duration,
+        notifies_on_reads: bool,
+    ) -> Rc<Self> {
         let fragment_bytes = handle.settings.request_bytes + (512 << 10);
         Rc::new(Hub {
             handle,
@@ -111,6 +121,7 @@ impl Hub {
             charge: RefCell::new(budget().watchers.charge()),
             wakeup: Signal::default(),
             progress_interval,
+            notifies_on_reads,
             fragment_bytes,
         })
     }
@@ -342,6 +353,7 @@ impl Hub {
             adjust_gauge(Gauge::Watchers, -1);
             state.index.remove(&watcher.group, number);
             state.progress_watchers.remove(&number);
+            state.read_progress.remove(number, &watcher);
             state.lagging.remove(watcher.stream, number);
             self.handle.events.remove_watcher();
             self.count_memory(state);
@@ -349,7 +361,9 @@ impl Hub {
     }
 
     fn count_memory(&self, state: &HubState) {
-        let bytes = state.watchers.len() * WATCHER_BYTES + state.index.bytes();
+        let bytes = state.watchers.len() * WATCHER_BYTES
+            + state.index.bytes()
+            + state.read_progress.bytes();
         self.charge.borrow_mut().set(bytes);
     }
 

@@ -79,7 +79,7 @@ fn hub(store: &Store) -> Rc<Hub> {
         mailbox(capacity).0,
         crate::auth::Authentication::for_tests(),
     );
-    Hub::new(Rc::new(handle), Duration::from_secs(1))
+    Hub::new(Rc::new(handle), Duration::from_secs(1), true)
 }
 
 /// After a checkpoint, the page with the current revision may not be in memory. A watch for future events must then wait for that

@@ -15,6 +15,7 @@ mod streamed;
 mod watcher;
 
 pub(crate) use hub::Hub;
+pub(super) use hub::report_read;
 pub(crate) use index::WatchedKeys;
 pub(crate) use internal::InternalWatch;
 
@@ -139,7 +140,7 @@ async fn serve(
         };
         let next = future::or(request, flush_needed).await;
         match next.transpose()? {
-            Some(Some(message)) => handle_message(&stream, &sink, guard, message).await?,
+            Some(Some(message)) => handle_message(&stream, &sink, guard, &context, message).await?,
             Some(None) => has_requests = false,
             None => {}
         }
@@ -150,11 +151,12 @@ async fn handle_message(
     stream: &OpenStream,
     sink: &Sink,
     guard: &WatchGuard,
+    context: &RequestContext,
     message: Bytes,
 ) -> Result<(), Status> {
     match decode_streamed::<pb::WatchRequest>("watch", message)?.request_union {
         Some(RequestUnion::CreateRequest(request)) => {
-            while let Err(error) = create(stream, sink, guard, &request) {
+            while let Err(error) = create(stream, sink, guard, context, &request) {
                 stream.hub.handle().resolve(error).await?;
             }
         }
@@ -188,6 +190,7 @@ fn create(
     stream: &OpenStream,
     sink: &Sink,
     guard: &WatchGuard,
+    context: &RequestContext,
     request: &pb::WatchCreateRequest,
 ) -> Result<(), PageAccessError> {
     let refuse = |reason: &str| {
@@ -233,7 +236,14 @@ fn create(
         request.start_revision,
     )?;
     match created {
-        Creation::Created(_) => Ok(()),
+        Creation::Created(id) => {
+            if options.progress_notify {
+                stream
+                    .hub
+                    .notify_on_reads(&context.connection, stream.number, id);
+            }
+            Ok(())
+        }
         Creation::DuplicateId => refuse("mvcc: duplicate watch ID provided on the WatchStream"),
         Creation::TooMany => refuse("etcdserver: too many watchers for the memory limit"),
     }

@@ -55,6 +55,7 @@ impl Hub {
             self.respond_to_progress_requests(state);
         }
         self.respond_to_progress_requests(&mut self.state.borrow_mut());
+        self.notify_readers(&mut self.state.borrow_mut());
         scratch.matched.clear();
         scratch.matched.shrink_to(WATCHERS_PER_SLICE);
         scratch.previous.clear();

@@ -1,7 +1,7 @@
 //! The phases of one run: start the cluster, run the clients under faults, let the cluster recover, and check the final state.
 
 use crate::checks::{User, ZONES};
-use crate::clients::{Client, auth, bulk, demanding, get_all, kv, leases, operator, put, watches};
+use crate::clients::{Client, auth, bulk, demanding, flood, get_all, kv, leases, operator, put, watches};
 use crate::options::{Fault, SeedProperty};
 use crate::random::{chance, pick};
 use crate::report::{self, Check, fail};
@@ -154,6 +154,9 @@ fn start_clients(world: &Rc<World>) -> Vec<Task<()>> {
     }
     if chance(60) {
         clients.push(spawn(bulk::run(shared())));
+    }
+    if flood::is_measurable(world) {
+        clients.push(spawn(flood::run(shared())));
     }
     if workload.abandoned_watchers > 0 {
         clients.push(spawn(demanding::abandon_watchers(shared())));

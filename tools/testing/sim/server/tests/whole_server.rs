@@ -207,6 +207,8 @@ planted! {
     closed_watchers_kept: Memory, [ManyWatchers];
     slow_watcher_skips_revision: Watch, [LargeValues];
     progress_while_lagging: Watch, [Watches];
+    progress_ahead_of_events: Watch, [Watches];
+    writes_in_arrival_order: Availability, [NoFaults];
     ring_gap_ignored: Watch, [Watches];
     catch_up_repeats_events: Watch, [Watches];
     catch_up_without_prev_kv: Watch, [Watches];

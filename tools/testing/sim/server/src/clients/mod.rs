@@ -5,6 +5,7 @@ pub(crate) mod bulk;
 mod client;
 mod connection;
 pub(crate) mod demanding;
+pub(crate) mod flood;
 pub(crate) mod kv;
 pub(crate) mod leases;
 pub(crate) mod operator;

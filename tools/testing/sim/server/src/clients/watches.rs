@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::connection::{Call, Failure};
-use super::requests::{random_range, recent_revision};
+use super::requests::{get, random_range, recent_revision};
 use crate::checks::Watcher;
 use crate::random::{self, between, chance, pick};
 use crate::report::{self, fail};
@@ -109,7 +109,8 @@ impl WatchClient {
         Ok(())
     }
 
-    fn create_random(&mut self, call: &Call) {
+    /// Creates a watcher, and returns the start of its range if it wants progress notifications.
+    fn create_random(&mut self, call: &Call) -> Option<Bytes> {
         let world = &self.client.world;
         let request = pb::WatchCreateRequest {
             start_revision: pick(&[0, recent_revision(world)]),
@@ -119,7 +120,9 @@ impl WatchClient {
             filters: pick(&[vec![], vec![], vec![], vec![0], vec![1]]),
             ..create_request(random_range(world))
         };
+        let start = request.progress_notify.then(|| request.key.clone());
         self.create(call, request);
+        start
     }
 
     /// Uses one stream until it fails or the client decides to switch members. Returns true at the end of the run.
@@ -139,7 +142,10 @@ impl WatchClient {
                 _ => {}
             }
             while self.watchers.len() < MAX_WATCHERS && world.is_active() && chance(70) {
-                self.create_random(&call);
+                if let Some(start) = self.create_random(&call) {
+                    // The Kubernetes API server's read, which causes a progress notification.
+                    self.client.execute(get((start, Bytes::new()))).await;
+                }
             }
             if chance(50) {
                 send(&call, RequestUnion::ProgressRequest(Default::default()));
