@@ -3,6 +3,7 @@
 mod access;
 mod backup;
 mod check;
+mod clients;
 mod copy;
 mod current_member;
 mod endpoint;
@@ -82,6 +83,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::Export(options) => export::export(context, &options).await,
         Command::Import(options) => import::import(context, &options).await,
         Command::Du(options) => usage::usage(context, &options).await,
+        Command::Top(options) if options.clients => clients::clients(context, &options).await,
         Command::Top(options) => rates::rates(context, &options).await,
         Command::History { args } => history::history(context, &args).await,
         Command::Doctor(options) => crate::doctor::doctor(context, &options).await,

@@ -5,6 +5,7 @@ use crate::mode::Mode;
 use crate::{cluster, keyspace};
 use bytes::Bytes;
 use prost::Message as _;
+use reeve_api::clientspb::clients_methods as clients;
 use reeve_api::etcdserverpb::{
     RangeRequest, auth_methods as auth, kv_methods as kv, lease_methods as lease,
     maintenance_methods as maintenance, watch_methods as watch,
@@ -19,13 +20,14 @@ pub const API: &str = "/console/api/";
 /// console never approves.
 pub const GUARD_HEADER: &str = "x-reeve-console";
 
-/// The JSON gateway routes that the console uses. `READS` are always available; `WRITES` need [`Mode::Write`].
+/// The methods that the console uses, by their JSON gateway routes. `READS` are always available; `WRITES` need [`Mode::Write`].
 const READS: &[(&str, &str)] = &[
     ("kv/range", kv::RANGE),
     ("watch", watch::WATCH),
     ("lease/leases", lease::LEASE_LEASES),
     ("lease/timetolive", lease::LEASE_TIME_TO_LIVE),
     ("maintenance/status", maintenance::STATUS),
+    ("clients/sample", clients::SAMPLE),
     ("auth/status", auth::AUTH_STATUS),
     ("auth/authenticate", auth::AUTHENTICATE),
     ("auth/user/get", auth::USER_GET),

@@ -44,7 +44,7 @@ pub(super) async fn run(
 }
 
 /// The endpoints from the flags, or those of all members with `--cluster`.
-async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<String>, Failure> {
+pub(super) async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<String>, Failure> {
     if !cluster {
         return Ok(context.globals.endpoints.clone());
     }

@@ -172,7 +172,14 @@ fn show(round: &IntervalWrites, time: Duration, top: &Top, format: Format) {
         lines.push(row(&others, "(others)".to_owned()));
     }
     lines.push(row(&total, "total".to_owned()));
-    let table = columns(["PUTS/S", "DELETES/S", "BYTES/S", "PREFIX"], &lines);
+    print_screen(columns(
+        ["PUTS/S", "DELETES/S", "BYTES/S", "PREFIX"],
+        &lines,
+    ));
+}
+
+/// Prints a table. In a terminal, it replaces the previous one.
+pub(super) fn print_screen(table: Text) {
     let mut text = Text::default();
     if std::io::stdout().is_terminal() {
         text.0.extend_from_slice(CLEAR_SCREEN);

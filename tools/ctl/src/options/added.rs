@@ -66,6 +66,12 @@ pub(crate) struct Grouping {
 pub(crate) struct Top {
     #[command(flatten)]
     pub(crate) grouping: Grouping,
+    /// List client connections instead of key prefixes (requires the root role)
+    #[arg(long, conflicts_with_all = ["prefix", "depth", "separator"])]
+    pub(crate) clients: bool,
+    /// With --clients, sample all members of the cluster instead of --endpoints
+    #[arg(long, requires = "clients")]
+    pub(crate) cluster: bool,
     /// Sampling interval
     #[arg(long, default_value = "2s")]
     pub(crate) interval: GoDuration,

@@ -119,7 +119,7 @@ pub(crate) enum Command {
     Import(Import),
     /// Shows space usage by prefix: keys, bytes and versions
     Du(Grouping),
-    /// Shows the write rate by prefix
+    /// Shows the write rate by prefix, or the load by client
     Top(Top),
     /// Shows the uncompacted versions of a key and the differences between them
     History { args: Vec<String> },

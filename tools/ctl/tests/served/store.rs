@@ -32,6 +32,53 @@ fn usage_is_shown_by_prefix() {
 }
 
 #[test]
+fn top_lists_clients_by_user_for_root_only() {
+    with_each(|server, program| {
+        if program.name == "etcd" {
+            let output = server.run(&["top", "--clients"]);
+            assert!(output.stderr.contains("does not report its clients"));
+            return;
+        }
+        for command in [
+            "user add root:pw",
+            "user grant-role root root",
+            "user add app:pw",
+            "role add writer",
+            "role grant-permission writer write a",
+            "user grant-role app writer",
+            "auth enable",
+        ] {
+            server.ctl(command);
+        }
+        let denied = server.run(&["--user=app:pw", "top", "--clients"]);
+        assert!(denied.stderr.contains("permission denied"));
+
+        let args = "--user=root:pw top --clients --cluster --interval=300ms -w json";
+        let top = Background::spawn(server.command(&args.split(' ').collect::<Vec<_>>()));
+        let end = Instant::now() + TIMEOUT;
+        loop {
+            server.ctl(&format!("--user=app:pw put a {}", "x".repeat(50_000)));
+            let sample: serde_json::Value = serde_json::from_str(&top.find_line(|_| true)).unwrap();
+            let mut clients = sample["clients"].as_array().unwrap().iter();
+            let is_writer = |client: &serde_json::Value| {
+                let rate = |name: &str| client[name].as_f64().unwrap();
+                client["user"] == "app"
+                    && client["address"]
+                        .as_str()
+                        .unwrap()
+                        .starts_with("127.0.0.1:")
+                    && rate("writes") > 0.0
+                    && rate("received_bytes") > 45_000.0 * rate("writes")
+            };
+            if clients.any(is_writer) {
+                break;
+            }
+            assert!(Instant::now() < end, "timed out waiting for the writer");
+        }
+    });
+}
+
+#[test]
 fn top_counts_live_writes() {
     with_each(|server, _| {
         let command = server.command(&["top", "a/", "--interval=300ms", "-w", "json"]);

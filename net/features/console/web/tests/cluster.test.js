@@ -25,6 +25,10 @@ test('members, charts and alarms are shown, and the console follows members that
     await retryAfterElection(() => third.put('/load', 'x'));
     return /Writes [1-9].*p99 [\d.]+ m?s.*WAL fsyncp99 [\d.]+ m?s/.test(await ui.text('.thirds'));
   });
+  await until(async () => {
+    await retryAfterElection(() => first.put('/load', 'x'));
+    return /127\.0\.0\.1:\d+[\d.,]+\/s[1-9][\d.,]*\/s.* ms/.test(await ui.text('.card:has-text("Clients of this member")'));
+  });
   const { header } = await second.call('maintenance/status');
   const alarm = { memberID: header.member_id, alarm: 'NOSPACE' };
   await retryAfterElection(() => first.call('maintenance/alarm', { action: 'ACTIVATE', ...alarm }));

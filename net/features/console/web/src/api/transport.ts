@@ -1,7 +1,16 @@
 // Requests to the console's API, and the credentials that go with them.
 import { Store } from '../ui/store';
 
-export const Code = { Invalid: 3, Timeout: 4, Denied: 7, Exhausted: 8, OutOfRange: 11, Unavailable: 14, Unauthenticated: 16 };
+export const Code = {
+  Invalid: 3,
+  Timeout: 4,
+  Denied: 7,
+  Exhausted: 8,
+  OutOfRange: 11,
+  Unimplemented: 12,
+  Unavailable: 14,
+  Unauthenticated: 16,
+};
 
 const TIMEOUT_MS = 30_000;
 

@@ -7,6 +7,7 @@ import { Icon } from '../../ui/icon';
 import { useLoad } from '../../ui/load';
 import { Await, Notice } from '../../ui/states';
 import { visible } from '../../values/bytes';
+import { Clients } from './clients';
 import { type Member, type Report, type Sample, type Timeline, extendTimeline } from './report';
 
 const POLL_MS = 2000;
@@ -202,6 +203,7 @@ export function ClusterView() {
             <Summary {...report} />
             <Charts samples={samples} />
             <Members {...report} />
+            <Clients />
             <div class="columns">
               <Findings {...report} />
               <Certificates {...report} />

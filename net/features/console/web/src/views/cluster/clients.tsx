@@ -1,0 +1,71 @@
+// The busiest client connections of the member that the console talks to.
+import { Code, call, hasCode } from '../../api/transport';
+import { t } from '../../i18n';
+import { formatBytes, formatLatency, formatRate } from '../../i18n/format';
+import { Card, Table } from '../../ui/controls';
+import { useLoad } from '../../ui/load';
+import { Await, Empty } from '../../ui/states';
+import { visible } from '../../values/bytes';
+
+const SAMPLE_MS = 1000;
+const PAUSE_MS = 1000;
+const SHOWN_CLIENTS = 10;
+
+type Usage = Partial<Record<'requests' | 'writes' | 'received_bytes' | 'sent_bytes' | 'queue_microseconds', string>>;
+
+interface Sample {
+  microseconds: string;
+  clients?: { user?: string; address?: string; usage?: Usage }[];
+  others?: Usage;
+}
+
+const sample = () => call<Sample>('v3/clients/sample', { milliseconds: SAMPLE_MS, limit: SHOWN_CLIENTS });
+
+function Rates({ usage = {}, microseconds }: { usage?: Usage; microseconds: string }) {
+  const rate = (total = '0') => (Number(total) * 1e6) / Number(microseconds);
+  const writes = Number(usage.writes ?? 0);
+  return (
+    <>
+      <td class="number">{formatRate(rate(usage.requests))}</td>
+      <td class="number">{formatRate(rate(usage.writes))}</td>
+      <td class="number">{formatBytes(rate(usage.received_bytes))}/s</td>
+      <td class="number">{formatBytes(rate(usage.sent_bytes))}/s</td>
+      <td class="number">{writes ? formatLatency(Number(usage.queue_microseconds ?? 0) / writes / 1e6) : '–'}</td>
+    </>
+  );
+}
+
+function ClientTable({ microseconds, clients = [], others = {} }: Sample) {
+  if (!clients.length) return <Empty icon="live" title={t('No activity')} />;
+  const numbers = [t('Requests'), t('Writes'), t('Received'), t('Sent'), t('Queueing time')];
+  return (
+    <Table headings={[t('User name'), t('Address'), ...numbers.map((heading) => `>${heading}`)]}>
+      {clients.map(({ user, address = '', usage }) => (
+        <tr>
+          <td class="key">{user ? visible(user) : '–'}</td>
+          <td class="key grow">{visible(address)}</td>
+          <Rates usage={usage} microseconds={microseconds} />
+        </tr>
+      ))}
+      {Object.keys(others).length > 0 && (
+        <tr>
+          <td class="muted" colSpan={2}>
+            {t('Other clients')}
+          </td>
+          <Rates usage={others} microseconds={microseconds} />
+        </tr>
+      )}
+    </Table>
+  );
+}
+
+export function Clients() {
+  const loaded = useLoad('clients', sample, PAUSE_MS);
+  // etcd has no such method, and only administrators may call it.
+  if (hasCode(loaded.error, Code.Unimplemented) || hasCode(loaded.error, Code.Denied)) return null;
+  return (
+    <Card title={t('Clients of this member')} actions={<code>reevectl top --clients</code>}>
+      <Await loaded={loaded}>{(data) => <ClientTable {...data} />}</Await>
+    </Card>
+  );
+}
