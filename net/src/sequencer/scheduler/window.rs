@@ -11,7 +11,6 @@
 use std::time::{Duration, Instant};
 
 const MIN_WINDOW: u64 = 64 << 10;
-const INITIAL_WINDOW: u64 = 1 << 20;
 const MAX_WINDOW: u64 = 64 << 20;
 
 /// The base latency is the median of this many recent samples. The mean would follow a stall, and the minimum would be an
@@ -33,6 +32,14 @@ pub(super) enum Goal {
 }
 
 impl Goal {
+    /// While no client gains from a short log, a stall must not shrink the batches.
+    fn min_window(self) -> u64 {
+        match self {
+            Goal::Throughput => 8 << 20,
+            Goal::Latency => MIN_WINDOW,
+        }
+    }
+
     /// The target duration of a round. With group commit, a write waits for two fsyncs however small the window is, so the factor
     /// must exceed 2.
     fn target(self, base: Duration) -> Duration {
@@ -70,7 +77,7 @@ pub(super) struct Window {
 impl Window {
     pub(super) fn new() -> Self {
         Window {
-            size: INITIAL_WINDOW,
+            size: Goal::Throughput.min_window(),
             round: None,
             samples: [None; BASE_SAMPLES],
             base_latency: Duration::ZERO,
@@ -166,7 +173,7 @@ impl Window {
         };
         // Another member may fill the log regardless of the target, as older releases do. Yielding to it without limit would starve
         // this member's clients.
-        let floor = (round.foreign_cost / 4).max(MIN_WINDOW);
+        let floor = (round.foreign_cost / 4).max(goal.min_window());
         self.size = (size as u64).max(floor).min(MAX_WINDOW);
     }
 

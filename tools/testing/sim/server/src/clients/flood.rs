@@ -11,7 +11,7 @@ use reeve_api::etcdserverpb::{self as pb, compare};
 use std::cell::Cell;
 use std::rc::Rc;
 
-const FLOOD_WRITES: usize = 60;
+const FLOOD_WRITES: usize = 100;
 
 /// The scheduler charges for each compare of a range, so a few small requests are enough to fill its window several times.
 const COMPARES_PER_WRITE: usize = 100;
