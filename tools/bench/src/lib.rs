@@ -4,6 +4,7 @@
 //! connections ([`pool`]) and records latencies in a [`meter`]. The main thread ([`run`]) merges the workers' reports and samples
 //! the server processes.
 
+mod bystander;
 pub mod campaign;
 pub mod client;
 pub mod clock;

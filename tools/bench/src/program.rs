@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 
 use clap::{Args, CommandFactory, FromArgMatches};
 
+use super::bystander::{self, BystanderOptions};
 use super::campaign::{once, prepare, search, stepped};
 use super::compare::compare;
 use super::control_plane::{self, ControlPlaneOptions};
@@ -22,7 +23,7 @@ use super::verify::verify;
 /// Runs the program with the process's arguments.
 #[must_use]
 pub fn main() -> ExitCode {
-    let (cli, control_plane) = match parse_arguments(std::env::args_os()) {
+    let invocation = match parse_arguments(std::env::args_os()) {
         Ok(parsed) => parsed,
         Err(error) => {
             let _ = error.print();
@@ -36,11 +37,12 @@ pub fn main() -> ExitCode {
         let _ = signal_hook::flag::register_conditional_default(signal, Arc::clone(&stop));
         let _ = signal_hook::flag::register(signal, Arc::clone(&stop));
     }
-    let outcome = match (&cli.command, control_plane) {
-        (Command::Run(workload), Some(options)) => {
+    let outcome = match invocation {
+        Invocation::Command(Command::Run(workload), Some(options)) => {
             control_plane::run(&options, workload.run_options(), &stop)
         }
-        _ => execute(cli.command, &stop),
+        Invocation::Command(command, _) => execute(command, &stop),
+        Invocation::Bystander(options) => bystander::run(&options, &stop),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -52,21 +54,36 @@ pub fn main() -> ExitCode {
 }
 
 const KUBERNETES: &str = "kubernetes";
+const BYSTANDER: &str = "bystander";
 
 const BAD_ARGUMENTS: u8 = 128;
 
-/// Parses the command line. The second value is set only for `kubernetes --nodes`.
+/// A parsed command line.
+enum Invocation {
+    /// The options are set only for `kubernetes --nodes`.
+    Command(Command, Option<ControlPlaneOptions>),
+    Bystander(BystanderOptions),
+}
+
 fn parse_arguments(
     args: impl IntoIterator<Item = impl Into<OsString> + Clone>,
-) -> Result<(Cli, Option<ControlPlaneOptions>), clap::Error> {
+) -> Result<Invocation, clap::Error> {
     let command = Cli::command().mut_subcommand(KUBERNETES, ControlPlaneOptions::augment_args);
+    let bystander = BystanderOptions::augment_args(clap::Command::new(BYSTANDER));
+    let command = command.subcommand(bystander.about(bystander::ABOUT));
     let matches = reeve_cli::with_go_booleans(command).try_get_matches_from(args)?;
+    if let Some(options) = matches.subcommand_matches(BYSTANDER) {
+        return BystanderOptions::from_arg_matches(options).map(Invocation::Bystander);
+    }
     let options = matches.subcommand_matches(KUBERNETES);
     let options = options
         .map(ControlPlaneOptions::from_arg_matches)
         .transpose()?;
     let options = options.filter(|options| options.nodes.is_some());
-    Ok((Cli::from_arg_matches(&matches)?, options))
+    Ok(Invocation::Command(
+        Cli::from_arg_matches(&matches)?.command,
+        options,
+    ))
 }
 
 fn execute(command: Command, stop: &Arc<AtomicBool>) -> BenchResult<()> {
@@ -176,7 +193,10 @@ mod tests {
 
     fn parse(line: &str) -> Result<Command, clap::Error> {
         let args = ["reeve-bench"].into_iter().chain(line.split(' '));
-        parse_arguments(args).map(|(cli, _)| cli.command)
+        parse_arguments(args).map(|invocation| match invocation {
+            Invocation::Command(command, _) => command,
+            Invocation::Bystander(_) => panic!("parsed as the wrong subcommand"),
+        })
     }
 
     #[test]

@@ -1,12 +1,14 @@
 //! The writes of all simulated API servers: transactions that compare the key's mod revision, in the proportions of a busy cluster.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hdrhistogram::Histogram;
 
+use super::consistent_reads::{READ_TAG, WATCH_TAG, WatchCache};
 use super::objects::{Name, Objects, Resource};
-use super::options::ControlPlaneOptions;
+use super::options::{ApiServerVersion, ControlPlaneOptions};
 use super::watches::Watches;
 use crate::clock::{Nanos, SECOND};
 use crate::error::{BenchError, BenchResult};
@@ -31,8 +33,7 @@ const EVENTS_PER_LEASE: u32 = 1000;
 /// The number of writes in flight if `--clients` is not set.
 const DEFAULT_CLIENTS: usize = 256;
 
-/// The request tags of watches and lease grants. Lower tags are indexes into `ApiServers::writes`.
-const WATCH_TAG: u32 = u32::MAX;
+/// The request tag of lease grants. The tags of writes are indexes into `ApiServers::writes`.
 const LEASE_TAG: u32 = u32::MAX - 1;
 
 /// The totals of the measured writes.
@@ -43,6 +44,8 @@ pub(super) struct WriteStats {
     pub(super) latency: Histogram<u64>,
     /// The time from a write's response to the arrival of its watch event.
     pub(super) watch_lag: Histogram<u64>,
+    /// The time until a watch cache can serve a consistent GET.
+    pub(super) consistent_gets: Histogram<u64>,
 }
 
 impl WriteStats {
@@ -52,6 +55,7 @@ impl WriteStats {
         Ok(Self {
             bytes: 0,
             watch_lag: latency.clone(),
+            consistent_gets: latency.clone(),
             latency,
         })
     }
@@ -97,6 +101,7 @@ pub(super) struct ApiServers {
     revision: i64,
     lease: i64,
     watches: Option<Watches>,
+    caches: BTreeMap<ConnectionId, WatchCache>,
     failure: Option<String>,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -131,6 +136,7 @@ impl ApiServers {
             revision: 0,
             lease: 0,
             watches: None,
+            caches: BTreeMap::new(),
             failure: None,
             key: Vec::new(),
             value: Vec::new(),
@@ -175,8 +181,8 @@ impl ApiServers {
         (!self.known[index][number as usize].is_being_written).then_some((resource, number))
     }
 
-    /// Sends the transaction that an API server would send: if the key still has the last seen revision, put or delete it;
-    /// otherwise get it.
+    /// Sends the transaction that an API server would send: if the key still has the last seen revision, put or delete it.
+    /// Before Kubernetes 1.38, it otherwise gets the key.
     fn send(
         &mut self,
         pool: &mut ConnectionPool,
@@ -213,6 +219,7 @@ impl ApiServers {
         } else {
             0
         };
+        let is_1_37 = self.options.api_server_version == ApiServerVersion::V1_37;
         pool.unary(connection, Method::Txn, tag, |out| {
             let mut txn = requests::Txn(out);
             txn.if_revision(key, known.revision);
@@ -221,7 +228,7 @@ impl ApiServers {
             } else {
                 txn.then_put(key, value, lease);
             }
-            if known.version > 0 {
+            if known.version > 0 && is_1_37 {
                 txn.else_range(&requests::Range {
                     key,
                     ..Default::default()
@@ -275,15 +282,21 @@ impl ApiServers {
 
     fn open_watches(&mut self, pool: &mut ConnectionPool) {
         let (api_servers, watchers) = (self.options.api_servers, self.options.watcher_count());
+        let has_prev_kv = self.options.api_server_version == ApiServerVersion::V1_37;
         for resource in Resource::ALL {
             let (start, end) = self.objects.keys_of(resource);
             for connection in (resource as usize * api_servers..).take(watchers) {
-                pool.stream(connection, Method::Watch, WATCH_TAG, |out| {
-                    requests::watch_create(out, &start, &end, self.revision + 1, true);
-                });
+                if has_prev_kv {
+                    pool.stream(connection, Method::Watch, WATCH_TAG, |out| {
+                        requests::watch_create(out, &start, &end, self.revision + 1, true);
+                    });
+                } else {
+                    let cache = WatchCache::open(pool, connection, (&start, &end), self.revision);
+                    self.caches.insert(connection, cache);
+                }
             }
         }
-        self.watches = Some(Watches::new(watchers, self.revision + 1));
+        self.watches = Some(Watches::new(watchers, self.revision + 1, has_prev_kv));
     }
 
     /// Sends the writes that are due, and returns the time at which the next write is due.
@@ -319,6 +332,10 @@ impl Driver for ApiServers {
         now: Nanos,
     ) {
         self.last_response = now;
+        if let Some(cache) = self.caches.get_mut(&connection) {
+            let mut stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
+            cache.receive(tag, payload, &mut stats.consistent_gets, now);
+        }
         if tag == LEASE_TAG {
             self.lease = responses::lease(payload).0;
         } else if let Some(write) = self.writes.get_mut(tag as usize).and_then(Option::take) {
@@ -347,7 +364,7 @@ impl Driver for ApiServers {
     ) {
         if !status.is_ok() || tag == WATCH_TAG {
             self.fail(format!("a request failed with {status}"));
-        } else if tag != LEASE_TAG {
+        } else if tag != LEASE_TAG && tag != READ_TAG {
             self.free_tags.push(tag);
         }
     }
@@ -386,7 +403,16 @@ impl Driver for ApiServers {
                 if self.watches.is_none() {
                     self.open_watches(pool);
                 }
-                return Turn::Until(self.send_due(pool, &schedule, now));
+                let mut next = self.send_due(pool, &schedule, now);
+                // Only nodes are read. The watch of a busy resource soon reaches any revision through its own events.
+                let first = Resource::Nodes as usize * self.options.api_servers;
+                for (&connection, cache) in self
+                    .caches
+                    .range_mut(first..first + self.options.api_servers)
+                {
+                    next = next.min(cache.send_due(pool, connection, now));
+                }
+                return Turn::Until(next);
             }
             Some(_) if is_complete => return Turn::Done,
             Some(_) => {}

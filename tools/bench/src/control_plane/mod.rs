@@ -6,6 +6,7 @@
 //! in order, and values must match what was written.
 
 mod api_servers;
+mod consistent_reads;
 mod lists;
 mod objects;
 mod options;

@@ -29,6 +29,17 @@ pub(crate) enum ListMethod {
     Both,
 }
 
+/// The Kubernetes release whose requests are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ApiServerVersion {
+    /// Watches with prev_kv, and transactions that get the key if their compare fails.
+    #[value(name = "1.37")]
+    V1_37,
+    /// Neither of those, and consistent GETs from the watch cache.
+    #[value(name = "1.38")]
+    V1_38,
+}
+
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Control plane")]
 pub(crate) struct ControlPlaneOptions {
@@ -41,7 +52,10 @@ pub(crate) struct ControlPlaneOptions {
     /// Number of API servers; each has one connection per resource
     #[arg(long, requires = "nodes", default_value_t = 3)]
     pub(super) api_servers: usize,
-    /// Number of API servers that watch every resource with prev_kv [default: all]
+    /// The Kubernetes release whose requests are sent
+    #[arg(long, requires = "nodes", value_enum, default_value = "1.37")]
+    pub(super) api_server_version: ApiServerVersion,
+    /// Number of API servers that watch every resource [default: all]
     #[arg(long, requires = "nodes")]
     watchers: Option<usize>,
     /// Interval between full lists of the pods

@@ -76,6 +76,18 @@ impl Report {
             ("lists_during_writes", listed.lists as f64),
             ("lists_compacted", listed.compacted as f64),
         ]);
+        let gets = &stats.consistent_gets;
+        if !gets.is_empty() {
+            figures.insert("consistent_gets", gets.len() as f64);
+            figures.insert(
+                "consistent_get_p50_ms",
+                milliseconds(gets.value_at_quantile(0.5)),
+            );
+            figures.insert(
+                "consistent_get_p99_ms",
+                milliseconds(gets.value_at_quantile(0.99)),
+            );
+        }
         if used.processes > 0 && writes > 0.0 {
             figures.insert("server_cpu_us_per_write", used.cpu_seconds * 1e6 / writes);
             let amplification = used.written_bytes as f64 / stats.bytes as f64;

@@ -27,16 +27,18 @@ pub(super) struct Watches {
     /// Acknowledged writes by resource.
     writes: [u64; 4],
     first_revision: i64,
+    has_prev_kv: bool,
     /// The time at which each write was acknowledged, indexed by its revision minus `first_revision`; 0 if not yet acknowledged.
     acknowledged: Vec<Nanos>,
 }
 
 impl Watches {
     /// Tracks the watches of `api_servers` API servers, starting at `first_revision`.
-    pub(super) fn new(api_servers: usize, first_revision: i64) -> Self {
+    pub(super) fn new(api_servers: usize, first_revision: i64, has_prev_kv: bool) -> Self {
         Self {
             watches: vec![Watch::default(); api_servers * Resource::ALL.len()],
             first_revision,
+            has_prev_kv,
             ..Self::default()
         }
     }
@@ -86,7 +88,7 @@ impl Watches {
                 if is_put {
                     objects.check(resource, &current)?;
                 }
-                if current.create_revision != current.mod_revision {
+                if self.has_prev_kv && current.create_revision != current.mod_revision {
                     let checked = objects.check(resource, &previous);
                     checked.map_err(|error| format!("prev_kv of event {revision}: {error}"))?;
                 }

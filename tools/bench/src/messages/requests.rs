@@ -124,6 +124,16 @@ pub fn watch_create(out: &mut Vec<u8>, key: &[u8], end: &[u8], start: i64, previ
     });
 }
 
+/// Like [`watch_create`], with progress notifications and without previous values.
+pub(crate) fn watch_create_with_progress(out: &mut Vec<u8>, key: &[u8], end: &[u8], start: i64) {
+    nested(out, 1, |out| {
+        bytes(out, 1, key);
+        bytes(out, 2, end);
+        integer(out, 3, start);
+        boolean(out, 4, true);
+    });
+}
+
 /// Grants a lease of `ttl` seconds with a server-assigned ID.
 pub fn lease_grant(out: &mut Vec<u8>, ttl: i64) {
     integer(out, 1, ttl);

@@ -62,6 +62,19 @@ fn every_write_is_watched_and_a_wrong_value_fails_the_check() {
 }
 
 #[test]
+fn the_requests_of_kubernetes_1_38_include_consistent_gets() {
+    let Some(etcd) = Etcd::start("Kubernetes 1.38") else {
+        return;
+    };
+    let output = bench(&etcd, "--duration=2s --rate=100 --api-server-version=1.38");
+    assert_eq!(
+        figure(&output, "watch_events"),
+        3.0 * figure(&output, "writes")
+    );
+    assert!(figure(&output, "consistent_gets") > 0.0);
+}
+
+#[test]
 fn pod_updates_delete_nothing_and_values_are_checked_without_versions() {
     let Some(etcd) = Etcd::start("pod updates") else {
         return;

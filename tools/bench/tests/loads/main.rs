@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test's failure is a panic")]
 
 mod accuracy;
+mod bystander;
 mod control_plane;
 mod etcd;
 mod fake;
