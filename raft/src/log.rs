@@ -182,6 +182,13 @@ impl Log {
         }
     }
 
+    /// Frees the unused capacity for entries, if that is most of it.
+    pub(crate) fn shrink_memory(&mut self) {
+        if self.memory.len() < self.memory.capacity() / 8 {
+            self.memory.shrink_to(2 * self.memory.len());
+        }
+    }
+
     fn slot(&self, index: u64) -> Option<&Slot> {
         self.memory
             .get(index.checked_sub(self.first_in_memory)? as usize)

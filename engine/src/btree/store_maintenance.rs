@@ -153,6 +153,12 @@ impl Store {
         self.workspace.reserve_pages()
     }
 
+    /// Frees the page buffers that are kept for reuse.
+    #[doc(hidden)]
+    pub fn release_buffers(&mut self) {
+        self.workspace.release_buffers();
+    }
+
     /// Whether a run of contiguous pages could be allocated now for each of these lengths.
     pub fn has_runs(&mut self, lengths: &[u32]) -> bool {
         self.workspace.has_runs(lengths)

@@ -12,6 +12,13 @@ use crate::sync::Ordering;
 
 /// The file grows when fewer pages than this are free beyond the reserve (8 MiB).
 const HEADROOM: u64 = 1024;
+/// The headroom of a small store is its size divided by this, but at least [`MIN_HEADROOM`].
+const HEADROOM_DIVISOR: u64 = 16;
+const MIN_HEADROOM: u64 = 128;
+/// The reserve of a small store is this multiple of its size, but at least [`MIN_RESERVE`]. Deleting everything needs at most three
+/// times the store's size, and deletes may use three quarters of the reserve.
+const RESERVE_FACTOR: u64 = 4;
+const MIN_RESERVE: u64 = 512;
 /// Maximum growth step, in pages (256 MiB).
 const STEP_LIMIT: u64 = 32 * 1024;
 
@@ -25,6 +32,22 @@ pub struct SpaceRequest {
 }
 
 impl Workspace {
+    /// The number of free pages reserved for operations that do not grow the store.
+    #[inline]
+    pub(crate) fn reserve_pages(&self) -> u64 {
+        let sufficient = (RESERVE_FACTOR * self.allocator.used()).max(MIN_RESERVE);
+        self.max_reserve.min(sufficient)
+    }
+
+    /// The free pages to keep beyond the reserve. A burst of writes may use half of the reserve while the file grows, so a small
+    /// store needs the full headroom only if its reserve is limited to very little.
+    fn headroom(&self) -> u64 {
+        if self.max_reserve < MIN_RESERVE {
+            return HEADROOM;
+        }
+        (self.allocator.used() / HEADROOM_DIVISOR).clamp(MIN_HEADROOM, HEADROOM)
+    }
+
     /// The range to allocate now, if free pages are running low.
     pub(crate) fn space_wanted(&self) -> Option<SpaceRequest> {
         let missing = self
@@ -42,9 +65,9 @@ impl Workspace {
         // Larger files grow in larger steps, unless the disk has been full before. In that case a large step could take all of the
         // disk's remaining space.
         let step = if self.allocator.has_growth_failed() {
-            HEADROOM
+            self.headroom()
         } else {
-            (u64::from(allocated) / 64).clamp(HEADROOM, STEP_LIMIT)
+            (u64::from(allocated) / 64).clamp(self.headroom(), STEP_LIMIT)
         };
         let pages = (missing + step).min(u64::from(limit - allocated));
         let bytes = PAGE_BYTES as u64;
@@ -56,7 +79,7 @@ impl Workspace {
 
     /// The target number of pages available for allocation.
     fn target_free_pages(&self) -> u64 {
-        self.reserve_pages() + HEADROOM
+        self.reserve_pages() + self.headroom()
     }
 
     /// Records that the requested range has been allocated.
@@ -104,7 +127,7 @@ impl Workspace {
         let end = u64::from(self.allocator.end());
         // Keep extra headroom, or the next allocation would grow the file again.
         let beyond =
-            (self.target_free_pages() + HEADROOM).saturating_sub(self.allocator.scattered());
+            (self.target_free_pages() + self.headroom()).saturating_sub(self.allocator.scattered());
         let fixed = zone::fixed_between(end as u32, (end + beyond).min(u64::from(u32::MAX)) as u32);
         let pages = (end + beyond + u64::from(fixed)).max(u64::from(needed));
         if pages >= u64::from(self.allocator.allocated()) {

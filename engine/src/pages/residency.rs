@@ -21,11 +21,16 @@
 //! - Every few milliseconds the caller checks whether another process has written to the file
 //!   ([`PageSpace::detect_external_writes`](super::PageSpace::detect_external_writes)). If so, all verifications expire at once.
 //!
+//! While no page is verified, there is nothing to expire. The caller may then sleep until a page is verified again
+//! ([`PageSpace::has_verified_pages`](super::PageSpace::has_verified_pages)).
+//!
 //! One window remains: a verified page may change and be read before the next check for external writes. While this process is
 //! writing dirty pages, that check is suspended, and the window lasts until the verifications expire.
 
 use super::identity::{PAGE_BYTES, PageNumber};
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64, Ordering, zeros};
+use std::sync::OnceLock;
+use std::thread::Thread;
 
 /// Pages per block.
 pub(crate) const BLOCK_PAGES: u32 = (65536 / PAGE_BYTES) as u32;
@@ -62,6 +67,10 @@ pub(crate) struct Residency {
     hand: AtomicU64,
     /// The kernel has evicted a page since verifications last expired, so the cached bits of other pages may be stale.
     has_dropped: AtomicBool,
+    /// A page was verified since verifications last expired.
+    has_verified: AtomicBool,
+    /// The thread to unpark when `has_verified` is set.
+    pub(super) expiry_thread: OnceLock<Thread>,
 }
 
 impl std::fmt::Debug for Residency {
@@ -104,6 +113,8 @@ impl Residency {
             end: AtomicU64::new(0),
             hand: AtomicU64::new(0),
             has_dropped: AtomicBool::new(false),
+            has_verified: AtomicBool::new(false),
+            expiry_thread: OnceLock::new(),
         }
     }
 
@@ -184,6 +195,9 @@ impl Residency {
                 self.end.fetch_max(end, Ordering::Relaxed);
             }
         }
+        if checked {
+            self.note_verified();
+        }
     }
 
     /// Marks `count` resident pages from `first` as verified.
@@ -192,6 +206,21 @@ impl Residency {
             let state = &self.states[(page / BLOCK_PAGES) as usize];
             state.fetch_or(checked_bit(page), Ordering::Relaxed);
         }
+        self.note_verified();
+    }
+
+    /// Call this after marking pages as verified. If this swap precedes the one in [`Residency::expire_verifications`], that call
+    /// sees the marks and clears them. Otherwise the flag stays set, so another expiry follows.
+    fn note_verified(&self) {
+        if !self.has_verified.swap(true, Ordering::AcqRel)
+            && let Some(thread) = self.expiry_thread.get()
+        {
+            thread.unpark();
+        }
+    }
+
+    pub(super) fn has_verified(&self) -> bool {
+        self.has_verified.load(Ordering::Acquire)
     }
 
     /// Whether `page` is in the page cache, or was seen there since verifications last expired. If that is unknown, this calls
@@ -227,6 +256,7 @@ impl Residency {
 
     /// Marks all pages as unverified.
     pub(crate) fn expire_verifications(&self) {
+        self.has_verified.swap(false, Ordering::AcqRel);
         self.has_dropped.store(false, Ordering::Relaxed);
         let blocks = 64 / BLOCK_PAGES as usize;
         let end = self.end.load(Ordering::Relaxed) as usize / blocks;
@@ -308,6 +338,19 @@ impl Residency {
 mod tests {
     use super::*;
     use std::cell::Cell;
+
+    #[test]
+    fn a_verified_page_always_calls_for_an_expiry() {
+        let residency = Residency::new(64);
+        residency.set_run(PageNumber(0), 8, false);
+        assert!(!residency.has_verified());
+        residency.mark_checked(PageNumber(3), 1);
+        assert!(residency.has_verified());
+        residency.expire_verifications();
+        assert!(!residency.has_verified());
+        residency.set_run(PageNumber(8), 1, true);
+        assert!(residency.has_verified());
+    }
 
     #[test]
     fn page_cache_is_queried_once_per_block() {

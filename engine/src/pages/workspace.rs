@@ -66,8 +66,8 @@ pub(crate) struct Workspace {
     /// Images of written pages, kept until their grace period ends.
     written: VecDeque<(u64, Vec<PageImage>)>,
     ticket: u64,
-    /// The number of free pages reserved for operations that do not grow the store.
-    reserve: u64,
+    /// The upper limit of [`Workspace::reserve_pages`].
+    pub(super) max_reserve: u64,
     /// Runs allocated in advance for the current operation.
     runs: Vec<(PageNumber, u32)>,
     /// Free pages needed at the end of the file after an operation found no contiguous run. Reset to 0 when an operation succeeds.
@@ -100,7 +100,7 @@ impl Workspace {
             freed: Vec::new(),
             written: VecDeque::new(),
             ticket: 0,
-            reserve,
+            max_reserve: reserve,
             runs: Vec::new(),
             wanted_at_end: 0,
             images: 0,
@@ -184,13 +184,18 @@ impl Workspace {
         unsafe { Pages::new(&self.space, self.participant.hold(), self.stamp) }
     }
 
-    pub(crate) fn reserve_pages(&self) -> u64 {
-        self.reserve
+    /// Frees the page buffers that are kept for reuse.
+    pub(crate) fn release_buffers(&mut self) {
+        self.pool = ImagePool::new(POOL_IMAGES);
     }
 
     /// Checks that `pages` pages can be allocated. `from_reserve` allows using the reserve.
     pub(crate) fn check_space(&self, pages: u64, from_reserve: bool) -> Outcome<()> {
-        let reserve = if from_reserve { 0 } else { self.reserve };
+        let reserve = if from_reserve {
+            0
+        } else {
+            self.reserve_pages()
+        };
         if self.allocator.available() >= pages + reserve {
             return Ok(());
         }
@@ -201,7 +206,7 @@ impl Workspace {
         let bytes = |pages: u64| pages * PAGE_BYTES as u64;
         NoSpace {
             free_bytes: bytes(self.allocator.available()),
-            reserve_bytes: bytes(self.reserve),
+            reserve_bytes: bytes(self.reserve_pages()),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Group commit: one group of records is written and fsynced at a time. Records that are appended in the meantime form the next
 //! group.
 
+use super::format::blocks_for;
 use super::gather::{ClosedGroup, Watermark};
 use super::group::GroupBuilder;
 use super::segments::Segment;
@@ -64,15 +65,19 @@ impl Wal {
         let Some(mut group) = self.groups.next(&self.log) else {
             return;
         };
-        if !self.segments.current().is_unused()
-            && !self.segments.current().fits(group.builder.blocks())
-        {
-            let Some(next) = self.preparation.take_ready() else {
+        let (current, blocks) = (self.segments.current(), group.builder.blocks());
+        let must_leave = !current.is_unused() && !current.fits(blocks);
+        if must_leave || self.should_leave_segment() {
+            // A segment begins with its identity block and a head record.
+            let blocks = 1 + blocks_for(self.written.encode().len()) + blocks;
+            let bytes = (blocks * BLOCK_BYTES) as u64;
+            if let Some(next) = self.preparation.take_ready_for(bytes) {
+                self.segments
+                    .push(Segment::new(next.id, next.path, next.file, next.bytes));
+            } else if must_leave {
                 self.groups.put_back(group);
                 return;
-            };
-            self.segments
-                .push(Segment::new(next.id, next.path, next.file, next.bytes));
+            }
         }
         let is_first = self.segments.current().is_unused();
         if is_first {

@@ -247,6 +247,13 @@ impl Log {
             self.cached_bytes -= removed.map_or(0, |entry| entry.data.len() + ENTRY_OVERHEAD);
         }
     }
+
+    /// Frees the cache's unused capacity, if that is most of it.
+    pub(super) fn shrink_cache(&mut self) {
+        if self.cached.len() < self.cached.capacity() / 8 {
+            self.cached.shrink_to(2 * self.cached.len());
+        }
+    }
 }
 
 /// Copies a snapshot point so that it does not keep the buffer of a whole group commit alive.

@@ -30,7 +30,7 @@
 //! Groups are stored in segments: preallocated, recycled files of fixed length, so that a commit overwrites blocks and changes no
 //! file metadata. Each group starts at a block boundary, and no block of a segment is written twice, except during recovery. This
 //! wastes space until the segment is recycled (one 300-byte record takes 4 KiB), but a bad write can never corrupt an earlier,
-//! acknowledged group. The module `format` describes the layout.
+//! acknowledged group. The module `format` describes the layout, and the module `sizing` chooses the length of new segments.
 //!
 //! # Recovery
 //!
@@ -64,6 +64,7 @@ mod repair;
 mod replay;
 mod scan;
 mod segments;
+mod sizing;
 mod zeros;
 
 use bytes::Bytes;
@@ -89,6 +90,8 @@ pub use read::ReadError;
 pub use record::{Entry, HardState, Record, SnapshotPoint};
 pub use recovery::Recovered;
 pub use replay::Replay;
+#[doc(hidden)]
+pub use sizing::SHORT_SEGMENT_BYTES;
 
 /// Maximum size of a group with more than one record.
 const GROUP_BYTES: usize = 1 << 20;
@@ -580,6 +583,7 @@ impl Wal {
             flushing: self.in_flight.is_some(),
             needs_space: self.needs_space(),
             filled: self.segments.current().end,
+            segment_bytes: self.segments.current().bytes,
         }
     }
 
@@ -608,6 +612,7 @@ impl Wal {
             self.preparation.remove_spare(disk);
         } else {
             self.preparation.prepare_next(next_id, disk);
+            self.preparation.remove_surplus_spare(disk);
             if !self.is_pending() {
                 self.preparation
                     .preallocate_spare(self.segments.len(), disk);

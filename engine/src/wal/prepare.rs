@@ -9,6 +9,9 @@
 //!   thus gets its files before the first client writes, which would otherwise compete with the zero-filling.
 //! - *Remove* a file: close it, unlink it, and fsync the directory.
 //!
+//! If the next segment is too short for an entry, a longer spare file is preallocated before that segment is removed. The WAL thus
+//! never gives up space that it may not get back.
+//!
 //! A full disk is not fatal: the job is rolled back if possible, and otherwise waits to be retried.
 //!
 //! The directory is fsynced before the next segment is touched, so a crash never leaves a gap in the segment sequence.
@@ -18,15 +21,13 @@ use std::path::{Path, PathBuf};
 
 use super::format::SegmentIdentity;
 use super::segments::{SPARE_NAME, Segment, segment_path, spare_path};
+use super::sizing::{MAX_SPARES, Sizing};
 use super::zeros::Zeros;
 use super::{Identity, WalOptions};
 use crate::disk::{
     AlignedBuffer, BLOCK_BYTES, Completion, Disk, DiskError, FileHandle, OpenOptions, Operation,
     Outcome,
 };
-
-/// Maximum spare files kept for recycling. A checkpoint releases several segments at once.
-const KEPT_SPARES: usize = 6;
 
 /// A segment ready to be written to.
 #[derive(Debug)]
@@ -44,6 +45,7 @@ pub(super) struct PreparedSegment {
 pub(super) struct Spare {
     pub(super) path: PathBuf,
     pub(super) file: FileHandle,
+    pub(super) bytes: u64,
 }
 
 /// The kind of job.
@@ -83,11 +85,49 @@ struct Job {
     /// The file's current path.
     path: PathBuf,
     file: Option<FileHandle>,
+    /// The file's length.
+    bytes: u64,
     buffered: bool,
     /// The step's operation is in flight.
     started: bool,
     /// The step failed because the disk was full.
     needs_space: bool,
+}
+
+impl Job {
+    /// A job that creates a file in `directory`.
+    fn create(purpose: Purpose, id: u64, directory: &Path, bytes: u64) -> Self {
+        Self {
+            purpose,
+            step: Step::Open,
+            id,
+            path: directory.join(SPARE_NAME),
+            file: None,
+            bytes,
+            buffered: false,
+            started: false,
+            needs_space: false,
+        }
+    }
+
+    /// A job on an open file.
+    fn on(Spare { path, file, bytes }: Spare, purpose: Purpose, step: Step, id: u64) -> Self {
+        Self {
+            purpose,
+            step,
+            id,
+            path,
+            file: Some(file),
+            bytes,
+            buffered: false,
+            started: false,
+            needs_space: false,
+        }
+    }
+
+    fn remove(file: Spare) -> Self {
+        Self::on(file, Purpose::Remove, Step::Close, 0)
+    }
 }
 
 /// The state of the foreground writes, which paces the background work.
@@ -99,6 +139,8 @@ pub(super) struct FlushState {
     pub(super) needs_space: bool,
     /// Bytes written to the current segment.
     pub(super) filled: u64,
+    /// The length of that segment.
+    pub(super) segment_bytes: u64,
 }
 
 /// A change in the availability of the next segment.
@@ -113,7 +155,7 @@ pub(super) enum PreparationEvent {
 pub(super) struct Preparation {
     directory: PathBuf,
     identity: Identity,
-    segment_bytes: u64,
+    pub(super) sizing: Sizing,
     token: u64,
     job: Option<Job>,
     ready: Option<PreparedSegment>,
@@ -129,11 +171,11 @@ pub(super) struct Preparation {
 }
 
 impl Preparation {
-    pub(super) fn new(directory: &Path, options: &WalOptions, token: u64) -> Self {
+    pub(super) fn new(directory: &Path, options: &WalOptions, sizing: Sizing, token: u64) -> Self {
         Self {
             directory: directory.to_path_buf(),
             identity: options.identity,
-            segment_bytes: options.segment_bytes,
+            sizing,
             token,
             job: None,
             ready: None,
@@ -152,20 +194,26 @@ impl Preparation {
         self.job.as_ref().is_some_and(|job| job.started)
     }
 
+    /// Whether the next segment exists and has the required length.
     pub(super) fn is_ready(&self) -> bool {
-        self.ready.is_some()
+        self.ready_bytes() >= Some(self.sizing.required)
+    }
+
+    pub(super) fn ready_bytes(&self) -> Option<u64> {
+        self.ready.as_ref().map(|ready| ready.bytes)
     }
 
     pub(super) fn is_full(&self) -> bool {
         match &self.job {
             Some(job) => job.needs_space,
-            None => self.full && self.ready.is_none(),
+            None => self.full && !self.is_ready(),
         }
     }
 
     /// Allows retrying the work that failed on a full disk.
     pub(super) fn retry(&mut self) {
         self.full = false;
+        self.sizing.required = 0;
         if let Some(job) = &mut self.job {
             job.needs_space = false;
         }
@@ -173,7 +221,7 @@ impl Preparation {
 
     /// The spare files and their lengths.
     pub(super) fn spare_files(&self) -> Vec<(FileHandle, u64)> {
-        let length = |spare: &Spare| (spare.file, self.segment_bytes);
+        let length = |spare: &Spare| (spare.file, spare.bytes);
         self.spares.iter().map(length).collect()
     }
 
@@ -185,8 +233,21 @@ impl Preparation {
     /// Removes a spare file, if there is one.
     pub(super) fn remove_spare(&mut self, disk: &mut dyn Disk) {
         self.stock = 0;
-        if let Some(Spare { path, file }) = self.spares.pop() {
-            self.begin(Purpose::Remove, Step::Close, 0, path, Some(file), disk);
+        if let Some(spare) = self.spares.pop() {
+            self.begin(Job::remove(spare), disk);
+        }
+    }
+
+    /// Removes a spare file that the current load does not need, if there is one and no job is running.
+    pub(super) fn remove_surplus_spare(&mut self, disk: &mut dyn Disk) {
+        if self.job.is_some() || !self.is_ready() || !self.sizing.may_shrink() {
+            return;
+        }
+        let has_other_length = |spare: &Spare| spare.bytes != self.sizing.preferred;
+        let excess = (self.spares.len() > self.sizing.max_spares).then_some(0);
+        if let Some(at) = self.spares.iter().position(has_other_length).or(excess) {
+            let spare = self.spares.remove(at);
+            self.begin(Job::remove(spare), disk);
         }
     }
 
@@ -207,7 +268,7 @@ impl Preparation {
 
     /// Keeps a spare file found during recovery. Returns it if there are enough already.
     pub(super) fn adopt_spare(&mut self, spare: Spare) -> Option<Spare> {
-        if self.spares.len() >= KEPT_SPARES {
+        if self.spares.len() >= MAX_SPARES {
             return Some(spare);
         }
         self.spares.push(spare);
@@ -224,84 +285,84 @@ impl Preparation {
         self.ready.take()
     }
 
+    /// Takes the next segment if it can hold `bytes` bytes. If it is too short, a longer one is prepared.
+    pub(super) fn take_ready_for(&mut self, bytes: u64) -> Option<PreparedSegment> {
+        let bytes = bytes.min(self.sizing.longest);
+        let ready = self.ready.take_if(|ready| ready.bytes >= bytes);
+        match &ready {
+            Some(ready) if ready.bytes >= self.sizing.required => self.sizing.required = 0,
+            None if bytes > self.sizing.shortest || self.ready.is_some() => {
+                self.sizing.require(bytes);
+            }
+            _ => {}
+        }
+        ready
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.job.is_none()
     }
 
     /// Retires a segment that is no longer needed: keeps it as a spare if possible, and removes it otherwise.
     pub(super) fn retire(&mut self, segment: Segment, disk: &mut dyn Disk) {
-        let keeps_as_spare = segment.bytes == self.segment_bytes && self.spares.len() < KEPT_SPARES;
-        let (purpose, step) = if keeps_as_spare {
-            (Purpose::Retire, Step::RenameToSpare)
+        let (path, file, bytes) = (segment.path, segment.file, segment.bytes);
+        let spare = Spare { path, file, bytes };
+        let job = if self.sizing.is_usable(bytes) && self.spares.len() < MAX_SPARES {
+            Job::on(spare, Purpose::Retire, Step::RenameToSpare, segment.id)
         } else {
-            (Purpose::Remove, Step::Close)
+            Job::remove(spare)
         };
-        self.begin(
-            purpose,
-            step,
-            segment.id,
-            segment.path,
-            Some(segment.file),
-            disk,
-        );
+        self.begin(job, disk);
     }
 
     /// Starts preparing the next segment, unless one is ready or the disk is known to be full.
     pub(super) fn prepare_next(&mut self, id: u64, disk: &mut dyn Disk) {
-        if self.job.is_some() || self.ready.is_some() {
+        if self.job.is_some() || self.is_ready() {
             return;
         }
-        if let Some(Spare { path, file }) = self.spares.pop() {
-            self.begin(
-                Purpose::Recycle,
-                Step::WriteIdentity,
-                id,
-                path,
-                Some(file),
-                disk,
-            );
-        } else if !self.full {
-            let path = self.directory.join(SPARE_NAME);
-            self.begin(Purpose::Make, Step::Open, id, path, None, disk);
-        }
+        let is_suitable = |spare: &Spare| self.sizing.may_recycle(spare.bytes);
+        let job = match (self.spares.iter().rposition(is_suitable), &self.ready) {
+            (Some(at), None) => {
+                let spare = self.spares.remove(at);
+                Job::on(spare, Purpose::Recycle, Step::WriteIdentity, id)
+            }
+            (Some(_), Some(too_short)) => {
+                let (path, file, bytes) = (too_short.path.clone(), too_short.file, too_short.bytes);
+                self.ready = None;
+                Job::remove(Spare { path, file, bytes })
+            }
+            (None, _) if self.full => return,
+            (None, None) => {
+                let bytes = self.sizing.next_length();
+                Job::create(Purpose::Make, id, &self.directory, bytes)
+            }
+            (None, Some(_)) => self.preallocation(),
+        };
+        self.begin(job, disk);
     }
 
     /// Starts preallocating a spare file if no job is running and there are too few files. `segments` is the number in use.
     pub(super) fn preallocate_spare(&mut self, segments: usize, disk: &mut dyn Disk) {
-        let wanted = self.stock.saturating_sub(segments + 1).min(KEPT_SPARES);
-        if self.job.is_some() || self.ready.is_none() || self.spares.len() >= wanted {
-            return;
+        let wanted = self.stock.saturating_sub(segments + 1).min(MAX_SPARES);
+        if self.job.is_none() && self.ready.is_some() && self.spares.len() < wanted {
+            self.begin(self.preallocation(), disk);
         }
+    }
+
+    fn preallocation(&self) -> Job {
         // Preallocated spare files get IDs that no segment reaches, so their names cannot collide with those of retired segments.
         let mut id = u64::MAX;
         let name = |id| spare_path(&self.directory, id);
         while self.spares.iter().any(|spare| spare.path == name(id)) {
             id -= 1;
         }
-        let path = self.directory.join(SPARE_NAME);
-        self.begin(Purpose::Preallocate, Step::Open, id, path, None, disk);
+        let bytes = self.sizing.next_length();
+        Job::create(Purpose::Preallocate, id, &self.directory, bytes)
     }
 
-    fn begin(
-        &mut self,
-        purpose: Purpose,
-        step: Step,
-        id: u64,
-        path: PathBuf,
-        file: Option<FileHandle>,
-        disk: &mut dyn Disk,
-    ) {
+    fn begin(&mut self, job: Job, disk: &mut dyn Disk) {
         assert!(self.job.is_none(), "another background job is running");
-        self.job = Some(Job {
-            purpose,
-            step,
-            id,
-            path,
-            file,
-            buffered: false,
-            started: false,
-            needs_space: false,
-        });
+        self.job = Some(job);
         self.start_step(disk);
     }
 
@@ -309,14 +370,17 @@ impl Preparation {
     pub(super) fn resume(&mut self, flush_state: FlushState, disk: &mut dyn Disk) {
         let Some(job) = &self.job else { return };
         let is_due = match job.step {
-            Step::Zero { .. } if self.ready.is_some() => !flush_state.flushing,
+            Step::Zero { .. } if self.is_ready() => !flush_state.flushing,
+            // An entry is waiting for this file.
+            Step::Zero { .. } if self.sizing.required > 0 => true,
             // No segment can be retired until this job ends, and the in-flight group may be waiting for the space of such a
             // segment. So do not wait for the group.
             Step::Zero { .. } if flush_state.needs_space => true,
             // Write zeros at least twice as fast as the current segment fills. Once the zeros are ahead of that pace, write them
             // only while no group is in flight.
             Step::Zero { from } => {
-                !flush_state.flushing || from < flush_state.filled.saturating_mul(2)
+                let growth = job.bytes.div_ceil(flush_state.segment_bytes.max(1));
+                !flush_state.flushing || from < flush_state.filled.saturating_mul(2 * growth)
             }
             _ => true,
         };
@@ -353,19 +417,19 @@ impl Preparation {
             (Step::Allocate, Some(file)) => Operation::Allocate {
                 file,
                 offset: 0,
-                length: self.segment_bytes,
+                length: job.bytes,
             },
             (Step::Zero { from }, Some(file)) => Operation::Write {
                 file,
                 offset: from,
-                buffer: self.zeros.take_piece(self.segment_bytes - from),
+                buffer: self.zeros.take_piece(job.bytes - from),
             },
             (Step::WriteIdentity, Some(file)) => {
                 let mut buffer = AlignedBuffer::zeroed(BLOCK_BYTES);
                 let identity = SegmentIdentity {
                     identity: self.identity,
                     segment: job.id,
-                    segment_bytes: self.segment_bytes,
+                    segment_bytes: job.bytes,
                 };
                 identity.encode(&mut buffer);
                 Operation::WriteDurable {
@@ -399,11 +463,7 @@ impl Preparation {
                 job.buffered = !direct;
             }
             // The allocation already wrote the zeros.
-            Ok(Outcome::Zeroed) => {
-                job.step = Step::Zero {
-                    from: self.segment_bytes,
-                }
-            }
+            Ok(Outcome::Zeroed) => job.step = Step::Zero { from: job.bytes },
             Ok(_) => {}
             // A failed close still closes the file.
             Err(_) if step == Step::Close => {}
@@ -435,7 +495,7 @@ impl Preparation {
             Step::Allocate => Step::Zero { from: 0 },
             Step::Zero { from } => {
                 let from = from + self.zeros.last_piece();
-                if from < self.segment_bytes {
+                if from < job.bytes {
                     Step::Zero { from }
                 } else {
                     Step::WriteIdentity
@@ -460,6 +520,7 @@ impl Preparation {
             id,
             path,
             file,
+            bytes,
             buffered,
             ..
         } = job;
@@ -472,7 +533,7 @@ impl Preparation {
                     &mut self.recycled
                 }) += 1;
                 self.full = false;
-                let bytes = self.segment_bytes;
+                self.sizing.is_space_short &= !made;
                 self.ready = Some(PreparedSegment {
                     id,
                     path,
@@ -484,10 +545,15 @@ impl Preparation {
             }
             (Purpose::Retire | Purpose::Preallocate, Some(file)) => {
                 self.made += u64::from(purpose == Purpose::Preallocate);
-                self.spares.push(Spare { path, file });
+                self.spares.push(Spare { path, file, bytes });
                 None
             }
             (Purpose::Discard, _) => {
+                // Before the disk counts as full, try a shorter file or a spare of another length.
+                let was_space_short = mem::replace(&mut self.sizing.is_space_short, true);
+                if self.sizing.is_elastic() && !was_space_short {
+                    return None;
+                }
                 let was_reported = mem::replace(&mut self.full, true);
                 (!was_reported).then_some(PreparationEvent::Full)
             }
@@ -502,9 +568,9 @@ impl Preparation {
     fn no_space(&mut self, mut job: Job, disk: &mut dyn Disk) -> Option<PreparationEvent> {
         self.stock = 0;
         (job.purpose, job.step) = match (job.purpose, job.step) {
-            (Purpose::Preallocate, Step::Open) => return None,
-            (Purpose::Make, Step::Open) => {
-                self.full = true;
+            (Purpose::Preallocate, Step::Open) if self.is_ready() => return None,
+            (Purpose::Make | Purpose::Preallocate, Step::Open) => {
+                (self.full, self.sizing.is_space_short) = (true, true);
                 return Some(PreparationEvent::Full);
             }
             // The rename failed, so the segment still has its old name and can be removed instead.

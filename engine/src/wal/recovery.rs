@@ -16,6 +16,7 @@ use super::scan::{Scan, SegmentFile, TornRange, corrupt, open_segment};
 use super::segments::{
     SEGMENT_SUFFIX, SPARE_NAME, SPARE_SUFFIX, Segment, Segments, segment_id, segment_path,
 };
+use super::sizing::{SHORT_SEGMENT_BYTES, Sizing};
 use super::{
     Corruption, GROUP_BYTES, Identity, MAXIMUM_SEGMENT_BYTES, MINIMUM_SEGMENT_BYTES, Notice,
     POOL_BYTES, Position, Statistics, TOKEN_PREPARE, Wal, WalError, WalOptions, token_of,
@@ -70,7 +71,24 @@ impl Wal {
         directory: &Path,
         options: WalOptions,
     ) -> Result<Recovered, WalError> {
-        check_options(&options)?;
+        Self::open_elastic(disk, directory, options, options.segment_bytes)
+    }
+
+    /// Like [`Wal::open`], but new segments are between `shortest` and `options.segment_bytes` bytes long, depending on the load;
+    /// see [`Wal::follow_load`]. The first group of a new WAL must fit in `shortest` bytes.
+    ///
+    /// # Errors
+    /// As for [`Wal::open`].
+    #[doc(hidden)]
+    pub fn open_elastic(
+        disk: &mut dyn Disk,
+        directory: &Path,
+        options: WalOptions,
+        shortest: u64,
+    ) -> Result<Recovered, WalError> {
+        check_segment_length(options.segment_bytes)?;
+        check_segment_length(shortest)?;
+        let sizing = Sizing::new(shortest.min(options.segment_bytes), options.segment_bytes);
         let mut blocking = Blocking::new(disk, 0);
         let files = match list(&mut blocking, directory)? {
             Some(files) => files,
@@ -89,6 +107,7 @@ impl Wal {
                 &mut blocking,
                 directory,
                 &options,
+                sizing,
                 &files.spares,
                 &mut found,
             )
@@ -100,8 +119,7 @@ impl Wal {
     }
 }
 
-fn check_options(options: &WalOptions) -> Result<(), WalError> {
-    let bytes = options.segment_bytes;
+fn check_segment_length(bytes: u64) -> Result<(), WalError> {
     let allowed = MINIMUM_SEGMENT_BYTES..=MAXIMUM_SEGMENT_BYTES;
     if !allowed.contains(&bytes) || !bytes.is_multiple_of(BLOCK_BYTES as u64) {
         return Err(WalError::BadOption(format!(
@@ -258,6 +276,7 @@ fn recover(
     blocking: &mut Blocking<'_>,
     directory: &Path,
     options: &WalOptions,
+    sizing: Sizing,
     spares: &[PathBuf],
     found: &mut Vec<SegmentFile>,
 ) -> Result<Recovered, WalError> {
@@ -276,9 +295,9 @@ fn recover(
     // The steps below modify the disk.
     let mut notices = Vec::new();
     let token = token_of(options.owner, TOKEN_PREPARE, 0);
-    let mut preparation = Preparation::new(directory, options, token);
+    let mut preparation = Preparation::new(directory, options, sizing, token);
     for path in spares {
-        if !adopt_spare(blocking, path, options.segment_bytes, &mut preparation)? {
+        if !adopt_spare(blocking, path, &mut preparation)? {
             blocking.run(Operation::Remove { path: path.clone() })?;
             notices.push(Notice::RemovedSpare { path: path.clone() });
         }
@@ -305,14 +324,11 @@ fn recover(
             group: next_group - 1,
         });
     }
-    let segments = ready_segments(
-        blocking,
-        directory,
-        found,
-        segments,
-        &mut preparation,
-        options,
-    )?;
+    let segments = ready_segments(blocking, directory, found, segments, &mut preparation)?;
+    // Assume the load of the previous run until it has been measured.
+    let bytes = segments.current().bytes;
+    let bytes = bytes.max(preparation.ready_bytes().unwrap_or(0));
+    preparation.sizing.preferred = preparation.sizing.round(bytes);
     if let Some(current) = found.iter().find(|found| found.id == segments.current().id)
         && current.buffered
     {
@@ -339,7 +355,6 @@ fn recover(
 fn adopt_spare(
     blocking: &mut Blocking<'_>,
     path: &Path,
-    segment_bytes: u64,
     preparation: &mut Preparation,
 ) -> Result<bool, WalError> {
     if path.ends_with(SPARE_NAME) {
@@ -356,8 +371,9 @@ fn adopt_spare(
     let spare = Spare {
         path: path.to_path_buf(),
         file,
+        bytes: length,
     };
-    let rest = if length == segment_bytes {
+    let rest = if preparation.sizing.is_usable(length) {
         preparation.adopt_spare(spare)
     } else {
         Some(spare)
@@ -375,12 +391,15 @@ fn ready_segments(
     found: &mut Vec<SegmentFile>,
     mut segments: Segments,
     preparation: &mut Preparation,
-    options: &WalOptions,
 ) -> Result<Segments, WalError> {
     let used_segments = segments.len();
-    // Keep the next segment even if it is longer than configured, as those of earlier releases are. The disk may have no space for
-    // a new one.
-    let fits = |found: &SegmentFile| found.bytes >= options.segment_bytes;
+    // Keep the next segment even if it is longer than configured, as those of earlier releases are, or as short as those of an
+    // elastic WAL. The disk may have no space for a new one. Only the first segment cannot be replaced if a group does not fit.
+    let shortest = match used_segments {
+        0 => preparation.sizing.shortest,
+        _ => preparation.sizing.shortest.min(SHORT_SEGMENT_BYTES),
+    };
+    let fits = |found: &SegmentFile| found.bytes >= shortest;
     let keep = if found.get(used_segments).is_some_and(fits) {
         used_segments + 1
     } else {
@@ -457,6 +476,7 @@ fn first_segment(
                 flushing: false,
                 needs_space: false,
                 filled: 0,
+                segment_bytes: 0,
             };
             preparation.on_completion(completion, flush_state, blocking.disk)?;
         }

@@ -129,6 +129,7 @@ impl Repair<'_, '_> {
         end: &LogEnd,
     ) -> Result<Option<FileHandle>, WalError> {
         let bytes = FIRST_GROUP + copy.len() as u64;
+        self.remove_short_segment(bytes, end)?;
         if self.found.len() == end.used_segments && !self.recycle_spare(id, bytes, end.identity)? {
             self.make_segment(id, bytes, end.identity)?;
         }
@@ -166,9 +167,21 @@ impl Repair<'_, '_> {
         }
     }
 
+    /// Removes the next segment if it is unused and shorter than `bytes`, as that of an elastic WAL can be after a large entry.
+    fn remove_short_segment(&mut self, bytes: u64, end: &LogEnd) -> Result<(), WalError> {
+        let is_unused =
+            self.found.len() == end.used_segments + 1 && self.needed_segments <= end.used_segments;
+        let is_short = |next: &mut SegmentFile| is_unused && next.bytes < bytes;
+        if let Some(SegmentFile { path, file, .. }) = self.found.pop_if(is_short) {
+            self.blocking.close(file);
+            self.blocking.run(Operation::Remove { path })?;
+        }
+        Ok(())
+    }
+
     /// Recycles a spare file of at least `bytes` bytes as the next segment, if there is one. This works on a full disk too.
     fn recycle_spare(&mut self, id: u64, bytes: u64, identity: Identity) -> Result<bool, WalError> {
-        let length = self.preparation.spare_files().first().map(|spare| spare.1);
+        let length = self.preparation.spare_files().last().map(|spare| spare.1);
         let Some(length) = length.filter(|length| *length >= bytes) else {
             return Ok(false);
         };
@@ -330,7 +343,7 @@ impl Repair<'_, '_> {
     /// Removes a spare file or an unused segment. Returns false if there is none.
     fn reclaim_file(&mut self) -> Result<bool, WalError> {
         let (path, file) = match self.preparation.take_spare() {
-            Some(Spare { path, file }) => (path, file),
+            Some(Spare { path, file, .. }) => (path, file),
             None if self.found.len() <= self.needed_segments.max(1) => return Ok(false),
             None => match self.found.pop() {
                 Some(SegmentFile { path, file, .. }) => (path, file),

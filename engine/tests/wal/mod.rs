@@ -4,6 +4,7 @@
 mod basics;
 mod corruption;
 mod crash;
+mod elastic;
 mod foreign;
 mod harness;
 mod model;

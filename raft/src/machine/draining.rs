@@ -51,6 +51,14 @@ impl Raft {
             .evict(durable.min(evictable_index), self.config.memory_bytes);
     }
 
+    /// Evicts the applied and durable entries up to `index` from memory, although `memory_bytes` is not reached.
+    #[doc(hidden)]
+    pub fn evict_through(&mut self, index: u64) {
+        let evictable = self.applied_index().min(self.writes.durable_index());
+        self.log.evict(index.min(evictable), 0);
+        self.log.shrink_memory();
+    }
+
     /// The current term, leader and role.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
