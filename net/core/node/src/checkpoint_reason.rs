@@ -5,11 +5,11 @@
 pub enum CheckpointReason {
     /// Dirty pages reached `dirty_bytes`.
     DirtyPages,
-    /// The WAL grew by the interval that bounds the replay time.
+    /// The WAL grew by the interval that bounds the replay time, or by much more than the checkpoint writes.
     WalGrowth,
     /// The WAL cannot allocate another segment.
     WalFull,
-    /// `entries` or `entries_limit` was reached.
+    /// `entries` or `entries_limit` was reached, or applied entries have waited long enough.
     Entries,
     /// The disk is full, and a checkpoint frees pages or WAL segments.
     DiskFull,

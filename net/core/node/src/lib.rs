@@ -41,6 +41,8 @@ pub use deprecated::{
 pub use error::NodeError;
 pub use measured::{AppliedCommands, Measurements, Transfer, TransferStep};
 pub use membership::{MemberAction, MemberChange, MembersChanged, last_known_others};
+#[doc(hidden)]
+pub use node::LogRetention;
 pub use node::{
     AutoCompaction, CLUSTER_VERSION, CheckpointOptions, LeaseRequest, LeaseResponse, Node,
     PageFiles, ProposalRefusal, PublishedRoot, SimulatedPageFiles, SnapshotOptions, Started,

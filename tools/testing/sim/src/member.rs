@@ -38,6 +38,8 @@ const MAX_LATENCY: u64 = 3 * SECOND;
 const INPUT_OUTPUT_ERROR: i32 = 5;
 /// The page cache size, small enough to make page faults frequent.
 const CACHE_BYTES: u64 = 64 << 10;
+/// The minimum segment length of members that follow their load.
+const SHORT_SEGMENT_BYTES: u64 = 32 << 10;
 /// Address space for the page file.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
@@ -280,7 +282,13 @@ impl Member {
             cache_bytes: options.log_cache_bytes,
             ..WalOptions::new(identity)
         };
-        let log = Wal::open(&mut disk, Path::new("/wal"), wal).map_err(text)?;
+        let follows_load = options.seed / 36 % 2 == 1;
+        let shortest = if follows_load {
+            SHORT_SEGMENT_BYTES
+        } else {
+            wal.segment_bytes
+        };
+        let log = Wal::open_elastic(&mut disk, Path::new("/wal"), wal, shortest).map_err(text)?;
         if !self.device.files().contains(&PathBuf::from(PAGES)) {
             create_page_file(&mut disk, Path::new(PAGES), [1, self.id]).map_err(text)?;
         }
@@ -315,6 +323,9 @@ impl Member {
         let started = started.map_err(text)?;
         let mut node = started.node;
         node.keep_events(true);
+        if follows_load {
+            node.follow_load(reeve_node::LogRetention::OnDemand);
+        }
         Ok(RunningMember {
             reader: node.reader(),
             node,

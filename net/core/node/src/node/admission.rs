@@ -4,7 +4,7 @@
 //! checks that a command fits, together with everything that it has proposed and not yet applied. If the command does not fit, it
 //! waits while the file grows. If the disk is full, the command is rejected.
 //!
-//! Some pages are always kept free (the reserve: 4,096 pages or 32 MiB in the server). Each kind of command must leave part of the
+//! Some pages are always kept free (the reserve: up to 32 MiB in the server). Each kind of command must leave part of the
 //! reserve free:
 //!
 //! | Command | Must leave free |
@@ -26,7 +26,7 @@
 //! entries. So on every member, an entry starts only when as many pages are free as it may need, or when neither file growth nor a
 //! checkpoint can provide more.
 
-use super::wal_space::Origin;
+use super::wal_space::{Origin, wal_bytes};
 use super::{Node, ProposalRefusal, Turn};
 use crate::phrases::{APPLY_STALLED, DISK_FULL};
 use bytes::Bytes;
@@ -162,7 +162,7 @@ impl<D: Disk> Node<D> {
     ) -> Result<Demand, ProposalRefusal> {
         self.check_wal_space(commands, origin)?;
         let demand = self.admit_pages(commands)?;
-        self.wal_space.reserve(commands, origin);
+        self.wal_space.reserve(wal_bytes(commands), origin);
         Ok(demand)
     }
 

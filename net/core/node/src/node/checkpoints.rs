@@ -97,6 +97,10 @@ pub(crate) struct Checkpoints {
     was_member_idle: bool,
     /// The applied index when a write-out last interrupted an entry's page loads.
     interrupted_index: Option<u64>,
+    /// When the last checkpoint started, or when the state was last seen unchanged since then.
+    unchanged_at_ms: u64,
+    /// The running checkpoint was due only because of the time.
+    is_timed: bool,
 }
 
 impl Checkpoints {
@@ -117,6 +121,8 @@ impl Checkpoints {
             last_wal_append: (0, 0),
             was_member_idle: false,
             interrupted_index: None,
+            unchanged_at_ms: 0,
+            is_timed: false,
         }
     }
 
@@ -418,7 +424,11 @@ impl<D: Disk> Node<D> {
     /// Starts a checkpoint if the policy asks for one, or else an early write-back if enough pages have settled.
     fn start_due_job(&mut self, now_ms: u64, turn: &mut Turn) {
         self.update_idle(now_ms);
-        let reason = self.due_checkpoint(now_ms);
+        if !self.has_changed_since_checkpoint() {
+            self.checkpoints.unchanged_at_ms = now_ms;
+        }
+        let by_size = self.due_checkpoint(now_ms);
+        let reason = by_size.or_else(|| self.due_timed_checkpoint(now_ms));
         // A checkpoint that only replaces a write-back is optional: if it cannot start now, the write-back runs.
         let is_required = reason.is_some_and(|reason| reason != CheckpointReason::WriteBack);
         self.track_wal_lag(is_required, now_ms, turn);
@@ -432,6 +442,8 @@ impl<D: Disk> Node<D> {
                 .is_some_and(CheckpointJob::is_checkpoint)
             {
                 turn.measured.note_checkpoint(reason);
+                self.checkpoints.unchanged_at_ms = now_ms;
+                self.checkpoints.is_timed = by_size.is_none();
             }
         } else if !is_required
             && self.store.settled_bytes() >= self.options.checkpoints.settled_bytes
@@ -580,7 +592,16 @@ impl<D: Disk> Node<D> {
             return Ok(());
         }
         self.defragmentation.checkpoint_ended();
-        // Keep the WAL from the older checkpoint on, in case the newer one is unreadable.
+        // Frequent checkpoints alone should neither cost WAL writes nor make new members need a snapshot.
+        let is_timed = std::mem::take(&mut self.checkpoints.is_timed);
+        if is_timed && self.retains_on_demand() && !self.has_old_segments() {
+            return Ok(());
+        }
+        self.release_checkpointed_entries()
+    }
+
+    /// Truncates the WAL up to the older checkpoint. The entries after it are kept in case the newer checkpoint is unreadable.
+    pub(super) fn release_checkpointed_entries(&mut self) -> Result<(), NodeError> {
         let oldest = self.store.oldest_checkpoint();
         if oldest.applied_index > self.wal.snapshot_point().index {
             self.wal.append(Record::SnapshotPoint(SnapshotPoint {
@@ -600,7 +621,8 @@ impl<D: Disk> Node<D> {
         let floor = if self.is_alone() || must_save_space {
             checkpoint
         } else {
-            checkpoint.saturating_sub(options.keep_entries)
+            let retained_after = checkpoint.saturating_sub(options.keep_entries);
+            self.unneeded_by_peers().clamp(retained_after, checkpoint)
         };
         self.floor_for_snapshots(floor)
     }

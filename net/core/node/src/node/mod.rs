@@ -10,9 +10,11 @@ mod defragmentation;
 mod entry_size;
 mod exchange;
 mod full_disk;
+mod held_appends;
 mod housekeeping;
 mod large_store;
 mod leases;
+mod load;
 mod members;
 mod pace;
 mod recovery;
@@ -27,6 +29,8 @@ pub use auto_compaction::AutoCompaction;
 pub use checkpoint_options::CheckpointOptions;
 pub use entry_size::ProposalRefusal;
 pub use leases::{LeaseRequest, LeaseResponse, TooManyLeaseRequests};
+#[doc(hidden)]
+pub use load::LogRetention;
 pub use recovery::Started;
 pub use snapshots::{PageFiles, SimulatedPageFiles, SnapshotOptions, recover_page_files};
 pub use step::StepRefusal;
@@ -47,8 +51,10 @@ use bytes::Bytes;
 use checkpoints::Checkpoints;
 use corruption_check::CorruptionChecks;
 use defragmentation::Defragmentation;
+use held_appends::HeldAppends;
 use housekeeping::Housekeeping;
 use leases::{Expiry, LeaseRequests, note_lease};
+use load::Load;
 use pace::WritePace;
 use reeve_engine::apply::Applied;
 use reeve_engine::auth::AuthState;
@@ -96,6 +102,9 @@ pub struct Node<D> {
     pace: WritePace,
     admission: Admission,
     wal_space: WalSpace,
+    held_appends: HeldAppends,
+    /// Set by [`Node::follow_load`].
+    load: Option<Load>,
     defragmentation: Defragmentation,
     writes: Writes,
     output: Output,
@@ -172,6 +181,8 @@ impl<D: Disk> Node<D> {
             pace: WritePace::default(),
             admission: Admission::default(),
             wal_space: WalSpace::default(),
+            held_appends: HeldAppends::default(),
+            load: None,
             defragmentation: Defragmentation::default(),
             writes: Writes::default(),
             output: Output::default(),
@@ -272,6 +283,7 @@ impl<D: Disk> Node<D> {
         self.check_fence()?;
         self.collect_completions(now_ms)?;
         self.retry_held_groups();
+        self.retry_held_appends();
         self.expire_leases(now_ms);
         self.propose_version();
         self.receive_snapshot(now_ms, turn)?;
@@ -300,6 +312,7 @@ impl<D: Disk> Node<D> {
         self.advance_defragmentation(now_ms, turn)?;
         self.write_out(now_ms, turn)?;
         self.transfer_leadership_if_needed(now_ms, turn)?;
+        self.adapt_to_load(now_ms)?;
         self.wal.pump(&mut self.disk)?;
         turn.room_settled |= self.wal_space.take_wakeup();
         turn.early_faults = self.prefetcher.take();

@@ -115,6 +115,9 @@ impl<D: Disk> Node<D> {
         );
         if holds_commands {
             Ok(self.admit_group(message)?)
+        } else if matches!(message.body, Body::Append { .. }) {
+            let admitted = self.admit_append(message);
+            Ok(admitted.map_or(Ok(()), |message| self.raft.step(message))?)
         } else {
             Ok(self.raft.step(message)?)
         }

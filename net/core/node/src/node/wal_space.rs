@@ -3,6 +3,8 @@
 //! A full disk is detected only when the WAL starts its last allocated segment, so everything admitted before then must fit in that
 //! segment. Otherwise those entries and their clients would wait for space, and would block the checkpoint records, which are the
 //! only way to free segments.
+//!
+//! A segment of full length holds everything that can be pending. If the segments of an elastic WAL are shorter, less is admitted.
 
 use super::full_disk::{ENTRY_OVERHEAD, reserved_log_bytes};
 use super::{Node, ProposalRefusal};
@@ -44,9 +46,8 @@ pub(super) struct WalSpace {
 }
 
 impl WalSpace {
-    /// Counts commands that are being proposed.
-    pub(super) fn reserve(&mut self, commands: &[Bytes], origin: Origin) {
-        let bytes = wal_bytes(commands);
+    /// Counts the bytes of entries that Raft is about to append.
+    pub(super) fn reserve(&mut self, bytes: u64, origin: Origin) {
         self.proposed[origin as usize] += bytes;
         self.unsynced[origin as usize] += bytes;
     }
@@ -93,8 +94,9 @@ impl WalSpace {
     }
 }
 
-fn wal_bytes(commands: &[Bytes]) -> u64 {
-    let lengths = commands.iter().map(|command| command.len() as u64);
+/// An upper bound on the bytes that these commands take in the WAL.
+pub(super) fn wal_bytes<'a>(commands: impl IntoIterator<Item = &'a Bytes>) -> u64 {
+    let lengths = commands.into_iter().map(|command| command.len() as u64);
     let bytes: u64 = lengths.map(|length| length + ENTRY_OVERHEAD).sum();
     // Allow for the block headers.
     bytes + bytes / 64
@@ -119,14 +121,15 @@ impl<D: Disk> Node<D> {
         };
         let fits = match space {
             _ if self.wal_space.unsynced[origin as usize] > BURST_BYTES => false,
-            _ if before + bytes + reserved_log_bytes(segment_space.segment)
-                <= segment_space.left =>
-            {
-                true
-            }
+            _ if self.fits_current_segment(bytes) => true,
             Space::Full if self.grows_the_store(commands) => return Err(ProposalRefusal::NoSpace),
             // The allocation of the next segment may still fail.
             Space::Preparing => false,
+            Space::Ready if !self.fits_next_segment(bytes) => false,
+            // Deletes and compactions may use half of the reserve. A burst of them could fill a short segment.
+            Space::Full if self.is_segment_short() => {
+                before + bytes + reserved_log_bytes(segment_space.segment) / 2 <= segment_space.left
+            }
             _ if bytes <= BURST_BYTES => !self.wal_space.has_large_pending(),
             // A large command may need the whole next segment.
             Space::Ready => {
@@ -139,6 +142,35 @@ impl<D: Disk> Node<D> {
         }
         self.wal_space.wakeup.get_or_insert(false);
         Err(ProposalRefusal::AwaitsRoom)
+    }
+
+    /// Whether `bytes` more fit in the current segment without using its reserve.
+    pub(super) fn fits_current_segment(&self, bytes: u64) -> bool {
+        let space = self.wal.segment_space();
+        let proposed: u64 = self.wal_space.proposed.iter().sum();
+        proposed + bytes + reserved_log_bytes(space.segment) <= space.left
+    }
+
+    /// Whether the current segment belongs to an elastic WAL and does not have the full length.
+    pub(super) fn is_segment_short(&self) -> bool {
+        self.wal.is_elastic() && self.wal.segment_space().segment < self.wal.longest_segment_bytes()
+    }
+
+    /// Whether the next segment, which must be ready, is long enough for `bytes` and everything that is pending. If it is too short
+    /// for `bytes` alone, a longer one is requested.
+    pub(super) fn fits_next_segment(&mut self, bytes: u64) -> bool {
+        let Some(next) = self.wal.next_segment_bytes() else {
+            return !self.wal.is_elastic();
+        };
+        if next >= self.wal.longest_segment_bytes() {
+            return true;
+        }
+        // The rest is for the segment's reserve and for block padding.
+        let capacity = next / 4 * 3;
+        if bytes > capacity {
+            self.wal.require_segment(bytes / 3 * 4 + 4);
+        }
+        bytes + self.wal_space.unsynced.iter().sum::<u64>() <= capacity
     }
 
     fn grows_the_store(&self, commands: &[Bytes]) -> bool {

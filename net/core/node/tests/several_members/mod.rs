@@ -8,6 +8,7 @@ mod forwarding;
 mod full_disks;
 mod large_delete;
 mod leases;
+mod load;
 mod membership;
 mod sizes;
 mod slow_disks;
@@ -59,6 +60,8 @@ struct Cluster {
     checkpoint_log_bytes: u64,
     segment_bytes: u64,
     large_store_keys: u64,
+    /// If set, the members follow their load, with segments of at least this length.
+    shortest_segment: Option<u64>,
     now_ms: u64,
     sequence: u64,
     notices: Vec<String>,
@@ -150,7 +153,8 @@ fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
         cache_bytes: 1 << 10,
         ..WalOptions::new(identity)
     };
-    let log = Wal::open(&mut disk, Path::new("/wal"), wal).unwrap();
+    let shortest = cluster.shortest_segment.unwrap_or(wal.segment_bytes);
+    let log = Wal::open_elastic(&mut disk, Path::new("/wal"), wal, shortest).unwrap();
     if device.read_file(Path::new("/pages")).is_none() {
         create_page_file(&mut disk, Path::new("/pages"), [1, id]).unwrap();
     }
@@ -167,13 +171,16 @@ fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
     .unwrap();
     let space = Arc::clone(opened.store.space());
     let nonce = id << 32 | cluster.sequence;
-    let started = Node::start(
+    let mut started = Node::start(
         options(cluster, id, nonce),
         disk,
         log,
         opened,
         Box::new(page_files(device)),
     )?;
+    if cluster.shortest_segment.is_some() {
+        started.node.follow_load(reeve_node::LogRetention::OnDemand);
+    }
     Ok(Member {
         node: started.node,
         space,
@@ -188,6 +195,17 @@ impl Cluster {
     }
 
     fn with_segments(voters: u64, spares: u64, keep_entries: u64, segment_bytes: u64) -> Cluster {
+        Cluster::configured(voters, spares, keep_entries, segment_bytes, |_| {})
+    }
+
+    /// Calls `configure` before the members start.
+    fn configured(
+        voters: u64,
+        spares: u64,
+        keep_entries: u64,
+        segment_bytes: u64,
+        configure: impl FnOnce(&mut Cluster),
+    ) -> Cluster {
         let all = 1..=voters + spares;
         let mut cluster = Cluster {
             devices: all.clone().map(|id| (id, SimulatedDevice::new())).collect(),
@@ -200,6 +218,7 @@ impl Cluster {
             checkpoint_log_bytes: CheckpointOptions::default().log_bytes,
             segment_bytes,
             large_store_keys: 20,
+            shortest_segment: None,
             now_ms: 0,
             sequence: 0,
             notices: Vec::new(),
@@ -220,6 +239,7 @@ impl Cluster {
             recovered_bytes: 64 << 20,
             planted: BTreeMap::new(),
         };
+        configure(&mut cluster);
         for id in all {
             cluster.members.insert(id, start(&cluster, id));
         }

@@ -1,4 +1,4 @@
-//! The checkpoint policy: [`checkpoint_reason`] decides whether a checkpoint is due, and why.
+//! The checkpoint policy: [`checkpoint_reason`] and [`timed_reason`] decide whether a checkpoint is due, and why.
 //!
 //! Everything here is a pure function of [`CheckpointOptions`] and [`Inputs`]. The `schedule` module collects the inputs.
 
@@ -19,7 +19,8 @@ const MANY_KEYS: u64 = 4_000_000;
 /// With many keys, the WAL interval is at most this many tenths of `log_limit`.
 const MANY_KEYS_LIMIT_TENTHS: u64 = 3;
 
-/// When the WAL cannot allocate a segment, the interval is `log_bytes` divided by this. Checkpoints free segments for reuse.
+/// When the WAL cannot allocate a segment, the interval is `log_bytes` or the segment's length, whichever is less, divided by
+/// this. Checkpoints free segments for reuse.
 const FULL_WAL_DIVISOR: u64 = 16;
 
 /// Under client load, defragmentation moves at most `dirty_bytes` divided by this between two checkpoints.
@@ -31,6 +32,20 @@ const SWEEP_LIMIT_DIVISOR: u64 = 64;
 
 /// A checkpoint is written instead of an early write-back if it is larger than the write-back by at most this many eighths.
 const WRITE_BACK_EXTRA_EIGHTHS: u64 = 3;
+
+/// The longest time for which a change is only in the WAL.
+const MAX_AGE_MS: u64 = 300_000;
+
+/// After this long, a checkpoint starts as soon as it is cheap compared with the WAL that it frees.
+const MIN_CHEAP_AGE_MS: u64 = 10_000;
+
+/// A checkpoint is cheap if the WAL has grown by [`MIN_CHEAP_WAL_BYTES`], and by this multiple of the pages that would be written
+/// less often with fewer checkpoints.
+const CHEAP_FACTOR: u64 = 4;
+const MIN_CHEAP_WAL_BYTES: u64 = 4 << 20;
+
+/// After this long without an append, the older checkpoint is replaced too, so that the WAL can be truncated.
+const SETTLED_MS: u64 = 5000;
 
 /// The node's state, as far as the policy depends on it. The WAL and page counters count from the start of the last checkpoint.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,6 +76,8 @@ pub(super) struct Inputs {
     /// Nothing was appended for `quiet_ms`.
     pub(super) is_idle: bool,
     pub(super) is_wal_full: bool,
+    /// The length of the current WAL segment, if it is shorter than usual.
+    pub(super) short_segment_bytes: Option<u64>,
     pub(super) is_disk_full: bool,
     /// The page file cannot grow, and either the store is using its reserve or a command waits for free pages.
     pub(super) needs_free_pages: bool,
@@ -77,11 +94,12 @@ pub(super) fn checkpoint_reason(
 ) -> Option<CheckpointReason> {
     let interval = wal_interval(options, inputs.store_bytes, inputs.keys);
     let settled = inputs.settled_bytes;
+    let full_wal_bytes = (inputs.short_segment_bytes.unwrap_or(u64::MAX)).min(options.log_bytes);
     if inputs.dirty_bytes >= options.dirty_bytes {
         Some(CheckpointReason::DirtyPages)
     } else if inputs.counted_wal_bytes + inputs.replayed_bytes >= interval {
         Some(CheckpointReason::WalGrowth)
-    } else if inputs.is_wal_full && inputs.wal_bytes >= options.log_bytes / FULL_WAL_DIVISOR {
+    } else if inputs.is_wal_full && inputs.wal_bytes >= full_wal_bytes / FULL_WAL_DIVISOR {
         Some(CheckpointReason::WalFull)
     } else if (inputs.is_idle && inputs.entries_since_newer >= options.entries.max(1))
         || inputs.entries_since_older >= options.entries_limit.max(1)
@@ -103,6 +121,37 @@ pub(super) fn checkpoint_reason(
     {
         // Unlike a write-back, a checkpoint truncates the WAL. Its extra cost is worthwhile only if the WAL has grown.
         Some(CheckpointReason::WriteBack)
+    } else {
+        None
+    }
+}
+
+/// The node's state, as far as [`timed_reason`] depends on it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct TimedInputs {
+    /// The age of the oldest change that is in no checkpoint; `None` if there is no such change.
+    pub(super) age_ms: Option<u64>,
+    /// For how long nothing was appended; `None` unless the member is idle and has applied everything.
+    pub(super) idle_ms: Option<u64>,
+    /// As in [`Inputs`].
+    pub(super) wal_bytes: u64,
+    pub(super) unsettled_bytes: u64,
+    /// The older checkpoint keeps entries in the WAL, and the WAL has more than one segment.
+    pub(super) holds_segments: bool,
+}
+
+/// Decides whether a checkpoint is due although no size limit is reached. These checkpoints keep the page file recent, and the WAL
+/// and the dirty pages of a lightly loaded member small.
+pub(super) fn timed_reason(inputs: &TimedInputs) -> Option<CheckpointReason> {
+    let is_cheap =
+        inputs.wal_bytes >= (CHEAP_FACTOR * inputs.unsettled_bytes).max(MIN_CHEAP_WAL_BYTES);
+    if inputs.age_ms >= Some(MIN_CHEAP_AGE_MS) && is_cheap {
+        Some(CheckpointReason::WalGrowth)
+    } else if inputs.age_ms >= Some(MAX_AGE_MS)
+        || (inputs.age_ms.is_some() && inputs.idle_ms.is_some())
+        || (inputs.holds_segments && inputs.idle_ms >= Some(SETTLED_MS))
+    {
+        Some(CheckpointReason::Entries)
     } else {
         None
     }
@@ -165,6 +214,32 @@ mod tests {
     }
 
     #[test]
+    fn each_timed_trigger_fires_at_its_threshold_and_not_before() {
+        // The expected decision, the age, the idle time, the WAL and unsettled bytes, and whether segments are held.
+        let cases = [
+            (None, None, Some(1_000_000), 0, 0, false),
+            (None, Some(299_999), None, 4 * MIB - 1, 0, true),
+            (Some(Entries), Some(300_000), None, 0, 0, false),
+            (Some(Entries), Some(0), Some(1000), 0, 0, false),
+            (None, None, Some(4999), 0, 0, true),
+            (Some(Entries), None, Some(5000), 0, 0, true),
+            (None, Some(9999), None, 100 * MIB, 0, false),
+            (Some(WalGrowth), Some(10_000), None, 4 * MIB, MIB, false),
+            (None, Some(10_000), None, 8 * MIB - 1, 2 * MIB, false),
+        ];
+        for (expected, age_ms, idle_ms, wal_bytes, unsettled_bytes, holds_segments) in cases {
+            let inputs = TimedInputs {
+                age_ms,
+                idle_ms,
+                wal_bytes,
+                unsettled_bytes,
+                holds_segments,
+            };
+            assert_eq!(timed_reason(&inputs), expected, "{inputs:?}");
+        }
+    }
+
+    #[test]
     fn each_trigger_fires_at_its_threshold_and_not_before() {
         let options = CheckpointOptions {
             entries_limit: 50_000,
@@ -187,6 +262,7 @@ mod tests {
             case!(Some(WalGrowth), counted_wal_bytes: 48 * MIB, store_bytes: 8192 * MIB, keys: 4_000_001),
             case!(None, is_wal_full: true, wal_bytes: 2 * MIB - 1),
             case!(Some(WalFull), is_wal_full: true, wal_bytes: 2 * MIB),
+            case!(Some(WalFull), is_wal_full: true, wal_bytes: MIB / 4, short_segment_bytes: Some(4 * MIB)),
             case!(None, entries_since_newer: 10_000, entries_since_older: 49_999),
             case!(None, entries_since_newer: 9_999, is_idle: true),
             case!(Some(Entries), entries_since_newer: 10_000, is_idle: true),

@@ -1,6 +1,6 @@
 //! Connects the node to the checkpoint [`policy`]: collects the inputs, and tracks whether a checkpoint is blocked or late.
 
-use super::policy::{self, Inputs};
+use super::policy::{self, Inputs, TimedInputs};
 use crate::CheckpointReason;
 use crate::node::{Node, Turn};
 use reeve_engine::btree::{TreeId, View};
@@ -47,12 +47,38 @@ impl<D: Disk> Node<D> {
             swept_bytes: self.throttled_sweep_bytes(),
             is_idle: self.checkpoints.was_member_idle,
             is_wal_full: self.wal.space() == Space::Full,
+            short_segment_bytes: (self.is_segment_short())
+                .then(|| self.wal.segment_space().segment),
             is_disk_full: self.is_disk_full,
             needs_free_pages: self.is_short_of_pages() || self.admission.awaits_checkpoint(),
             can_free_space: self.would_checkpoint_help(),
             is_pass_finished: self.defragmentation.wants_checkpoint(),
         };
         policy::checkpoint_reason(&self.options.checkpoints, &inputs)
+    }
+
+    /// Why a checkpoint is due because of the time, if one is. A checkpoint would slow down the replay at startup.
+    pub(super) fn due_timed_checkpoint(&self, now_ms: u64) -> Option<CheckpointReason> {
+        let applied = self.pipeline.applier().state().applied_index;
+        let is_replaying = applied < self.recovered_index.min(self.wal.last_index());
+        if self.load.is_none() || is_replaying {
+            return None;
+        }
+        // Background work has its own triggers. Its remaining dirty pages are written when it has ended.
+        let has_background_work = !self.housekeeping.is_idle()
+            || self.housekeeping.migration.is_some()
+            || self.is_defragmenting();
+        let has_changed = self.entries_since_checkpoint() > 0
+            || (self.store.dirty_bytes() > 0 && !has_background_work);
+        let is_idle = self.checkpoints.was_member_idle && self.pipeline.is_idle();
+        policy::timed_reason(&TimedInputs {
+            age_ms: has_changed.then(|| now_ms.saturating_sub(self.checkpoints.unchanged_at_ms)),
+            idle_ms: is_idle.then(|| now_ms.saturating_sub(self.checkpoints.last_wal_append.1)),
+            wal_bytes: self.written_wal_bytes(),
+            unsettled_bytes: self.store.unsettled_bytes(),
+            holds_segments: self.store.oldest_checkpoint().applied_index < applied
+                && self.has_old_segments(),
+        })
     }
 
     /// Bytes that count towards [`policy::move_limit`]; 0 while no client writes, because the limit exists only to protect write

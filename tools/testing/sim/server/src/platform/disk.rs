@@ -149,7 +149,8 @@ impl Drive {
             cache_bytes: node.log_cache_bytes,
             ..WalOptions::new(identity)
         };
-        let log = Wal::open(&mut disk, Path::new(WAL), wal).map_err(text)?;
+        let shortest = wal.segment_bytes / 4;
+        let log = Wal::open_elastic(&mut disk, Path::new(WAL), wal, shortest).map_err(text)?;
         recover_page_files(&mut disk, &log.wal, pages).map_err(text)?;
         if device.file_number(pages).is_none() {
             let ids = [identity.cluster_id, identity.member_id];

@@ -1,0 +1,173 @@
+//! Members whose WAL and checkpoints follow their load, as in the server.
+
+use super::*;
+use reeve_node::ProposalRefusal;
+
+const SHORTEST: u64 = 128 << 10;
+const LONGEST: u64 = 2 << 20;
+
+fn elastic_cluster() -> Cluster {
+    Cluster::configured(3, 0, 1 << 20, LONGEST, |cluster| {
+        cluster.shortest_segment = Some(SHORTEST);
+        cluster.checkpoint_entries = 1 << 40;
+    })
+}
+
+fn pass_seconds(cluster: &mut Cluster, seconds: u64) {
+    (0..seconds * 1000 / TICK_MS).for_each(|_| cluster.tick());
+}
+
+fn wal_bytes(cluster: &Cluster, id: MemberId) -> u64 {
+    let device = &cluster.devices[&id];
+    let files = device.files().into_iter();
+    let segments = files.filter(|path| path.starts_with("/wal"));
+    segments
+        .map(|path| device.read_file(&path).unwrap().len() as u64)
+        .sum()
+}
+
+/// The applied index of the newest checkpoint in a copy of the page file.
+fn checkpointed_index(cluster: &Cluster, id: MemberId) -> u64 {
+    let mut disk = cluster.devices[&id].copy().attach();
+    reeve_engine::pages::newest_applied(&mut disk, Path::new("/pages")).unwrap()
+}
+
+fn overwrite(cluster: &mut Cluster, times: u64) {
+    let leader = cluster.leader().unwrap();
+    (0..times).for_each(|number| _ = cluster.put(leader, b"key", &[number as u8; 100]));
+}
+
+/// Proposes a put on the leader and retries while it waits for space, as the server does.
+fn try_put(cluster: &mut Cluster, value: &[u8]) -> Result<(), ProposalRefusal> {
+    let leader = cluster.leader().unwrap();
+    let put = Body::Put(Put {
+        key: b"large",
+        value,
+        ..Put::default()
+    });
+    let (_, command) = cluster.command(leader, &put);
+    for _ in 0..5 {
+        let outcome = cluster.node(leader).propose(command.clone());
+        cluster.settle();
+        if outcome != Err(ProposalRefusal::AwaitsRoom) {
+            return outcome;
+        }
+    }
+    panic!("the put waits for space forever");
+}
+
+fn incompressible(bytes: usize) -> Vec<u8> {
+    let step = |state: &u64| {
+        Some(
+            state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1),
+        )
+    };
+    let states = std::iter::successors(Some(1), step).take(bytes);
+    states.map(|state| (state >> 56) as u8).collect()
+}
+
+#[test]
+fn an_idle_member_checkpoints_shrinks_its_wal_and_then_writes_nothing() {
+    let mut cluster = elastic_cluster();
+    overwrite(&mut cluster, 600);
+    assert!(wal_bytes(&cluster, 1) > LONGEST);
+    pass_seconds(&mut cluster, 1);
+    for id in 1..=3 {
+        let applied = cluster.node(id).state().applied_index;
+        assert_eq!(checkpointed_index(&cluster, id), applied);
+    }
+    pass_seconds(&mut cluster, 40);
+    let operations = |cluster: &Cluster| [1, 2, 3].map(|id| cluster.devices[&id].operations());
+    let before = operations(&cluster);
+    pass_seconds(&mut cluster, 400);
+    assert_eq!(operations(&cluster), before);
+    assert_eq!(
+        [1, 2, 3].map(|id| wal_bytes(&cluster, id)),
+        [2 * SHORTEST; 3]
+    );
+}
+
+#[test]
+fn a_member_that_is_never_idle_checkpoints_within_five_minutes() {
+    let mut cluster = elastic_cluster();
+    overwrite(&mut cluster, 1);
+    let applied = cluster.node(1).state().applied_index;
+    let mut seconds = 0.0;
+    while checkpointed_index(&cluster, 1) < applied {
+        for _ in 0..50 {
+            overwrite(&mut cluster, 1);
+            cluster.tick();
+        }
+        seconds += 5.0;
+        assert!(seconds <= 305.0);
+    }
+    assert!(seconds >= 10.0, "a checkpoint after {seconds} s");
+}
+
+#[test]
+fn the_leader_retains_the_entries_that_a_follower_lacks() {
+    let mut cluster = elastic_cluster();
+    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+    cluster.partitioned.insert(follower);
+    overwrite(&mut cluster, 300);
+    pass_seconds(&mut cluster, 40);
+    cluster.partitioned.clear();
+    cluster.wait_for_agreement(&[1, 2, 3]);
+    let lines = cluster.reports.iter().chain(&cluster.notices);
+    let snapshots: Vec<_> = lines.filter(|line| line.contains("snapshot")).collect();
+    assert!(snapshots.is_empty(), "{snapshots:?}");
+    pass_seconds(&mut cluster, 2);
+    assert_eq!(wal_bytes(&cluster, leader), 2 * SHORTEST);
+}
+
+#[test]
+fn an_entry_longer_than_the_segments_is_replicated_without_a_retransmission() {
+    let mut cluster = elastic_cluster();
+    let value = incompressible(900 << 10);
+    // No time passes, so no heartbeat could make the leader send the entry again.
+    try_put(&mut cluster, &value).unwrap();
+    assert!((1..=3).all(|id| cluster.value(id, b"large").as_ref() == Some(&value)));
+}
+
+#[test]
+fn a_leader_with_a_full_disk_rejects_an_entry_longer_than_its_segments() {
+    let mut cluster = elastic_cluster();
+    let leader = cluster.leader().unwrap();
+    let device = &cluster.devices[&leader];
+    device.set_capacity(device.used());
+    let refusal = try_put(&mut cluster, &incompressible(900 << 10));
+    assert_eq!(refusal, Err(ProposalRefusal::NoSpace));
+    pass_seconds(&mut cluster, 3);
+    overwrite(&mut cluster, 1);
+}
+
+/// The entry must not reach the WAL, where it would block the records of checkpoints.
+#[test]
+fn a_follower_with_a_full_disk_does_not_accept_an_entry_longer_than_its_segments() {
+    let mut cluster = elastic_cluster();
+    let follower = cluster.follower();
+    let device = cluster.devices[&follower].clone();
+    device.set_capacity(device.used());
+    let last = cluster.node(follower).consensus().last_point();
+    try_put(&mut cluster, &incompressible(900 << 10)).unwrap();
+    pass_seconds(&mut cluster, 3);
+    assert_eq!(cluster.node(follower).consensus().last_point(), last);
+    device.set_capacity(u64::MAX);
+    cluster.wait_for_agreement(&[1, 2, 3]);
+}
+
+#[test]
+fn a_follower_with_a_full_disk_keeps_up_in_its_two_short_segments() {
+    let mut cluster = elastic_cluster();
+    let follower = cluster.follower();
+    let device = &cluster.devices[&follower];
+    device.set_capacity(device.used());
+    for _ in 0..30 {
+        overwrite(&mut cluster, 20);
+        cluster.tick();
+    }
+    cluster.wait_for_agreement(&[1, 2, 3]);
+    assert_eq!(wal_bytes(&cluster, follower), 2 * SHORTEST);
+}
