@@ -34,6 +34,8 @@ ROWS = [
     ("At 500 writes/s: write p99, ms", "steady.write_p99_ms"),
     ("Encrypted objects: server CPU per write, µs", "encrypted.server_cpu_us_per_write"),
     ("Encrypted objects: device bytes written per byte", "encrypted.device_bytes_per_byte"),
+    ("Custom resources as JSON: server CPU per write, µs", "custom.server_cpu_us_per_write"),
+    ("Custom resources as JSON at 500 writes/s: database size, MB", "custom_steady.database_mb"),
     ("Heartbeats of a million nodes, per second", "heartbeats.writes_per_second"),
     ("Sequencer CPU per guarded update of a pod, µs", "sequencer.pod"),
     ("Sequencer CPU per put of 256 bytes, µs", "sequencer.small"),

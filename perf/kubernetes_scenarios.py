@@ -127,6 +127,8 @@ SCENARIOS: dict[str, tuple[Callable[[Program, Path], Figures], set[Kind]]] = {
     "full": (partial(control_plane, CLUSTER), BOTH | {Kind.KINE}),
     "steady": (partial(control_plane, f"{CLUSTER} --rate=500"), BOTH),
     "encrypted": (partial(control_plane, f"{CLUSTER} --incompressible"), BOTH),
+    "custom": (partial(control_plane, f"{CLUSTER} --custom-resources"), BOTH),
+    "custom_steady": (partial(control_plane, f"{CLUSTER} --custom-resources --rate=500"), BOTH),
     "heartbeats": (partial(control_plane, HEARTBEATS), BOTH),
     "sequencer": (sequencer_times, {Kind.REEVE}),
     "plain": (partial(puts_and_gets, 10_000), BOTH | {Kind.VALKEY}),

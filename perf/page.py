@@ -59,6 +59,7 @@ def render(run: Path) -> None:
     # The page describes one commit. An earlier Reeve is measured only to detect regressions.
     figures["kubernetes"].pop("Baseline", None)
     page = string.Template((ROOT / "perf/page.md.in").read_text()).substitute(
+        everyday=(run / "everyday.md").read_text().strip(),
         kubernetes=table(figures["kubernetes"]),
         failover=failover_table(figures["failover"]),
         migration=migration_table(figures["migration"]),

@@ -9,6 +9,7 @@ import argparse
 import datetime
 import json
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -62,6 +63,13 @@ def measure(baseline: Path | None) -> Path:
     for file, test in CLUSTER_BENCHMARKS.items():
         if not (run / file).exists():
             execute(f"{CLUSTER_TESTS} -- --ignored {test}", REEVE_BIN=str(REEVE), REEVE_FIGURES=str(run / file))
+    if not (run / "everyday.md").exists():
+        flags = [f"--valkey={valkey}"] if (valkey := shutil.which("valkey-server")) else []
+        binaries = {"REEVE_LAB_REEVE": str(REEVE), "REEVE_LAB_BENCH": str(BENCH)}
+        # The table is written as it grows, so only a complete one gets the final name.
+        partial = run / "everyday.partial.md"
+        execute("perf/run everyday --scenarios=cluster,saturation,density,iops --output", partial, *flags, **binaries)
+        partial.rename(run / "everyday.md")
     if not (run / "kubernetes.json").exists():
         flags = [f"--baseline={baseline.resolve()}"] if baseline else []
         execute("perf/kubernetes.py --json", run / "kubernetes.json", *flags)

@@ -64,7 +64,9 @@ impl Generator {
         workload: &str,
         processor: Option<usize>,
     ) -> LabResult<Running> {
-        let json = self.output.join(format!("run-{}.json", std::process::id()));
+        // Each server can have one run at a time.
+        let server_name = server.directory().file_name().unwrap_or_default();
+        let json = self.output.join(server_name).with_extension("json");
         let _ = std::fs::remove_file(&json);
         let pids: Vec<String> = server.pids().iter().map(u32::to_string).collect();
         let mut command = match processor {
@@ -113,7 +115,9 @@ impl Running {
                 self.command_line
             )));
         }
-        read(&self.json)
+        let result = read(&self.json);
+        let _ = std::fs::remove_file(&self.json);
+        result
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each benchmark is a *row* of the results table. `table` runs every row, and `row N` runs the selected rows. Each row is measured
 //! in rounds that alternate between the servers, always on a fresh server with default durability. Medians, ratios and their ranges
-//! go to stdout and to `perf/results/`. `profile` draws a flame graph.
+//! go to stdout and to `perf/results/`. `everyday` measures light loads, and `profile` draws a flame graph.
 
 mod build;
 mod cgroup;
@@ -10,6 +10,7 @@ mod charts;
 mod device;
 mod disk_settle;
 mod error;
+mod everyday;
 mod generator;
 mod maintenance;
 mod measure;
@@ -50,6 +51,8 @@ enum Command {
         #[command(flatten)]
         run: RunArguments,
     },
+    /// Measure the cost of an idle or lightly loaded cluster
+    Everyday(everyday::EverydayArguments),
     /// List the rows, with the time each takes
     List,
     /// Publish the newest run of both servers in the README and in docs/performance.md
@@ -130,6 +133,7 @@ fn execute(command: Command) -> LabResult<()> {
             run_rows(&all, &run)
         }
         Command::Row { rows, run } => run_rows(&rows, &run),
+        Command::Everyday(arguments) => everyday::run(&arguments),
         Command::List => {
             for (index, row) in rows::ALL.iter().enumerate() {
                 let rounds = Lab::rounds(row, None);

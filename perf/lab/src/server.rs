@@ -85,7 +85,9 @@ impl Server {
         setup: Setup,
         cgroup: Option<&Cgroup>,
     ) -> LabResult<Self> {
-        let directory = data.join(format!("{}-{}", kind.name(), std::process::id()));
+        static STARTED: AtomicU16 = AtomicU16::new(0);
+        let number = STARTED.fetch_add(1, Ordering::Relaxed);
+        let directory = data.join(format!("{}-{}-{number}", kind.name(), std::process::id()));
         if directory.exists() {
             fs::remove_dir_all(&directory).map_err(LabError::file(&directory))?;
         }
@@ -376,7 +378,7 @@ fn last_error(log: &str) -> String {
 }
 
 /// Bytes allocated to the files below `directory`.
-fn allocated_bytes(directory: &Path) -> u64 {
+pub(crate) fn allocated_bytes(directory: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let Ok(entries) = fs::read_dir(directory) else {
         return 0;
@@ -395,7 +397,7 @@ fn allocated_bytes(directory: &Path) -> u64 {
 const PORTS: std::ops::Range<u16> = 20_000..30_000;
 
 /// The next port that has no listener.
-fn free_port() -> LabResult<u16> {
+pub(crate) fn free_port() -> LabResult<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let port_offset = (std::process::id() % u32::from(PORTS.end - PORTS.start)) as u16;
     for _ in PORTS {

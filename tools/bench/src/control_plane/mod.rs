@@ -53,7 +53,10 @@ pub(crate) fn run(
     options.check(run)?;
     run.output.json.as_deref().map_or(Ok(()), check_writable)?;
     let servers = Servers::connect(&run.target)?;
-    let objects = Objects::new(&run.data.key_prefix, options.incompressible);
+    let mut objects = Objects::new(&run.data.key_prefix, options.incompressible);
+    if options.custom_resources {
+        objects = objects.with_custom_resources();
+    }
     let objects = Arc::new(objects.with_versions(!options.no_key_versions));
     let mut report = Report::default();
     if !run.data.no_load {

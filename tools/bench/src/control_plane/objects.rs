@@ -2,7 +2,7 @@
 //!
 //! The templates in `objects/` are the values that kube-apiserver 1.34 stored for fictional objects. The pod was chosen to compress
 //! no better than Kubernetes' own example pod, and no template was used to train the server's compression dictionary. Each object
-//! gets its own UIDs, container IDs and digests.
+//! gets its own UIDs, container IDs and digests. The custom resource is fictional too, and is stored as JSON like any other.
 
 use std::io::Write;
 use std::ops::Range;
@@ -16,6 +16,8 @@ const IDENTIFIER_BYTES: usize = 32;
 const NAME_BYTES: usize = 17;
 
 const NAMESPACES: u32 = 211;
+
+const CUSTOM_RESOURCE: &[u8] = include_bytes!("objects/custom-resource.json");
 
 /// A kind of object. The API server has one connection and one watch for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +63,7 @@ pub(super) struct Objects {
     incompressible: bool,
     /// Whether the server reports the version of each key.
     has_versions: bool,
+    templates: [&'static [u8]; 4],
     /// The byte ranges of the identifiers in each resource's template.
     identifiers: [Vec<Range<usize>>; 4],
 }
@@ -71,6 +74,7 @@ impl Objects {
             prefix: format!("{key_prefix}registry/"),
             incompressible,
             has_versions: true,
+            templates: Resource::ALL.map(Resource::template),
             identifiers: Resource::ALL.map(|resource| identifiers(resource.template())),
         }
     }
@@ -81,6 +85,13 @@ impl Objects {
             has_versions,
             ..self
         }
+    }
+
+    /// Gives the pods' keys the values of a custom resource, whose field names the server's compression dictionary does not have.
+    pub(super) fn with_custom_resources(mut self) -> Self {
+        self.templates[Resource::Pods as usize] = CUSTOM_RESOURCE;
+        self.identifiers[Resource::Pods as usize] = identifiers(CUSTOM_RESOURCE);
+        self
     }
 
     pub(super) fn all_keys(&self) -> (Vec<u8>, Vec<u8>) {
@@ -102,7 +113,7 @@ impl Objects {
     }
 
     pub(super) fn write_value(&self, name: Name, version: i64, value: &mut Vec<u8>) {
-        let template = name.resource.template();
+        let template = self.templates[name.resource as usize];
         let object = u64::from(name.number) << 32 | u64::from(name.generation);
         let changed = object.rotate_left(20) ^ version.cast_unsigned();
         value.clear();
@@ -197,6 +208,24 @@ fn identifiers(template: &[u8]) -> Vec<Range<usize>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn custom_resources_are_json_and_differ_by_object_and_version() {
+        let objects = Objects::new("", false).with_custom_resources();
+        let values = [(1, 1), (1, 2), (2, 1)].map(|(number, version)| {
+            let name = Name {
+                resource: Resource::Pods,
+                number,
+                generation: 0,
+            };
+            let mut value = Vec::new();
+            objects.write_value(name, version, &mut value);
+            serde_json::from_slice::<serde_json::Value>(&value).unwrap()
+        });
+        assert_eq!(values[0]["metadata"], values[1]["metadata"]);
+        assert_ne!(values[0]["status"], values[1]["status"]);
+        assert_ne!(values[0]["metadata"]["uid"], values[2]["metadata"]["uid"]);
+    }
 
     #[test]
     fn a_value_of_another_object_or_version_is_detected() {

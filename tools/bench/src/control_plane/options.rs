@@ -67,6 +67,9 @@ pub(crate) struct ControlPlaneOptions {
     /// Write random bytes, like an API server that encrypts its objects
     #[arg(long, requires = "nodes")]
     pub(super) incompressible: bool,
+    /// Replace the pods by custom resources of 6 KB, which are stored as JSON
+    #[arg(long, requires = "nodes", conflicts_with = "incompressible")]
+    pub(super) custom_resources: bool,
     /// Write node heartbeats only
     #[arg(long, requires = "nodes")]
     pub(super) heartbeats_only: bool,
