@@ -29,7 +29,8 @@ pub(crate) const DENSE_LAYOUT_FORMAT: u64 = 6;
 /// The size settings of a store. All have defaults.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
-    /// Bytes of free pages reserved for operations that do not grow the store.
+    /// Bytes of free pages reserved for operations that do not grow the store. A small store reserves less: four times its size, but
+    /// at least 4 MiB.
     pub reserve_bytes: u64,
     /// The approximate limit on the bytes of clean pages kept in memory.
     pub cache_bytes: u64,

@@ -219,7 +219,13 @@ impl Workspace {
         from_reserve: bool,
     ) -> Outcome<()> {
         let in_runs: u32 = runs.iter().sum();
-        self.check_space(pages + u64::from(in_runs), from_reserve)?;
+        if let Err(error) = self.check_space(pages + u64::from(in_runs), from_reserve) {
+            // A value can be larger than all the free space that a small store keeps.
+            if from_reserve && in_runs > 0 && self.space_wanted().is_none() {
+                self.wanted_at_end = self.allocator.available_at_end().saturating_add(in_runs);
+            }
+            return Err(error);
+        }
         assert!(
             self.runs.is_empty(),
             "the previous operation left preallocated runs unused"

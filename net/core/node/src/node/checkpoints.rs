@@ -101,6 +101,8 @@ pub(crate) struct Checkpoints {
     unchanged_at_ms: u64,
     /// The running checkpoint was due only because of the time.
     is_timed: bool,
+    /// The last checkpoint has not truncated the WAL, because that would have freed no segment.
+    pub(super) is_truncation_deferred: bool,
 }
 
 impl Checkpoints {
@@ -123,6 +125,7 @@ impl Checkpoints {
             interrupted_index: None,
             unchanged_at_ms: 0,
             is_timed: false,
+            is_truncation_deferred: false,
         }
     }
 
@@ -132,6 +135,7 @@ impl Checkpoints {
         let old = std::mem::replace(&mut self.file, file);
         self.file_space = FileSpace::Sufficient;
         self.matches_previous = false;
+        self.is_truncation_deferred = false;
         old
     }
 
@@ -595,6 +599,7 @@ impl<D: Disk> Node<D> {
         // Frequent checkpoints alone should neither cost WAL writes nor make new members need a snapshot.
         let is_timed = std::mem::take(&mut self.checkpoints.is_timed);
         if is_timed && self.retains_on_demand() && !self.has_old_segments() {
+            self.checkpoints.is_truncation_deferred = true;
             return Ok(());
         }
         self.release_checkpointed_entries()
@@ -602,6 +607,7 @@ impl<D: Disk> Node<D> {
 
     /// Truncates the WAL up to the older checkpoint. The entries after it are kept in case the newer checkpoint is unreadable.
     pub(super) fn release_checkpointed_entries(&mut self) -> Result<(), NodeError> {
+        self.checkpoints.is_truncation_deferred = false;
         let oldest = self.store.oldest_checkpoint();
         if oldest.applied_index > self.wal.snapshot_point().index {
             self.wal.append(Record::SnapshotPoint(SnapshotPoint {

@@ -210,12 +210,16 @@ impl<D: Disk> Node<D> {
             checkpoint_started: false,
             has_moved,
         };
-        turn.work_left = true;
         let before = self.store.dirty_bytes();
         let step = task.step(&mut self.store, pages);
         self.defragmentation.moved_bytes += self.store.dirty_bytes().saturating_sub(before);
+        let can_grow = self.store.space_wanted().is_some() && !self.checkpoints.is_out_of_space();
+        let awaits_growth = can_grow && matches!(step, Err(PageAccessError::NoSpace(_)));
+        turn.work_left |= !awaits_growth;
         match step {
             Ok(None) => {}
+            // The completion of the allocation causes another turn.
+            Err(_) if awaits_growth => {}
             Ok(Some(moved)) => {
                 self.defragmentation.run_pages = task.run_pages();
                 self.defragmentation.stage = await_checkpoints(moved > 0);

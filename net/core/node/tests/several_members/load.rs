@@ -131,6 +131,15 @@ fn an_entry_longer_than_the_segments_is_replicated_without_a_retransmission() {
     assert!((1..=3).all(|id| cluster.value(id, b"large").as_ref() == Some(&value)));
 }
 
+/// Followers get no warning from admission control.
+#[test]
+fn a_value_larger_than_the_free_space_of_a_small_store_reaches_every_member() {
+    let mut cluster = Cluster::with_segments(3, 0, 0, 16 << 20);
+    let value = incompressible(10 << 20);
+    try_put(&mut cluster, &value).unwrap();
+    assert!((1..=3).all(|id| cluster.value(id, b"large").as_ref() == Some(&value)));
+}
+
 #[test]
 fn a_leader_with_a_full_disk_rejects_an_entry_longer_than_its_segments() {
     let mut cluster = elastic_cluster();
