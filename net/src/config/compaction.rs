@@ -3,7 +3,7 @@
 use super::defaults::Config;
 use super::number::parse_number;
 use reeve_duration::{describe_duration_error, parse_duration};
-use reeve_node::AutoCompaction;
+use reeve_node::{AutoCompaction, LogRetention};
 use std::time::Duration;
 
 impl Config {
@@ -20,6 +20,17 @@ impl Config {
             self.snapshot_count
         } else {
             u64::MAX
+        }
+    }
+
+    /// Whether `--snapshot-catchup-entries` is exact or an upper limit. It is exact if the flags ask for a specific log length.
+    pub(crate) fn log_retention(&self) -> LogRetention {
+        let is_default = !self.given.contains("snapshot-catchup-entries")
+            && self.strict_snapshot_count() == u64::MAX;
+        if is_default {
+            LogRetention::OnDemand
+        } else {
+            LogRetention::Fixed
         }
     }
 

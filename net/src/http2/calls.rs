@@ -479,6 +479,11 @@ impl Calls {
         }
     }
 
+    /// Whether a deadline is pending, or the connection waits for memory.
+    pub(super) fn needs_ticks(&self) -> bool {
+        self.next_deadline.is_some() || self.drain_started_at.is_some() || self.is_throttled()
+    }
+
     fn track_deadline(&mut self, deadline: Option<Instant>) {
         let both = [self.next_deadline, deadline];
         self.next_deadline = both.into_iter().flatten().min();

@@ -196,6 +196,10 @@ impl Calls {
         }
     }
 
+    pub(super) fn is_throttled(&self) -> bool {
+        self.inflow.is_throttled
+    }
+
     fn adjust_windows(&mut self, buffered: usize) {
         let pool = &self.budget.buffered;
         let is_exhausted = pool.is_exhausted();

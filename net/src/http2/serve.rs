@@ -152,6 +152,7 @@ impl Connection {
     /// Handles the bytes of one read: processes all frames, starts the calls that are ready, and then writes the output once.
     fn receive(&self, bytes: &[u8]) {
         self.is_receiving.set(true);
+        self.service.connections.note_activity();
         let mut ready = Vec::new();
         let (router, now) = (&self.service.router, Instant::now());
         self.calls
@@ -427,6 +428,13 @@ impl Supervised for Connection {
         if ended {
             self.end_reader_if_finished();
         }
+    }
+
+    fn needs_ticks(&self) -> bool {
+        self.calls.borrow().needs_ticks()
+            || self.is_write_blocked.get()
+            || self.responses_in_progress.get() > 0
+            || !self.awaiting_slot.borrow().is_empty()
     }
 
     fn drain(&self) {

@@ -192,6 +192,11 @@ impl Links {
         self.has_leader.set(has_leader);
     }
 
+    /// Whether any peer is currently unreachable.
+    pub(crate) fn has_unreachable_peer(&self) -> bool {
+        !self.activity.unreachable().is_empty()
+    }
+
     /// This member's peer URLs.
     pub(super) fn own_urls(&self) -> Vec<String> {
         self.own_urls.borrow().clone()

@@ -5,7 +5,7 @@
 
 use crate::sync::AtomicBool;
 use atomic_waker::AtomicWaker;
-use crossbeam::queue::ArrayQueue;
+use crossbeam::queue::SegQueue;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,7 +20,7 @@ pub enum Priority {
     Client,
 }
 
-/// How many items each queue holds.
+/// How many items each queue holds. Concurrent senders can exceed it by one item each.
 #[derive(Clone, Copy, Debug)]
 pub struct Capacity {
     /// Items of [`Priority::System`], at least 1.
@@ -33,16 +33,18 @@ pub struct Capacity {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Full<T>(pub T);
 
+/// The queues allocate as they fill. Arrays of the sequencer's capacity would take several megabytes in every member.
 struct Shared<T> {
-    system: ArrayQueue<T>,
-    client: ArrayQueue<T>,
+    system: SegQueue<T>,
+    client: SegQueue<T>,
+    capacity: Capacity,
     waker: AtomicWaker,
     /// A wakeup is pending, or the receiver is draining the queues.
     notified: AtomicBool,
 }
 
 impl<T> Shared<T> {
-    fn queue(&self, priority: Priority) -> &ArrayQueue<T> {
+    fn queue(&self, priority: Priority) -> &SegQueue<T> {
         match priority {
             Priority::System => &self.system,
             Priority::Client => &self.client,
@@ -57,8 +59,9 @@ impl<T> Shared<T> {
 /// Creates a mailbox. The receiver should be moved to the reactor that owns it.
 pub fn mailbox<T: Send>(capacity: Capacity) -> (MailboxSender<T>, MailboxReceiver<T>) {
     let shared = Arc::new(Shared {
-        system: ArrayQueue::new(capacity.system),
-        client: ArrayQueue::new(capacity.client),
+        system: SegQueue::new(),
+        client: SegQueue::new(),
+        capacity,
         waker: AtomicWaker::new(),
         notified: AtomicBool::new(false),
     });
@@ -86,7 +89,16 @@ impl<T> Clone for MailboxSender<T> {
 impl<T: Send> MailboxSender<T> {
     /// Queues `item` without waking the receiver. Never blocks.
     pub fn push(&self, priority: Priority, item: T) -> Result<(), Full<T>> {
-        self.shared.queue(priority).push(item).map_err(Full)
+        let capacity = match priority {
+            Priority::System => self.shared.capacity.system,
+            Priority::Client => self.shared.capacity.client,
+        };
+        let queue = self.shared.queue(priority);
+        if queue.len() >= capacity {
+            return Err(Full(item));
+        }
+        queue.push(item);
+        Ok(())
     }
 
     /// Wakes the receiver so that it sees all items pushed so far. Call it once per batch.

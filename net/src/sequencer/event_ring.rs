@@ -115,6 +115,18 @@ impl EventRing {
         self.next.store(next, Ordering::Release);
     }
 
+    /// Evicts the batches before sequence number `end`, to free their memory. The newest batch stays, so that a reader that has
+    /// missed some notices the gap.
+    pub(crate) fn discard_before(&self, end: u64) {
+        let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = (end.saturating_sub(ring.first) as usize).min(ring.batches.len().max(1) - 1);
+        let discarded: Vec<_> = ring.batches.drain(..count).collect();
+        ring.first += count as u64;
+        ring.bytes -= discarded.iter().map(|batch| batch.bytes()).sum::<usize>();
+        // Reactors wait for the lock, so free the batches after releasing it.
+        drop(ring);
+    }
+
     /// Returns the sequence number of the first available batch at or after `from`, and up to `limit` batches starting there. The
     /// number is greater than `from` if batch `from` has been evicted.
     pub(crate) fn read(&self, from: u64, limit: usize) -> (u64, Vec<Arc<EventBatch>>) {

@@ -12,6 +12,7 @@ mod handle_test;
 mod hash_cache;
 mod leadership_transfer;
 mod lease_batches;
+mod load;
 mod measured;
 mod member_log;
 mod members;

@@ -5,7 +5,7 @@
 
 use super::Pager;
 use reeve_engine::btree::{Reader, Scrub};
-use reeve_engine::pages::PageSpace;
+use reeve_engine::pages::{Corruption, PageSpace};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -15,11 +15,14 @@ use std::time::{Duration, Instant};
 /// a CPU cache, and can delay a put on the same core by that much.
 const PAGES_PER_STEP: usize = 25;
 
-/// The minimum duration of a pass over the store. With little data, the thread sleeps most of the time.
+/// The time from the start of one pass over the store to the next: 4 s per MB of resident pages, within these bounds, unless the
+/// pass itself takes longer. With little data, the thread sleeps most of the time.
+const PASS_MICROS_PER_BYTE: u64 = 4;
 const MIN_PASS_DURATION: Duration = Duration::from_secs(10);
+const MAX_PASS_DURATION: Duration = Duration::from_secs(60);
 
-/// How often to check whether another process has written to the page file. Until the next check, a modified page may still be
-/// served.
+/// How often to check whether another process has written to the page file, while any page counts as verified. Until the next
+/// check, a modified page may still be served.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The minimum time for which a page's verification stays valid. After it expires, the page is verified again before use, even if
@@ -36,6 +39,8 @@ struct ScrubTarget {
     scrub: Scrub,
     space: Arc<PageSpace>,
     pager: Pager,
+    /// The thread has asked to be unparked when a page of this store is verified.
+    is_registered: bool,
 }
 
 impl ScrubTarget {
@@ -45,6 +50,7 @@ impl ScrubTarget {
             scrub: Scrub::new(reader),
             space,
             pager,
+            is_registered: false,
         }
     }
 }
@@ -85,6 +91,9 @@ impl Scrubber {
     /// Switches to another store.
     pub(super) fn switch_store(&self, reader: Reader, pager: Pager) {
         *lock(&self.shared) = ScrubTarget::new(reader, pager);
+        if let Some(thread) = &self.thread {
+            thread.thread().unpark();
+        }
     }
 }
 
@@ -109,43 +118,71 @@ fn time_to_expiry(space: &PageSpace) -> Duration {
     ))
 }
 
+fn pass_duration(space: &PageSpace) -> Duration {
+    Duration::from_micros(space.resident_bytes() * PASS_MICROS_PER_BYTE)
+        .clamp(MIN_PASS_DURATION, MAX_PASS_DURATION)
+}
+
+/// When the thread's tasks are due.
+struct Schedule {
+    /// The next expiry of verifications; `None` while no page is verified.
+    expiry: Option<Instant>,
+    /// The next check for external writes, and the next step of a running pass.
+    poll: Instant,
+    pass_start: Instant,
+    is_scrubbing: bool,
+}
+
+impl Schedule {
+    /// Runs the tasks that are due, and returns when to call this again.
+    fn run_due(&mut self, target: &mut ScrubTarget, now: Instant) -> Result<Instant, Corruption> {
+        let space = &*target.space;
+        if self.expiry.is_some_and(|expiry| now >= expiry) {
+            space.expire_verifications();
+            self.expiry = None;
+        }
+        let next_pass = self.pass_start + pass_duration(space);
+        if !self.is_scrubbing && now >= next_pass {
+            (self.pass_start, self.is_scrubbing) = (now, true);
+        }
+        // A pass verifies no page for readers, but what it learns about the page cache must expire too.
+        if self.expiry.is_none() && (self.is_scrubbing || space.has_verified_pages()) {
+            self.expiry = Some(now + time_to_expiry(space));
+        }
+        // Without verified pages, every read verifies what it uses, so an external write needs no response.
+        let Some(expiry) = self.expiry else {
+            return Ok(next_pass);
+        };
+        if now >= self.poll {
+            self.poll = now + POLL_INTERVAL;
+            space.detect_external_writes();
+            self.is_scrubbing = self.is_scrubbing && !target.scrub.step(PAGES_PER_STEP)?;
+        }
+        Ok(expiry.min(self.poll))
+    }
+}
+
 fn run(shared: &Shared) {
     let start = Instant::now();
-    // Pages loaded at startup have just been verified.
-    let first_expiry = start + time_to_expiry(&lock(shared).space);
-    let (mut expiry, mut step, mut next_pass) = (first_expiry, start, start + MIN_PASS_DURATION);
-    let mut next_poll = start;
+    let mut schedule = Schedule {
+        expiry: None,
+        poll: start,
+        pass_start: start,
+        is_scrubbing: true,
+    };
     while !shared.has_ended.load(Ordering::Acquire) {
-        let now = Instant::now();
-        let wait = expiry.min(next_poll).saturating_duration_since(now);
-        if !wait.is_zero() {
-            std::thread::park_timeout(wait);
-            continue;
-        }
         let mut target = lock(shared);
-        if now >= expiry {
-            target.space.expire_verifications();
-            expiry = now + time_to_expiry(&target.space);
+        if !std::mem::replace(&mut target.is_registered, true) {
+            target.space.unpark_on_verification(std::thread::current());
+            // From now on, no verification goes unnoticed.
+            schedule.expiry = Some(Instant::now() + time_to_expiry(&target.space));
         }
-        if now < next_poll {
-            continue;
-        }
-        target.space.detect_external_writes();
-        next_poll = now + POLL_INTERVAL;
-        if now < step {
-            continue;
-        }
-        match target.scrub.step(PAGES_PER_STEP) {
-            Ok(false) => {}
-            Ok(true) => {
-                step = now.max(next_pass);
-                next_pass = step + MIN_PASS_DURATION;
-            }
-            Err(corruption) => {
-                // The sequencer notices the report and stops the member.
-                target.pager.report_corruption(&corruption.to_string());
-                return;
-            }
-        }
+        let next = match schedule.run_due(&mut target, Instant::now()) {
+            Ok(next) => next,
+            // The sequencer notices the report and stops the member.
+            Err(corruption) => return target.pager.report_corruption(&corruption.to_string()),
+        };
+        drop(target);
+        std::thread::park_timeout(next.saturating_duration_since(Instant::now()));
     }
 }

@@ -6,6 +6,7 @@
 
 use super::leadership_transfer::TransferState;
 use super::lease_batches::LeaseBatches;
+use super::load::{LoadMonitor, Progress};
 use super::measured::{CompactionTimer, record_measurements, turn_with_measurements};
 use super::pager::PagerError;
 use super::parked::ParkedProposals;
@@ -117,6 +118,7 @@ pub(crate) struct Sequencer {
     pub(super) shutdown_at: Option<Instant>,
     pub(super) transfer: TransferState,
     compactions: CompactionTimer,
+    load: LoadMonitor,
     /// The election timeout, which also limits a leadership transfer.
     election: Duration,
     on_slow_entry: SlowEntryHook,
@@ -182,6 +184,7 @@ impl Sequencer {
             shutdown_at: node.is_removed().then_some(start),
             transfer: TransferState::default(),
             compactions: CompactionTimer::default(),
+            load: LoadMonitor::new(start, Progress::of(&node)),
             election,
             on_slow_entry,
             known_members,
@@ -332,6 +335,9 @@ impl Sequencer {
         let now = Instant::now();
         if now >= self.next_tick {
             self.node.tick();
+            self.node
+                .set_has_unreachable_peer(self.links.has_unreachable_peer());
+            self.load.tick(now, Progress::of(&self.node), &self.events);
             if std::mem::take(&mut self.retry_page_loads) {
                 self.node.pages_arrived();
                 self.node.background_pages_arrived();

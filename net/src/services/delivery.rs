@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// Messages that are handled before yielding to other tasks.
 const MESSAGES_PER_TURN: usize = 1024;
 
-/// How often to expire abandoned proposals and release replaced stores.
+/// How often to expire abandoned proposals, and to release replaced stores and free memory.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Spawns the delivery task and the periodic cleanup task on the current reactor.
@@ -41,8 +41,10 @@ async fn receive(
 }
 
 async fn clean_up_periodically(handle: Rc<SequencerHandle>) {
+    let mut trim_requests = 0;
     loop {
         reactor::sleep(EXPIRY_INTERVAL).await;
         handle.housekeep(Instant::now());
+        crate::allocator::trim_heap_if_requested(&mut trim_requests);
     }
 }

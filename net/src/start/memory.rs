@@ -4,7 +4,7 @@ use crate::budget::budget;
 use crate::storage::memory_limit;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, getrlimit};
-use rustix::thread::{CapabilitySet, capabilities, disable_transparent_huge_pages};
+use rustix::thread::{CapabilitySet, capabilities};
 
 /// By default, at most one reactor (event loop thread) is started per this many bytes of memory.
 const BYTES_PER_REACTOR: u64 = 64 << 20;
@@ -13,9 +13,10 @@ const BYTES_PER_REACTOR: u64 = 64 << 20;
 /// several MiB even when the thread is idle.
 const HUGE_PAGE_BYTES_PER_REACTOR: u64 = 512 << 20;
 
-/// Makes the allocator release memory eagerly if there are more reactors than the memory limit allows by default. Call it before
-/// any thread is started, including the logger's.
+/// Makes the allocator use huge pages only under load, and release memory eagerly if there are more reactors than the memory limit
+/// allows by default. Call it before any thread is started, including the logger's.
 pub fn configure_allocator(reactors: usize) {
+    crate::allocator::defer_huge_pages();
     if reactors > default_reactors(reactors, memory_limit()) {
         crate::allocator::release_eagerly();
     }
@@ -28,7 +29,7 @@ pub fn fit_into_memory(reactors: usize) {
     };
     budget().resize(memory);
     if memory / (reactors.max(1) as u64) < HUGE_PAGE_BYTES_PER_REACTOR
-        && let Err(error) = disable_transparent_huge_pages(true)
+        && let Err(error) = crate::allocator::forbid_huge_pages()
     {
         crate::warn!("failed to disable transparent huge pages", "error" => error.to_string());
     }

@@ -9,24 +9,9 @@ const PADDING_DIVISOR: u64 = 64;
 /// a whole block. This factor lets a small store take a checkpoint every 49,152 such puts instead of every 8,192.
 const PADDING_FACTOR: u64 = 5;
 
-/// The number of segments to preallocate. Even a small store soon needs them.
-const SPARE_SEGMENTS: usize = 4;
-
-/// With less free space than this, segments are created only on demand.
-const MIN_FREE_FOR_SPARES: u64 = 2 << 30;
-
 /// How many bytes of WAL padding do not count towards the checkpoint threshold `log_bytes`.
 pub(crate) fn padding_bytes(wal_directory: &Path, log_bytes: u64) -> u64 {
     (free_bytes(wal_directory) / PADDING_DIVISOR).min(log_bytes * PADDING_FACTOR)
-}
-
-/// How many segments to preallocate in this directory.
-pub(super) fn spare_segments(wal_directory: &Path) -> usize {
-    if free_bytes(wal_directory) >= MIN_FREE_FOR_SPARES {
-        SPARE_SEGMENTS
-    } else {
-        0
-    }
 }
 
 /// The statistics of the file system that contains `path`, or will contain it once it is created.
@@ -52,6 +37,6 @@ mod tests {
         assert!(free_bytes(Path::new("not/there")) > 0);
         // This file system has no free space.
         let none = Path::new("/proc/not/there");
-        assert_eq!((padding_bytes(none, 1 << 20), spare_segments(none)), (0, 0));
+        assert_eq!(padding_bytes(none, 1 << 20), 0);
     }
 }

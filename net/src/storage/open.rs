@@ -12,7 +12,9 @@ use reeve_engine::pages::{
     CheckpointSummary, Corruption, MappedSource, OpenError, PAGE_BYTES, PageSource,
     create_page_file, newest_applied,
 };
-use reeve_engine::wal::{Identity, Notice, Recovered, Wal, WalError, WalOptions};
+use reeve_engine::wal::{
+    Identity, Notice, Recovered, SHORT_SEGMENT_BYTES, Wal, WalError, WalOptions,
+};
 use reeve_node::{PageFiles, recover_page_files};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -144,13 +146,12 @@ pub(crate) fn open_storage(
     };
     let options = WalOptions {
         segment_bytes: volume_of(wal_directory).segment_bytes(config.max_request_bytes),
-        stock: super::log_size::spare_segments(wal_directory),
         recovered_from: applied,
         cache_bytes: log_cache_bytes,
         recovered_bytes: usize::try_from(recovered_bytes()).unwrap_or(usize::MAX),
         ..WalOptions::new(identity)
     };
-    let mut log = Wal::open(&mut disk, wal_directory, options)?;
+    let mut log = Wal::open_elastic(&mut disk, wal_directory, options, SHORT_SEGMENT_BYTES)?;
     // With `--unsafe-no-fsync`, buffered I/O is intended, so drop the notice that the file system lacks direct I/O.
     log.notices
         .retain(|notice| !(config.unsafe_no_fsync && matches!(notice, Notice::Buffered { .. })));

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 /// How often the deadlines of calls are checked.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The number of ticks between checks of connection-level timeouts.
-const TICKS_PER_SWEEP: u32 = 10;
+/// How often connection-level timeouts are checked. These are the only ticks while all connections are idle.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Size of the buffer that all reads of a reactor go through.
 const READ_BYTES: usize = 64 * 1024;
@@ -19,6 +19,10 @@ const READ_BYTES: usize = 64 * 1024;
 pub(crate) trait Supervised {
     /// Checks the deadlines. `sweep` is true about once a second, when connection-level timeouts should also be checked.
     fn tick(&self, now: Instant, sweep: bool);
+    /// Whether ticks other than sweeps are needed, even if nothing is read or written.
+    fn needs_ticks(&self) -> bool {
+        false
+    }
     /// Stops accepting requests, and closes the connection when the requests in flight have finished.
     fn drain(&self);
     /// Closes immediately.
@@ -37,6 +41,8 @@ pub(crate) struct Connections {
     /// The connections with new output. One task writes all of them at the end of the turn.
     unwritten: RefCell<Vec<Rc<dyn PendingOutput>>>,
     to_write: Signal,
+    /// Raised when a connection may have come to need ticks.
+    activity: Signal,
     supervised: RefCell<Vec<Weak<dyn Supervised>>>,
     is_draining: Cell<bool>,
 }
@@ -56,6 +62,7 @@ impl Connections {
             read_buffer: RefCell::new(vec![0; READ_BYTES]),
             unwritten: RefCell::default(),
             to_write: Signal::default(),
+            activity: Signal::default(),
             supervised: RefCell::default(),
             is_draining: Cell::new(false),
         })
@@ -68,13 +75,31 @@ impl Connections {
     }
 
     async fn run_ticks(self: Rc<Self>) {
-        let mut ticks = 0_u32;
+        let mut next_sweep = Instant::now() + SWEEP_INTERVAL;
+        let needs_ticks = Cell::new(false);
         loop {
-            reactor::sleep(TICK).await;
-            ticks = ticks.wrapping_add(1);
-            let sweep = ticks.is_multiple_of(TICKS_PER_SWEEP);
-            self.for_all(|connection| connection.tick(Instant::now(), sweep));
+            let until_sweep = next_sweep.saturating_duration_since(Instant::now());
+            let next_tick = async {
+                if !needs_ticks.take() {
+                    self.activity.wait().await;
+                }
+                reactor::sleep(TICK).await;
+            };
+            futures_lite::future::or(reactor::sleep(until_sweep), next_tick).await;
+            let sweep = Instant::now() >= next_sweep;
+            if sweep {
+                next_sweep = Instant::now() + SWEEP_INTERVAL;
+            }
+            self.for_all(|connection| {
+                connection.tick(Instant::now(), sweep);
+                needs_ticks.set(needs_ticks.get() || connection.needs_ticks());
+            });
         }
+    }
+
+    /// Resumes the ticks, because a connection has received something.
+    pub(crate) fn note_activity(&self) {
+        self.activity.raise();
     }
 
     async fn run_writes(self: Rc<Self>) {
@@ -100,6 +125,7 @@ impl Connections {
     pub(crate) fn write_later(&self, connection: Rc<dyn PendingOutput>) {
         self.unwritten.borrow_mut().push(connection);
         self.to_write.raise();
+        self.note_activity();
     }
 
     /// Registers a connection for deadline checks until it is dropped.
@@ -137,6 +163,7 @@ impl Connections {
     /// Drains all connections, waits up to `grace` for requests in flight, then closes the remaining connections.
     pub(crate) async fn stop(&self, grace: Duration) {
         self.is_draining.set(true);
+        self.note_activity();
         self.for_all(|connection| connection.drain());
         let end = Instant::now() + grace;
         while self.count() > 0 && Instant::now() < end {

@@ -32,6 +32,8 @@ mod first_watch;
 #[cfg(test)]
 mod flushes;
 #[cfg(test)]
+mod footprint;
+#[cfg(test)]
 mod gateway;
 #[cfg(test)]
 mod health;

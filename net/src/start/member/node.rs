@@ -108,6 +108,7 @@ impl Member {
         self.allow_downgrade(&started.node)?;
         let response_limit = crate::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
+        started.node.follow_load(self.config.log_retention());
         warm_up(&mut started);
         if let Some(stored) = stored {
             self.check_with_peers(&started.node, &stored)

@@ -63,6 +63,7 @@ impl Member {
         let mut started = started.map_err(|error| FatalError::of_node(&error, &self.pages))?;
         let response_limit = crate::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
+        started.node.follow_load(self.config.log_retention());
         host.store_opened(started.node.reader());
         Ok((started, Shared { readers }))
     }
