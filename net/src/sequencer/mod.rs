@@ -34,6 +34,7 @@ mod slots;
 mod space_alarm;
 mod store_reader;
 mod task;
+mod ticks;
 mod undelivered;
 
 pub(crate) use consensus::{ConsensusQuery, MemberProgress};

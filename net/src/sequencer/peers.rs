@@ -60,6 +60,7 @@ impl Sequencer {
             links,
             node,
             peer_warnings,
+            ticks,
             ..
         } = self;
         let mut is_removed = false;
@@ -69,6 +70,8 @@ impl Sequencer {
                 let before = is_rejection.then(|| match_index(node, from)).flatten();
                 if let Err(refusal) = node.step(from, message) {
                     peer_warnings.refused(from, &refusal);
+                } else if node.consensus().leader() == Some(from) && from != node.consensus().id() {
+                    ticks.expect_heartbeat(true);
                 }
                 if let Some(before) =
                     before.filter(|&index| index > 0 && match_index(node, from) == Some(0))
@@ -77,7 +80,10 @@ impl Sequencer {
                 }
             }
             PeerEvent::Unreachable(peer) => node.peer_unreachable(peer),
-            PeerEvent::Down(peer) => node.peer_down(peer),
+            PeerEvent::Down(peer) => {
+                ticks.expect_heartbeat(false);
+                node.peer_down(peer);
+            }
             PeerEvent::NodeMessage { from, bytes } => {
                 if let Err(refusal) = node.step_node_message(from, &bytes) {
                     peer_warnings.refused(from, &refusal);

@@ -15,6 +15,7 @@ use super::quota::QuotaMonitor;
 use super::scheduler::Scheduler;
 use super::scrubber::Scrubber;
 use super::slots::Ticket;
+use super::ticks::TickSchedule;
 use super::{
     AUTH_READ, EventBatch, EventRing, Failure, LeaseQuery, NodeStatus, Pager, Published, Reply,
     SlotReply, StoreReader, StoreReplacements, Submission, ToReactor, consensus, undelivered,
@@ -126,7 +127,7 @@ pub(crate) struct Sequencer {
     pub(super) known_members: Vec<MemberRecord>,
     start: Instant,
     pub(super) tick: Duration,
-    next_tick: Instant,
+    pub(super) ticks: TickSchedule,
 }
 
 impl Sequencer {
@@ -150,7 +151,7 @@ impl Sequencer {
         let disk = Watched::new(node.disk().as_fd().try_clone_to_owned()?);
         let wakeup = Rc::new(Wakeup::default());
         reactor::spawn(watch_disk(disk, Rc::clone(&wakeup))).detach();
-        reactor::spawn(watch_clock(tick, Rc::clone(&wakeup))).detach();
+        reactor::spawn(watch_clock(Rc::clone(&wakeup))).detach();
         reactor::spawn(wake_later(Rc::clone(&wakeup))).detach();
         let start = Instant::now();
         let scrubber = Scrubber::start(node.reader(), pager.clone())?;
@@ -190,7 +191,7 @@ impl Sequencer {
             known_members,
             start,
             tick,
-            next_tick: start + tick,
+            ticks: TickSchedule::new(start, tick),
             node,
         })
     }
@@ -210,6 +211,9 @@ impl Sequencer {
         let mut is_removal_reported = false;
         self.connect();
         loop {
+            if self.ticks.expects_heartbeat() {
+                self.tick_if_due(Instant::now());
+            }
             let more = self.handle_peer_events();
             self.process_submissions();
             if leaving() {
@@ -228,6 +232,7 @@ impl Sequencer {
             if stop() && !self.is_transferring() {
                 return self.finish();
             }
+            self.wakeup.set_deadline(self.ticks.deadline());
             if self.turn.work_later {
                 self.wakeup.delayed_wakeup.raise();
             }
@@ -325,15 +330,8 @@ impl Sequencer {
         }
     }
 
-    fn turn(&mut self) -> Result<(), NodeError> {
-        if let Some(corruption) = self.corruption.take() {
-            return Err(NodeError::Damage(Corruption::clone(&corruption)));
-        }
-        if let Some(corruption) = self.pager.corruption() {
-            return Err(NodeError::BadRecord(corruption.to_owned()));
-        }
-        let now = Instant::now();
-        if now >= self.next_tick {
+    fn tick_if_due(&mut self, now: Instant) {
+        if self.ticks.take_due(now) {
             self.node.tick();
             self.node
                 .set_has_unreachable_peer(self.links.has_unreachable_peer());
@@ -342,12 +340,21 @@ impl Sequencer {
                 self.node.pages_arrived();
                 self.node.background_pages_arrived();
             }
-            // Ticks missed while the process was paused are skipped, but a slightly late tick does not delay the next one.
-            self.next_tick = (self.next_tick + self.tick).max(now + self.tick / 2);
             self.parked.expire(now);
             self.lease_batches.expire(now);
             self.propose_parked();
         }
+    }
+
+    fn turn(&mut self) -> Result<(), NodeError> {
+        if let Some(corruption) = self.corruption.take() {
+            return Err(NodeError::Damage(Corruption::clone(&corruption)));
+        }
+        if let Some(corruption) = self.pager.corruption() {
+            return Err(NodeError::BadRecord(corruption.to_owned()));
+        }
+        let now = Instant::now();
+        self.tick_if_due(now);
         self.node.keep_events(self.events.is_watched());
         let now_ms = self.now_ms();
         self.node.turn(now_ms, &mut self.turn)?;
@@ -385,6 +392,7 @@ impl Sequencer {
         if let Some(leadership) = self.turn.leadership.take() {
             self.log_leadership(&leadership);
             self.scheduler.abandon_all();
+            self.ticks.expect_heartbeat(false);
             self.propose_parked();
             self.turn.work_left = true;
         }
@@ -600,9 +608,18 @@ struct Wakeup {
     /// The disk has reported completions. The disk is polled again only after the sequencer has collected them.
     has_completions: Cell<bool>,
     collected: Signal,
+    /// When to wake up for a tick.
+    deadline: Cell<Option<Instant>>,
+    deadline_changed: Signal,
 }
 
 impl Wakeup {
+    fn set_deadline(&self, deadline: Instant) {
+        if self.deadline.replace(Some(deadline)) != Some(deadline) {
+            self.deadline_changed.raise();
+        }
+    }
+
     /// Resumes polling the disk, now that all its completions have been collected.
     fn completions_collected(&self) {
         if self.has_completions.replace(false) {
@@ -625,10 +642,18 @@ async fn watch_disk(disk: Watched<OwnedFd>, wakeup: Rc<Wakeup>) {
 }
 
 /// Wakes the sequencer when a tick is due.
-async fn watch_clock(tick: Duration, wakeup: Rc<Wakeup>) {
+async fn watch_clock(wakeup: Rc<Wakeup>) {
     loop {
-        reactor::sleep(tick).await;
-        wakeup.work.raise();
+        let timer = async {
+            if let Some(deadline) = wakeup.deadline.get() {
+                reactor::sleep(deadline.saturating_duration_since(Instant::now())).await;
+                // If the deadline is set to the same time again, it must cause another wakeup.
+                wakeup.deadline.set(None);
+                wakeup.work.raise();
+            }
+            std::future::pending().await
+        };
+        futures_lite::future::or(wakeup.deadline_changed.wait(), timer).await;
     }
 }
 
