@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::deadlines::Deadlines;
-use super::rows::{self, LeaseRow};
+use super::rows;
 use super::{FOREVER_SECONDS, MAX_TTL};
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
@@ -121,7 +121,7 @@ impl Lessor {
 
     /// Records an applied lease grant.
     pub fn granted(&mut self, id: i64, ttl: i64, now_ms: u64) {
-        self.insert(id, LeaseRow { ttl, remaining: 0 }, now_ms);
+        self.insert(id, ttl, now_ms);
     }
 
     /// Records an applied lease revocation.
@@ -138,10 +138,10 @@ impl Lessor {
         }
     }
 
-    fn insert(&mut self, id: i64, row: LeaseRow, now_ms: u64) {
+    fn insert(&mut self, id: i64, ttl: i64, now_ms: u64) {
         let mut lease = Lease {
-            ttl: row.ttl.max(self.options.minimum_ttl).min(MAX_TTL),
-            remaining: row.remaining,
+            ttl: ttl.max(self.options.minimum_ttl).min(MAX_TTL),
+            remaining: 0,
             deadline_ms: NO_DEADLINE,
             queued_ms: NO_DEADLINE,
         };
@@ -284,7 +284,8 @@ impl LessorLoad {
             let Ok(id) = key.try_into().map(i64::from_be_bytes) else {
                 return crate::rows::bad_record(TreeId::Leases, key, "the key is not a lease ID");
             };
-            lessor.insert(id, row, now_ms);
+            // A renewal does not update the row, so the remaining TTL in it may be out of date.
+            lessor.insert(id, row.ttl, now_ms);
             self.resume.clear();
             self.resume.extend_from_slice(key);
             self.resume.push(0);

@@ -18,7 +18,7 @@ use crate::rows::{Budget, RowReader, Step, Writer, bad_record};
 pub struct LeaseRow {
     /// The granted TTL in seconds.
     pub ttl: i64,
-    /// The remaining TTL in seconds at the last lease checkpoint, or 0 if there was none.
+    /// The remaining TTL in seconds at etcd's last lease checkpoint before an import, or else 0. It does not affect expiry.
     pub remaining: i64,
 }
 

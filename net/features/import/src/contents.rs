@@ -82,6 +82,7 @@ fn import_leases(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), Fa
         let lease = leasepb::Lease::decode(value).map_err(|_| file.unreadable("a lease"))?;
         let row = LeaseRow {
             ttl: lease.ttl,
+            // Unused, but part of the store's hash, which must not depend on the release that restored the snapshot.
             remaining: lease.remaining_ttl,
         };
         store.change(|store| save_lease(store, lease.id, row))

@@ -151,7 +151,8 @@ pub(super) fn lease(id: i64, lease: LeaseRow) -> Vec<u8> {
     let lease = leasepb::Lease {
         id,
         ttl: lease.ttl,
-        remaining_ttl: lease.remaining,
+        // An imported lease checkpoint is out of date once the lease has been renewed.
+        remaining_ttl: 0,
     };
     lease.encode_to_vec()
 }
