@@ -117,6 +117,7 @@ fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, F
         term: state.applied_term,
         configuration: Some(ConfState {
             voters: vec![own_id],
+            learners: Vec::new(),
         }),
     };
     let metadata = Metadata {

@@ -11,8 +11,13 @@ impl Version {
     pub const OLDEST: Version = Version(3, 4);
     /// The first version that records its storage version, and keeps its members in the database rather than the v2 store.
     pub const WITH_STORAGE_VERSION: Version = Version(3, 6);
-    /// The first version in which every patch release checks the permissions of all parts of a transaction.
-    pub(crate) const WITH_FULL_TXN_CHECKS: Version = Version(3, 7);
+    /// The first version in which each alarm takes effect independently of other alarms and of permission checks.
+    pub(crate) const WITH_INDEPENDENT_ALARMS: Version = Version(3, 6);
+    /// The first version in which every patch release rejects a permission for an empty range.
+    pub(crate) const WITH_PERMISSION_RANGE_CHECK: Version = Version(3, 6);
+    /// The first version in which every patch release checks the permissions and the size of all parts of a transaction, and
+    /// preserves a learner's role when its URLs change.
+    pub(crate) const WITH_FULL_CHECKS: Version = Version(3, 7);
     /// The newest version whose files can be read.
     pub const NEWEST: Version = Version(3, 7);
 

@@ -3,6 +3,7 @@
 
 use prost::Message;
 use reeve_api::etcdserverpb as pb;
+use reeve_api::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 
 /// `walpb.Record`
 #[derive(Clone, PartialEq, Message)]
@@ -49,6 +50,8 @@ pub(crate) struct WalSnapshot {
 pub(crate) struct ConfState {
     #[prost(uint64, repeated, packed = "false", tag = "1")]
     pub(crate) voters: Vec<u64>,
+    #[prost(uint64, repeated, packed = "false", tag = "2")]
+    pub(crate) learners: Vec<u64>,
 }
 
 /// The type of an [`Entry`] that holds a request.
@@ -126,6 +129,15 @@ pub(super) struct InternalRequest {
         tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 1000, 1011, 1012, 1013, 1100, 1101, 1102, 1103, 1104, 1105, 1106, 1107, 1200, 1201, 1202, 1203, 1204, 1300, 1301, 1302"
     )]
     pub(super) request: Option<Request>,
+}
+
+/// The fields of `etcdserverpb.InternalRaftRequest` that describe the cluster. Decoding it copies no keys or values.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct ClusterRequest {
+    #[prost(message, optional, tag = "1300")]
+    pub(super) version: Option<ClusterVersionSetRequest>,
+    #[prost(message, optional, tag = "1301")]
+    pub(super) attributes: Option<ClusterMemberAttrSetRequest>,
 }
 
 /// `etcdserverpb.RequestHeader`

@@ -1,9 +1,11 @@
 //! Reads the database, WAL and v2 store of a stopped etcd member (versions 3.4 to 3.7).
 
+mod alarms;
 mod log;
 mod membership;
 pub(crate) mod messages;
 mod permissions;
+mod release;
 mod replay;
 pub mod v2;
 mod v2_keys;
@@ -14,12 +16,12 @@ pub use membership::Membership;
 pub use messages::Entry;
 pub use replay::{Commands, Replayed};
 
-pub(crate) use replay::Alarms;
+pub(crate) use alarms::Alarms;
 
 use crate::election::Position;
 use crate::failure::Failure;
 use crate::files::at;
-use crate::layout::Layout;
+use crate::layout::{Kind, Layout};
 use crate::new_store::NewStore;
 use crate::snapshot_file::SnapshotFile;
 use crate::version::Version;
@@ -56,8 +58,10 @@ pub struct EtcdMember {
     pub term: u64,
     /// The membership as of the last log entry.
     pub membership: Membership,
-    /// The etcd version whose storage format the files use.
+    /// The cluster version, which determines the storage format of the files.
     pub version: Version,
+    /// The oldest release that the member can have run. It is newer than `version` during an upgrade.
+    release: Version,
     /// The v2 store, from the latest snapshot file and the WAL.
     pub v2: V2Store,
     /// The index of the last entry that the database includes.
@@ -92,21 +96,24 @@ impl EtcdMember {
             file = SnapshotFile::open(&received_snapshot)?;
             applied = file.meta_number(schema::CONSISTENT_INDEX)?;
         }
-        let storage_version = file.storage_version()?;
+        file.storage_version()?;
         let position = reconcile_log(&mut wal, applied, file.meta_number(schema::TERM)?).ok_or_else(|| {
             let what = "the WAL does not continue where the database ends: they are corrupt or belong to different members";
             Failure::at(&layout.etcd_wal(), what)
         })?;
         let commit = wal.state.commit.max(applied);
         let v2 = V2Store::read(&layout.snap(), &wal)?;
-        let membership = Membership::read(&file, &v2, &wal, applied, commit)?;
+        let version = release::cluster_version(&file, &v2, &wal, applied)?;
+        let release = release::oldest_possible(&wal, version);
+        let membership = match Membership::read(&file, &v2, &wal, applied, release) {
+            // The migration saved the membership before it fenced the directory, and etcd can no longer start to resolve an error.
+            Err(_) if layout.kind() == Kind::Fenced => Membership::default(),
+            membership => membership?,
+        };
         let identity = Identity {
             cluster_id: wal.metadata.cluster,
             member_id: wal.metadata.member,
         };
-        let cluster_version = file.value(schema::CLUSTER, schema::CLUSTER_VERSION)?;
-        let cluster_version =
-            cluster_version.and_then(|text| Version::parse(&String::from_utf8_lossy(&text)));
         let is_pending = |entry: &Entry| entry.index > applied && is_v3_request(entry);
         Ok(EtcdMember {
             file,
@@ -114,10 +121,8 @@ impl EtcdMember {
             position,
             term: wal.state.term.max(position.term).max(1),
             membership,
-            version: storage_version
-                .or(cluster_version)
-                .unwrap_or(Version::OLDEST)
-                .clamp(Version::OLDEST, Version::NEWEST),
+            version,
+            release,
             v2,
             applied,
             commit,
@@ -162,7 +167,7 @@ impl EtcdMember {
         let offset_after = |index| self.tail.partition_point(|entry| entry.index <= index);
         let entries = &self.tail[offset_after(after)..offset_after(last)];
         let mut commands = Commands::begin(store, alarms)?;
-        replay::apply_requests(&self.file, self.version, entries, &mut commands)?;
+        replay::apply_requests(&self.file, self.release, entries, &mut commands)?;
         commands.finish()
     }
 
@@ -178,7 +183,7 @@ impl EtcdMember {
         let mut commands = Commands::begin(store, alarms)?;
         replay::apply_requests(
             &self.file,
-            self.version,
+            self.release,
             &self.tail[applied..],
             &mut commands,
         )?;
@@ -205,7 +210,7 @@ fn is_v3_request(entry: &Entry) -> bool {
     entry.kind == NORMAL && !entry.data.is_empty() && !v2::is_request(entry)
 }
 
-/// Reads the entries after `applied`, and the earlier entries that changed the membership or the v2 store.
+/// Reads the entries after `applied`, and the earlier entries that changed the members, the cluster version or the v2 store.
 fn read_wal(
     layout: &Layout,
     file: &SnapshotFile,
@@ -216,7 +221,10 @@ fn read_wal(
         let selection = Selection {
             from,
             is_wanted: &|entry| {
-                entry.index > applied || entry.kind != NORMAL || v2::is_request(entry)
+                entry.index > applied
+                    || entry.kind != NORMAL
+                    || v2::is_request(entry)
+                    || release::is_cluster_request(entry)
             },
             too_large: TOO_MANY_UNAPPLIED,
         };
@@ -224,7 +232,7 @@ fn read_wal(
     };
     if extent == Extent::Recent && file.storage_version()?.is_some() {
         let recent = read_from(applied)?;
-        if Membership::is_in_database(file, recent.metadata.member)? {
+        if Membership::is_in_database(file, &recent)? {
             return Ok(recent);
         }
     }

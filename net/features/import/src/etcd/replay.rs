@@ -1,5 +1,6 @@
 //! Applies the requests that are in etcd's WAL but not in its database, as etcd would at its next start.
 
+use super::alarms::{Alarms, Restrictions, Verdict};
 use super::messages::{Entry, InternalRequest, Request};
 use super::permissions::older_etcd_may_write;
 use crate::failure::Failure;
@@ -9,20 +10,19 @@ use crate::version::Version;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use prost::Message as _;
-use reeve_api::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op};
-use reeve_bbolt::schema;
+use reeve_api::etcdserverpb as pb;
 use reeve_engine::apply::Applier;
-use reeve_engine::auth::{Access, Caller, Permission, ROOT, Secret};
+use reeve_engine::auth::{Access, AuthRefusal, Caller, Permission, ROOT, Secret};
 use reeve_engine::command::{AuthCommand, Body, Compact, Encoder, Header, LeaseGrant, LeaseRevoke};
 use reeve_engine::lease::{clamp_ttl, minimum_ttl};
 use reeve_engine::mvcc::{Refusal, State};
 use reeve_requests as convert;
 use ring::digest::{SHA256, digest};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// etcd's default for `--bcrypt-cost`.
 const BCRYPT_COST: u32 = 10;
+
+const DISARM: &str = "disarm the alarm, write any key";
 
 /// The result of a replay.
 #[derive(Debug, Default)]
@@ -101,11 +101,13 @@ impl<'a, 'b> Commands<'a, 'b> {
         if !older_etcd_may_write(self.store, &self.applier.auth(), &caller, txn)? {
             return Ok(());
         }
-        Err(Failure::Source(format!(
-            "WAL entry {index} is a transaction of user {:?} that etcd 3.7 denies, but that this older etcd may have applied. Start \
-             etcd, grant the user the missing permissions, write any key, and stop etcd with SIGTERM",
-            String::from_utf8_lossy(header.user)
-        )))
+        let user = String::from_utf8_lossy(header.user);
+        let what = format!("a transaction of user {user:?} that etcd 3.7 denies");
+        Err(undetermined(
+            index,
+            &what,
+            "grant the user the missing permissions, write any key",
+        ))
     }
 
     /// Raises the revision to `revision` if it is lower. The skipped revisions have no changes.
@@ -136,50 +138,14 @@ impl<'a, 'b> Commands<'a, 'b> {
     }
 }
 
-/// etcd's active alarms, as `(type, member ID)`. They determine which replayed requests fail, but are not imported.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Alarms(BTreeSet<(i32, u64)>);
-
-impl Alarms {
-    pub(crate) fn read(file: &SnapshotFile) -> Result<Self, Failure> {
-        let mut alarms = Alarms::default();
-        file.each(schema::ALARM, |key, _| {
-            let alarm = pb::AlarmMember::decode(key).map_err(|_| file.unreadable("an alarm"))?;
-            alarms.0.insert((alarm.alarm, alarm.member_id));
-            Ok(())
-        })?;
-        Ok(alarms)
-    }
-
-    fn has(&self, kind: pb::AlarmType) -> bool {
-        self.0
-            .iter()
-            .any(|(active_kind, _)| *active_kind == kind as i32)
-    }
-
-    fn change(&mut self, request: &pb::AlarmRequest) {
-        let alarm = (request.alarm, request.member_id);
-        if request.action == AlarmAction::Activate as i32 {
-            self.0.insert(alarm);
-        } else if request.action == AlarmAction::Deactivate as i32 {
-            self.0.remove(&alarm);
-        }
-    }
-
-    fn would_reject(&self, request: &Request) -> bool {
-        let is_put =
-            |op: &pb::RequestOp| matches!(op.request, Some(request_op::Request::RequestPut(_)));
-        let needs_space = match request {
-            Request::Put(_) | Request::LeaseGrant(_) => true,
-            Request::Txn(txn) => txn.success.iter().chain(&txn.failure).any(is_put),
-            Request::DeleteRange(_) | Request::Compact(_) | Request::LeaseRevoke(_) => false,
-            _ => return false,
-        };
-        self.has(pb::AlarmType::Corrupt) || (needs_space && self.has(pb::AlarmType::Nospace))
-    }
+/// The error for a request whose outcome depends on etcd's patch release, which the files do not record.
+fn undetermined(index: u64, what: &str, remedy: &str) -> Failure {
+    Failure::Source(format!(
+        "WAL entry {index} is {what}, but that this older etcd may have applied. Start etcd, {remedy}, and stop etcd with SIGTERM"
+    ))
 }
 
-/// Applies entries that hold v3 requests. `file` is the database that error messages name, and `version` is its etcd version.
+/// Applies entries that hold v3 requests. `file` is the database that error messages name, and `version` is the oldest release that can have applied them.
 pub(super) fn apply_requests(
     file: &SnapshotFile,
     version: Version,
@@ -187,16 +153,24 @@ pub(super) fn apply_requests(
     commands: &mut Commands<'_, '_>,
 ) -> Result<(), Failure> {
     let mut denied_writes = 0;
+    let mut restrictions = Restrictions::new(&commands.outcome.alarms, version);
     for entry in entries {
         let unreadable = || file.unreadable(&format!("the request in WAL entry {}", entry.index));
         let raft_request = InternalRequest::decode(&entry.data[..]).map_err(|_| unreadable())?;
         let request = raft_request.request.ok_or_else(unreadable)?;
         if let Request::Alarm(change) = &request {
-            commands.outcome.alarms.change(change);
+            restrictions.change(&mut commands.outcome.alarms, change);
+        }
+        match restrictions.verdict(&request) {
+            Verdict::Apply => {}
+            Verdict::Reject => continue,
+            Verdict::Unknown => {
+                let what = "a nested put that etcd 3.7 rejects during a NOSPACE alarm";
+                return Err(undetermined(entry.index, what, DISARM));
+            }
         }
         let password = password_hash(&request, entry);
-        let body = body(&request, password.as_deref());
-        let Some(body) = body.filter(|_| !commands.outcome.alarms.would_reject(&request)) else {
+        let Some(body) = body(&request, password.as_deref()) else {
             continue;
         };
         let caller = raft_request.header.unwrap_or_default();
@@ -206,13 +180,14 @@ pub(super) fn apply_requests(
             ..Header::default()
         };
         let refusal = commands.apply_as(&header, &body)?;
-        let is_denied = matches!(refusal, Some(Refusal::Auth(_)));
-        denied_writes += usize::from(is_denied && !matches!(body, Body::Auth(_)));
-        if is_denied
-            && version < Version::WITH_FULL_TXN_CHECKS
-            && let Request::Txn(txn) = &request
-        {
-            commands.check_denial(&header, txn, entry.index)?;
+        if let Some(Refusal::Auth(reason)) = refusal {
+            check_auth_refusal(&body, reason, restrictions, version, entry.index)?;
+            denied_writes += usize::from(!matches!(body, Body::Auth(_)));
+            if let Request::Txn(txn) = &request
+                && version < Version::WITH_FULL_CHECKS
+            {
+                commands.check_denial(&header, txn, entry.index)?;
+            }
         }
     }
     if denied_writes > 0 {
@@ -222,6 +197,32 @@ pub(super) fn apply_requests(
     }
     commands.outcome.requests = entries.len();
     commands.outcome.is_corrupt = commands.outcome.alarms.has(pb::AlarmType::Corrupt);
+    Ok(())
+}
+
+/// Fails if an older etcd may have applied the request at `index`, which the replay has refused for `reason`.
+fn check_auth_refusal(
+    body: &Body<'_>,
+    reason: AuthRefusal,
+    restrictions: Restrictions,
+    version: Version,
+    index: u64,
+) -> Result<(), Failure> {
+    // The permission would grant nothing, but it raises the auth revision, which invalidates older tokens.
+    if matches!(body, Body::Auth(AuthCommand::RoleGrantPermission { .. }))
+        && reason == AuthRefusal::InvalidManagement
+        && version < Version::WITH_PERMISSION_RANGE_CHECK
+    {
+        let what = "a permission for an empty range that etcd 3.7 rejects";
+        return Err(undetermined(index, what, "write any key"));
+    }
+    // The other refusals of an auth command concern the user or role that it names.
+    let is_denied = !matches!(body, Body::Auth(_))
+        || matches!(reason, AuthRefusal::Denied | AuthRefusal::UserEmpty);
+    if is_denied && restrictions.may_skip_permission_checks() {
+        let what = "a request that etcd 3.7 denies during an alarm";
+        return Err(undetermined(index, what, DISARM));
+    }
     Ok(())
 }
 

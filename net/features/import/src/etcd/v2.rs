@@ -2,7 +2,7 @@
 //! under `/0` and the keys of v2 clients under `/1`.
 
 use super::messages::{
-    CONF_CHANGE, Entry, NORMAL, RaftSnapshot, SnapFile, SnapshotMetadata, WalSnapshot,
+    CONF_CHANGE, ConfState, Entry, NORMAL, RaftSnapshot, SnapFile, SnapshotMetadata, WalSnapshot,
 };
 use super::wal::WalContents;
 use crate::failure::Failure;
@@ -27,6 +27,8 @@ pub struct V2Store {
     pub requests: Vec<Entry>,
     /// The directory `/0` in the snapshot.
     pub(super) cluster: Option<Value>,
+    /// Raft's configuration at the snapshot.
+    pub(super) configuration: Option<ConfState>,
     pub(super) has_keys: bool,
 }
 
@@ -37,6 +39,8 @@ struct Request {
     method: String,
     #[prost(bytes = "vec", tag = "3")]
     path: Vec<u8>,
+    #[prost(bytes = "vec", tag = "4")]
+    value: Vec<u8>,
 }
 
 fn decode(entry: &Entry) -> Option<Request> {
@@ -52,6 +56,13 @@ pub(super) fn is_request(entry: &Entry) -> bool {
 /// Whether the entry is a v2 client's write or deletion.
 pub(super) fn changes_key(entry: &Entry) -> bool {
     decode(entry).is_some_and(|request| request.path.starts_with(b"/1") && request.method != "QGET")
+}
+
+/// The path below `/0/` and the value that the entry writes, if it is a member's own v2 request.
+pub(super) fn cluster_write(entry: &Entry) -> Option<(String, Vec<u8>)> {
+    let request = decode(entry).filter(|request| request.method == "PUT")?;
+    let path = str::from_utf8(request.path.strip_prefix(b"/0/")?).ok()?;
+    Some((path.to_owned(), request.value))
 }
 
 fn changes_store(entry: &&Entry) -> bool {
@@ -115,7 +126,9 @@ impl V2Store {
         let file = file
             .filter(|file| !file.data.is_empty() && crc32c::crc32c(&file.data) == file.checksum);
         let snapshot = file.and_then(|file| RaftSnapshot::decode(&file.data[..]).ok());
-        let json = snapshot.ok_or_else(corrupt)?.data;
+        let snapshot = snapshot.ok_or_else(corrupt)?;
+        store.configuration = snapshot.metadata.unwrap_or_default().configuration;
+        let json = snapshot.data;
         if !json.is_empty() {
             let stored: Stored = serde_json::from_slice(&json).map_err(|_| corrupt())?;
             let namespaces = stored.root.children.unwrap_or_default();

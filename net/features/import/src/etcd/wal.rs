@@ -10,6 +10,7 @@ use crate::failure::Failure;
 use crate::layout::etcd_segment_name;
 use crc32c::crc32c_append;
 use prost::Message;
+use prost::encoding::decode_varint;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,9 @@ const MAX_FILE_BYTES: u64 = 1 << 30;
 
 /// The size of one read from a segment.
 const READ_BYTES: u64 = 1 << 20;
+
+/// The maximum size of a record without its data.
+const MAX_HEADER_BYTES: usize = 14;
 
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
@@ -54,6 +58,8 @@ pub(super) struct WalContents {
     pub(super) snapshot: WalSnapshot,
     /// All snapshots whose index is committed.
     pub(super) snapshots: Vec<WalSnapshot>,
+    /// The index at which the first segment that was read starts.
+    pub(super) first_index: u64,
     /// Term and index of the last entry.
     pub(super) last: (u64, u64),
     /// The entries that the caller's filter selected, in order.
@@ -129,6 +135,7 @@ pub(super) fn read(directory: &Path, selection: &Selection<'_>) -> Result<WalCon
         }
     }
     let mut contents = reader.contents;
+    contents.first_index = files.first().map_or(0, |(index, _)| *index);
     if contents.metadata.member == 0 {
         return Err(Failure::at(directory, CORRUPT));
     }
@@ -248,10 +255,15 @@ fn read_file(bytes: &[u8], reader: &mut Reader, is_wanted: &dyn Fn(&Entry) -> bo
             // Preallocated space.
             return TailState::Intact;
         }
-        // etcd preallocates segments, so a record that extends past the end of the file means that the file was truncated.
-        let Some(data) = after_frame.get(..length) else {
-            return TailState::Corrupt;
+        let Some(padded) = after_frame.get(..length + padding) else {
+            // The last write of a segment can extend the file, and a crash can interrupt it.
+            return if starts_record(after_frame, length) {
+                TailState::Torn
+            } else {
+                TailState::Corrupt
+            };
         };
+        let data = &padded[..length];
         let torn_or_corrupt = || {
             if is_torn(data, bytes.len() - after_frame.len()) {
                 TailState::Torn
@@ -274,13 +286,27 @@ fn read_file(bytes: &[u8], reader: &mut Reader, is_wanted: &dyn Fn(&Entry) -> bo
         if reader.add_record(&record, is_wanted).is_none() {
             return TailState::Corrupt;
         }
-        rest = after_frame.get(length + padding..).unwrap_or_default();
+        rest = &after_frame[padded.len()..];
     }
     if rest.is_empty() {
         TailState::Intact
     } else {
-        TailState::Corrupt
+        TailState::Torn
     }
+}
+
+/// Whether `bytes` can be the start of a record of `length` bytes. If they cannot, then the length is corrupt, and acknowledged
+/// records may follow.
+fn starts_record(bytes: &[u8], length: usize) -> bool {
+    // The header consists of the tag and value of the type and of the checksum, and the tag and length of the data.
+    let mut rest = bytes;
+    let header: Result<Vec<u64>, _> = (0..6).map(|_| decode_varint(&mut rest)).collect();
+    let Ok([.., data_length]) = header.as_deref() else {
+        return bytes.len() < MAX_HEADER_BYTES;
+    };
+    let header_length = (bytes.len() - rest.len()) as u64;
+    data_length.saturating_add(header_length) == length as u64
+        || bytes.iter().all(|byte| *byte == 0)
 }
 
 /// Whether a record was only partly written before a crash. As in etcd, that is the case if one of its sectors is all zeros.
@@ -351,8 +377,15 @@ mod tests {
         assert_eq!(indexes(&torn), [3, 4, 5]);
         let mut flipped = file.clone();
         flipped[whole - 50] ^= 1;
+        let last_start = encode(records().into_iter().take(9)).len();
+        for end in (last_start..last_start + 40).chain(whole - 10..whole) {
+            assert_eq!(indexes(&file[..end]), [3, 4, 5], "the file ends at {end}");
+        }
+        let mut too_long = file.clone();
+        too_long[encode(records().into_iter().take(8)).len() + 3] ^= 1;
         for files in [
-            &[("0-0.wal", &file[..whole - 50])][..],
+            &[("0-0.wal", &too_long[..])][..],
+            &[("0-0.wal", &file[..whole - 50]), ("1-7.wal", b"")],
             &[("0-0.wal", &flipped)],
             &[("0-0.wal", &torn), ("1-7.wal", b"")],
             &[("0-0.wal", &file), ("2-7.wal", b"")],
