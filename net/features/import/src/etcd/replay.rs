@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use prost::Message as _;
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::apply::Applier;
-use reeve_engine::auth::{Access, AuthRefusal, Caller, Permission, ROOT, Secret};
+use reeve_engine::auth::{Access, AuthRefusal, Caller, Permission, ROOT, Secret, load_role};
 use reeve_engine::command::{AuthCommand, Body, Compact, Encoder, Header, LeaseGrant, LeaseRevoke};
 use reeve_engine::lease::{clamp_ttl, minimum_ttl};
 use reeve_engine::mvcc::{Refusal, State};
@@ -110,6 +110,32 @@ impl<'a, 'b> Commands<'a, 'b> {
         ))
     }
 
+    /// Fails if the entry at `index` changes the access of a permission that shares its key with another permission of the role.
+    /// etcd then either replaces the permission or keeps both versions, depending on an order that the import does not preserve.
+    fn check_grant(
+        &mut self,
+        name: &[u8],
+        new: &Permission<&[u8]>,
+        index: u64,
+    ) -> Result<(), Failure> {
+        let role = self.store.read(|store| load_role(store, name))?;
+        let (mut changes_access, mut shares_key) = (false, false);
+        for old in role.iter().flat_map(|role| &role.permissions) {
+            if old.key == new.key {
+                changes_access |= old.range_end == new.range_end && old.access != new.access;
+                shares_key |= old.range_end != new.range_end;
+            }
+        }
+        if changes_access && shares_key {
+            return Err(Failure::Source(format!(
+                "WAL entry {index} changes a permission of role {:?}, and etcd may have kept the old permission too. Start etcd, \
+                 write any key, and stop etcd with SIGTERM",
+                String::from_utf8_lossy(name)
+            )));
+        }
+        Ok(())
+    }
+
     /// Raises the revision to `revision` if it is lower. The skipped revisions have no changes.
     pub(super) fn raise_revision(&mut self, revision: i64) -> Result<(), Failure> {
         let mut state = self.applier.state();
@@ -173,6 +199,9 @@ pub(super) fn apply_requests(
         let Some(body) = body(&request, password.as_deref()) else {
             continue;
         };
+        if let Body::Auth(AuthCommand::RoleGrantPermission { role, permission }) = &body {
+            commands.check_grant(role, permission, entry.index)?;
+        }
         let caller = raft_request.header.unwrap_or_default();
         let header = Header {
             user: &caller.user,
