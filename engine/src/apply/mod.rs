@@ -87,6 +87,12 @@ impl Applier {
         self.auth
     }
 
+    /// Returns the hash of the key changes since the last call, or 0 if there were none.
+    #[doc(hidden)]
+    pub fn take_key_changes_hash(&mut self) -> u64 {
+        self.scratch.key_changes.take()
+    }
+
     /// Returns the bytes of keys and values put since the last call, and resets the counter.
     pub fn take_put_bytes(&mut self) -> u64 {
         std::mem::take(&mut self.put_bytes)

@@ -72,6 +72,23 @@ impl HistoryImport {
         history
     }
 
+    /// Whether the change is the next one of its key: it has the version and create revision that this store would give it.
+    ///
+    /// # Errors
+    /// [`PageAccessError`](crate::pages::PageAccessError). The call can be retried.
+    #[doc(hidden)]
+    pub fn is_next_version(view: &impl View, record: &EtcdRecord<'_>) -> Outcome<bool> {
+        let row = super::history::stored_key_row(view, record.pair.key)?;
+        let live = row.filter(|row| row.live);
+        if record.is_tombstone {
+            return Ok(live.is_some());
+        }
+        let next = live.map_or((record.revision.main, 1), |row| {
+            (row.create, row.version + 1)
+        });
+        Ok(next == (record.pair.create_revision, record.pair.version))
+    }
+
     /// Imports one change.
     ///
     /// # Errors

@@ -42,6 +42,9 @@ pub(crate) struct Scratch {
     metadata: Vec<u8>,
     /// A hash of the current command's changes, for the state digest.
     pub(crate) changed: Mixer,
+    /// A hash of the current command's key changes that does not depend on compression, so that a backup can be checked against
+    /// it. `docs/reference/archive.md` defines it.
+    pub(crate) key_changes: Mixer,
 }
 
 impl Scratch {
@@ -189,6 +192,7 @@ impl<W: Writer> Change<'_, W> {
         let outcome = self.write_put(&change, value, &lookup, old_lease);
         if outcome.is_ok() {
             self.add_to_digest(&change, digest_input);
+            self.add_to_key_changes(&change, value);
         }
         (self.scratch.value, self.scratch.packed) = (kept, kept_packed);
         outcome
@@ -269,6 +273,7 @@ impl<W: Writer> Change<'_, W> {
         }
         self.events.delete(revision, key, change.previous);
         self.add_to_digest(&change, &[]);
+        self.add_to_key_changes(&change, StoredValue::Plain(&[]));
         Ok(true)
     }
 
@@ -284,6 +289,19 @@ impl<W: Writer> Change<'_, W> {
         ]);
         changed.bytes(change.key);
         changed.bytes(value);
+    }
+
+    fn add_to_key_changes(&mut self, change: &NewRevisionRow<'_>, value: StoredValue<'_>) {
+        let hash = &mut self.scratch.key_changes;
+        hash.numbers([
+            change.revision.main,
+            change.create,
+            change.version,
+            change.lease,
+            value.length() as i64,
+            value.checksum().into(),
+        ]);
+        hash.bytes(change.key);
     }
 
     /// Reads the key's current state, and adds the new version to the key's version index (see [`spine`](super::spine)). The

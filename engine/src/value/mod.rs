@@ -67,6 +67,15 @@ impl<'a> StoredValue<'a> {
         }
     }
 
+    /// The low half of the xxh3-64 of the value that the client sent. A compressed value has it in its header.
+    pub(crate) fn checksum(&self) -> u32 {
+        match (self.uncompressed(), self.bytes()) {
+            (Some(value), _) => crate::checksum::xxh3_64(value) as u32,
+            (None, &[_, _, _, _, _, a, b, c, d, ..]) => u32::from_le_bytes([a, b, c, d]),
+            (None, _) => unreachable!("a compressed value must have a complete header"),
+        }
+    }
+
     /// The bytes that are stored.
     pub(crate) fn bytes(&self) -> &'a [u8] {
         match self {

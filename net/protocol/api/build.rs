@@ -20,6 +20,7 @@ const PROTO_FILES: &[&str] = &[
     "etcdserverpb/auth.proto",
     "v3lockpb/lock.proto",
     "v3electionpb/election.proto",
+    "journalpb/journal.proto",
     "health/health.proto",
     "leasepb/lease.proto",
 ];

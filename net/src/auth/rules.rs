@@ -8,6 +8,7 @@ use reeve_api::etcdserverpb::{
     auth_methods, cluster_methods, kv_methods, lease_methods, maintenance_methods, watch_methods,
 };
 use reeve_api::health::health_methods;
+use reeve_api::journalpb::journal_methods;
 use reeve_api::v3electionpb::election_methods;
 use reeve_api::v3lockpb::lock_methods;
 
@@ -35,6 +36,7 @@ pub(crate) fn rule(path: &str) -> Option<Rule> {
     let clients = || clients_methods::Method::from_path(path).map(of_clients);
     let auth = || auth_methods::Method::from_path(path).map(of_auth);
     let health = || health_methods::Method::from_path(path).map(of_health);
+    let journal = || journal_methods::Method::from_path(path).map(of_journal);
     let election = || election_methods::Method::from_path(path).map(of_election);
     let lock = || lock_methods::Method::from_path(path).map(of_lock);
     kv().or_else(watch)
@@ -44,6 +46,7 @@ pub(crate) fn rule(path: &str) -> Option<Rule> {
         .or_else(clients)
         .or_else(auth)
         .or_else(health)
+        .or_else(journal)
         .or_else(election)
         .or_else(lock)
 }
@@ -132,6 +135,14 @@ fn of_health(method: health_methods::Method) -> Rule {
         health_methods::Method::Check
         | health_methods::Method::List
         | health_methods::Method::Watch => Rule::Public,
+    }
+}
+
+fn of_journal(method: journal_methods::Method) -> Rule {
+    match method {
+        // Entries contain password hashes.
+        journal_methods::Method::Read => Rule::Root,
+        journal_methods::Method::RevisionAt | journal_methods::Method::RevisionTimes => Rule::User,
     }
 }
 

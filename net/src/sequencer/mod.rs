@@ -10,6 +10,7 @@ mod handle;
 #[cfg(test)]
 mod handle_test;
 mod hash_cache;
+mod journal;
 mod leadership_transfer;
 mod lease_batches;
 mod load;

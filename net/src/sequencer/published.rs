@@ -2,6 +2,7 @@
 
 use super::Failure;
 use super::hash_cache::HashCache;
+use super::journal::Journal;
 use super::quota_exemption::QuotaExemption;
 use super::space_alarm::SpaceAlarm;
 use crate::client_load::ClientRegistry;
@@ -61,6 +62,8 @@ pub(crate) struct Published {
     pub(crate) snapshots: AtomicU32,
     /// Recent `HashKV` results.
     pub(crate) hash_cache: HashCache,
+    /// Recently applied entries.
+    pub(crate) journal: Journal,
     /// The error that stopped the node, such as a disk failure or corruption.
     failed: Mutex<Option<String>>,
 }
@@ -122,6 +125,7 @@ impl Published {
             snapshots: AtomicU32::default(),
             clients: Arc::default(),
             hash_cache: HashCache::default(),
+            journal: Journal::default(),
             failed: Mutex::default(),
         }
     }

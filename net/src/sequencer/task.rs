@@ -209,6 +209,7 @@ impl Sequencer {
         on_removal: impl Fn(),
     ) -> Result<(), NodeError> {
         let mut is_removal_reported = false;
+        self.published.journal.record(&mut self.node, false);
         self.connect();
         loop {
             if self.ticks.expects_heartbeat() {
@@ -364,6 +365,8 @@ impl Sequencer {
         }
         self.load_pages();
         self.update_tokens(now);
+        let journal = &self.published.journal;
+        journal.record(&mut self.node, self.has_caught_up);
         for entry in self.turn.long_entries.drain(..) {
             let took = Duration::from_millis(entry.took_ms);
             (self.on_slow_entry)(took, &entry.command);

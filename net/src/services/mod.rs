@@ -13,6 +13,7 @@ mod encode;
 pub(crate) mod errors;
 mod estimate;
 mod health;
+mod journal;
 mod keep_alive;
 mod kv;
 mod lease;
@@ -72,6 +73,7 @@ pub(crate) fn serve(
     lock::register(&mut router, &queues);
     election::register(&mut router, &queues);
     clients::register(&mut router, handle);
+    journal::register(&mut router, handle);
     cluster::register(&mut router, cluster);
     maintenance::register(&mut router, handle);
     auth::register(&mut router, handle);

@@ -4,6 +4,7 @@
 //! only then are the batch's results returned. One entry, such as a delete of millions of keys, may take many turns (calls of
 //! `Node::turn`); no root is published until that entry is complete.
 
+use crate::applied_entries::AppliedEntries;
 use crate::measured::{AppliedCommands, Measurements, count_applied};
 use crate::recent_digests::RecentDigests;
 use crate::{NodeError, NodeOptions, prefetch};
@@ -113,6 +114,7 @@ pub(crate) struct Pipeline {
     applied: Vec<AppliedCommands>,
     applier: Applier,
     recent_digests: RecentDigests,
+    pub(crate) applied_entries: AppliedEntries,
     /// Results that wait for the root to be published.
     unpublished: Vec<CommandResult>,
     /// Disarmed alarms that were not yet reported.
@@ -155,6 +157,7 @@ impl Pipeline {
             format,
             skipped_index_remainder: skips_entries.then_some(options.member_id % 16),
             recent_digests: RecentDigests::new(&applier.state()),
+            applied_entries: AppliedEntries::default(),
             applies_first_entry_twice: options.planted.applies_twice(),
             entries: VecDeque::new(),
             current: None,
@@ -387,6 +390,7 @@ impl Pipeline {
     fn skip(&mut self, entry: Entry) {
         self.applier.skip(entry.index, entry.term);
         self.started.push(entry);
+        self.applied_entries.record(&mut self.applier, None);
         self.follows_short_expiry = false;
         self.recent_digests.note(&self.applier.state());
         self.dirty = true;
@@ -412,8 +416,15 @@ impl Pipeline {
                 self.has_yielded = true;
                 return Ok(Some(Pause::Budget));
             }
-            Ok(Step::Done(applied)) => Ok(applied),
-            Ok(Step::Refused(refusal)) => Err(refusal),
+            Ok(Step::Done(applied)) => {
+                let command = Some(&entry.data);
+                self.applied_entries.record(&mut self.applier, command);
+                Ok(applied)
+            }
+            Ok(Step::Refused(refusal)) => {
+                self.applied_entries.record(&mut self.applier, None);
+                Err(refusal)
+            }
             Err(PageAccessError::NeedPages(mut faults)) => {
                 let next = self.entries.iter();
                 let next = next.filter(|entry| entry.kind == EntryKind::Command);

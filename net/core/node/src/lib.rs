@@ -12,6 +12,7 @@
 //! reported immediately. If a command has to wait for disk space, the host retries it after each [`Node::tick`], and when
 //! [`Turn::room_settled`] is set.
 
+mod applied_entries;
 mod apply;
 mod checkpoint_reason;
 mod deprecated;
@@ -52,6 +53,9 @@ pub use node_message::{NodeMessage, NodeMessageError};
 pub use planted::Planted;
 pub use reeve_engine::members::{AgreedVersion, MemberRecord, MemberTable};
 pub use restored::RestoredMembers;
+
+#[doc(hidden)]
+pub use applied_entries::AppliedEntry;
 
 /// Settings of a node. They should be the same on all members, except for the ID, seed and nonce.
 #[derive(Clone, Debug)]

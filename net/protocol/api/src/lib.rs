@@ -51,6 +51,11 @@ pub mod grpc {
 pub use grpc::health::v1 as health;
 
 generated!(
+    /// The record of recently applied entries, for continuous backup and undo.
+    journalpb,
+    "journalpb"
+);
+generated!(
     /// The stored form of leases.
     leasepb,
     "leasepb"

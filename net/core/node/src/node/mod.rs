@@ -215,6 +215,13 @@ impl<D: Disk> Node<D> {
         self.pipeline.applier().state()
     }
 
+    /// Takes the entries that were applied since the last call. The first call starts collecting them, as does the first call
+    /// after a snapshot was installed.
+    #[doc(hidden)]
+    pub fn take_applied_entries(&mut self) -> std::vec::Drain<'_, crate::AppliedEntry> {
+        self.pipeline.applied_entries.take()
+    }
+
     /// Sets whether watch events are collected for the roots that are published from now on. The default is `true`.
     pub fn keep_events(&mut self, keep: bool) {
         self.events.set_enabled(keep);

@@ -1,0 +1,43 @@
+//! Collects the applied entries for the host's journal.
+
+use bytes::Bytes;
+use reeve_engine::apply::Applier;
+
+/// A Raft entry that was applied.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct AppliedEntry {
+    pub index: u64,
+    /// The state digest after the entry.
+    pub digest: u64,
+    /// The store's revision after the entry.
+    pub revision: i64,
+    pub key_changes_hash: u64,
+    /// `None` if the entry holds no command, or the command was rejected.
+    pub command: Option<Bytes>,
+}
+
+/// The entries that the host has not taken yet. Nothing is collected for a host that never takes any.
+#[derive(Debug, Default)]
+pub(crate) struct AppliedEntries(Option<Vec<AppliedEntry>>);
+
+impl AppliedEntries {
+    /// Records the entry that `applier` has just finished.
+    pub(crate) fn record(&mut self, applier: &mut Applier, command: Option<&Bytes>) {
+        let key_changes_hash = applier.take_key_changes_hash();
+        if let Some(entries) = &mut self.0 {
+            let state = applier.state();
+            entries.push(AppliedEntry {
+                index: state.applied_index,
+                digest: state.digest.value,
+                revision: state.revision,
+                key_changes_hash,
+                command: command.cloned(),
+            });
+        }
+    }
+
+    pub(crate) fn take(&mut self) -> std::vec::Drain<'_, AppliedEntry> {
+        self.0.get_or_insert_default().drain(..)
+    }
+}

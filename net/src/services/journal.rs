@@ -1,0 +1,69 @@
+//! The Journal service, which continuous backup and undo use.
+
+use crate::grpc::{Code, Router, Status};
+use crate::sequencer::SequencerHandle;
+use reeve_api::etcdserverpb::ResponseHeader;
+use reeve_api::journalpb::{
+    JournalRequest, JournalResponse, RevisionAtRequest, RevisionAtResponse, RevisionTimesRequest,
+    RevisionTimesResponse, journal_methods,
+};
+use reeve_engine::mvcc::State;
+use std::rc::Rc;
+
+/// The maximum number of revisions in a request for their times.
+const MAX_REVISIONS: usize = 1000;
+
+/// Registers the service.
+pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
+    let read_handle = Rc::clone(handle);
+    router.unary_message(journal_methods::READ, move |_, request| {
+        read(Rc::clone(&read_handle), request)
+    });
+    let lookup_handle = Rc::clone(handle);
+    router.unary_message(journal_methods::REVISION_AT, move |_, request| {
+        revision_at(Rc::clone(&lookup_handle), request)
+    });
+    let times_handle = Rc::clone(handle);
+    router.unary_message(journal_methods::REVISION_TIMES, move |_, request| {
+        revision_times(Rc::clone(&times_handle), request)
+    });
+}
+
+/// Waits until the journal holds every acknowledged write. A partitioned member must not report that nothing has changed.
+async fn current_header(handle: &SequencerHandle) -> Result<ResponseHeader, Status> {
+    handle.linearizable().await?;
+    let state = handle.read(|reader| State::load(&reader.view())).await?;
+    Ok(handle.header(state.revision))
+}
+
+async fn read(
+    handle: Rc<SequencerHandle>,
+    request: JournalRequest,
+) -> Result<JournalResponse, Status> {
+    let header = Some(current_header(&handle).await?);
+    let response = handle.published.journal.read(&request);
+    Ok(JournalResponse { header, ..response })
+}
+
+async fn revision_at(
+    handle: Rc<SequencerHandle>,
+    request: RevisionAtRequest,
+) -> Result<RevisionAtResponse, Status> {
+    let header = Some(current_header(&handle).await?);
+    let response = handle.published.journal.revision_at(request.time_ms);
+    Ok(RevisionAtResponse { header, ..response })
+}
+
+async fn revision_times(
+    handle: Rc<SequencerHandle>,
+    request: RevisionTimesRequest,
+) -> Result<RevisionTimesResponse, Status> {
+    if request.revisions.len() > MAX_REVISIONS {
+        let text = "too many revisions: the limit is 1000";
+        return Err(Status::new(Code::InvalidArgument, text));
+    }
+    Ok(RevisionTimesResponse {
+        header: Some(current_header(&handle).await?),
+        times_ms: handle.published.journal.revision_times(&request.revisions),
+    })
+}
