@@ -23,9 +23,9 @@ pub(crate) struct Summary {
     pub(crate) bytes: u64,
 }
 
-struct FileSource {
-    file: File,
-    length: u64,
+pub(crate) struct FileSource {
+    pub(crate) file: File,
+    pub(crate) length: u64,
 }
 
 impl Source for FileSource {

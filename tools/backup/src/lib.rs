@@ -3,8 +3,12 @@
 //!
 //! The caller fetches the snapshots, so this crate does not connect to the cluster.
 
+#[doc(hidden)]
+pub mod archive;
 mod check;
 mod destination;
+#[doc(hidden)]
+mod encryption;
 mod error;
 mod folder;
 mod name;
@@ -13,6 +17,9 @@ mod s3;
 mod schedule;
 
 pub use error::BackupError;
+
+#[doc(hidden)]
+pub use encryption::{Identities, KeyError, Recipients, is_encrypted_file};
 
 use check::check;
 use destination::Destination;
@@ -67,11 +74,21 @@ pub async fn run(
     options: Options,
     fetch: impl AsyncFn(&Path) -> Result<(), String>,
 ) -> Result<(), BackupError> {
+    run_encrypted(options, &Recipients::default(), fetch).await
+}
+
+/// As [`run`], but encrypts each backup if there are `recipients`.
+#[doc(hidden)]
+pub async fn run_encrypted(
+    options: Options,
+    recipients: &Recipients,
+    fetch: impl AsyncFn(&Path) -> Result<(), String>,
+) -> Result<(), BackupError> {
     let (place, staging_directory) = open(&options).await?;
     let _lock = lock(&staging_directory)?;
     let staging_file = staging_directory.join(STAGING_FILE);
     let backup = async || {
-        let created = take_backup(&place, &staging_file, &fetch).await;
+        let created = take_backup(&place, &staging_file, recipients, &fetch).await;
         // After a success, the file may already be gone.
         let _ = fs::remove_file(&staging_file);
         let created = created?;
@@ -194,6 +211,7 @@ fn lock(staging_directory: &Path) -> Result<File, BackupError> {
 async fn take_backup(
     place: &Destination,
     staging_file: &Path,
+    recipients: &Recipients,
     fetch: &impl AsyncFn(&Path) -> Result<(), String>,
 ) -> Result<Name, BackupError> {
     let now = OffsetDateTime::now_utc();
@@ -206,6 +224,8 @@ async fn take_backup(
         time: now.replace_nanosecond(0).unwrap_or(now),
         revision: found.revision,
     };
+    let encrypted = recipients.encrypt_in_place(staging_file);
+    encrypted.map_err(|error| BackupError::file(staging_file, error))?;
     place.store_backup(staging_file, &name).await?;
     let text = format!(
         "Backup saved at {}: revision {}, {} change{}, {} bytes\n",

@@ -127,6 +127,12 @@ impl Client {
     }
 }
 
+impl From<client::Client> for Client {
+    fn from(client: client::Client) -> Self {
+        Client(client)
+    }
+}
+
 /// The connection settings from the flags.
 fn connection(globals: &Globals) -> Result<Connection, Failure> {
     let or = |bytes: usize, default| if bytes == 0 { default } else { bytes };

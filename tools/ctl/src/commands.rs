@@ -1,9 +1,12 @@
 //! Dispatches each command to its implementation.
 
 mod access;
+mod archive;
+mod audit;
 mod backup;
 mod check;
 mod clients;
+mod continuous;
 mod copy;
 mod current_member;
 mod endpoint;
@@ -25,6 +28,7 @@ mod replace;
 mod session;
 mod snapshot;
 mod txn;
+mod undo;
 mod usage;
 mod watch;
 
@@ -72,7 +76,9 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::MoveLeader { args } => maintenance::move_leader(context, &args).await,
         Command::Downgrade { command } => maintenance::downgrade(context, command).await,
         Command::Snapshot { command } => snapshot::run(context, command).await,
-        Command::Backup(options) => backup::run(context, options).await,
+        Command::Backup(options) => archive::run(context, options).await,
+        Command::Undo(options) => undo::run(context, &options).await,
+        Command::Audit(options) => audit::run(context, &options).await,
         Command::Auth { command } => access::auth(context, command).await,
         Command::User { command } => access::user(context, command).await,
         Command::Role { command } => access::role(context, command).await,

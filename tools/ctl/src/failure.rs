@@ -1,5 +1,6 @@
 //! Command failures, with etcdctl's exit codes and messages.
 
+use reeve_backup::archive::ArchiveError;
 use tonic::Status;
 
 pub(crate) use reeve_cli::client::describe_status;
@@ -77,5 +78,12 @@ impl Failure {
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         Failure::error(describe_status(&status))
+    }
+}
+
+impl From<ArchiveError> for Failure {
+    fn from(error: ArchiveError) -> Self {
+        // The message can contain the names of foreign files.
+        Failure::error(reeve_cli::escape_controls(&error.to_string()))
     }
 }

@@ -12,6 +12,7 @@ mod migrate;
 mod new_directory;
 mod options;
 mod output;
+mod point_in_time;
 mod restore;
 mod status;
 mod verify;

@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use crate::member_flags::MemberFlags;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
+use reeve_backup::archive::{ReadOptions, parse_time};
 use reeve_cli::Shell;
 use reeve_cli::client::{Connection, ask_password, login};
 use reeve_engine::btree::TreeId;
@@ -98,7 +99,7 @@ pub(crate) enum SnapshotCommand {
         #[arg(value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Restores a Reeve or etcd snapshot into a new Reeve data directory.
+    /// Restores a Reeve or etcd snapshot, or a continuous backup, into a new Reeve data directory.
     Restore(Restore),
 }
 
@@ -220,7 +221,7 @@ impl Default for Membership {
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// The snapshot.
+    /// The snapshot, or a continuous backup: a directory, or s3://BUCKET/PREFIX.
     #[arg(value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
     /// Path to the data directory to create [default: `<name>.etcd`].
@@ -248,6 +249,24 @@ pub(crate) struct Restore {
     /// Mark all revisions up to the new one as compacted (required with --bump-revision).
     #[arg(long)]
     pub(crate) mark_compacted: bool,
+    #[command(flatten)]
+    pub(crate) backup: BackupOptions,
+}
+
+/// The flags of `snapshot restore` for backups.
+#[derive(Debug, Args)]
+pub(crate) struct BackupOptions {
+    /// Restore a continuous backup to this time: RFC 3339, local time ("2026-12-30 14:32" or 14:32), or a duration before now (10m).
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "to_revision")]
+    pub(crate) to_time: Option<i64>,
+    /// Restore a continuous backup to this revision [default: the latest state].
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+    pub(crate) to_revision: Option<i64>,
+    /// Write a snapshot in etcd's format to this file, instead of a data directory.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["data_dir", "wal_dir", "bump_revision"])]
+    pub(crate) output_snapshot: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) read: ReadOptions,
 }
 
 #[derive(Debug, Args)]

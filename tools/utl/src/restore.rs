@@ -7,6 +7,7 @@ use crate::member_files::disk;
 use crate::new_directory::NewDirectory;
 use crate::new_store::NewStore;
 use crate::options::{Restore, single_argument};
+use crate::point_in_time;
 use crate::snapshot_file::SnapshotFile;
 use reeve_import::contents::import_database;
 use reeve_import::etcd::EtcdMember;
@@ -36,6 +37,16 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
     let data = options.data_dir.clone();
     let data = data.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", options.membership.name)));
     let (post_import, wal) = (PostImport::BumpRevision(bump), options.wal_dir.as_deref());
+    if point_in_time::needs_conversion(path, &options.backup)? {
+        if let Some(output) = &options.backup.output_snapshot {
+            return point_in_time::write_snapshot(path, &options.backup, output);
+        }
+        let directory = NewDirectory::new(&data, wal, "restoring")?;
+        return complete(&directory, || {
+            let file = point_in_time::convert(path, &options.backup, directory.staging())?;
+            fill(&directory, &file, &initial_cluster, post_import)
+        });
+    }
     if layout::is_page_file(path) {
         if !options.skip_hash_check {
             let what = "snapshot missing hash but --skip-hash-check=false: this is a copy of member/snap/db";

@@ -1,6 +1,7 @@
 //! Backups in an S3 bucket. An object appears only when it is complete: the service verifies the SHA-256 of each part.
 
 mod listing;
+mod objects;
 mod settings;
 mod transport;
 

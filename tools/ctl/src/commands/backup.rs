@@ -2,11 +2,15 @@
 
 use super::Context;
 use crate::failure::Failure;
-use reeve_backup::Options;
+use reeve_backup::{Options, Recipients};
 use reeve_cli::client::save_snapshot;
 use std::path::Path;
 
-pub(super) async fn run(context: &Context, options: Options) -> Result<(), Failure> {
+pub(super) async fn run(
+    context: &Context,
+    options: Options,
+    recipients: &Recipients,
+) -> Result<(), Failure> {
     // Prompt for the password now, because later backups run unattended.
     context.globals.login()?;
     let fetch = async |path: &Path| {
@@ -18,6 +22,6 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<(), Failu
             .await
             .map(drop)
     };
-    let created = reeve_backup::run(options, fetch).await;
+    let created = reeve_backup::run_encrypted(options, recipients, fetch).await;
     created.map_err(|error| Failure::error(error.to_string()))
 }

@@ -68,8 +68,12 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: SnapshotCommand,
     },
-    /// Takes verified backups, once or on a schedule
-    Backup(reeve_backup::Options),
+    /// Takes verified backups: once, on a schedule or continuously
+    Backup(super::Backup),
+    /// Puts keys back to an earlier state, as new writes
+    Undo(super::Undo),
+    /// Prints the changes in a continuous backup, with their time and user
+    Audit(super::Audit),
     /// Transfers leadership to another etcd cluster member
     MoveLeader { args: Vec<String> },
     /// Downgrade related commands

@@ -54,6 +54,10 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
         "backup",
         "reevectl backup --every=6h --keep=28 /var/backups/reeve",
     ),
+    ("backup status", "reevectl backup status /var/backups/reeve"),
+    ("backup verify", "reevectl backup verify /var/backups/reeve"),
+    ("undo", "reevectl undo app/ --to-time=10m"),
+    ("audit", "reevectl audit /var/backups/reeve app/ --since=1h"),
     ("move-leader", "reevectl move-leader 8e9e05c52164694d"),
     ("downgrade validate", "reevectl downgrade validate 3.6"),
     ("downgrade enable", "reevectl downgrade enable 3.6"),
@@ -150,6 +154,8 @@ const ABBREVIATIONS: &[(&str, &[&str])] = &[
     ("downgrade", &["do"]),
     ("make-mirror", &["ma"]),
     ("help", &["h"]),
+    ("auth", &["au"]),
+    ("user", &["u"]),
     ("member remove", &["r", "re"]),
 ];
 
@@ -190,13 +196,12 @@ mod tests {
     use super::super::{Options, program, read};
     use super::*;
 
-    /// Collects the paths of all leaf commands.
+    /// Collects the paths of all commands that can be run.
     fn paths(command: &clap::Command, path: &str, all: &mut Vec<String>) {
         for command in command.get_subcommands() {
             let path = format!("{path} {}", command.get_name());
-            if command.has_subcommands() {
-                paths(command, path.trim_start(), all)
-            } else {
+            paths(command, path.trim_start(), all);
+            if !command.has_subcommands() || command.get_positionals().next().is_some() {
                 all.push(path.trim_start().to_owned())
             }
         }
@@ -237,6 +242,8 @@ mod tests {
             ("member r 1", "member remove"),
             ("member re 1", "member remove"),
             ("p a", "put"),
+            ("au status", "auth status"),
+            ("u list", "user list"),
         ] {
             let args = std::iter::once("reevectl").chain(args.split(' '));
             let matches = program().try_get_matches_from(args).unwrap();

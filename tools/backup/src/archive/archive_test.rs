@@ -1,0 +1,266 @@
+//! Tests of merging, retention and the choice of a history.
+
+use super::change::key_changes_hash;
+use super::name::{ArchiveFile, Kind};
+use super::*;
+use crate::{Options, Recipients};
+use reeve_api::journalpb::Entry;
+use reeve_api::mvccpb::{Event, KeyValue};
+use std::path::Path;
+use std::time::Duration;
+
+const HISTORY: HistoryId = HistoryId {
+    started_ms: 1000,
+    cluster_id: 7,
+};
+
+/// In these tests, entry N makes revision N at second N.
+fn position(index: u64) -> Position {
+    Position {
+        index,
+        digest: index,
+        revision: index as i64,
+        time_ms: index as i64 * 1000,
+    }
+}
+
+fn change(index: u64) -> Change {
+    let Position {
+        revision, time_ms, ..
+    } = position(index);
+    let kv = KeyValue {
+        key: index.to_string().into(),
+        create_revision: revision,
+        mod_revision: revision,
+        version: 1,
+        ..KeyValue::default()
+    };
+    let events = vec![Event {
+        kv: Some(kv),
+        ..Event::default()
+    }];
+    let key_changes_hash = key_changes_hash(&events).unwrap();
+    Change {
+        entry: Entry {
+            index,
+            revision,
+            time_ms,
+            key_changes_hash,
+            ..Entry::default()
+        },
+        events,
+    }
+}
+
+async fn writer(directory: &Path) -> Writer {
+    let options = Options {
+        place: directory.to_str().unwrap().to_owned(),
+        every: None,
+        keep: None,
+        s3_endpoint: None,
+        s3_region: String::new(),
+        work_dir: None,
+    };
+    Writer::open(&options, Recipients::default()).await.unwrap()
+}
+
+async fn store(writer: &Writer, start: Position, end: Position, changes: Vec<Change>) {
+    writer
+        .append(
+            Tail {
+                history: HISTORY,
+                position: start,
+            },
+            end,
+            changes,
+        )
+        .unwrap();
+    writer.store_next().await.unwrap();
+}
+
+async fn store_range(writer: &Writer, after: u64, last: u64) {
+    store(
+        writer,
+        position(after),
+        position(last),
+        (after + 1..=last).map(change).collect(),
+    )
+    .await;
+}
+
+async fn merge(writer: &Writer, catalog: &Catalog) {
+    let now = Tail {
+        history: HISTORY,
+        position: position(1000),
+    };
+    writer
+        .merge_and_expire(catalog, now, Duration::MAX)
+        .await
+        .unwrap();
+}
+
+async fn indexes(mut reader: ChangeReader<'_>) -> Result<Vec<u64>, ArchiveError> {
+    let mut indexes = Vec::new();
+    while let Some(changes) = reader.next().await? {
+        indexes.extend(changes.iter().map(|change| change.entry.index));
+    }
+    Ok(indexes)
+}
+
+async fn open(directory: &Path) -> Archive {
+    Archive::open(directory.to_str().unwrap(), &ReadOptions::default())
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn overlapping_files_are_read_once_even_while_they_are_merged() {
+    let directory = tempfile::tempdir().unwrap();
+    let (writer, archive) = (writer(directory.path()).await, open(directory.path()).await);
+    for (after, last) in [(1, 4), (4, 9), (9, 30), (2, 6), (6, 8), (8, 25)] {
+        store_range(&writer, after, last).await;
+    }
+    let idle = Position {
+        time_ms: 40_000,
+        ..position(30)
+    };
+    store(&writer, position(30), idle, Vec::new()).await;
+    let before = archive.catalog().await.unwrap();
+    let reader = || {
+        archive
+            .changes_since(&before.histories[0], 0, Target::Latest)
+            .unwrap()
+    };
+    assert_eq!(indexes(reader()).await.unwrap(), Vec::from_iter(2..=30));
+
+    merge(&writer, &before).await;
+    // A second archiver works from the same listing.
+    merge(&writer, &before).await;
+    let after = archive.catalog().await.unwrap();
+    assert_eq!(
+        (after.histories[0].size().0, after.histories[0].end),
+        (1, idle)
+    );
+    assert_eq!(indexes(reader()).await.unwrap(), Vec::from_iter(2..=30));
+}
+
+#[tokio::test]
+async fn a_change_that_differs_from_the_clusters_hash_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let (writer, archive) = (writer(directory.path()).await, open(directory.path()).await);
+    store_range(&writer, 1, 2).await;
+    let mut altered = change(3);
+    altered.events[0].kv.as_mut().unwrap().value = "other".into();
+    store(&writer, position(2), position(3), vec![altered]).await;
+    let catalog = archive.catalog().await.unwrap();
+    let reader = archive
+        .changes_since(&catalog.histories[0], 0, Target::Latest)
+        .unwrap();
+    let error = indexes(reader).await.unwrap_err().to_string();
+    assert!(
+        error.contains("revision 3 does not match the cluster's hash"),
+        "{error}"
+    );
+    assert!(error.ends_with("(--to-revision=2)"), "{error}");
+}
+
+#[tokio::test]
+async fn merging_leaves_a_corrupt_file_in_place_and_asks_for_a_snapshot() {
+    let directory = tempfile::tempdir().unwrap();
+    let writer = writer(directory.path()).await;
+    for index in 1..6 {
+        store_range(&writer, index, index + 1).await;
+    }
+    let corrupt = writer.catalog().await.unwrap().histories[0].changes[2];
+    std::fs::write(directory.path().join(corrupt.to_string()), "").unwrap();
+    for _ in 0..2 {
+        merge(&writer, &writer.catalog().await.unwrap()).await;
+    }
+    let catalog = writer.catalog().await.unwrap();
+    let ranges: Vec<_> = catalog.histories[0]
+        .changes
+        .iter()
+        .map(|file| (file.after_index, file.end.index))
+        .collect();
+    assert_eq!(ranges, [(1, 3), (3, 4), (4, 6)]);
+    assert!(writer.is_broken(&catalog, HISTORY));
+}
+
+/// The names of a history with a snapshot at each of these indexes, and changes between them. `shift` is added to its seconds.
+fn listing(cluster_id: u64, indexes: &[u64], shift: i64) -> (HistoryId, Vec<(String, u64)>) {
+    let at = |index| Position {
+        time_ms: position(index).time_ms + shift * 1000,
+        ..position(index)
+    };
+    let history = HistoryId {
+        started_ms: at(indexes[0]).time_ms,
+        cluster_id,
+    };
+    let snapshots = indexes
+        .iter()
+        .map(|index| ArchiveFile::new(history, Kind::Snapshot, 0, at(*index)));
+    let changes = indexes
+        .windows(2)
+        .map(|pair| ArchiveFile::new(history, Kind::Changes, pair[0], at(pair[1])));
+    (
+        history,
+        snapshots
+            .chain(changes)
+            .map(|file| (file.to_string(), 1))
+            .collect(),
+    )
+}
+
+#[test]
+fn retention_keeps_what_a_restore_to_the_cutoff_needs() {
+    let remaining = |listings: &[&Vec<(String, u64)>], current, cutoff_seconds: i64| {
+        let mut names: Vec<_> = listings.iter().copied().flatten().cloned().collect();
+        let expired =
+            retention::expired(&Catalog::new(names.clone()), current, cutoff_seconds * 1000);
+        names.retain(|(name, _)| !expired.iter().any(|file| file.to_string() == *name));
+        let ranges = Catalog::new(names)
+            .histories
+            .iter()
+            .flat_map(History::ranges)
+            .collect::<Vec<_>>();
+        ranges
+            .iter()
+            .map(|(first, last)| (first.revision, last.revision))
+            .collect::<Vec<_>>()
+    };
+    let (old, (current, new)) = (listing(7, &[10, 20], 0).1, listing(7, &[30, 40, 50, 60], 0));
+    assert_eq!(remaining(&[&old, &new], current, 15), [(10, 20), (30, 60)]);
+    assert_eq!(remaining(&[&old, &new], current, 45), [(40, 60)]);
+    assert_eq!(remaining(&[&old, &new], current, 999), [(60, 60)]);
+    let (reset, empty) = listing(7, &[1, 2], 100);
+    assert_eq!(remaining(&[&new, &empty], reset, 999), [(60, 60), (2, 2)]);
+}
+
+#[test]
+fn a_point_in_two_histories_must_be_chosen() {
+    let (first, original) = listing(7, &[10, 50], 0);
+    let (second, restored) = listing(7, &[30, 60], 100);
+    let catalog = Catalog::new([original.clone(), restored].concat());
+    let select =
+        |target, wanted: Option<&str>| catalog.select(target, wanted).map(|history| history.id);
+    assert_eq!(select(Target::Latest, None).unwrap(), second);
+    assert_eq!(select(Target::Time(40_000), None).unwrap(), first);
+    assert!(matches!(
+        select(Target::Revision(40), None),
+        Err(ArchiveError::Ambiguous { .. })
+    ));
+    assert_eq!(
+        select(Target::Revision(40), Some(&first.to_string())).unwrap(),
+        first
+    );
+    assert!(matches!(
+        select(Target::Time(70_000), None),
+        Err(ArchiveError::OutOfRange { .. })
+    ));
+
+    let two_clusters = Catalog::new([original, listing(8, &[20, 40], 0).1].concat());
+    assert!(matches!(
+        two_clusters.select(Target::Latest, None),
+        Err(ArchiveError::Ambiguous { .. })
+    ));
+}

@@ -1,0 +1,91 @@
+//! Archive errors.
+
+use super::change::Position;
+use super::name::HistoryId;
+use super::times::format_time;
+use crate::{BackupError, KeyError};
+
+/// Why an archive cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+pub enum ArchiveError {
+    #[error(transparent)]
+    Storage(#[from] BackupError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error("{0}: the request timed out")]
+    TimedOut(String),
+    #[error("{file}: {problem}")]
+    File { file: String, problem: FileProblem },
+    #[error("an archive file is missing before {0}")]
+    MissingFile(String),
+    #[error("{cause}. The last point that can be restored is {last} (--to-revision={})", last.revision)]
+    Incomplete {
+        cause: Box<ArchiveError>,
+        last: Position,
+    },
+    #[error(
+        "{cause}. History {history} has no earlier snapshot, so no point in it can be restored without this file"
+    )]
+    NoUsableSnapshot {
+        cause: Box<ArchiveError>,
+        history: HistoryId,
+    },
+    #[error("{0} contains no continuous backup")]
+    Empty(String),
+    #[error("the archive has no history {wanted:?}. {available}")]
+    UnknownHistory { wanted: String, available: String },
+    #[error(
+        "history {history} has no snapshot: the file is missing, or was not stored yet. {available}"
+    )]
+    NoSnapshot {
+        history: HistoryId,
+        available: String,
+    },
+    #[error("{target} is not in the archive. {available}")]
+    OutOfRange { target: String, available: String },
+    #[error("{target} is in more than one history: select one with --history. {available}")]
+    Ambiguous { target: String, available: String },
+    #[error("the change at revision {revision} ({}) does not follow from the state before it: the archive is inconsistent", format_time(*time_ms))]
+    Inconsistent { revision: i64, time_ms: i64 },
+}
+
+/// What is wrong with one file.
+#[derive(Debug, thiserror::Error)]
+pub enum FileProblem {
+    #[error("the file no longer exists")]
+    Vanished,
+    #[error("the file is truncated")]
+    Truncated,
+    #[error("the file is corrupt: {0}")]
+    Corrupt(String),
+    #[error("the file has format version {0}, which this release cannot read: use a newer release")]
+    NewerFormat(u32),
+    #[error("the file belongs to another archive or history, or was renamed")]
+    Foreign,
+    #[error(
+        "the name is not that of an archive file: it was renamed, or written by a newer release"
+    )]
+    UnknownName,
+    #[error(transparent)]
+    Key(#[from] KeyError),
+}
+
+impl FileProblem {
+    pub(super) fn corrupt(what: impl ToString) -> Self {
+        FileProblem::Corrupt(what.to_string())
+    }
+}
+
+impl ArchiveError {
+    /// Whether a concurrent merge may have caused the error.
+    pub(super) fn is_missing_file(&self) -> bool {
+        matches!(
+            self,
+            ArchiveError::MissingFile(_)
+                | ArchiveError::File {
+                    problem: FileProblem::Vanished,
+                    ..
+                }
+        )
+    }
+}

@@ -1,0 +1,32 @@
+//! The archive of a continuous backup: snapshots, and every change between them. `docs/reference/archive.md` defines the format.
+//!
+//! A [`Writer`] stores the changes that its caller reads from the cluster. An [`Archive`] reads them back. Neither takes a lock:
+//! files are immutable and have unique names, and a file is deleted only after a file that contains it has been stored, or when
+//! it has expired. A reader that finds a file missing lists the archive again.
+
+mod block;
+mod catalog;
+mod change;
+mod error;
+mod merge;
+mod name;
+mod reader;
+mod retention;
+mod snapshot;
+mod storage;
+mod times;
+mod verify;
+mod writer;
+
+#[cfg(test)]
+mod archive_test;
+
+pub use catalog::{Catalog, History, Target};
+pub use change::{Change, Position};
+pub use error::ArchiveError;
+pub use name::HistoryId;
+pub use reader::{Archive, ChangeReader, ReadOptions};
+pub use snapshot::Snapshot;
+pub use times::{describe_time, format_time, parse_period, parse_time};
+pub use verify::Verified;
+pub use writer::{Tail, Writer};

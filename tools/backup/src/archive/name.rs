@@ -1,0 +1,127 @@
+//! The names of archive files. They carry enough to plan a restore, a merge or a restart from a listing, without a private key.
+
+use super::change::Position;
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use std::fmt;
+use std::hash::{BuildHasher as _, RandomState};
+
+/// Identifies a history: an unbroken sequence of one cluster's changes. Later histories sort after earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HistoryId {
+    pub started_ms: i64,
+    pub cluster_id: u64,
+}
+
+impl HistoryId {
+    fn parse(text: &str) -> Option<Self> {
+        let (time, cluster_id) = text.split_once("Z-")?;
+        let time = TimeZone::UTC.to_timestamp(time.parse::<DateTime>().ok()?);
+        Some(HistoryId {
+            started_ms: time.ok()?.as_millisecond(),
+            cluster_id: u64::from_str_radix(cluster_id, 16).ok()?,
+        })
+    }
+}
+
+impl fmt::Display for HistoryId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = Timestamp::from_millisecond(self.started_ms).unwrap_or_default();
+        let (seconds, milliseconds) = (time.strftime("%Y%m%dT%H%M%S"), self.started_ms % 1000);
+        write!(
+            formatter,
+            "{seconds}.{milliseconds:03}Z-{:x}",
+            self.cluster_id
+        )
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Changes,
+    Snapshot,
+}
+
+impl Kind {
+    fn extension(self) -> &'static str {
+        match self {
+            Kind::Changes => "changes",
+            Kind::Snapshot => "snapshot",
+        }
+    }
+
+    /// The kind that a name's extension stands for.
+    pub(super) fn of(name: &str) -> Option<Self> {
+        let (_, extension) = name.rsplit_once('.')?;
+        [Kind::Changes, Kind::Snapshot]
+            .into_iter()
+            .find(|kind| kind.extension() == extension)
+    }
+}
+
+/// A file of the archive. It displays as its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ArchiveFile {
+    pub(super) history: HistoryId,
+    pub(super) kind: Kind,
+    /// The file holds the changes after this Raft index; 0 for a snapshot.
+    pub(super) after_index: u64,
+    pub(super) end: Position,
+    /// A random number, so that no writer ever replaces a file.
+    nonce: u32,
+    /// The size in the listing.
+    pub(super) bytes: u64,
+}
+
+impl ArchiveFile {
+    pub(super) fn new(history: HistoryId, kind: Kind, after_index: u64, end: Position) -> Self {
+        ArchiveFile {
+            history,
+            kind,
+            after_index,
+            end,
+            nonce: RandomState::new().hash_one(()) as u32,
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn parse(name: &str, bytes: u64) -> Option<Self> {
+        let parts: Vec<&str> = name.rsplit_once('.')?.0.split('_').collect();
+        let [history, indexes, revision, time, digest, nonce] = parts[..] else {
+            return None;
+        };
+        let (after_index, index) = indexes.split_once('-')?;
+        let file = ArchiveFile {
+            history: HistoryId::parse(history)?,
+            kind: Kind::of(name)?,
+            after_index: after_index.parse().ok()?,
+            end: Position {
+                index: index.parse().ok()?,
+                digest: u64::from_str_radix(digest, 16).ok()?,
+                revision: revision.strip_prefix('r')?.parse().ok()?,
+                time_ms: time.strip_prefix('t')?.parse().ok()?,
+            },
+            nonce: u32::from_str_radix(nonce, 16).ok()?,
+            bytes,
+        };
+        (file.to_string() == name).then_some(file)
+    }
+}
+
+impl fmt::Display for ArchiveFile {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Position {
+            index,
+            digest,
+            revision,
+            time_ms,
+        } = self.end;
+        let (history, after_index, nonce) = (self.history, self.after_index, self.nonce);
+        let extension = self.kind.extension();
+        write!(
+            formatter,
+            "{history}_{after_index:012}-{index:012}_r{revision}_t{time_ms}_{digest:016x}_{nonce:08x}.{extension}"
+        )
+    }
+}

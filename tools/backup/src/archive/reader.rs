@@ -1,0 +1,343 @@
+//! Reads a snapshot and the changes after it. Every change is checked against the hash that the cluster computed.
+
+use super::block::{Block, BlockReader};
+use super::catalog::{Catalog, History, Target};
+use super::change::{Change, Changes, Position};
+use super::error::{ArchiveError, FileProblem};
+use super::name::HistoryId;
+use super::snapshot::Snapshot;
+use super::storage::Storage;
+use crate::{Identities, print_stderr};
+use prost::Message as _;
+use reeve_api::journalpb::entry::Effect;
+use std::fs::File;
+use std::path::PathBuf;
+
+/// How many times in a row the archive is listed again because a file is missing. A listing can miss files that are being merged.
+const MAX_RELISTS: u32 = 3;
+
+/// The flags of the commands that read an archive.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct ReadOptions {
+    /// File with the age private key of an encrypted backup; may be repeated
+    #[arg(long, value_name = "FILE")]
+    pub identity: Vec<PathBuf>,
+    /// The history to read, as listed by `reevectl backup status`, if several match
+    #[arg(long, value_name = "ID")]
+    pub history: Option<String>,
+    /// URL of an S3-compatible service; defaults to AWS_ENDPOINT_URL_S3, then AWS_ENDPOINT_URL, then Amazon S3
+    #[arg(long)]
+    pub s3_endpoint: Option<String>,
+    /// Region of the bucket; defaults to AWS_REGION, then AWS_DEFAULT_REGION, then us-east-1
+    #[arg(long)]
+    pub s3_region: Option<String>,
+}
+
+/// An archive that is open for reading.
+pub struct Archive {
+    pub(super) storage: Storage,
+    pub(super) identities: Identities,
+    pub(super) wanted_history: Option<String>,
+}
+
+impl Archive {
+    pub async fn open(location: &str, options: &ReadOptions) -> Result<Self, ArchiveError> {
+        let region = options.s3_region.as_deref().unwrap_or_default();
+        Ok(Archive {
+            identities: Identities::load(&options.identity)?,
+            storage: Storage::open(location, options.s3_endpoint.as_deref(), region).await?,
+            wanted_history: options.history.clone(),
+        })
+    }
+
+    /// Lists the archive. Fails if it is empty, or has a file that this release might wrongly leave out.
+    pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
+        let catalog = Catalog::new(self.storage.list().await?);
+        if let Some(name) = catalog.unknown_names.first() {
+            return Err(self.storage.file_error(name, FileProblem::UnknownName));
+        }
+        if catalog.histories.is_empty() {
+            return Err(ArchiveError::Empty(self.storage.location().to_owned()));
+        }
+        Ok(catalog)
+    }
+
+    /// Returns the history that contains `target`, and restricts later reads to it.
+    pub async fn select_history(&mut self, target: Target) -> Result<History, ArchiveError> {
+        let catalog = self.catalog().await?;
+        let history = catalog.select(target, self.wanted_history.as_deref())?;
+        self.wanted_history = Some(history.id.to_string());
+        Ok(history.clone())
+    }
+
+    /// Copies the newest usable snapshot before `target` into `output`. Returns it with the changes from there to the target.
+    pub async fn read(
+        &self,
+        target: Target,
+        output: &File,
+    ) -> Result<(Snapshot, ChangeReader<'_>), ArchiveError> {
+        let catalog = self.catalog().await?;
+        let history = catalog.select(target, self.wanted_history.as_deref())?;
+        let highest = catalog
+            .histories
+            .iter()
+            .max_by_key(|other| other.end.revision);
+        if let Some(other) = highest.filter(|other| other.end.revision > history.end.revision)
+            && target == Target::Latest
+            && self.wanted_history.is_none()
+        {
+            let (id, end) = (other.id, other.end);
+            print_stderr(&format!(
+                "Warning: the cluster was restored or reset after it had reached {end}. To restore that state instead, pass --history={id}"
+            ));
+        }
+        let mut snapshots = history
+            .snapshots
+            .iter()
+            .rev()
+            .filter(|file| target.includes(&file.end))
+            .peekable();
+        while let Some(file) = snapshots.next() {
+            match Snapshot::fetch(&self.storage, *file, &self.identities, output).await {
+                Ok(snapshot) => {
+                    return Ok((snapshot, ChangeReader::new(self, history, file.end, target)));
+                }
+                Err(
+                    error @ ArchiveError::File {
+                        problem:
+                            FileProblem::Truncated | FileProblem::Corrupt(_) | FileProblem::Foreign,
+                        ..
+                    },
+                ) if snapshots.peek().is_some() => {
+                    print_stderr(&format!(
+                        "Warning: {error}. Starting from an earlier snapshot"
+                    ));
+                }
+                Err(cause @ ArchiveError::File { .. }) if snapshots.peek().is_none() => {
+                    return Err(ArchiveError::NoUsableSnapshot {
+                        cause: Box::new(cause),
+                        history: history.id,
+                    });
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        unreachable!("the selected history must have a snapshot before the target")
+    }
+
+    /// The changes of a history up to `target`, from the first file that reaches `since_ms`. This needs no snapshot.
+    pub fn changes_since(
+        &self,
+        history: &History,
+        since_ms: i64,
+        target: Target,
+    ) -> Option<ChangeReader<'_>> {
+        let first = history
+            .changes
+            .iter()
+            .find(|file| file.end.time_ms >= since_ms)?;
+        let start = Position {
+            index: first.after_index,
+            ..Position::default()
+        };
+        Some(ChangeReader::new(self, history, start, target))
+    }
+}
+
+/// Reads consecutive changes, one block at a time.
+pub struct ChangeReader<'a> {
+    archive: &'a Archive,
+    history: History,
+    target: Target,
+    /// Reading ends here at the latest, even if the archive grows meanwhile.
+    pub(super) end: Position,
+    /// The position after the changes returned so far. Its revision is 0 until it is known.
+    position: Position,
+    file: Option<BlockReader<'a>>,
+    is_done: bool,
+}
+
+impl<'a> ChangeReader<'a> {
+    pub(super) fn new(
+        archive: &'a Archive,
+        history: &History,
+        start: Position,
+        target: Target,
+    ) -> Self {
+        ChangeReader {
+            archive,
+            history: history.clone(),
+            target,
+            end: history.end,
+            position: start,
+            file: None,
+            is_done: false,
+        }
+    }
+
+    pub fn history(&self) -> HistoryId {
+        self.history.id
+    }
+
+    pub fn position(&self) -> Position {
+        self.position
+    }
+
+    /// The time from which the changes are complete. Call it before [`ChangeReader::next`].
+    pub async fn start_time_ms(&self) -> Result<i64, ArchiveError> {
+        let mut reader = ChangeReader::new(self.archive, &self.history, self.position, self.target);
+        for _ in 0..MAX_RELISTS {
+            match reader.open_next_file()?.next().await {
+                Err(error) if error.is_missing_file() => reader.relist().await?,
+                block => {
+                    return Ok(block?
+                        .and_then(|block| block.header.start)
+                        .map_or(0, |start| start.time_ms));
+                }
+            }
+        }
+        Err(ArchiveError::MissingFile(self.end.to_string()))
+    }
+
+    async fn relist(&mut self) -> Result<(), ArchiveError> {
+        if let Some(history) = self.archive.catalog().await?.history(self.history.id) {
+            self.history = history.clone();
+        }
+        Ok(())
+    }
+
+    /// The next changes, which may be none, or `None` once the target is reached.
+    pub async fn next(&mut self) -> Result<Option<Vec<Change>>, ArchiveError> {
+        let mut relists = 0;
+        while !self.is_done && self.position.order() < self.end.order() {
+            match self.next_block().await {
+                Ok(changes) => return Ok(Some(changes)),
+                Err(error) if error.is_missing_file() && relists < MAX_RELISTS => {
+                    relists += 1;
+                    self.relist().await?;
+                }
+                Err(error @ (ArchiveError::Storage(_) | ArchiveError::TimedOut(_))) => {
+                    return Err(error);
+                }
+                Err(error) if self.target.is_reached_at(&self.position) => {
+                    print_stderr(&format!(
+                        "Warning: {error}. Stopping at {}, which is not affected",
+                        self.position
+                    ));
+                    self.is_done = true;
+                }
+                Err(error) if self.position.revision == 0 => return Err(error),
+                Err(cause) => {
+                    return Err(ArchiveError::Incomplete {
+                        cause: Box::new(cause),
+                        last: self.position,
+                    });
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn next_block(&mut self) -> Result<Vec<Change>, ArchiveError> {
+        loop {
+            let mut file = match self.file.take() {
+                Some(file) => file,
+                None => self.open_next_file()?,
+            };
+            if let Some(block) = file.next().await? {
+                let changes = self
+                    .advance(&block)
+                    .map_err(|problem| file.error(problem))?;
+                self.file = Some(file);
+                return Ok(changes);
+            }
+        }
+    }
+
+    fn open_next_file(&self) -> Result<BlockReader<'a>, ArchiveError> {
+        let storage = &self.archive.storage;
+        if let Some(file) = self.history.file_after(&self.position) {
+            return Ok(BlockReader::new(storage, file));
+        }
+        let mut files = self.history.changes.iter().chain(&self.history.snapshots);
+        let later = files.find(|file| file.end.order() > self.position.order());
+        Err(ArchiveError::MissingFile(later.map_or_else(
+            || self.end.to_string(),
+            |file| storage.path(file),
+        )))
+    }
+
+    /// Returns the block's changes between the current position and the target. On failure, the position is unchanged.
+    fn advance(&mut self, block: &Block) -> Result<Vec<Change>, FileProblem> {
+        let (start, end) = (block.header.start.unwrap_or_default(), block.header.end);
+        if end.order() <= self.position.order() {
+            return Ok(Vec::new());
+        }
+        let mut position = if self.position.revision == 0 {
+            start
+        } else {
+            self.position
+        };
+        if start.index == position.index && position.digest != 0 && start.digest != position.digest
+        {
+            return Err(FileProblem::Foreign);
+        }
+        let contents = block.contents(&self.archive.identities)?;
+        let all = Changes::decode(contents)
+            .map_err(FileProblem::corrupt)?
+            .changes;
+        let mut changes = Vec::with_capacity(all.len());
+        for change in all {
+            let next = Position::after(&change.entry);
+            if next.index <= position.index {
+                continue;
+            }
+            check(&change, position.revision)?;
+            if !self.target.includes(&next) || next.index > self.end.index {
+                (self.position, self.is_done) = (position, true);
+                return Ok(changes);
+            }
+            position = next;
+            changes.push(change);
+        }
+        if position.revision != end.revision {
+            return Err(FileProblem::corrupt(format!(
+                "revision {} is missing",
+                position.revision + 1
+            )));
+        }
+        self.position = end;
+        // Further changes of leases or users can have the target's revision, but none has its time.
+        if let Target::Time(time_ms) = self.target
+            && end.time_ms >= time_ms
+        {
+            (self.position.time_ms, self.is_done) = (time_ms, true);
+        }
+        Ok(changes)
+    }
+}
+
+fn check(change: &Change, previous_revision: i64) -> Result<(), FileProblem> {
+    let revision = previous_revision + i64::from(!change.events.is_empty());
+    if change.entry.revision != revision {
+        return Err(FileProblem::corrupt(format!(
+            "revision {} is missing",
+            previous_revision + 1
+        )));
+    }
+    if !change.matches_hash() {
+        return Err(FileProblem::corrupt(format!(
+            "revision {revision} does not match the cluster's hash"
+        )));
+    }
+    let is_known = match &change.entry.effect {
+        Some(Effect::AuthChanged(auth)) => i32::from(auth.action()) != 0,
+        Some(_) => true,
+        None => !change.events.is_empty(),
+    };
+    if is_known {
+        Ok(())
+    } else {
+        Err(FileProblem::corrupt("a change is of an unknown kind"))
+    }
+}

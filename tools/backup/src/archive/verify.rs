@@ -1,0 +1,221 @@
+//! Rehearses a restore. It replays the changes on the metadata of all keys and leases, and compares the result with each later
+//! snapshot. Values are kept only as hashes.
+
+use super::catalog::{Catalog, History, Target};
+use super::change::{Change, Position};
+use super::error::{ArchiveError, FileProblem};
+use super::name::ArchiveFile;
+use super::reader::{Archive, ChangeReader};
+use super::snapshot::Snapshot;
+use crate::name::Name;
+use crate::{BackupError, is_encrypted_file};
+use reeve_api::journalpb::entry::Effect;
+use reeve_api::mvccpb::KeyValue;
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{Seek as _, Write as _};
+use std::path::Path;
+use twox_hash::XxHash3_64;
+
+/// The size of a read from a snapshot backup.
+const READ_BYTES: u64 = 8 << 20;
+
+/// Something that can be restored.
+#[derive(Debug)]
+pub enum Verified {
+    /// A snapshot of a continuous backup, and the changes up to the next snapshot.
+    Range {
+        first: Position,
+        last: Position,
+        changes: u64,
+        keys: usize,
+    },
+    /// A backup that is a single snapshot.
+    Backup { file: String, revision: i64 },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct KeyState {
+    create_revision: i64,
+    version: i64,
+    /// The hash of the value and the lease.
+    hash: u64,
+}
+
+#[derive(Default, PartialEq, Eq)]
+struct State {
+    keys: HashMap<[u64; 2], KeyState>,
+    /// The TTL of each lease.
+    leases: HashMap<i64, i64>,
+}
+
+impl State {
+    fn of(snapshot: &Snapshot) -> Result<Self, BackupError> {
+        let mut state = State::default();
+        snapshot.each_version(|kv| {
+            state.set(&kv);
+        })?;
+        snapshot.each_lease(|lease| {
+            state.leases.insert(lease.id, lease.ttl);
+        })?;
+        Ok(state)
+    }
+
+    /// Puts or deletes a key, and returns its previous state.
+    fn set(&mut self, kv: &KeyValue) -> Option<KeyState> {
+        let key = [0, 1].map(|seed| XxHash3_64::oneshot_with_seed(seed, &kv.key));
+        if kv.version == 0 {
+            return self.keys.remove(&key);
+        }
+        let hash = XxHash3_64::oneshot_with_seed(kv.lease.cast_unsigned(), &kv.value);
+        self.keys.insert(
+            key,
+            KeyState {
+                create_revision: kv.create_revision,
+                version: kv.version,
+                hash,
+            },
+        )
+    }
+
+    /// Returns false if the cluster cannot have made this change in this state.
+    fn apply(&mut self, change: &Change) -> bool {
+        let keys_follow = change
+            .events
+            .iter()
+            .filter_map(|event| event.kv.as_ref())
+            .all(|kv| match self.set(kv) {
+                Some(_) if kv.version == 0 => true,
+                Some(old) => {
+                    (kv.create_revision, kv.version) == (old.create_revision, old.version + 1)
+                }
+                None => (kv.create_revision, kv.version) == (kv.mod_revision, 1),
+            });
+        keys_follow
+            && match &change.entry.effect {
+                Some(Effect::LeaseGranted(lease)) => {
+                    self.leases.insert(lease.id, lease.ttl).is_none()
+                }
+                Some(Effect::LeaseRevoked(lease)) => self.leases.remove(&lease.id).is_some(),
+                _ => true,
+            }
+    }
+}
+
+impl Archive {
+    /// Checks everything at the location, and reports each result. `work_directory` needs space for one snapshot.
+    pub async fn verify(
+        &self,
+        work_directory: &Path,
+        mut report: impl FnMut(Result<Verified, ArchiveError>),
+    ) -> Result<(), ArchiveError> {
+        let mut listing = self.storage.list().await?;
+        listing.sort();
+        let backups: Vec<_> = listing
+            .iter()
+            .filter(|(name, _)| Name::read(name).is_some())
+            .collect();
+        for (name, bytes) in &backups {
+            report(self.verify_backup(name, *bytes, work_directory).await);
+        }
+        let catalog: Catalog = match self.catalog().await {
+            Err(ArchiveError::Empty(_)) if !backups.is_empty() => return Ok(()),
+            catalog => catalog?,
+        };
+        let histories = catalog.matching(self.wanted_history.as_deref())?;
+        if let Some(newest) = histories.last()
+            && let Err(error) = catalog.select(Target::Latest, Some(&newest.id.to_string()))
+        {
+            report(Err(error));
+        }
+        let copy = temporary_file(work_directory)?;
+        for history in histories {
+            let mut replayed = None;
+            for (number, file) in history.snapshots.iter().enumerate() {
+                let end = history
+                    .snapshots
+                    .get(number + 1)
+                    .map_or(history.end, |next| next.end);
+                report(
+                    self.verify_range(history, *file, end, &copy, &mut replayed)
+                        .await,
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// `replayed` holds the result of the previous range, if that was readable, and receives the result of this one.
+    async fn verify_range(
+        &self,
+        history: &History,
+        file: ArchiveFile,
+        end: Position,
+        copy: &File,
+        replayed: &mut Option<State>,
+    ) -> Result<Verified, ArchiveError> {
+        let expected = replayed.take();
+        let snapshot = Snapshot::fetch(&self.storage, file, &self.identities, copy).await?;
+        let corrupt = |what: String| self.storage.file_error(file, FileProblem::Corrupt(what));
+        let mut state = State::of(&snapshot).map_err(|error| corrupt(error.to_string()))?;
+        if expected.is_some_and(|expected| expected != state) {
+            return Err(corrupt(
+                "it differs from the result of the changes before it".to_owned(),
+            ));
+        }
+        let mut reader = ChangeReader::new(self, history, file.end, Target::Latest);
+        reader.end = end;
+        let mut count = 0;
+        while let Some(changes) = reader.next().await? {
+            if let Some(Change { entry, .. }) = changes.iter().find(|change| !state.apply(change)) {
+                return Err(ArchiveError::Inconsistent {
+                    revision: entry.revision,
+                    time_ms: entry.time_ms,
+                });
+            }
+            count += changes.len() as u64;
+        }
+        let keys = state.keys.len();
+        *replayed = Some(state);
+        Ok(Verified::Range {
+            first: file.end,
+            last: end,
+            changes: count,
+            keys,
+        })
+    }
+
+    async fn verify_backup(
+        &self,
+        name: &str,
+        bytes: u64,
+        work_directory: &Path,
+    ) -> Result<Verified, ArchiveError> {
+        let local = |error| BackupError::file(work_directory, error);
+        let mut copy = temporary_file(work_directory)?;
+        for start in (0..bytes).step_by(READ_BYTES as usize) {
+            let part = self
+                .storage
+                .read(name, start..bytes.min(start + READ_BYTES))
+                .await?;
+            copy.write_all(&part).map_err(local)?;
+        }
+        if is_encrypted_file(&copy) {
+            copy.rewind().map_err(local)?;
+            let encrypted = std::mem::replace(&mut copy, temporary_file(work_directory)?);
+            let decrypted = self.identities.decrypt(encrypted, &mut copy);
+            decrypted.map_err(|error| self.storage.file_error(name, error.into()))?;
+        }
+        let position = Snapshot::open(copy).and_then(|snapshot| snapshot.position());
+        let position =
+            position.map_err(|error| self.storage.file_error(name, FileProblem::corrupt(error)))?;
+        Ok(Verified::Backup {
+            file: self.storage.path(name),
+            revision: position.revision,
+        })
+    }
+}
+
+fn temporary_file(directory: &Path) -> Result<File, BackupError> {
+    tempfile::tempfile_in(directory).map_err(|error| BackupError::file(directory, error))
+}

@@ -1,0 +1,269 @@
+//! Writes an archive. Changes wait in a bounded queue, so a slow destination delays only the archiver.
+
+use super::block::{Block, Header};
+use super::catalog::Catalog;
+use super::change::{Change, Changes, Position};
+use super::error::{ArchiveError, FileProblem};
+use super::merge::{self, MAX_FILE_BYTES};
+use super::name::{ArchiveFile, HistoryId, Kind};
+use super::retention;
+use super::snapshot::Snapshot;
+use super::storage::{self, Storage, blocking};
+use crate::{BackupError, Options, Recipients, print_stderr};
+use prost::Message as _;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::fs::{DirBuilder, File};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// The archiver stops reading from the cluster while this many compressed bytes wait for the destination.
+const MAX_QUEUED_BYTES: usize = 64 << 20;
+
+/// The number of merges per call, so that a backlog does not delay a snapshot that is due.
+const MERGES_PER_CALL: usize = 16;
+
+/// The end of a history, from which an archiver can continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tail {
+    pub history: HistoryId,
+    pub position: Position,
+}
+
+/// An archive that is open for writing. Its methods may run concurrently on one thread.
+pub struct Writer {
+    storage: Storage,
+    recipients: Recipients,
+    staging_directory: PathBuf,
+    queue: RefCell<VecDeque<Block>>,
+    queued_bytes: Cell<usize>,
+    has_blocks: Notify,
+    stored: Cell<Option<Tail>>,
+    /// Files that a merge found to be corrupt. They are left in place for `backup verify` to report.
+    unreadable: RefCell<Vec<String>>,
+}
+
+impl Writer {
+    pub async fn open(options: &Options, recipients: Recipients) -> Result<Self, ArchiveError> {
+        let storage = Storage::open(
+            &options.place,
+            options.s3_endpoint.as_deref(),
+            &options.s3_region,
+        )
+        .await?;
+        let staging_directory = storage.directory().or(options.work_dir.as_deref());
+        let staging_directory = staging_directory.map_or_else(std::env::temp_dir, PathBuf::from);
+        let created = DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&staging_directory);
+        let is_writable = created.and_then(|()| storage::partial_file(&staging_directory));
+        is_writable.map_err(|error| BackupError::file(&staging_directory, error))?;
+        Ok(Writer {
+            storage,
+            recipients,
+            staging_directory,
+            queue: RefCell::default(),
+            queued_bytes: Cell::new(0),
+            has_blocks: Notify::new(),
+            stored: Cell::new(None),
+            unreadable: RefCell::default(),
+        })
+    }
+
+    pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
+        Ok(Catalog::new(self.storage.list().await?))
+    }
+
+    /// The end of the last stored file of changes of each history, oldest history first.
+    pub fn tails(catalog: &Catalog) -> Vec<Tail> {
+        let tails = catalog.histories.iter().filter_map(|history| {
+            let position = history
+                .changes
+                .iter()
+                .map(|file| file.end)
+                .max_by_key(Position::order)?;
+            Some(Tail {
+                history: history.id,
+                position,
+            })
+        });
+        tails.collect()
+    }
+
+    /// The position of the newest snapshot of a history.
+    pub fn last_snapshot(catalog: &Catalog, history: HistoryId) -> Option<Position> {
+        Some(catalog.history(history)?.snapshots.last()?.end)
+    }
+
+    /// Whether a restore to the end of the history would fail, because a file after its newest snapshot is missing or corrupt.
+    pub fn is_broken(&self, catalog: &Catalog, history: HistoryId) -> bool {
+        let Some(history) = catalog.history(history) else {
+            return false;
+        };
+        let snapshot_index = history.snapshots.last().map_or(0, |file| file.end.index);
+        let mut needed = history
+            .changes
+            .iter()
+            .filter(|file| file.end.index > snapshot_index);
+        needed.any(|file| self.is_unreadable(file))
+            || history
+                .ranges()
+                .last()
+                .is_some_and(|(_, end)| end.index < history.end.index)
+    }
+
+    fn is_unreadable(&self, file: &ArchiveFile) -> bool {
+        self.unreadable
+            .borrow()
+            .iter()
+            .any(|path| *path == self.storage.path(file))
+    }
+
+    /// Queues the changes from `tail` to `end`. Without changes, this records that there were none.
+    pub fn append(
+        &self,
+        tail: Tail,
+        end: Position,
+        changes: Vec<Change>,
+    ) -> Result<(), ArchiveError> {
+        let header = Header::of_changes(tail.history, tail.position, end);
+        let block = Block::encode(
+            header,
+            &Changes { changes }.encode_to_vec(),
+            &self.recipients,
+        );
+        let block = block.map_err(|error| BackupError::file(&self.staging_directory, error))?;
+        self.queued_bytes
+            .set(self.queued_bytes.get() + block.bytes.len());
+        self.queue.borrow_mut().push_back(block);
+        self.has_blocks.notify_one();
+        Ok(())
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.queued_bytes.get() >= MAX_QUEUED_BYTES
+    }
+
+    pub fn is_flushed(&self) -> bool {
+        self.queue.borrow().is_empty()
+    }
+
+    /// The end of the changes that this writer has stored.
+    pub fn stored(&self) -> Option<Tail> {
+        self.stored.get()
+    }
+
+    /// Waits for queued blocks and stores them as one file. After a failure they stay queued.
+    pub async fn store_next(&self) -> Result<(), ArchiveError> {
+        let (file, bytes, count) = loop {
+            match self.next_file() {
+                Some(next) => break next,
+                None => self.has_blocks.notified().await,
+            }
+        };
+        let length = bytes.len();
+        self.storage.write(file.to_string(), bytes.into()).await?;
+        self.queue.borrow_mut().drain(..count);
+        self.queued_bytes.set(self.queued_bytes.get() - length);
+        self.stored.set(Some(Tail {
+            history: file.history,
+            position: file.end,
+        }));
+        Ok(())
+    }
+
+    /// The file for the first queued blocks, its contents, and the number of blocks.
+    fn next_file(&self) -> Option<(ArchiveFile, Vec<u8>, usize)> {
+        let queue = self.queue.borrow();
+        let first = queue.front()?;
+        let (history, mut end) = (first.header.history(), first.header.end);
+        let (mut bytes, mut count) = (first.bytes.to_vec(), 1);
+        for block in queue.iter().skip(1) {
+            let continues = block.header.history() == history && block.header.start == Some(end);
+            if !continues || (bytes.len() + block.bytes.len()) as u64 > MAX_FILE_BYTES {
+                break;
+            }
+            bytes.extend_from_slice(&block.bytes);
+            (end, count) = (block.header.end, count + 1);
+        }
+        Some((
+            ArchiveFile::new(history, Kind::Changes, first.header.start_index(), end),
+            bytes,
+            count,
+        ))
+    }
+
+    /// A file without a name for downloading a snapshot, so that unencrypted data never outlives the process.
+    pub fn staging_file(&self) -> Result<File, ArchiveError> {
+        let file = tempfile::tempfile_in(&self.staging_directory);
+        Ok(file.map_err(|error| BackupError::file(&self.staging_directory, error))?)
+    }
+
+    /// Checks a downloaded snapshot, and returns it with its Raft index and revision.
+    pub async fn check_snapshot(file: File) -> Result<(Snapshot, Position), ArchiveError> {
+        let check = || {
+            let snapshot = Snapshot::open(file)?;
+            let position = snapshot.position()?;
+            Ok((snapshot, position))
+        };
+        blocking(check).await
+    }
+
+    pub async fn store_snapshot(&self, snapshot: Snapshot, at: Tail) -> Result<(), ArchiveError> {
+        let (directory, recipients) = (self.staging_directory.clone(), self.recipients.clone());
+        let encode = move || {
+            storage::remove_abandoned_files(&directory);
+            let mut file = storage::partial_file(&directory)?;
+            snapshot.encode(at.history, at.position, &recipients, &mut file)?;
+            Ok(file)
+        };
+        let file = blocking(encode)
+            .await
+            .map_err(|error| BackupError::file(&self.staging_directory, error))?;
+        let name = ArchiveFile::new(at.history, Kind::Snapshot, 0, at.position).to_string();
+        self.storage.write_file(name, file).await
+    }
+
+    /// Merges small files, and deletes those that are older than `retention`. The time comes from the cluster, like all times in
+    /// the archive.
+    pub async fn merge_and_expire(
+        &self,
+        catalog: &Catalog,
+        now: Tail,
+        retention: Duration,
+    ) -> Result<(), ArchiveError> {
+        let now_ms = now.position.time_ms;
+        let cutoff_ms =
+            now_ms.saturating_sub(i64::try_from(retention.as_millis()).unwrap_or(i64::MAX));
+        let expired = retention::expired(catalog, now.history, cutoff_ms);
+        for file in &expired {
+            self.storage.remove(&file.to_string()).await?;
+        }
+        let mut groups = Vec::new();
+        for history in &catalog.histories {
+            let mut history = history.clone();
+            history
+                .changes
+                .retain(|file| !self.is_unreadable(file) && !expired.contains(file));
+            groups.extend(merge::groups(&history, now_ms));
+        }
+        for group in groups.iter().take(MERGES_PER_CALL) {
+            match merge::merge(&self.storage, group).await {
+                // Another archiver has merged these files.
+                Err(ArchiveError::File {
+                    problem: FileProblem::Vanished,
+                    ..
+                }) => {}
+                Err(ArchiveError::File { file, problem }) => {
+                    print_stderr(&format!("Error: {file}: {problem}"));
+                    self.unreadable.borrow_mut().push(file);
+                }
+                merged => merged?,
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,222 @@
+//! `audit`: prints the changes in a continuous backup.
+
+use super::Context;
+use crate::failure::Failure;
+use crate::go_text::{quoted, readable};
+use crate::options::{Audit, Format, Time};
+use crate::output::{Text, print, print_stderr};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use reeve_api::journalpb::entry::Effect;
+use reeve_api::journalpb::{AuthChanged, Entry};
+use reeve_api::lease_to_hex;
+use reeve_api::mvccpb::KeyValue;
+use reeve_backup::archive::{Archive, Change, Target, describe_time, format_time};
+use serde_json::{Map, Value};
+
+/// One line of output.
+struct Row {
+    action: String,
+    /// The first field is what was changed.
+    fields: Vec<(&'static str, Bytes)>,
+}
+
+pub(super) async fn run(context: &Context, options: &Audit) -> Result<(), Failure> {
+    let display = context.display()?;
+    if !matches!(
+        display.format,
+        Format::Simple | Format::Table | Format::Json
+    ) {
+        return Err(display.unsupported());
+    }
+    let since = options.since.map_or(0, |time| time.0);
+    let until = options.until.map_or(i64::MAX, |time| time.0);
+    for (flag, time) in [("--since", options.since), ("--until", options.until)] {
+        if let Some(Time(time)) = time {
+            print_stderr(&format!("{flag} is {}", describe_time(time)));
+        }
+    }
+    if since > until {
+        return Err(Failure::arguments("--since is later than --until"));
+    }
+    let archive = Archive::open(&options.place, &options.read).await?;
+    let catalog = archive.catalog().await?;
+    let histories = catalog.matching(options.read.history.as_deref())?;
+    if display.format != Format::Json {
+        print(table_line("TIME", "REVISION", "USER", "ACTION", "OBJECT"));
+    }
+    let mut covered_until = options.since.map(|time| time.0);
+    for history in histories {
+        let Some(mut reader) = archive.changes_since(history, since, Target::Time(until)) else {
+            continue;
+        };
+        let start_ms = reader.start_time_ms().await?;
+        warn_of_gap(covered_until, start_ms.min(until));
+        covered_until = covered_until.max(Some(history.end.time_ms));
+        while let Some(changes) = reader.next().await? {
+            let mut text = Text::default();
+            for change in changes
+                .iter()
+                .filter(|change| change.entry.time_ms >= since)
+            {
+                for row in rows(change, options) {
+                    text.line(match display.format {
+                        Format::Json => row.json(&change.entry, &history.id.to_string()),
+                        _ => row.text(&change.entry),
+                    });
+                }
+            }
+            text.print();
+        }
+    }
+    if options.until.is_some() {
+        warn_of_gap(covered_until, until);
+    }
+    Ok(())
+}
+
+fn warn_of_gap(start_ms: Option<i64>, end_ms: i64) {
+    if let Some(start_ms) = start_ms.filter(|start_ms| *start_ms < end_ms) {
+        let (start, end) = (format_time(start_ms), format_time(end_ms));
+        print_stderr(&format!(
+            "Warning: the archive does not cover the time from {start} to {end}"
+        ));
+    }
+}
+
+fn rows(change: &Change, options: &Audit) -> Vec<Row> {
+    let prefix = options.prefix.as_deref().unwrap_or_default().as_bytes();
+    let effect = change.entry.effect.as_ref();
+    let keys = change.events.iter().filter_map(|event| event.kv.as_ref());
+    let keys = keys.filter(|kv| kv.key.starts_with(prefix));
+    let mut rows: Vec<Row> = keys.map(|kv| key_row(kv, effect, options.values)).collect();
+    rows.extend(effect.filter(|_| options.prefix.is_none()).map(effect_row));
+    rows
+}
+
+fn key_row(kv: &KeyValue, effect: Option<&Effect>, has_values: bool) -> Row {
+    let (action, lease) = match (kv.version, effect) {
+        (0, Some(Effect::LeaseRevoked(lease))) if lease.expired => ("expire", lease.id),
+        (0, Some(Effect::LeaseRevoked(lease))) => ("delete", lease.id),
+        (0, _) => ("delete", 0),
+        (1, _) => ("create", kv.lease),
+        _ => ("update", kv.lease),
+    };
+    let mut fields = vec![("key", kv.key.clone())];
+    if lease != 0 {
+        fields.push(("lease", lease_to_hex(lease).into()));
+    }
+    if has_values && kv.version > 0 {
+        fields.push(("value", kv.value.clone()));
+    }
+    Row {
+        action: action.to_owned(),
+        fields,
+    }
+}
+
+fn effect_row(effect: &Effect) -> Row {
+    let (action, fields) = match effect {
+        Effect::LeaseGranted(lease) => (
+            "lease-grant",
+            vec![
+                ("lease", lease_to_hex(lease.id).into()),
+                ("ttl", lease.ttl.to_string().into()),
+            ],
+        ),
+        Effect::LeaseRevoked(lease) => {
+            let action = if lease.expired {
+                "lease-expire"
+            } else {
+                "lease-revoke"
+            };
+            (action, vec![("lease", lease_to_hex(lease.id).into())])
+        }
+        Effect::Compacted(revision) => {
+            ("compact", vec![("compacted", revision.to_string().into())])
+        }
+        Effect::AuthChanged(change) => return auth_row(change),
+    };
+    Row {
+        action: action.to_owned(),
+        fields,
+    }
+}
+
+/// Password hashes are never printed.
+fn auth_row(change: &AuthChanged) -> Row {
+    let action = change
+        .action()
+        .as_str_name()
+        .to_lowercase()
+        .replace('_', "-");
+    let mut fields = vec![("name", change.user.clone()), ("role", change.role.clone())];
+    if let Some(permission) = &change.permission {
+        if action.contains("grant") {
+            fields.push((
+                "access",
+                permission.perm_type().as_str_name().to_lowercase().into(),
+            ));
+        }
+        fields.push(("range_start", permission.key.clone()));
+        fields.push(("range_end", permission.range_end.clone()));
+    }
+    fields.retain(|(_, value)| !value.is_empty());
+    Row { action, fields }
+}
+
+/// The columns have fixed widths, so that output can start before the whole archive is read.
+fn table_line(time: &str, revision: &str, user: &str, action: &str, object: &str) -> String {
+    format!("{time:<24}  {revision:>10}  {user:<12}  {action:<12}  {object}")
+}
+
+impl Row {
+    fn text(&self, entry: &Entry) -> String {
+        let word = |bytes: &[u8]| {
+            if bytes.contains(&b' ') {
+                quoted(bytes)
+            } else {
+                readable(bytes)
+            }
+        };
+        let fields = self
+            .fields
+            .iter()
+            .enumerate()
+            .map(|(number, (name, value))| match number {
+                0 => word(value),
+                _ => format!("{name}={}", word(value)),
+            });
+        let user = if entry.user.is_empty() {
+            "-".to_owned()
+        } else {
+            word(&entry.user)
+        };
+        let object = fields.collect::<Vec<_>>().join(" ");
+        table_line(
+            &format_time(entry.time_ms),
+            &entry.revision.to_string(),
+            &user,
+            &self.action,
+            &object,
+        )
+    }
+
+    fn json(&self, entry: &Entry, history: &str) -> String {
+        let mut object = Map::new();
+        object.insert("time".into(), format_time(entry.time_ms).into());
+        object.insert("revision".into(), entry.revision.into());
+        object.insert("action".into(), self.action.clone().into());
+        object.insert("history".into(), history.into());
+        if entry.replayed {
+            object.insert("replayed".into(), true.into());
+        }
+        for (name, value) in self.fields.iter().chain([&("user", entry.user.clone())]) {
+            match std::str::from_utf8(value) {
+                Ok(text) => object.insert((*name).to_owned(), text.into()),
+                Err(_) => object.insert(format!("{name}_base64"), STANDARD.encode(value).into()),
+            };
+        }
+        Value::Object(object).to_string()
+    }
+}

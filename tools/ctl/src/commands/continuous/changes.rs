@@ -1,0 +1,265 @@
+//! Reads changes from one member. Its journal says when and by whom each entry was applied, and a watch supplies the keys.
+
+use super::members::Source;
+use super::{Archiver, Interruption};
+use crate::commands::watch::{self, WatchStream};
+use crate::failure::describe_status;
+use bytes::Bytes;
+use prost::Message as _;
+use reeve_api::etcdserverpb::WatchCreateRequest;
+use reeve_api::journalpb::{Entry, JournalRequest, JournalResponse};
+use reeve_api::mvccpb::Event;
+use reeve_backup::archive::{Change, Position, Tail};
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+/// A block ends after this many bytes of changes.
+const BLOCK_BYTES: usize = 4 << 20;
+
+/// Events are read ahead of the journal up to this size, so that a compaction rarely overtakes the watch.
+const READ_AHEAD_BYTES: usize = 64 << 20;
+
+/// A larger revision cannot be archived as a change. A new history with a new snapshot starts after it.
+const MAX_REVISION_BYTES: usize = 1 << 30;
+
+/// How long the watch may be silent while the journal has later revisions.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// On an idle cluster, the archive's end advances this often.
+const IDLE_INTERVAL_MS: i64 = 5000;
+
+/// A watch on all keys.
+struct Events {
+    stream: WatchStream,
+    buffer: VecDeque<Event>,
+    buffered_bytes: usize,
+    /// All events up to this revision have been received.
+    complete_revision: i64,
+}
+
+fn revision_of(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
+
+fn size_of_event(event: &Event) -> usize {
+    size_of::<Event>()
+        + event
+            .kv
+            .as_ref()
+            .map_or(0, |kv| kv.key.len() + kv.value.len())
+}
+
+impl Events {
+    /// Buffers one response. This is cancel-safe.
+    async fn receive(&mut self) -> Result<(), Interruption> {
+        let response = self.stream.next().await;
+        let response = response.map_err(|status| {
+            Interruption::Failed(format!("the watch failed: {}", describe_status(&status)))
+        })?;
+        if response.compact_revision != 0 {
+            return Err(Interruption::Gap(
+                "the changes after it were compacted before they were archived".to_owned(),
+            ));
+        }
+        if response.canceled {
+            return Err(Interruption::Failed(watch::reason(&response)));
+        }
+        if let Some(last) = response.events.last() {
+            self.complete_revision = revision_of(last) - i64::from(response.fragment);
+        }
+        self.buffered_bytes += response.events.iter().map(size_of_event).sum::<usize>();
+        self.buffer.extend(response.events);
+        Ok(())
+    }
+
+    /// Waits until `deadline` and buffers what arrives meanwhile.
+    async fn read_ahead(&mut self, deadline: Instant) -> Result<(), Interruption> {
+        while self.buffered_bytes < READ_AHEAD_BYTES && Instant::now() < deadline {
+            timeout_at(deadline, self.receive())
+                .await
+                .unwrap_or(Ok(()))?;
+        }
+        sleep_until(deadline).await;
+        Ok(())
+    }
+
+    /// The events of the next revision.
+    async fn take(&mut self, revision: i64) -> Result<Vec<Event>, Interruption> {
+        while self.complete_revision < revision {
+            if self.buffered_bytes > MAX_REVISION_BYTES {
+                return Err(Interruption::Gap(format!(
+                    "revision {revision} is larger than 1 GiB"
+                )));
+            }
+            let received = timeout(WATCH_TIMEOUT, self.receive()).await;
+            received.map_err(|_| Interruption::Failed("the watch timed out".to_owned()))??;
+        }
+        let count = self
+            .buffer
+            .iter()
+            .take_while(|event| revision_of(event) <= revision)
+            .count();
+        let events: Vec<Event> = self.buffer.drain(..count).collect();
+        self.buffered_bytes -= events.iter().map(size_of_event).sum::<usize>();
+        Ok(events)
+    }
+}
+
+/// The changes of the next block.
+struct Batch {
+    start: Tail,
+    end: Position,
+    changes: Vec<Change>,
+    bytes: usize,
+}
+
+impl Batch {
+    fn new(start: Tail) -> Self {
+        Batch {
+            start,
+            end: start.position,
+            changes: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    async fn add(&mut self, mut entry: Entry, events: &mut Events) -> Result<(), Interruption> {
+        // Members' clocks differ, and the previous block promises that nothing else happened up to its time.
+        entry.time_ms = entry
+            .time_ms
+            .max(self.end.time_ms)
+            .max(self.start.position.time_ms + 1);
+        let end = Position::after(&entry);
+        let has_events = entry.revision > self.end.revision;
+        let change = Change {
+            events: if has_events {
+                events.take(entry.revision).await?
+            } else {
+                Vec::new()
+            },
+            // Block headers have the digest, which would not compress.
+            entry: Entry { digest: 0, ..entry },
+        };
+        if !change.matches_hash() {
+            let revision = end.revision;
+            return Err(Interruption::Gap(format!(
+                "the watch's events of revision {revision} do not match the member's hash"
+            )));
+        }
+        if has_events || change.entry.effect.is_some() {
+            self.bytes += change.encoded_len();
+            self.changes.push(change);
+        }
+        self.end = end;
+        Ok(())
+    }
+}
+
+impl Archiver {
+    pub(super) fn append(
+        &self,
+        tail: Tail,
+        end: Position,
+        changes: Vec<Change>,
+    ) -> Result<Tail, Interruption> {
+        let appended = self.writer.append(tail, end, changes);
+        appended.map_err(|error| Interruption::Failed(error.to_string()))?;
+        let tail = Tail {
+            position: end,
+            ..tail
+        };
+        self.tail.set(Some(tail));
+        Ok(tail)
+    }
+
+    /// Archives changes from `source`. Returns when the archiver stops, the queue is full, or another history should continue.
+    pub(super) async fn read_changes(&self, source: Source) -> Result<(), Interruption> {
+        let Some(mut tail) = self.tail.get() else {
+            return Ok(());
+        };
+        let mut events = self.watch_after(source, tail.position.revision).await?;
+        while !self.writer.is_full() && self.rival.get().is_none() {
+            let (is_last, next_read) =
+                (self.is_stopping.get(), Instant::now() + self.flush_interval);
+            let request = JournalRequest {
+                start_index: tail.position.index,
+                limit: 0,
+                archived_time_ms: self.archived_time_ms(),
+            };
+            let response = self.members.read_from(source, &request).await?;
+            if response.entries.first().map(|entry| entry.digest) != Some(tail.position.digest) {
+                let name = self.members.name(source.endpoint);
+                return Err(Interruption::Failed(format!(
+                    "{name} no longer has the next changes"
+                )));
+            }
+            let last_index = response.last_index;
+            tail = self.archive(tail, response, &mut events, is_last).await?;
+            if tail.position.index < last_index {
+                continue;
+            }
+            if is_last {
+                break;
+            }
+            events.read_ahead(next_read).await?;
+        }
+        Ok(())
+    }
+
+    async fn watch_after(&self, source: Source, revision: i64) -> Result<Events, Interruption> {
+        let request = WatchCreateRequest {
+            key: Bytes::from_static(&[0]),
+            range_end: Bytes::from_static(&[0]),
+            start_revision: revision + 1,
+            fragment: true,
+            ..WatchCreateRequest::default()
+        };
+        let stream =
+            WatchStream::open(self.members.client(source.endpoint), watch::create(request)).await;
+        Ok(Events {
+            stream: stream.map_err(|status| self.members.failure(source.endpoint, &status))?,
+            buffer: VecDeque::new(),
+            buffered_bytes: 0,
+            complete_revision: revision,
+        })
+    }
+
+    /// Queues the entries of a response, whose first entry is the one at `tail`. Returns the new tail.
+    async fn archive(
+        &self,
+        tail: Tail,
+        response: JournalResponse,
+        events: &mut Events,
+        is_last: bool,
+    ) -> Result<Tail, Interruption> {
+        let (mut batch, mut result) = (Batch::new(tail), Ok(()));
+        for entry in response.entries.into_iter().skip(1) {
+            if batch.bytes >= BLOCK_BYTES {
+                batch = Batch::new(self.append(batch.start, batch.end, batch.changes)?);
+            }
+            result = batch.add(entry, events).await;
+            if result.is_err() || self.writer.is_full() {
+                break;
+            }
+        }
+        let Batch {
+            start,
+            mut end,
+            changes,
+            ..
+        } = batch;
+        if end.index == response.last_index {
+            end.time_ms = end.time_ms.max(response.time_ms - 1);
+        }
+        let idle_interval_ms = if is_last { 1 } else { IDLE_INTERVAL_MS };
+        let is_due = end.index > start.position.index
+            || end.time_ms - start.position.time_ms >= idle_interval_ms;
+        let tail = if is_due {
+            self.append(start, end, changes)?
+        } else {
+            start
+        };
+        result.map(|()| tail)
+    }
+}

@@ -1,0 +1,194 @@
+//! `backup --continuous`: three loops on one thread. The first reads changes from a member, the second stores them, and the third
+//! takes snapshots, merges files and deletes old ones.
+
+mod changes;
+mod maintenance;
+mod members;
+mod resume;
+
+use super::Context;
+use super::session::stop_signal;
+use crate::failure::Failure;
+use crate::options::Backup;
+use crate::output::print_stderr;
+use members::{Members, Source};
+use reeve_backup::archive::{HistoryId, Tail, Writer};
+use reeve_backup::{Options, Recipients};
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const DEFAULT_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * 86_400);
+const DEFAULT_FLUSH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The delay before a failed request is repeated, and between checks of a condition.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_STORE_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// How long the last changes may take to be stored after SIGINT or SIGTERM.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The minimum interval between reports of a failure that persists.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+struct Archiver {
+    members: Members,
+    writer: Writer,
+    snapshot_interval: Duration,
+    retention: Duration,
+    flush_interval: Duration,
+    /// The end of the changes that were passed to the writer.
+    tail: Cell<Option<Tail>>,
+    /// The member process that `tail` is being continued from.
+    source: Cell<Option<Source>>,
+    /// A later history of the same cluster, which another archiver has started.
+    rival: Cell<Option<Tail>>,
+    /// Tails after which the cluster no longer has the keys.
+    dead_ends: RefCell<Vec<Tail>>,
+    /// The current history, once it has a snapshot.
+    restorable: Cell<Option<HistoryId>>,
+    is_stopping: Cell<bool>,
+}
+
+/// Why reading changes from a member has ended.
+enum Interruption {
+    /// Another attempt may continue the history.
+    Failed(String),
+    /// The history cannot be continued.
+    Gap(String),
+    /// No attempt can succeed with these flags.
+    Refused(String),
+}
+
+/// Prints the failures of a loop without flooding the log.
+#[derive(Default)]
+struct FailureLog {
+    reported_at: Option<Instant>,
+}
+
+impl FailureLog {
+    fn report(&mut self, text: &str) {
+        if self
+            .reported_at
+            .is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
+        {
+            self.reported_at = Some(Instant::now());
+            print_stderr(&format!(
+                "Error: {}; retrying",
+                reeve_cli::escape_controls(text)
+            ));
+        }
+    }
+}
+
+pub(super) async fn run(
+    context: &Context,
+    backup: &Backup,
+    options: &Options,
+    recipients: Recipients,
+) -> Result<(), Failure> {
+    if options.keep.is_some() {
+        return Err(Failure::arguments(
+            "--continuous deletes by age: use --retention instead of --keep",
+        ));
+    }
+    let flush_interval = backup
+        .flush_interval
+        .map_or(DEFAULT_FLUSH_INTERVAL, |interval| interval.0);
+    if !(100..=10_000).contains(&flush_interval.as_millis()) {
+        return Err(Failure::arguments(
+            "--flush-interval must be between 100ms and 10s",
+        ));
+    }
+    let archiver = Archiver {
+        members: Members::new(&context.globals)?,
+        writer: Writer::open(options, recipients).await?,
+        snapshot_interval: options.every.unwrap_or(DEFAULT_SNAPSHOT_INTERVAL),
+        retention: backup.retention.unwrap_or(DEFAULT_RETENTION),
+        flush_interval,
+        tail: Cell::default(),
+        source: Cell::default(),
+        rival: Cell::default(),
+        dead_ends: RefCell::default(),
+        restorable: Cell::default(),
+        is_stopping: Cell::default(),
+    };
+    let signal = stop_signal()?;
+    let shutdown = async {
+        let _ = signal.await;
+        archiver.is_stopping.set(true);
+        sleep(SHUTDOWN_TIMEOUT).await;
+    };
+    tokio::select! {
+        result = archiver.follow() => result,
+        never = archiver.store() => match never {},
+        never = archiver.maintain() => match never {},
+        () = shutdown => Err(Failure::error("timed out storing the last changes")),
+    }
+}
+
+impl Archiver {
+    /// Reads changes until a signal arrives, and then waits until they are stored.
+    async fn follow(&self) -> Result<(), Failure> {
+        let mut log = FailureLog::default();
+        while !self.is_stopping.get() {
+            if self.writer.is_full() {
+                sleep(RETRY_DELAY).await;
+                continue;
+            }
+            let result = match self.resume().await {
+                Ok(source) => {
+                    self.source.set(Some(source));
+                    self.read_changes(source).await
+                }
+                Err(interruption) => Err(interruption),
+            };
+            self.source.set(None);
+            match result {
+                Ok(()) => {}
+                Err(Interruption::Refused(text)) if self.tail.get().is_none() => {
+                    return Err(Failure::error(text));
+                }
+                Err(Interruption::Failed(text) | Interruption::Refused(text)) => {
+                    log.report(&text);
+                    sleep(RETRY_DELAY).await;
+                }
+                Err(Interruption::Gap(reason)) => {
+                    if let Some(tail) = self.tail.get() {
+                        resume::warn_of_gap(tail, &reason);
+                        self.dead_ends.borrow_mut().push(tail);
+                    }
+                }
+            }
+        }
+        while !self.writer.is_flushed() {
+            sleep(RETRY_DELAY).await;
+        }
+        Ok(())
+    }
+
+    async fn store(&self) -> Infallible {
+        let (mut log, mut delay) = (FailureLog::default(), RETRY_DELAY);
+        loop {
+            match self.writer.store_next().await {
+                Ok(()) => delay = RETRY_DELAY,
+                Err(error) => {
+                    log.report(&format!("failed to store changes: {error}"));
+                    sleep(delay).await;
+                    delay = (delay * 2).min(MAX_STORE_RETRY_DELAY);
+                }
+            }
+        }
+    }
+
+    /// The time for the member's metric. Until the history has a snapshot it is the earliest possible time, which counts as stale.
+    fn archived_time_ms(&self) -> i64 {
+        let stored = self
+            .writer
+            .stored()
+            .filter(|tail| Some(tail.history) == self.restorable.get());
+        stored.map_or(1, |tail| tail.position.time_ms)
+    }
+}

@@ -1,0 +1,203 @@
+//! Finds a member that can continue the archive, or starts a new history.
+//!
+//! A history continues only if a member's journal has its last entry with the same state digest. The digest covers everything
+//! that the cluster has ever applied, so a restored cluster fails this test even if it has the same ID.
+
+use super::members::Source;
+use super::{Archiver, Interruption, RETRY_DELAY};
+use crate::output::{print, print_stderr};
+use reeve_api::journalpb::{JournalRequest, JournalResponse};
+use reeve_backup::archive::{HistoryId, Position, Tail, Writer};
+use reeve_cli::join_all;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long to wait for an unreachable member that may have the entries that the others lack.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a running archiver waits for a listing before it starts a new history without one.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// If the archive is further ahead of the cluster's clock, continuing it would give the changes wrong times.
+const MAX_CLOCK_SKEW_MS: i64 = 60_000;
+
+/// What a member's journal says about a tail, best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Verdict {
+    Continues,
+    /// The member has restarted, so its times of the next entries are too late.
+    ContinuesLate,
+    OtherHistory,
+    ClockWentBack,
+    NotRetained,
+}
+
+fn verdict(tail: Tail, source: Source, response: &JournalResponse) -> Verdict {
+    if source.cluster_id != tail.history.cluster_id || response.last_index < tail.position.index {
+        return Verdict::OtherHistory;
+    }
+    match &response.entries[..] {
+        [] => Verdict::NotRetained,
+        [first, ..] if first.digest != tail.position.digest => Verdict::OtherHistory,
+        _ if tail.position.time_ms > response.time_ms + MAX_CLOCK_SKEW_MS => Verdict::ClockWentBack,
+        [_, next, ..] if next.replayed => Verdict::ContinuesLate,
+        _ => Verdict::Continues,
+    }
+}
+
+pub(super) fn warn_of_gap(tail: Tail, reason: &str) {
+    print_stderr(&format!(
+        "Warning: history {} ends with {}: {reason}",
+        tail.history, tail.position
+    ));
+}
+
+impl Archiver {
+    /// Sets `self.tail`, and returns the member that continues it.
+    pub(super) async fn resume(&self) -> Result<Source, Interruption> {
+        let own = self.tail.get();
+        for tail in self.rival.take().into_iter().chain(own) {
+            if let Some(source) = self.try_continue(tail).await? {
+                return Ok(source);
+            }
+        }
+        let listed = match own {
+            None => self
+                .writer
+                .catalog()
+                .await
+                .map_err(|error| Interruption::Failed(error.to_string()))?,
+            Some(_) => timeout(LIST_TIMEOUT, self.writer.catalog())
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .unwrap_or_default(),
+        };
+        // Only the newest history of a cluster may continue, because a restore of the latest state reads that one.
+        let mut clusters = BTreeSet::new();
+        for tail in Writer::tails(&listed).into_iter().rev() {
+            let is_superseded = own.is_some_and(|own| {
+                (tail.history, tail.position.order()) <= (own.history, own.position.order())
+            });
+            if clusters.insert(tail.history.cluster_id)
+                && !is_superseded
+                && let Some(source) = self.try_continue(tail).await?
+            {
+                return Ok(source);
+            }
+        }
+        let newest = listed.histories.last().map(|history| history.id);
+        self.start_history(newest.max(own.map(|tail| tail.history)))
+            .await
+    }
+
+    /// Reads all members' journals at once, until one's response `is_enough`. Fails if none responds.
+    async fn survey(
+        &self,
+        start_index: u64,
+        is_enough: impl Fn(Source, &JournalResponse) -> bool,
+    ) -> Result<Vec<(Source, JournalResponse)>, Interruption> {
+        let request = JournalRequest {
+            start_index,
+            limit: 2,
+            archived_time_ms: 0,
+        };
+        let (results, has_enough) = (std::cell::RefCell::new(Vec::new()), Notify::new());
+        let reads = self.members.endpoints().map(async |endpoint| {
+            let result = self.members.read(endpoint, &request).await;
+            if result
+                .as_ref()
+                .is_ok_and(|(source, response)| is_enough(*source, response))
+            {
+                has_enough.notify_one();
+            }
+            results.borrow_mut().push(result);
+        });
+        tokio::select! {
+            _ = join_all(reads) => {}
+            () = has_enough.notified() => {}
+        }
+        let (mut responses, mut failure) = (Vec::new(), None);
+        for result in results.take() {
+            match result {
+                Ok(response) => responses.push(response),
+                // A refusal is final only if all members refuse.
+                Err(_) if matches!(failure, Some(Interruption::Failed(_))) => {}
+                Err(error) => failure = Some(error),
+            }
+        }
+        match failure {
+            Some(failure) if responses.is_empty() => Err(failure),
+            _ => Ok(responses),
+        }
+    }
+
+    async fn try_continue(&self, tail: Tail) -> Result<Option<Source>, Interruption> {
+        let is_same =
+            |end: &Tail| (end.history, end.position.index) == (tail.history, tail.position.index);
+        if self.dead_ends.borrow().iter().any(is_same) {
+            return Ok(None);
+        }
+        let deadline = Instant::now() + UNREACHABLE_TIMEOUT;
+        let reason = loop {
+            let continues = |source, response: &JournalResponse| {
+                verdict(tail, source, response) == Verdict::Continues
+            };
+            let responses = self.survey(tail.position.index, continues).await?;
+            let may_be_elsewhere =
+                responses.len() < self.members.endpoints().len() && Instant::now() < deadline;
+            let verdicts = responses
+                .iter()
+                .map(|(source, response)| (verdict(tail, *source, response), *source));
+            match verdicts.min_by_key(|(verdict, _)| *verdict) {
+                Some((Verdict::Continues | Verdict::ContinuesLate, source)) => {
+                    let name = self.members.name(source.endpoint);
+                    print(format!(
+                        "Continuing history {} after {} from {name}",
+                        tail.history, tail.position
+                    ));
+                    self.tail.set(Some(tail));
+                    return Ok(Some(source));
+                }
+                Some((Verdict::OtherHistory, _)) => break "the cluster was restored or replaced",
+                Some((Verdict::ClockWentBack, _)) => break "the cluster's clock was set back",
+                _ if may_be_elsewhere => sleep(RETRY_DELAY).await,
+                _ => break "no member still has the changes after it",
+            }
+        };
+        warn_of_gap(tail, reason);
+        self.dead_ends.borrow_mut().push(tail);
+        Ok(None)
+    }
+
+    async fn start_history(&self, newest: Option<HistoryId>) -> Result<Source, Interruption> {
+        let responses = self.survey(0, |_, _| true).await?;
+        let found = responses.first().and_then(|(source, response)| {
+            Some((*source, response.time_ms, response.entries.first()?))
+        });
+        let (source, now_ms, entry) = found
+            .ok_or_else(|| Interruption::Failed("the member's journal is empty".to_owned()))?;
+        let history = HistoryId {
+            started_ms: now_ms.max(newest.map_or(0, |newest| newest.started_ms + 1)),
+            cluster_id: source.cluster_id,
+        };
+        let position = Position::after(entry);
+        let tail = Tail { history, position };
+        self.append(
+            tail,
+            Position {
+                time_ms: position.time_ms.max(now_ms - 1),
+                ..position
+            },
+            Vec::new(),
+        )?;
+        let name = self.members.name(source.endpoint);
+        print(format!(
+            "Starting history {history} at revision {} from {name}",
+            position.revision
+        ));
+        Ok(source)
+    }
+}

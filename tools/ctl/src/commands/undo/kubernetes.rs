@@ -1,0 +1,274 @@
+//! The keys of a Kubernetes namespace, and the revision at which its deletion began.
+//!
+//! kube-apiserver stores a namespaced object at `ROOT/RESOURCE/NAMESPACE/NAME`. `RESOURCE` has two segments for custom resources
+//! (`GROUP/PLURAL`, where the group contains a dot), and for `services/specs` and `services/endpoints`.
+
+use crate::client::Client;
+use crate::commands::watch::{self, WatchStream};
+use crate::failure::Failure;
+use crate::key_range::prefix_end;
+use bytes::Bytes;
+use prost::Message;
+use reeve_api::etcdserverpb::{self as pb, kv_methods};
+use reeve_api::mvccpb::KeyValue;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The interval between progress requests.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Events expire by themselves, and would describe the deletion wrongly if they were put back.
+const EVENTS: &[u8] = b"events/";
+
+pub(super) struct Namespace {
+    pub(super) name: String,
+    /// The key of the Namespace object.
+    pub(super) key: Bytes,
+    /// Ends with a slash.
+    root: String,
+}
+
+impl Namespace {
+    pub(super) fn new(root: &str, name: &str) -> Result<Self, Failure> {
+        let is_allowed =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        if name.is_empty() || !name.bytes().all(is_allowed) {
+            return Err(Failure::arguments(format!(
+                "invalid namespace {name:?}: expected lowercase letters, digits and hyphens"
+            )));
+        }
+        let root = match root.trim_matches('/') {
+            "" => "/".to_owned(),
+            root => format!("/{root}/"),
+        };
+        Ok(Namespace {
+            name: name.to_owned(),
+            key: format!("{root}namespaces/{name}").into(),
+            root,
+        })
+    }
+
+    /// The prefix of all objects of the key's resource.
+    fn resource_prefix<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+        let mut segments = key
+            .strip_prefix(self.root.as_bytes())?
+            .split_inclusive(|byte| *byte == b'/');
+        let first = segments.next()?;
+        let second = if first.contains(&b'.') || first == b"services/" {
+            segments.next()?.len()
+        } else {
+            0
+        };
+        Some(&key[..self.root.len() + first.len() + second]).filter(|prefix| prefix.ends_with(b"/"))
+    }
+
+    /// The prefix of this namespace's objects of a resource.
+    fn objects_prefix(&self, resource: &[u8]) -> Option<Vec<u8>> {
+        (resource[self.root.len()..] != *EVENTS)
+            .then(|| [resource, self.name.as_bytes(), b"/"].concat())
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        let objects = self
+            .resource_prefix(key)
+            .and_then(|resource| self.objects_prefix(resource));
+        self.key == key || objects.is_some_and(|objects| key.starts_with(&objects))
+    }
+
+    /// The namespace's key ranges at a revision. This takes one request per resource.
+    pub(super) async fn ranges(
+        &self,
+        client: &Client,
+        revision: i64,
+    ) -> Result<Vec<(Bytes, Bytes)>, Failure> {
+        let mut ranges = vec![(self.key.clone(), Bytes::new())];
+        let mut request = pb::RangeRequest {
+            key: self.root.clone().into(),
+            range_end: prefix_end(self.root.as_bytes()).into(),
+            revision,
+            limit: 1,
+            keys_only: true,
+            ..pb::RangeRequest::default()
+        };
+        loop {
+            let response = client
+                .call_with_retry(kv_methods::RANGE, &request, usize::MAX)
+                .await?;
+            let Some(first) = response.read::<pb::RangeResponse>()?.kvs.pop() else {
+                return Ok(ranges);
+            };
+            let resource = self.resource_prefix(&first.key);
+            request.key = resource
+                .map_or_else(|| [&first.key[..], &[0]].concat(), prefix_end)
+                .into();
+            if let Some(objects) = resource.and_then(|resource| self.objects_prefix(resource)) {
+                ranges.push((objects.clone().into(), prefix_end(&objects).into()));
+            }
+        }
+    }
+
+    /// Follows the Namespace object through the cluster's uncompacted history, up to `last_revision`.
+    pub(super) async fn deletion(
+        &self,
+        client: &Client,
+        last_revision: i64,
+    ) -> Result<Deletion, Failure> {
+        let mut start_revision = 1;
+        'compacted: loop {
+            let request = pb::WatchCreateRequest {
+                key: self.key.clone(),
+                start_revision,
+                ..pb::WatchCreateRequest::default()
+            };
+            let mut stream = WatchStream::open(client, watch::create(request)).await?;
+            let mut deletion = Deletion::default();
+            loop {
+                // The server ignores progress requests while it still has past events to send.
+                let Ok(update) = timeout(PROGRESS_INTERVAL, stream.next()).await else {
+                    stream.request_progress();
+                    continue;
+                };
+                let update = update?;
+                if update.compact_revision != 0 {
+                    start_revision = update.compact_revision;
+                    continue 'compacted;
+                }
+                if update.canceled {
+                    return Err(Failure::error(watch::reason(&update)));
+                }
+                if update.events.is_empty() && !update.created {
+                    return Ok(deletion);
+                }
+                let versions = update.events.iter().filter_map(|event| event.kv.as_ref());
+                versions
+                    .filter(|kv| kv.mod_revision <= last_revision)
+                    .for_each(|kv| deletion.observe(kv));
+            }
+        }
+    }
+}
+
+/// What the versions of a Namespace object say about its last deletion.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Deletion {
+    /// The revision before the last deletion began.
+    pub(super) last_intact_revision: Option<i64>,
+    /// Whether the last version is terminating or deleted.
+    pub(super) is_in_effect: bool,
+    /// A version is encrypted, so the start of a deletion cannot be seen.
+    pub(super) is_unreadable: bool,
+}
+
+impl Deletion {
+    pub(super) fn observe(&mut self, kv: &KeyValue) {
+        let is_deleted = if kv.version == 0 {
+            Some(true)
+        } else {
+            is_terminating(&kv.value)
+        };
+        self.is_unreadable |= is_deleted.is_none();
+        if is_deleted == Some(true) && !self.is_in_effect {
+            self.last_intact_revision = Some(kv.mod_revision - 1);
+        }
+        self.is_in_effect = is_deleted == Some(true);
+    }
+}
+
+/// The parts of Kubernetes' `runtime.Unknown`, `Namespace` and `ObjectMeta` that lead to the deletion timestamp.
+#[derive(Message)]
+struct Envelope {
+    #[prost(message, optional, tag = "2")]
+    object: Option<Object>,
+}
+
+#[derive(Message)]
+struct Object {
+    #[prost(message, optional, tag = "1")]
+    metadata: Option<Metadata>,
+}
+
+#[derive(Message)]
+struct Metadata {
+    #[prost(bytes = "vec", optional, tag = "9")]
+    deletion_timestamp: Option<Vec<u8>>,
+}
+
+/// Whether an object has a deletion timestamp; `None` if it is neither protobuf nor JSON.
+pub(super) fn is_terminating(value: &[u8]) -> Option<bool> {
+    if let Some(message) = value.strip_prefix(b"k8s\0") {
+        return Some(
+            Envelope::decode(message)
+                .ok()?
+                .object?
+                .metadata?
+                .deletion_timestamp
+                .is_some(),
+        );
+    }
+    let object: serde_json::Value = serde_json::from_slice(value).ok()?;
+    Some(
+        object
+            .get("metadata")?
+            .get("deletionTimestamp")
+            .is_some_and(|time| !time.is_null()),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_objects_of_the_namespace_are_selected() {
+        for (name, key, expected) in [
+            ("shop", "namespaces/shop", true),
+            ("shop", "secrets/shop/token", true),
+            ("shop", "services/specs/shop/web", true),
+            ("shop", "example.com/widgets/shop/one", true),
+            ("shop", "namespaces/shop-2", false),
+            ("shop", "secrets/shop-2/token", false),
+            ("shop", "secrets/other/shop", false),
+            ("shop", "clusterroles/shop", false),
+            ("shop", "events/shop/web.1", false),
+            ("widgets", "example.com/widgets/cluster-scoped", false),
+            ("specs", "services/specs/shop/web", false),
+        ] {
+            let namespace = Namespace::new("/registry", name).unwrap();
+            assert_eq!(
+                namespace.contains(format!("/registry/{key}").as_bytes()),
+                expected,
+                "{name} {key}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_deletion_begins_with_the_first_terminating_version() {
+        let active = &b"k8s\0\x12\x05\x0a\x03\x0a\x01a"[..];
+        let terminating = &b"k8s\0\x12\x09\x0a\x07\x0a\x01a\x4a\x02\x08\x01"[..];
+        let mut deletion = Deletion::default();
+        for (mod_revision, version, value) in [
+            (5, 1, active),
+            (20, 2, terminating),
+            (30, 3, terminating),
+            (40, 0, &[][..]),
+        ] {
+            let value = Bytes::from_static(value);
+            deletion.observe(&KeyValue {
+                mod_revision,
+                version,
+                value,
+                ..KeyValue::default()
+            });
+        }
+        assert_eq!(
+            deletion,
+            Deletion {
+                last_intact_revision: Some(19),
+                is_in_effect: true,
+                is_unreadable: false
+            }
+        );
+        assert_eq!(is_terminating(b"k8s:enc:aescbc:v1:key:"), None);
+    }
+}

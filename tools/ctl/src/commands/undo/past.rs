@@ -1,0 +1,246 @@
+//! Loads the earlier state of the keys, from the cluster's history or from an archive.
+
+use super::current_revision;
+use super::kubernetes::{Deletion, Namespace, is_terminating};
+use super::scope::Scope;
+use crate::client::Client;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::options::{Time, Undo};
+use crate::output::print_stderr;
+use bytes::Bytes;
+use reeve_api::journalpb::{RevisionAtRequest, RevisionAtResponse, journal_methods};
+use reeve_api::mvccpb::KeyValue;
+use reeve_backup::archive::{Archive, ArchiveError, HistoryId, Target, format_time};
+use reeve_cli::join_all;
+use std::collections::BTreeMap;
+use tonic::{Code, Status};
+
+/// The selected keys and values are held in memory, up to this size.
+const MAX_BYTES: usize = 2 << 30;
+
+const USE_ARCHIVE: &str = "use --from with a continuous backup";
+
+/// The selected keys at an earlier revision.
+#[derive(Default)]
+pub(super) struct Past {
+    pub(super) revision: i64,
+    /// Set if the keys come from an archive.
+    pub(super) history: Option<HistoryId>,
+    pub(super) keys: BTreeMap<Bytes, KeyValue>,
+    bytes: usize,
+}
+
+fn size(kv: &KeyValue) -> usize {
+    size_of::<KeyValue>() + kv.key.len() + kv.value.len()
+}
+
+impl Past {
+    pub(super) async fn load(
+        context: &Context,
+        client: &Client,
+        scope: &Scope,
+        options: &Undo,
+    ) -> Result<Self, Failure> {
+        // An explicit revision is used as it is, which lets an undo be resumed or undone.
+        let namespace = match scope {
+            Scope::Namespace(namespace) if options.to_revision.is_none() => Some(namespace),
+            _ => None,
+        };
+        let past = match &options.from {
+            Some(place) => Past::from_archive(place, scope, namespace, options).await?,
+            None => Past::from_cluster(context, client, scope, namespace, options).await?,
+        };
+        let is_intact = |namespace: &&Namespace| {
+            let object = past.keys.get(&namespace.key);
+            object.is_some_and(|kv| is_terminating(&kv.value) != Some(true))
+        };
+        match namespace.filter(|namespace| !is_intact(namespace)) {
+            Some(namespace) => Err(no_intact_version(namespace, options)),
+            None => Ok(past),
+        }
+    }
+
+    /// Puts a key, or deletes it if its version is 0.
+    fn set(&mut self, kv: &KeyValue) -> Result<(), Failure> {
+        self.bytes -= self.keys.remove(&kv.key).as_ref().map_or(0, size);
+        if kv.version == 0 {
+            return Ok(());
+        }
+        self.bytes += size(kv);
+        if self.bytes > MAX_BYTES {
+            return Err(Failure::error(
+                "the selected keys exceed 2 GiB: undo fewer prefixes at a time, or restore the cluster",
+            ));
+        }
+        // Copy the bytes, which would otherwise keep their whole block or response in memory.
+        let (key, value) = (
+            Bytes::copy_from_slice(&kv.key),
+            Bytes::copy_from_slice(&kv.value),
+        );
+        self.keys
+            .insert(key.clone(), KeyValue { key, value, ..*kv });
+        Ok(())
+    }
+
+    async fn from_cluster(
+        context: &Context,
+        client: &Client,
+        scope: &Scope,
+        namespace: Option<&Namespace>,
+        options: &Undo,
+    ) -> Result<Self, Failure> {
+        let mut revision = match (options.to_revision, options.to_time) {
+            (Some(revision), _) => revision,
+            (None, Some(Time(time_ms))) => revision_at(context, time_ms).await?,
+            (None, None) => current_revision(client, scope).await?,
+        };
+        if let Some(namespace) = namespace {
+            let deletion = namespace.deletion(client, revision).await?;
+            revision = before_deletion(namespace, deletion, options)?.unwrap_or(revision);
+        }
+        let mut past = Past {
+            revision,
+            ..Past::default()
+        };
+        match scope.read(client, revision, |kv| past.set(&kv)).await {
+            Err(failure) if failure.text.contains("has been compacted") => Err(Failure::error(
+                format!("revision {revision} has been compacted: {USE_ARCHIVE}"),
+            )),
+            read => read.map(|()| past),
+        }
+    }
+
+    async fn from_archive(
+        place: &str,
+        scope: &Scope,
+        namespace: Option<&Namespace>,
+        options: &Undo,
+    ) -> Result<Self, Failure> {
+        let mut archive = Archive::open(place, &options.read).await?;
+        let target = options
+            .to_revision
+            .map(Target::Revision)
+            .or(options.to_time.map(|time| Target::Time(time.0)));
+        let mut target = target.unwrap_or(Target::Latest);
+        let history = archive.select_history(target).await?;
+        if let Some(namespace) = namespace
+            && let Some(mut reader) = archive.changes_since(&history, 0, target)
+        {
+            let mut deletion = Deletion::default();
+            while let Some(changes) = reader.next().await? {
+                let versions = changes
+                    .iter()
+                    .flat_map(|change| &change.events)
+                    .filter_map(|event| event.kv.as_ref());
+                versions
+                    .filter(|kv| kv.key == namespace.key)
+                    .for_each(|kv| deletion.observe(kv));
+            }
+            target =
+                before_deletion(namespace, deletion, options)?.map_or(target, Target::Revision);
+        }
+        let copy = tempfile::tempfile().map_err(|error| {
+            Failure::file(format!("failed to create a temporary file: {error}"))
+        })?;
+        let (snapshot, mut reader) = archive.read(target, &copy).await?;
+        let (mut past, mut result) = (Past::default(), Ok(()));
+        let visit = |kv: KeyValue| {
+            if result.is_ok() && scope.contains(&kv.key) {
+                result = past.set(&kv);
+            }
+        };
+        snapshot.each_version(visit).map_err(ArchiveError::from)?;
+        result?;
+        while let Some(changes) = reader.next().await? {
+            let versions = changes
+                .iter()
+                .flat_map(|change| &change.events)
+                .filter_map(|event| event.kv.as_ref());
+            versions
+                .filter(|kv| scope.contains(&kv.key))
+                .try_for_each(|kv| past.set(kv))?;
+        }
+        (past.revision, past.history) = (reader.position().revision, Some(history.id));
+        Ok(past)
+    }
+}
+
+/// The revision before the namespace's deletion began, or `None` if the namespace was intact at `--to-time`.
+fn before_deletion(
+    namespace: &Namespace,
+    deletion: Deletion,
+    options: &Undo,
+) -> Result<Option<i64>, Failure> {
+    let name = &namespace.name;
+    match (deletion.last_intact_revision, options.to_time) {
+        (Some(_), _) if deletion.is_in_effect && deletion.is_unreadable => {
+            Err(Failure::error(format!(
+                "namespace {name} is encrypted at rest, so the start of its deletion is unknown: pass a --to-time before it"
+            )))
+        }
+        (Some(revision), _) if deletion.is_in_effect => Ok(Some(revision)),
+        (_, Some(_)) => Ok(None),
+        (Some(revision), None) => Err(Failure::error(format!(
+            "namespace {name} exists again. To replace its objects with those from before its last deletion, pass --to-revision={revision}"
+        ))),
+        (None, None) => Err(no_intact_version(namespace, options)),
+    }
+}
+
+fn no_intact_version(namespace: &Namespace, options: &Undo) -> Failure {
+    let name = &namespace.name;
+    let what = match options.to_time {
+        Some(_) => format!("no intact version of namespace {name} at or before --to-time"),
+        None => format!("no deletion of namespace {name}"),
+    };
+    Failure::error(match options.from {
+        Some(_) => format!("found {what} in this history of the archive"),
+        None => {
+            format!("found {what} in the uncompacted history: if it was compacted, {USE_ARCHIVE}")
+        }
+    })
+}
+
+/// Asks every endpoint. A member that was lagging at the time reports too low a revision, so the highest one is right.
+async fn revision_at(context: &Context, time_ms: i64) -> Result<i64, Failure> {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    if u128::try_from(time_ms).is_ok_and(|time_ms| time_ms > now.as_millis()) {
+        return Err(Failure::arguments("--to-time is in the future"));
+    }
+    let mut clients = Vec::new();
+    for endpoint in &context.globals.endpoints {
+        clients.push(Client::unconnected(
+            &context.globals,
+            std::slice::from_ref(endpoint),
+            None,
+        )?);
+    }
+    let request = RevisionAtRequest { time_ms };
+    let calls = clients
+        .iter()
+        .map(|client| client.call_decoded(journal_methods::REVISION_AT, &request));
+    let results: Vec<Result<RevisionAtResponse, Status>> = join_all(calls).await;
+    let responses = || results.iter().flatten();
+    let known = responses().filter(|response| response.revision > 0);
+    if let Some(best) = known.max_by_key(|response| (response.revision, !response.may_be_stale)) {
+        if best.may_be_stale {
+            print_stderr(
+                "Warning: the member had no leader at that time, so it may have missed later writes. Check the preview, or list all members in --endpoints",
+            );
+        }
+        return Ok(best.revision);
+    }
+    if let Some(oldest_ms) = responses().map(|response| response.oldest_time_ms).min() {
+        let oldest = format_time(oldest_ms);
+        return Err(Failure::error(format!(
+            "the members know the revisions only since {oldest}, because of a restart or a compaction: use --to-revision, or {USE_ARCHIVE}"
+        )));
+    }
+    Err(match results.into_iter().find_map(Result::err) {
+        Some(status) if status.code() != Code::Unimplemented => status.into(),
+        _ => Failure::error(
+            "the server does not record times: it is etcd, a proxy or an earlier release of Reeve. Use --to-revision",
+        ),
+    })
+}

@@ -1,0 +1,129 @@
+//! The commands for backups and undo.
+
+use clap::{Args, Subcommand, ValueEnum};
+use reeve_backup::archive::{ReadOptions, parse_period, parse_time};
+use reeve_duration::GoDuration;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// A time argument, in milliseconds since the Unix epoch. A flag of type `i64` would be parsed as a Go integer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Time(pub(crate) i64);
+
+impl std::str::FromStr for Time {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        parse_time(text).map(Time)
+    }
+}
+
+#[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true, disable_help_subcommand = true)]
+pub(crate) struct Backup {
+    #[command(subcommand)]
+    pub(crate) command: Option<BackupCommand>,
+    #[command(flatten)]
+    pub(crate) options: Option<reeve_backup::Options>,
+    /// Store every change, and a snapshot at the interval of --every (6h unless set)
+    #[arg(long)]
+    pub(crate) continuous: bool,
+    /// With --continuous: how far back a restore must be possible; older files are deleted [default: 7d]
+    #[arg(long, value_parser = parse_period)]
+    pub(crate) retention: Option<Duration>,
+    /// With --continuous: interval between files of changes, from 100ms to 10s [default: 500ms]
+    #[arg(long)]
+    pub(crate) flush_interval: Option<GoDuration>,
+    /// Encrypt to this age public key; may be repeated
+    #[arg(long, value_name = "KEY")]
+    pub(crate) encrypt_to: Vec<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Shows the times and revisions that a continuous backup can restore, and its gaps
+    Status {
+        /// A directory, or s3://BUCKET/PREFIX
+        place: String,
+        #[command(flatten)]
+        read: ReadOptions,
+    },
+    /// Rehearses a restore of all backups at a location
+    Verify {
+        /// A directory, or s3://BUCKET/PREFIX
+        place: String,
+        #[command(flatten)]
+        read: ReadOptions,
+        /// Directory for temporary files; needs space for one snapshot [default: the system's temporary directory]
+        #[arg(long)]
+        work_dir: Option<PathBuf>,
+    },
+}
+
+/// What `undo` does with a key whose lease no longer exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ExpiredLeases {
+    Skip,
+    Detach,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Undo {
+    /// Key prefixes; "" selects all keys
+    #[arg(
+        value_name = "PREFIX",
+        required_unless_present = "kubernetes_namespace"
+    )]
+    pub(crate) prefixes: Vec<String>,
+    /// Treat the arguments as whole keys instead of prefixes
+    #[arg(long)]
+    pub(crate) exact: bool,
+    /// Time to go back to: RFC 3339, local time ("2026-12-30 14:32" or 14:32), or a duration before now (10m)
+    #[arg(long, value_name = "TIME", conflicts_with = "to_revision")]
+    pub(crate) to_time: Option<Time>,
+    /// Revision to go back to
+    #[arg(long, value_name = "REVISION")]
+    pub(crate) to_revision: Option<i64>,
+    /// Read the earlier state from this continuous backup (a directory, or s3://BUCKET/PREFIX) instead of the cluster's history
+    #[arg(long, value_name = "PLACE")]
+    pub(crate) from: Option<String>,
+    #[command(flatten)]
+    pub(crate) read: ReadOptions,
+    /// Select this Kubernetes namespace and its objects, by default as they were before its deletion began
+    #[arg(long, value_name = "NAME", conflicts_with = "prefixes")]
+    pub(crate) kubernetes_namespace: Option<String>,
+    /// The --etcd-prefix of kube-apiserver
+    #[arg(long, value_name = "PREFIX", default_value = "/registry")]
+    pub(crate) kubernetes_prefix: String,
+    /// Whether to skip keys whose lease has ended, or to restore them without a lease
+    #[arg(long, value_enum, default_value = "skip")]
+    pub(crate) expired_leases: ExpiredLeases,
+    /// Leave keys alone that changed after this revision; resumes an interrupted undo [default: the current revision]
+    #[arg(long, value_name = "REVISION")]
+    pub(crate) previewed_at: Option<i64>,
+    /// Only show what would be done, listing every key
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Audit {
+    /// A continuous backup: a directory, or s3://BUCKET/PREFIX
+    pub(crate) place: String,
+    /// Key prefix [default: all keys, and changes of leases, users and roles]
+    pub(crate) prefix: Option<String>,
+    /// Start of the period: RFC 3339, local time ("2026-12-30 14:32" or 14:32), or a duration before now (10m)
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<Time>,
+    /// End of the period
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<Time>,
+    /// Also print values
+    #[arg(long)]
+    pub(crate) values: bool,
+    #[command(flatten)]
+    pub(crate) read: ReadOptions,
+}

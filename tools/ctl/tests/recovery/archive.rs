@@ -1,0 +1,421 @@
+//! Continuous backups in a directory, and restores from them.
+
+use crate::cluster::{LONG_TTL, Store, launch};
+use crate::tools::{
+    Archive, Archiver, assert_contains, directory, fails, has_programs, now, reevectl, reeveutl,
+    succeeds, wait_until,
+};
+use age::secrecy::ExposeSecret as _;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::{Launch, Server};
+use std::fs;
+use std::path::Path;
+
+/// A server whose archive already has a snapshot.
+pub fn archived_server(archive: &Archive, args: &[&str]) -> (Server, Store, Archiver) {
+    let server = launch().start();
+    let archiver = Archiver::start([&server], archive, args);
+    archiver.wait_for_output("Snapshot stored");
+    let store = Store::new(&server);
+    (server, store, archiver)
+}
+
+#[test]
+fn a_restore_stops_at_a_time_or_a_revision() {
+    if !has_programs() {
+        return;
+    }
+    let (before, place) = (now(), directory());
+    let archive = Archive::at(place.path());
+    let (_server, store, archiver) = archived_server(&archive, &[]);
+    store.put_leased("app/a", "1", store.grant(LONG_TTL));
+    // The server compresses this value.
+    store.put("app/b", &"large ".repeat(1000));
+    let (state, time) = (store.state(), now());
+    store.delete_prefix("app/");
+    store.put("other", "2");
+    archiver.stop();
+
+    let (restored, output) = archive.restore(&["--to-time", &time]);
+    assert_contains(
+        &output,
+        &[&format!("--to-time is {time}"), "restored revision 3 "],
+    );
+    assert_eq!(Store::new(&restored).state(), state);
+    assert_eq!(
+        Store::new(&archive.restore(&["--to-revision=3"]).0).state(),
+        state
+    );
+    assert_eq!(Store::new(&archive.restore(&[]).0).state(), store.state());
+    for flag in [
+        format!("--to-time={before}"),
+        format!("--to-time={}", now()),
+        "--to-revision=6".to_owned(),
+    ] {
+        assert_contains(
+            &archive.refusal(&[&flag]),
+            &[
+                "is not in the archive. Available: revision 1 at",
+                "to revision 5 at",
+            ],
+        );
+    }
+
+    let Some(oracle) = Oracle::find("a restored snapshot for etcd") else {
+        return;
+    };
+    let (file, etcd) = (place.path().join("out.db"), Launch::program(oracle.etcd()));
+    succeeds(reeveutl(&[
+        "snapshot",
+        "restore",
+        &archive.place,
+        "--to-revision=3",
+        "--output-snapshot",
+        file.to_str().unwrap(),
+    ]));
+    let mut etcdutl = std::process::Command::new(oracle.etcdutl());
+    etcdutl.args(Archive::at(&file).restore_command(&etcd, &[]).get_args());
+    succeeds(etcdutl);
+    assert_eq!(Store::new(&etcd.start()).state(), state);
+}
+
+#[test]
+fn a_bad_file_is_named_with_the_last_point_that_can_be_restored() {
+    if !has_programs() {
+        return;
+    }
+    let archive = Archive::at(&sample());
+    let changes = archive.files("changes");
+    let name = changes[2].file_name().unwrap().to_str().unwrap();
+    let (bytes, following) = (
+        fs::read(&changes[2]).unwrap(),
+        changes[3].file_name().unwrap().to_str().unwrap(),
+    );
+    let altered = |offset: usize| {
+        let mut bytes = bytes.clone();
+        bytes[offset] ^= 2;
+        Some(bytes)
+    };
+    for (replacement, named, problem) in [
+        (
+            Some(bytes[..bytes.len() - 1].to_vec()),
+            name,
+            "is truncated",
+        ),
+        (Some(Vec::new()), name, "is truncated"),
+        (altered(bytes.len() / 2), name, "SHA-256 mismatch"),
+        (altered(8), name, "format version 3"),
+        (
+            Some(fs::read(&changes[3]).unwrap()),
+            name,
+            "belongs to another archive",
+        ),
+        (
+            Some(b"some other file of the same name".to_vec()),
+            name,
+            "is corrupt",
+        ),
+        (None, following, "is missing before"),
+    ] {
+        let place = copy_of(&archive);
+        let (copy, path) = (Archive::at(place.path()), place.path().join(name));
+        replacement
+            .map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes))
+            .unwrap();
+        let expected = [
+            named,
+            problem,
+            "The last point that can be restored is revision 4 ",
+        ];
+        assert_contains(&copy.refusal(&[]), &expected);
+        assert_contains(&fails(copy.ctl(&["backup", "verify"], &[])), &expected);
+        assert_contains(&fails(copy.ctl(&["audit"], &[])), &[named, problem]);
+        if named == following {
+            assert_contains(
+                &copy.restore(&["--to-revision=4"]).1,
+                &["restored revision 4 "],
+            );
+        }
+    }
+    let place = copy_of(&archive);
+    let copy = Archive::at(place.path());
+    let snapshot = copy.files("snapshot").remove(0);
+    fs::write(&snapshot, &fs::read(&snapshot).unwrap()[..100]).unwrap();
+    assert_contains(
+        &copy.refusal(&[]),
+        &[snapshot.to_str().unwrap(), "is truncated"],
+    );
+    fs::remove_file(snapshot).unwrap();
+    assert_contains(&copy.refusal(&[]), &["has no snapshot"]);
+    assert_contains(
+        &Archive::at(directory().path()).refusal(&[]),
+        &["contains no continuous backup"],
+    );
+}
+
+/// An archive in format 1, which every later release must read.
+fn sample() -> std::path::PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recovery/format-1")
+}
+
+fn copy_of(archive: &Archive) -> tempfile::TempDir {
+    let place = directory();
+    for path in [archive.files("changes"), archive.files("snapshot")].concat() {
+        fs::copy(&path, place.path().join(path.file_name().unwrap())).unwrap();
+    }
+    place
+}
+
+#[test]
+fn format_1_stays_readable() {
+    if !has_programs() {
+        return;
+    }
+    let archive = Archive::at(&sample());
+    succeeds(archive.ctl(&["backup", "verify"], &[]));
+    let (server, _) = archive.restore(&[]);
+    let (store, large) = (Store::new(&server), "large ".repeat(200));
+    assert_eq!(
+        store.contents(),
+        [
+            "app/a=3".to_owned(),
+            format!("app/large={large}"),
+            "app/leased=1".to_owned()
+        ]
+    );
+    let state = store.state();
+    assert_eq!(
+        (state.revision, state.is_auth_enabled, state.leases.len()),
+        (8, true, 1)
+    );
+    assert_eq!(state.users["ann"], ["app"]);
+    assert_eq!(state.roles["app"][0].key, "app/");
+}
+
+#[test]
+fn the_audit_trail_has_times_and_users_but_no_secrets() {
+    let archive = Archive::at(&sample());
+    let lines = |args: &[&str]| -> Vec<serde_json::Value> {
+        let output = succeeds(archive.ctl(&["audit", "-w", "json"], args));
+        output
+            .lines()
+            .filter_map(|line| serde_json::from_str(line).ok())
+            .collect()
+    };
+    let all = lines(&[]);
+    let actions: Vec<&str> = all
+        .iter()
+        .map(|line| line["action"].as_str().unwrap())
+        .collect();
+    for action in [
+        "create",
+        "update",
+        "delete",
+        "lease-grant",
+        "lease-revoke",
+        "compact",
+        "user-add",
+        "role-grant-permission",
+        "auth-enable",
+    ] {
+        assert!(actions.contains(&action), "{action}: {actions:?}");
+    }
+    assert!(all.iter().all(|line| line.get("value").is_none()));
+    let [first, last] = &lines(&["app/a", "--values"])[..] else {
+        panic!("expected two changes of app/a");
+    };
+    assert_eq!(
+        [
+            &first["user"],
+            &first["value"],
+            &last["user"],
+            &last["value"]
+        ],
+        ["", "2", "ann", "3"]
+    );
+    let time = last["time"].as_str().unwrap();
+    assert_eq!(lines(&["--since", time, "--until", time]).len(), 1);
+    let table = succeeds(archive.ctl(&["audit"], &["--values"]));
+    assert_contains(&table, &["ann           update        app/a value=3"]);
+    assert!(!table.contains("$2"), "{table}");
+}
+
+#[test]
+fn a_restored_cluster_with_the_same_id_starts_a_new_history() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (mut server, store, archiver) = archived_server(&archive, &[]);
+    store.put("key", "common");
+    archive.wait_for(store.put("key", "first"));
+    drop(archiver);
+    server.kill();
+    fs::remove_dir_all(server.data_dir()).unwrap();
+    succeeds(archive.restore_command(&server.launch(), &["--to-revision=2"]));
+    server.restart();
+    // The new cluster passes the old one's index and revision before the archiver sees it.
+    let store = Store::new(&server);
+    let revisions: Vec<i64> = (0..10).map(|_| store.put("key", "second")).collect();
+    let archiver = Archiver::start([&server], &archive, &[]);
+    archiver.wait_for_output("Snapshot stored");
+    archiver.stop();
+
+    let ids: Vec<String> = archive
+        .histories()
+        .iter()
+        .map(|history| history["history"].as_str().unwrap().to_owned())
+        .collect();
+    assert_eq!(ids.len(), 2);
+    assert_eq!(
+        ids[0].split('-').nth(1),
+        ids[1].split('-').nth(1),
+        "the cluster IDs must be equal"
+    );
+    assert_eq!(revisions[0], 3);
+    assert_eq!(
+        Store::new(&archive.restore(&["--to-revision=3"]).0).contents(),
+        ["key=first"]
+    );
+    assert_eq!(Store::new(&archive.restore(&[]).0).state(), store.state());
+}
+
+#[test]
+fn a_compaction_while_the_archiver_is_down_leaves_a_gap() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (server, store, archiver) = archived_server(&archive, &[]);
+    archive.wait_for(store.put("key", "archived"));
+    drop(archiver);
+    store.put("key", "lost");
+    let time = now();
+    store.put("key", "lost too");
+    store.compact(store.put("key", "in the snapshot"));
+    let archiver = Archiver::start([&server], &archive, &[]);
+    archiver.wait_for_output("Snapshot stored");
+    assert_contains(&archiver.output(), &["ends with revision 2 ", "compacted"]);
+    assert_contains(
+        &succeeds(archive.ctl(&["backup", "status"], &[])),
+        &["gap from"],
+    );
+    assert_contains(
+        &succeeds(archive.ctl(&["audit"], &[])),
+        &["does not cover the time from"],
+    );
+    for flag in [format!("--to-time={time}"), "--to-revision=3".to_owned()] {
+        assert_contains(
+            &archive.refusal(&[&flag]),
+            &[
+                "is not in the archive",
+                "to revision 2 at",
+                "; revision 5 at",
+            ],
+        );
+    }
+}
+
+#[test]
+fn two_archivers_share_a_history_and_old_files_expire() {
+    if !has_programs() {
+        return;
+    }
+    let (place, server) = (directory(), launch().start());
+    let (archive, store) = (Archive::at(place.path()), Store::new(&server));
+    let start = || Archiver::start([&server], &archive, &["--every=1s", "--retention=2s"]);
+    let (first, second) = (start(), start());
+    wait_until("the first revisions to expire", || {
+        store.put("key", &now());
+        let histories = archive.histories();
+        histories.len() == 1
+            && histories[0]["restorable"][0]["first"]["revision"].as_i64() > Some(5)
+    });
+    drop(first);
+    store.put("key", "last");
+    second.stop();
+    succeeds(archive.ctl(&["backup", "verify"], &[]));
+    assert_eq!(Store::new(&archive.restore(&[]).0).state(), store.state());
+}
+
+#[test]
+#[allow(deprecated, reason = "age-keygen generates X25519 keys by default")]
+fn encrypted_backups_need_their_key() {
+    if !has_programs() {
+        return;
+    }
+    let (place, keys) = (directory(), directory());
+    let [(recipient, identity), (_, other)] = ["own", "other"].map(|name| {
+        let (key, path) = (age::x25519::Identity::generate(), keys.path().join(name));
+        fs::write(
+            &path,
+            format!("# a comment\n{}\n", key.to_string().expose_secret()),
+        )
+        .unwrap();
+        (
+            format!("--encrypt-to={}", key.to_public()),
+            format!("--identity={}", path.display()),
+        )
+    });
+    let archive = Archive::at(place.path());
+    let (server, store, archiver) = archived_server(&archive, &[&recipient]);
+    store.put("key", "confidential");
+    archiver.stop();
+    succeeds(reevectl([&server], &["backup", &recipient, &archive.place]));
+    for path in ["changes", "snapshot", "db"]
+        .map(|extension| archive.files(extension))
+        .concat()
+    {
+        assert!(!String::from_utf8_lossy(&fs::read(path).unwrap()).contains("confidential"));
+    }
+    for source in [archive.clone(), Archive::at(&archive.files("db")[0])] {
+        assert_contains(
+            &source.refusal(&[]),
+            &[&source.place, "pass the private key with --identity"],
+        );
+        assert_contains(
+            &source.refusal(&[&other]),
+            &[&source.place, "encrypted to another key"],
+        );
+        assert_eq!(
+            Store::new(&source.restore(&[&other, &identity]).0).state(),
+            store.state()
+        );
+    }
+    assert_eq!(
+        succeeds(archive.ctl(&["backup", "verify"], &[&identity]))
+            .matches("ok: ")
+            .count(),
+        2
+    );
+    assert_contains(
+        &fails(archive.ctl(&["backup", "verify"], &[&other])),
+        &["2 problems"],
+    );
+}
+
+#[test]
+fn unusable_settings_end_the_archiver() {
+    let place = directory();
+    let archive = Archive::at(place.path());
+    for (flag, error) in [
+        ("--keep=3", "use --retention"),
+        ("--flush-interval=1ms", "between 100ms and 10s"),
+        ("--encrypt-to=key", "expected an age public key"),
+    ] {
+        assert_contains(
+            &fails(archive.ctl(&["backup", "--continuous"], &[flag])),
+            &[error],
+        );
+    }
+    if let Some(oracle) = Oracle::find("continuous backup of etcd") {
+        let etcd = Launch::program(oracle.etcd()).spawn();
+        let output = fails(reevectl(
+            [&etcd],
+            &["backup", "--continuous", &archive.place],
+        ));
+        assert_contains(&output, &["does not support continuous backup"]);
+    }
+}

@@ -1,0 +1,10 @@
+//! Tests of continuous backup, restore to a time, undo and audit, with `reeve`, `reevectl` and `reeveutl` as users run them.
+#![allow(clippy::unwrap_used, clippy::print_stdout, unreachable_pub)]
+
+mod archive;
+mod benchmark;
+mod cluster;
+mod random;
+mod s3;
+mod tools;
+mod undo;

@@ -1,0 +1,212 @@
+//! `reevectl undo`.
+
+use crate::archive::archived_server;
+use crate::cluster::{LONG_TTL, Store, launch};
+use crate::tools::{
+    Archive, TIMEOUT, assert_contains, directory, fails, has_programs, now, reevectl, succeeds,
+};
+use reeve_testing::server::{Log, Server};
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+/// The command that follows `label` in an undo's output.
+fn printed_command(server: &Server, output: &str, label: &str) -> Command {
+    let line = output
+        .lines()
+        .find_map(|line| line.split_once(label))
+        .unwrap()
+        .1;
+    let args: Vec<&str> = line.split(' ').skip(1).chain(["--yes"]).collect();
+    reevectl([server], &args)
+}
+
+#[test]
+fn an_undo_puts_back_a_prefix_and_can_be_undone() {
+    if !has_programs() {
+        return;
+    }
+    // The limit is below the size of undo's batches.
+    let server = launch().argument("--max-txn-ops=8").start();
+    let store = Store::new(&server);
+    for number in 0..20 {
+        store.put(&format!("app/deleted/{number}"), "1");
+    }
+    store.put("app/changed", "1");
+    store.put("app/same", "1");
+    let (mut expected, time) = (store.contents(), now());
+    store.delete_prefix("app/deleted/");
+    store.put("app/changed", "2");
+    store.put("app/new", "2");
+    store.put("other", "2");
+    let mistake = store.contents();
+
+    let undo = |flags: &[&str]| {
+        reevectl(
+            [&server],
+            &[&["undo", "app/", "--to-time", &time], flags].concat(),
+        )
+    };
+    assert_contains(
+        &succeeds(undo(&["--dry-run"])),
+        &[
+            "delete  app/new",
+            "20 to create, 1 to change, 1 to delete, 1 unchanged",
+        ],
+    );
+    assert_contains(&fails(undo(&[])), &["Nothing was changed"]);
+    assert_eq!(store.contents(), mistake);
+    let output = succeeds(undo(&["--yes"]));
+    expected.push("other=2".to_owned());
+    assert_eq!(store.contents(), expected);
+    succeeds(printed_command(&server, &output, "To undo this undo: "));
+    assert_eq!(store.contents(), mistake);
+    assert_contains(
+        &fails(reevectl([&server], &["undo", "app/", "--to-time=1d"])),
+        &["know the revisions only since"],
+    );
+}
+
+#[test]
+fn a_key_that_changes_after_the_preview_is_left_alone_also_when_resuming() {
+    if !has_programs() {
+        return;
+    }
+    let server = launch().start();
+    let store = Store::new(&server);
+    store.put("app/a", "old");
+    let revision = store.put("app/b", "old").to_string();
+    store.delete_prefix("app/");
+    let mut undo = reevectl([&server], &["undo", "app/", "--to-revision", &revision]);
+    let mut process = undo
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let stdout = Log::read(process.stdout.take().unwrap());
+    assert!(stdout.wait(TIMEOUT, |lines| lines.concat().contains("2 to create")));
+    store.put("app/b", "new");
+    process.stdin.take().unwrap().write_all(b"y\n").unwrap();
+    assert!(!process.wait().unwrap().success());
+    let output = stdout.finished();
+    assert_contains(
+        &output,
+        &[
+            "skipped app/b: it changed after the preview",
+            "Restored 1 key",
+        ],
+    );
+    assert_eq!(store.contents(), ["app/a=old", "app/b=new"]);
+
+    let state = store.state();
+    assert_contains(
+        &fails(printed_command(&server, &output, "resume it with: ")),
+        &["skipped app/b", "Restored 1 key"],
+    );
+    assert_eq!(store.state(), state);
+}
+
+#[test]
+fn keys_of_an_ended_lease_are_skipped_unless_detached() {
+    if !has_programs() {
+        return;
+    }
+    let server = launch().start();
+    let store = Store::new(&server);
+    let (alive, ended) = (store.grant(LONG_TTL), store.grant(LONG_TTL));
+    store.put_leased("app/alive", "1", alive);
+    let revision = store.put_leased("app/ended", "1", ended).to_string();
+    store.delete_prefix("app/");
+    store.revoke(ended);
+    let undo = |flag| {
+        succeeds(reevectl(
+            [&server],
+            &["undo", "app/", "--yes", "--to-revision", &revision, flag],
+        ))
+    };
+    let leases = || {
+        store
+            .range(0)
+            .kvs
+            .iter()
+            .map(|kv| kv.lease)
+            .collect::<Vec<_>>()
+    };
+    assert_contains(
+        &undo("--expired-leases=skip"),
+        &["Skipping 1 key whose lease has ended"],
+    );
+    assert_eq!(leases(), [alive]);
+    assert_contains(
+        &undo("--expired-leases=detach"),
+        &["Restoring 1 key without a lease"],
+    );
+    assert_eq!(leases(), [alive, 0]);
+}
+
+#[test]
+fn a_namespace_comes_back_before_and_after_a_compaction() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (server, store, _archiver) = archived_server(&archive, &[]);
+    let objects = [
+        "deployments/shop/web",
+        "example.com/widgets/shop/one",
+        "services/specs/shop/web",
+    ];
+    store.put("/registry/namespaces/shop", r#"{"metadata":{}}"#);
+    for key in objects
+        .iter()
+        .chain(&["secrets/shop-2/token", "example.com/shop/cluster-scoped"])
+    {
+        store.put(&format!("/registry/{key}"), "intact");
+    }
+    let undo = |flags: &[&str]| {
+        reevectl(
+            [&server],
+            &[&["undo", "--kubernetes-namespace=shop", "--yes"], flags].concat(),
+        )
+    };
+    assert_contains(&fails(undo(&[])), &["found no deletion of namespace shop"]);
+    for is_compacted in [false, true] {
+        store.put(
+            "/registry/namespaces/shop",
+            r#"{"metadata":{"deletionTimestamp":"2026-01-01T00:00:00Z"}}"#,
+        );
+        store.put("/registry/secrets/shop-2/token", "intact");
+        let mut expected = store.contents();
+        for key in objects.map(|key| format!("/registry/{key}")) {
+            store.put(&key, "terminating");
+            store.delete_prefix(&key);
+        }
+        let during = now();
+        store.delete_prefix("/registry/namespaces/shop");
+        if is_compacted {
+            let revision = store.put("/registry/secrets/shop-2/token", "intact");
+            archive.wait_for(revision);
+            store.compact(revision);
+            assert_contains(&fails(undo(&[])), &["use --from"]);
+            assert_contains(
+                &succeeds(undo(&[
+                    "--from",
+                    &archive.place,
+                    "--to-time",
+                    &during,
+                    "--dry-run",
+                ])),
+                &["4 to create"],
+            );
+            succeeds(undo(&["--from", &archive.place]));
+        } else {
+            succeeds(undo(&[]));
+        }
+        expected[3] = r#"/registry/namespaces/shop={\"metadata\":{}}"#.to_owned();
+        assert_eq!(store.contents(), expected);
+        assert_contains(
+            &fails(undo(&["--from", &archive.place, "--to-revision=99"])),
+            &["is not in the archive"],
+        );
+    }
+}
