@@ -80,6 +80,14 @@ groups:
         annotations:
           summary: "The 99th percentile round-trip time from {{ $labels.instance }} to member {{ $labels.To }} is {{ $value | humanizeDuration }}."
 
+      # A member forgets the time when it restarts, so the alert looks back a day. It stays silent if no archiver has ever run.
+      - alert: ReeveBackupIsStale
+        expr: time() - (max by (job) (max_over_time(reeve_backup_archived_timestamp_seconds{job="reeve"}[1d])) > 0) > 60
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The continuous backup is more than a minute behind. Check the log of reevectl backup."
+
       - alert: ReeveFilesRunOut
         expr: process_open_fds{job="reeve"} / process_max_fds{job="reeve"} > 0.8
         for: 10m

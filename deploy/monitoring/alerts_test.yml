@@ -53,6 +53,26 @@ tests:
             exp_annotations: { summary: "a uses 90% of its quota. At 100%, writes that add data are rejected." }
       - { alertname: ReeveSpaceNearlyUsedUp, eval_time: 15m, exp_alerts: [] }
 
+  - name: the archiver stops after ten minutes, and the member restarts
+    interval: 1m
+    input_series:
+      - { series: 'reeve_backup_archived_timestamp_seconds{job="reeve", instance="a"}', values: "0+60x10 0x20" }
+      - { series: 'reeve_backup_archived_timestamp_seconds{job="reeve", instance="b"}', values: "0x30" }
+    alert_rule_test:
+      - { alertname: ReeveBackupIsStale, eval_time: 10m, exp_alerts: [] }
+      - alertname: ReeveBackupIsStale
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: ticket, job: reeve }
+            exp_annotations: { summary: "The continuous backup is more than a minute behind. Check the log of reevectl backup." }
+
+  - name: no continuous backup is set up
+    interval: 1m
+    input_series:
+      - { series: 'reeve_backup_archived_timestamp_seconds{job="reeve", instance="a"}', values: "0x30" }
+    alert_rule_test:
+      - { alertname: ReeveBackupIsStale, eval_time: 20m, exp_alerts: [] }
+
   - name: the quota is 95% used
     interval: 1m
     input_series:

@@ -79,3 +79,31 @@ monitoring:
   alerts: false
   # Labels by which your Prometheus selects both.
   labels: {}
+
+# Stores every change, so that any point of the retention period can be restored.
+continuousBackup:
+  enabled: false
+  # s3://BUCKET/PREFIX, or empty to store the archive in existingClaim.
+  destination: ""
+  existingClaim: ""
+  # A Secret with the AWS_* variables for S3.
+  envSecret: ""
+  snapshotInterval: 6h
+  retention: 7d
+  # age public keys.
+  encryptTo: []
+  resources:
+    requests: { cpu: 50m, memory: 256Mi }
+
+# Creates the cluster from a continuous backup when the chart is installed. Needs replicas: 1; disable it when you scale up.
+restoreContinuous:
+  enabled: false
+  # s3://BUCKET/PREFIX, or empty to read the archive in existingClaim.
+  source: ""
+  existingClaim: ""
+  # A Secret with the AWS_* variables for S3.
+  envSecret: ""
+  # A Secret whose key `identity` is the age private key.
+  identitySecret: ""
+  # Further flags of `reeveutl snapshot restore`, such as --to-time=2026-12-30T14:30:00Z. The default is the latest state.
+  flags: []

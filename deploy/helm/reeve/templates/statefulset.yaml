@@ -55,6 +55,7 @@ spec:
                 labelSelector:
                   matchLabels: {{- include "reeve.selector" . | nindent 20 }}
       {{- end }}
+      {{- include "reeve.restoreContinuous" . | nindent 6 }}
       containers:
         - name: reeve
           {{- include "reeve.container" . | nindent 10 }}
@@ -120,6 +121,7 @@ spec:
         {{- if $restore.file }}
         - { name: backups, persistentVolumeClaim: { claimName: {{ required "restore.file needs restore.existingClaim" $restore.existingClaim | quote }} } }
         {{- end }}
+        {{- include "reeve.restoreContinuousVolumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
