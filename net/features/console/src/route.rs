@@ -10,6 +10,7 @@ use reeve_api::etcdserverpb::{
     RangeRequest, auth_methods as auth, kv_methods as kv, lease_methods as lease,
     maintenance_methods as maintenance, watch_methods as watch,
 };
+use reeve_api::journalpb::journal_methods as journal;
 use reeve_api::schema::{self, Message, Method};
 
 /// The prefix of all API paths.
@@ -24,6 +25,8 @@ pub const GUARD_HEADER: &str = "x-reeve-console";
 const READS: &[(&str, &str)] = &[
     ("kv/range", kv::RANGE),
     ("watch", watch::WATCH),
+    ("journal/revision-at", journal::REVISION_AT),
+    ("journal/revision-times", journal::REVISION_TIMES),
     ("lease/leases", lease::LEASE_LEASES),
     ("lease/timetolive", lease::LEASE_TIME_TO_LIVE),
     ("maintenance/status", maintenance::STATUS),

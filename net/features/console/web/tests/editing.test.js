@@ -173,3 +173,32 @@ test('a lease is granted, listed and revoked with its keys', async (t) => {
   await ui.submit('Revoke');
   assert.equal(await member.get('/leased'), undefined);
 });
+
+test('undo restores a prefix and a deleted key, but not a key that changes after the preview', async (t) => {
+  const put = (key, value) => member.call('kv/put', { key: base64(key), value: base64(value) });
+  await put('/undo/changed', 'old');
+  await put('/undo/busy', 'old');
+  const { revision } = (await put('/undo/deleted', 'old')).header;
+  await member.call('kv/deleterange', { key: base64('/undo/deleted') });
+  for (const key of ['changed', 'busy', 'added']) await put(`/undo/${key}`, 'new');
+  const ui = await open(t, member.console);
+  await ui.go('#/keys?prefix=/undo/');
+  await ui.sees('3 keys');
+  await ui.click('Undo');
+  await ui.field('Go back to this time').fill('2001-01-01T00:00');
+  await ui.sees('does not know the revision at that time', 'dialog');
+  await ui.field('Or to this revision').fill(revision);
+  await ui.sees('Will be deleted/undo/added', 'dialog');
+  await put('/undo/busy', 'newest');
+  await ui.attempt('Restore 4 keys');
+  await ui.sees('left alone: 1 key', 'dialog');
+  const values = await Promise.all(['changed', 'deleted', 'busy'].map((key) => member.text(`/undo/${key}`)));
+  assert.deepEqual([values, await count('/undo')], [['old', 'old', 'newest'], 3]);
+  await ui.click('Cancel');
+
+  await ui.go('#/keys?key=/undo/added');
+  await ui.sees('Key not found');
+  await ui.click('Undo');
+  await ui.submit('Restore 1 key', { 'Or to this revision': `${Number(revision) + 4}` });
+  assert.equal(await member.text('/undo/added'), 'new');
+});

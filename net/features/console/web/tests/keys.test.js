@@ -175,7 +175,7 @@ test('history ends at the compaction, and a lease counts down until it is revoke
   const ui = await open(t, `${member.console}#/keys?key=/versions&tab=history`);
   await ui.sees('two', '.removed');
   await ui.sees('Older revisions have been compacted');
-  await ui.follow(`Revision ${second} v2`);
+  await ui.follow(new RegExp(`^Revision ${second} .*\\d\\d:\\d\\d:\\d\\d v2$`));
   await ui.sees('The previous version has been compacted');
   const left = await ui.text('[role=timer]');
   assert.match(left, /^4\dm \d+s$/);

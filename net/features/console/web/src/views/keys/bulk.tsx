@@ -11,9 +11,9 @@ import { useLoad } from '../../ui/load';
 import { Await, Notice } from '../../ui/states';
 import type { Bytes } from '../../values/bytes';
 
-const PREVIEW_KEYS = 100;
+export const PREVIEW_KEYS = 100;
 
-function Preview({ title, keys, total }: { title: string; keys: Bytes[]; total: number }) {
+export function Preview({ title, keys, total }: { title: string; keys: Bytes[]; total: number }) {
   return (
     <div class="card preview">
       <h3>{title}</h3>

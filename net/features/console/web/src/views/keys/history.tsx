@@ -1,7 +1,9 @@
 // The revisions of a key, each with its diff against the one before.
 import { useState } from 'preact/hooks';
 import { type History as Versions, type KeyValue, getHistory, getKey, getPrevious } from '../../api/keys';
+import { revisionTimes } from '../../api/undo';
 import { t } from '../../i18n';
+import { formatClock, formatDate } from '../../i18n/format';
 import { Diff, ShowMore } from '../../ui/code';
 import { Badge, Card } from '../../ui/controls';
 import { useLoad } from '../../ui/load';
@@ -39,10 +41,19 @@ function Change({ name, revision, isRevealed }: { name: Bytes; revision: number;
   );
 }
 
+function RevisionTime({ time }: { time?: number }) {
+  return time ? (
+    <time class="muted" dateTime={new Date(time).toISOString()}>{`${formatDate(time)} ${formatClock(time)}`}</time>
+  ) : null;
+}
+
 export function History({ kv, params, isRevealed }: { kv: KeyValue; params: Params; isRevealed: boolean }) {
   const [limit, setLimit] = useState(PAGE_VERSIONS);
   // The list stays as it was opened, so that a busy key does not move it under the pointer. Refreshing updates it.
   const loaded = useLoad<Versions>(limit, () => getHistory(kv.key, limit));
+  // Times need a quorum and may be unknown, so the list does not wait for them.
+  const revisions = loaded.data?.versions.map((version) => version.modified) ?? [];
+  const times = useLoad(loaded.data, () => revisionTimes(revisions)).data;
   return (
     <Await loaded={loaded}>
       {({ versions, end }) => {
@@ -52,7 +63,10 @@ export function History({ kv, params, isRevealed }: { kv: KeyValue; params: Para
             <nav class="card list" aria-label={t('History')}>
               {versions.map(({ modified, version }) => (
                 <a href={link('keys', { ...params, revision: `${modified}` })} aria-current={modified === revision}>
-                  <span>{t('Revision {revision}', { revision: modified })}</span>
+                  <span>
+                    {t('Revision {revision}', { revision: modified })}
+                    <RevisionTime time={times?.get(modified)} />
+                  </span>
                   <Badge tone={modified === kv.modified ? 'accent' : undefined}>v{version}</Badge>
                 </a>
               ))}

@@ -17,6 +17,7 @@ import { isSecret } from '../../values/kubernetes';
 import { Editor, SetTtl, conflictText } from './editor';
 import { History } from './history';
 import { prefixLink } from './prefix';
+import { Undo } from './undo';
 import { Value } from './value';
 
 const POLL_MS = 2000;
@@ -80,6 +81,13 @@ export function KeyDetail({ name, params }: { name: Bytes; params: Params }) {
       <Breadcrumbs path={name} href={prefixLink} />
       <PageHeader title={<KeyText bytes={name.slice(name.slice(0, -1).lastIndexOf('/') + 1)} />}>
         <Button icon="live" label={t('Follow')} href={link('live', { prefix: name })} />
+        {mayWrite(keyRange(name)) && (
+          <Button
+            icon="back"
+            label={t('Undo')}
+            onClick={() => openDialog(<Undo range={keyRange(name)} revision={params.revision} />)}
+          />
+        )}
         {kv && mayWrite(keyRange(name)) && (
           <>
             <Button icon="clock" label={t('Set TTL')} onClick={() => openDialog(<SetTtl kv={kv} />)} />

@@ -13,6 +13,7 @@ import { Await, Empty } from '../../ui/states';
 import type { Bytes } from '../../values/bytes';
 import { DeletePrefix, Export, Import } from './bulk';
 import { Editor } from './editor';
+import { Undo } from './undo';
 
 const SHOWN_ENTRIES = 25;
 
@@ -77,6 +78,9 @@ export function PrefixDetail({ prefix }: { prefix: Bytes }) {
           onClick={() => openDialog(<Export prefix={prefix} total={total ?? 0} />)}
         />
         {session.value.editable && <Button icon="upload" label={t('Import')} onClick={() => openDialog(<Import />)} />}
+        {mayWrite(prefixRange(prefix)) && (
+          <Button icon="back" label={t('Undo')} onClick={() => openDialog(<Undo range={prefixRange(prefix)} />)} />
+        )}
         {prefix && mayWrite(prefixRange(prefix)) && (
           <Button
             icon="trash"
