@@ -1,4 +1,7 @@
-//! The Reeve server.
+//! The Reeve server: the `reeve` program, and the library that it is built from.
+//!
+//! [`config`] loads the flags, [`start`] opens the data directory and launches a member, and [`reactor`] runs one event loop per
+//! core. `src/main.rs` shows that sequence, and `examples/wire.rs` serves gRPC handlers of its own on the same reactors.
 
 mod allocator;
 mod auth;
