@@ -13,6 +13,9 @@ replicas: 3
 # `helm install`. Argo CD and `helm template` treat every rendering as an install, so set false there once the pods are ready.
 bootstrap: null
 
+# Whether a pod whose data is corrupt or diverged rebuilds it from the other members.
+selfRepair: true
+
 # After a loss of quorum: the pod, such as db-1, whose data becomes a new cluster. Clear it as soon as that pod is ready.
 forceNewCluster: ""
 

@@ -73,6 +73,9 @@ spec:
             - { name: ETCD_LISTEN_CLIENT_URLS, value: "{{ $scheme }}://0.0.0.0:2379" }
             - { name: ETCD_LISTEN_PEER_URLS, value: "{{ $scheme }}://0.0.0.0:2380" }
             - { name: ETCD_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381" }
+            {{- if .Values.selfRepair }}
+            - { name: ETCD_SELF_REPAIR, value: "true" }
+            {{- end }}
             {{- if .Values.tls.enabled }}
             {{- range list "ETCD" "ETCD_PEER" }}
             - { name: {{ . }}_CERT_FILE, value: /etc/reeve/tls/tls.crt }
