@@ -36,7 +36,7 @@ use crate::context::Context;
 use crate::discovery;
 use crate::failure::Failure;
 use crate::key_range::{interval, prefix_end};
-use crate::options::{Command, Options, global_options_help, program};
+use crate::options::{Command, Globals, Options, global_options_help, program};
 use crate::output::{print, print_stderr};
 use std::path::Path;
 
@@ -44,21 +44,7 @@ use std::path::Path;
 const ETCDCTL_VERSION: &str = "3.7.3";
 
 pub(crate) async fn run(options: Options) -> Result<(), Failure> {
-    let mut globals = options.globals;
-    // As in Go, an empty flag value is an empty list.
-    globals.endpoints.retain(|endpoint| !endpoint.is_empty());
-    if globals.debug {
-        globals
-            .settings()
-            .iter()
-            .for_each(|line| print_stderr(line));
-    }
-    if needs_endpoints(&options.command) {
-        let found = discovery::endpoints(&globals, reeve_names::services)?;
-        if !found.is_empty() {
-            globals.endpoints = found;
-        }
-    }
+    let globals = with_endpoints(options.globals, &options.command)?;
     let context = Context { globals };
     let context = &context;
     match options.command {
@@ -116,6 +102,25 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
             Ok(())
         }
     }
+}
+
+/// Prints the settings for `--debug`, and discovers the endpoints.
+fn with_endpoints(mut globals: Globals, command: &Command) -> Result<Globals, Failure> {
+    // As in Go, an empty flag value is an empty list.
+    globals.endpoints.retain(|endpoint| !endpoint.is_empty());
+    if globals.debug {
+        globals
+            .settings()
+            .iter()
+            .for_each(|line| print_stderr(line));
+    }
+    if needs_endpoints(command) {
+        let found = discovery::endpoints(&globals, reeve_names::services)?;
+        if !found.is_empty() {
+            globals.endpoints = found;
+        }
+    }
+    Ok(globals)
 }
 
 /// Whether a command needs endpoints.

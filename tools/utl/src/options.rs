@@ -92,6 +92,7 @@ pub(crate) enum Command {
 }
 
 #[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "there is one value per process")]
 pub(crate) enum SnapshotCommand {
     /// Verifies a snapshot and prints its hash, revision, key count and size.
     Status {

@@ -6,6 +6,7 @@ use crate::tools::{
     succeeds, wait_until,
 };
 use age::secrecy::ExposeSecret as _;
+use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request};
 use reeve_testing::programs::Oracle;
 use reeve_testing::server::{Launch, Server};
 use std::fs;
@@ -77,6 +78,55 @@ fn a_restore_stops_at_a_time_or_a_revision() {
     etcdutl.args(Archive::at(&file).restore_command(&etcd, &[]).get_args());
     succeeds(etcdutl);
     assert_eq!(Store::new(&etcd.start()).state(), state);
+}
+
+#[test]
+fn a_revision_that_takes_several_turns_and_watch_responses_is_archived_whole() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (_server, store, archiver) = archived_server(&archive, &[]);
+    let run = |requests: Vec<Request>| {
+        let success = requests
+            .into_iter()
+            .map(|request| pb::RequestOp {
+                request: Some(request),
+            })
+            .collect();
+        store.call::<()>(
+            kv_methods::TXN,
+            &pb::TxnRequest {
+                success,
+                ..Default::default()
+            },
+        );
+    };
+    for batch in 0..48 {
+        let put = |number| pb::PutRequest {
+            key: format!("big/{batch}/{number:0500}").into(),
+            ..Default::default()
+        };
+        run((0..128).map(put).map(Request::RequestPut).collect());
+    }
+    let delete = pb::DeleteRangeRequest {
+        key: "big/".into(),
+        range_end: "big0".into(),
+        prev_kv: false,
+    };
+    let put = pb::PutRequest {
+        key: "last".into(),
+        ..Default::default()
+    };
+    run(vec![
+        Request::RequestDeleteRange(delete),
+        Request::RequestPut(put),
+    ]);
+    store.put("after", "1");
+    archiver.stop();
+    assert_eq!(archive.histories().len(), 1);
+    assert_eq!(Store::new(&archive.restore(&[]).0).state(), store.state());
 }
 
 #[test]

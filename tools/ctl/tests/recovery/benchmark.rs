@@ -25,6 +25,21 @@ fn cpu_seconds(servers: &[Server]) -> f64 {
         .sum()
 }
 
+/// The CPU time of the child processes that have exited.
+fn children_cpu_seconds() -> f64 {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
+    let ticks = stat
+        .rsplit_once(") ")
+        .unwrap()
+        .1
+        .split(' ')
+        .skip(13)
+        .take(2);
+    ticks
+        .map(|ticks| ticks.parse::<f64>().unwrap() / 100.0)
+        .sum()
+}
+
 /// Puts 100-byte values, one per `interval`. Returns each revision with the time of its response.
 fn write(server: &Server, count: u32, interval: Duration) -> Vec<(i64, Instant)> {
     let connection = Connection {
@@ -110,10 +125,11 @@ fn replay_rate() {
     let archiver = start_archiver(&servers, &archive);
     write(&servers[0], count, Duration::ZERO);
     archiver.stop();
-    let started = Instant::now();
+    let (started, cpu_before) = (Instant::now(), children_cpu_seconds());
     succeeds(archive.restore_command(&launch(), &[]));
     let rate = f64::from(count) / started.elapsed().as_secs_f64();
+    let per_cpu_second = f64::from(count) / (children_cpu_seconds() - cpu_before);
     report_figures(
-        &serde_json::json!({"changes_per_second": rate, "archive": archive.histories()}),
+        &serde_json::json!({"changes_per_second": rate, "per_cpu_second": per_cpu_second, "archive": archive.histories()}),
     );
 }

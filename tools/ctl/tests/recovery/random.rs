@@ -47,10 +47,6 @@ impl Workload {
 
     /// Many requests are rejected, such as a put with an expired lease. They must leave no trace in the archive.
     fn run(&mut self, store: &Store) {
-        let (user, role) = (
-            format!("user{}", self.random.below(3)),
-            format!("role{}", self.random.below(3)),
-        );
         let _: Result<(), _> = match self.random.below(24) {
             0 | 1 => {
                 self.leases
@@ -92,7 +88,18 @@ impl Workload {
                     },
                 )
             }
-            7 => store.try_call(
+            7..=11 => self.change_access(store),
+            _ => store.try_call(kv_methods::PUT, &self.put()),
+        };
+    }
+
+    fn change_access(&mut self, store: &Store) -> Result<(), tonic::Status> {
+        let (user, role) = (
+            format!("user{}", self.random.below(3)),
+            format!("role{}", self.random.below(3)),
+        );
+        match self.random.below(5) {
+            0 => store.try_call(
                 auth_methods::USER_ADD,
                 &pb::AuthUserAddRequest {
                     name: user,
@@ -100,15 +107,15 @@ impl Workload {
                     ..Default::default()
                 },
             ),
-            8 => store.try_call(
+            1 => store.try_call(
                 auth_methods::ROLE_ADD,
                 &pb::AuthRoleAddRequest { name: role },
             ),
-            9 => store.try_call(
+            2 => store.try_call(
                 auth_methods::USER_GRANT_ROLE,
                 &pb::AuthUserGrantRoleRequest { user, role },
             ),
-            10 => {
+            3 => {
                 let (perm_type, key) = (
                     self.random.below(3) as i32,
                     self.key()[..1].to_owned().into(),
@@ -123,9 +130,8 @@ impl Workload {
                     &pb::AuthRoleGrantPermissionRequest { name: role, perm },
                 )
             }
-            11 => self.remove_access(store, user, role),
-            _ => store.try_call(kv_methods::PUT, &self.put()),
-        };
+            _ => self.remove_access(store, user, role),
+        }
     }
 
     fn remove_access(

@@ -200,6 +200,7 @@ impl Archiver {
                 continue;
             }
             if is_last {
+                self.has_finished.set(true);
                 break;
             }
             events.read_ahead(next_read).await?;

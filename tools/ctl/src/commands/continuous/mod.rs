@@ -30,6 +30,9 @@ const MAX_STORE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long the last changes may take to be stored after SIGINT or SIGTERM.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How many more times the archiver connects after a signal. The cluster may have been stopped first.
+const FINAL_ATTEMPTS: u32 = 3;
+
 /// The minimum interval between reports of a failure that persists.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -50,6 +53,8 @@ struct Archiver {
     /// The current history, once it has a snapshot.
     restorable: Cell<Option<HistoryId>>,
     is_stopping: Cell<bool>,
+    /// Every change up to the signal has been read.
+    has_finished: Cell<bool>,
 }
 
 /// Why reading changes from a member has ended.
@@ -114,6 +119,7 @@ pub(super) async fn run(
         dead_ends: RefCell::default(),
         restorable: Cell::default(),
         is_stopping: Cell::default(),
+        has_finished: Cell::default(),
     };
     let signal = stop_signal()?;
     let shutdown = async {
@@ -133,10 +139,16 @@ impl Archiver {
     /// Reads changes until a signal arrives, and then waits until they are stored.
     async fn follow(&self) -> Result<(), Failure> {
         let mut log = FailureLog::default();
-        while !self.is_stopping.get() {
+        let mut final_attempts = 0;
+        while !self.has_finished.get() {
             if self.writer.is_full() {
                 sleep(RETRY_DELAY).await;
                 continue;
+            }
+            final_attempts += u32::from(self.is_stopping.get());
+            if final_attempts > FINAL_ATTEMPTS {
+                print_stderr("Warning: stopping without having read the latest changes");
+                break;
             }
             let result = match self.resume().await {
                 Ok(source) => {
