@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeatureGates {
     given: BTreeMap<&'static str, bool>,
-    /// `--self-repair`.
+    /// `--self-repair`. Flags are stored here because a new field in `Config` would break programs that construct one.
     pub(crate) self_repair: bool,
-    /// The negation of `--watch-progress-on-read`. A new field in `Config` would break programs that construct one.
+    /// The negation of `--watch-progress-on-read`.
     pub(super) no_watch_progress_on_read: bool,
 }
 
