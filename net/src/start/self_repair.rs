@@ -59,6 +59,7 @@ pub fn repair_if_due(config: &Config) -> Result<(), OpenError> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
     let client = ClientOptions::extract(&mut Vec::new(), &environment)?;
+    notify::extend_timeout_until_ready();
     let config = config.clone();
     let outcome = reactor::run_interruptible(move || rebuild_in_time(&config, &client))?;
     let summary = outcome.map_err(OpenError::Stopped)?;
@@ -71,7 +72,6 @@ pub fn repair_if_due(config: &Config) -> Result<(), OpenError> {
 fn rebuild_in_time(config: &Config, client: &ClientOptions) -> Result<String, String> {
     let (started_at, mut last_reason) = (Instant::now(), String::new());
     loop {
-        notify::systemd(notify::EXTEND_TIMEOUT);
         match rebuild_alone(config, client) {
             Err(reason) if started_at.elapsed() < RETRY_TIMEOUT => {
                 if reason != last_reason {
