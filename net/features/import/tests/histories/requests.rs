@@ -164,13 +164,15 @@ impl Requests<'_> {
         let operations = (0..self.random.below(3)).map(|_| RequestOp {
             request: Some(match self.random.below(4) {
                 0 if depth > 0 => Request::RequestTxn(self.txn(depth - 1)),
-                1 => Request::RequestDeleteRange(self.delete()),
-                // etcd crashes if a put with `ignore_value` or `ignore_lease` follows an unbounded delete of its key.
-                _ => Request::RequestPut(PutRequest {
-                    ignore_value: false,
-                    ignore_lease: false,
-                    ..self.put()
-                }),
+                1 => {
+                    // etcd overlooks that an unbounded delete overlaps a put. It can then crash, or miscount the key's versions.
+                    let mut delete = self.delete();
+                    if delete.range_end == "\0" {
+                        delete.range_end = "z".into();
+                    }
+                    Request::RequestDeleteRange(delete)
+                }
+                _ => Request::RequestPut(self.put()),
             }),
         });
         operations.collect()
