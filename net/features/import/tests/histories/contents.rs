@@ -88,9 +88,12 @@ impl Contents {
         }
         session.send(auth_methods::AUTH_ENABLE, &())?;
         for name in list.users {
-            let password = session.become_user(&name);
+            // A login also fails during a leader change.
+            let password = (0..3).find_map(|_| session.become_user(&name));
             self.lines.push(format!("password of {name}: {password:?}"));
         }
-        Ok(())
+        // This fails if a login has timed out.
+        session.become_user("root");
+        session.keys(0).map(drop)
     }
 }
