@@ -99,7 +99,6 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
         io,
         ..loaded.config.clone()
     };
-    let mut has_failed_repair = false;
     let outcome = match (chosen, rebuild) {
         (Ok(io), Some(client)) => match rebuild_with(&config(io), client) {
             Ok(done) => {
@@ -111,20 +110,14 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
             }
             Err(reason) => Err(format!("cannot rebuild this member: {reason}").into()),
         },
-        (Ok(io), None) => repair_if_due(&config(io))
-            .inspect_err(|_| has_failed_repair = true)
-            .and_then(|()| serve(&config(io))),
+        (Ok(io), None) => repair_if_due(&config(io)).and_then(|()| serve(&config(io))),
         (Err(error), _) => Err(error.into()),
     };
-    exit_code(outcome, loaded, has_failed_repair)
+    exit_code(outcome, loaded)
 }
 
 /// Ends the process, or replaces it with one that repairs the member.
-fn exit_code(
-    outcome: Result<i32, OpenError>,
-    loaded: &config::Loaded,
-    has_failed_repair: bool,
-) -> ExitCode {
+fn exit_code(outcome: Result<i32, OpenError>, loaded: &config::Loaded) -> ExitCode {
     match outcome {
         Ok(STOP_REMOVED) => {
             log::flush();
@@ -146,10 +139,7 @@ fn exit_code(
         }
         Err(OpenError::NeedsRepair(reason)) => {
             let code = fail(&reason, ExitCode::from(DATA_ERROR));
-            // The data of a member whose repair has failed is unchanged, so another attempt would repeat forever.
-            if !has_failed_repair {
-                restart_for_repair(&loaded.config);
-            }
+            restart_for_repair(&loaded.config);
             log::flush();
             code
         }

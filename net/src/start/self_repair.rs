@@ -6,6 +6,7 @@
 use super::{OpenError, notify};
 use crate::bootstrap::{ClientOptions, last_rebuild, rebuild_alone};
 use crate::config::Config;
+use crate::storage::FatalError;
 use crate::{log, reactor};
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt as _;
@@ -23,10 +24,11 @@ const MIN_INTERVAL: Duration = Duration::from_secs(3600);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(900);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Replaces this process with one that repairs the member. Returns if `--self-repair` is off or a repair is not allowed now.
+/// Replaces this process with one that repairs the member. Returns if `--self-repair` is off or a repair is not allowed.
 #[doc(hidden)]
 pub fn restart_for_repair(config: &Config) {
-    if !config.feature_gates.self_repair {
+    // Missing data can mean a wrong path or a cloned host, and a hash that differs from one peer's can be the right one.
+    if !config.feature_gates.self_repair || !FatalError::has_found_corruption() {
         return;
     }
     let age = |time| SystemTime::now().duration_since(time).unwrap_or_default();

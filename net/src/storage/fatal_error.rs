@@ -4,6 +4,9 @@ use super::open::{REBUILD, StorageError, intact_file_advice};
 use reeve_engine::wal::{ReadError, WalError};
 use reeve_node::NodeError;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+static HAS_FOUND_CORRUPTION: AtomicBool = AtomicBool::new(false);
 
 /// A failure that ends the process. The variant decides the exit code; the text is only for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,6 +20,17 @@ pub(crate) enum FatalError {
 }
 
 impl FatalError {
+    /// The member's own data has failed a checksum, or a quorum has a different digest.
+    pub(crate) fn corrupt(reason: String) -> Self {
+        HAS_FOUND_CORRUPTION.store(true, Ordering::Release);
+        FatalError::NeedsRepair(reason)
+    }
+
+    /// Whether this process has had a [`corrupt`](Self::corrupt) failure. The public errors do not tell it from missing data.
+    pub(crate) fn has_found_corruption() -> bool {
+        HAS_FOUND_CORRUPTION.load(Ordering::Acquire)
+    }
+
     pub(crate) fn needs_repair(&self) -> bool {
         matches!(self, FatalError::NeedsRepair(_))
     }
@@ -26,14 +40,14 @@ impl FatalError {
         match error {
             // The text of this error claims that nothing was changed, which holds only while the WAL is being opened.
             NodeError::Log(WalError::Damaged(corruption)) => {
-                FatalError::NeedsRepair(format!("write-ahead log: {corruption}. {REBUILD}"))
+                FatalError::corrupt(format!("write-ahead log: {corruption}. {REBUILD}"))
             }
             NodeError::Log(error) => error.into(),
             NodeError::ReadBack(ReadError::Damaged(_)) => {
-                FatalError::NeedsRepair(format!("{error}. {REBUILD}"))
+                FatalError::corrupt(format!("{error}. {REBUILD}"))
             }
             NodeError::Damage(_) | NodeError::BadRecord(_) => {
-                FatalError::NeedsRepair(format!("{}: {error}. {REBUILD}", pages.display()))
+                FatalError::corrupt(format!("{}: {error}. {REBUILD}", pages.display()))
             }
             error => FatalError::Other(error.to_string()),
         }
@@ -50,7 +64,7 @@ impl From<&WalError> for FatalError {
     fn from(error: &WalError) -> Self {
         match error {
             WalError::Damaged(_) => {
-                FatalError::NeedsRepair(format!("write-ahead log: {error}. {REBUILD}"))
+                FatalError::corrupt(format!("write-ahead log: {error}. {REBUILD}"))
             }
             error => FatalError::Other(format!("write-ahead log: {error}")),
         }
@@ -64,9 +78,10 @@ impl From<StorageError> for FatalError {
             StorageError::Open(cause) if intact_file_advice(cause).is_some() => {
                 FatalError::Other(error.to_string())
             }
-            StorageError::Open(_) | StorageError::Damaged { .. } | StorageError::Missing { .. } => {
-                FatalError::NeedsRepair(error.to_string())
+            StorageError::Open(_) | StorageError::Damaged { .. } => {
+                FatalError::corrupt(error.to_string())
             }
+            StorageError::Missing { .. } => FatalError::NeedsRepair(error.to_string()),
             StorageError::Unreachable(_)
             | StorageError::Disk(_)
             | StorageError::Unmappable { .. }

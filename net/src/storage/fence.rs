@@ -21,7 +21,7 @@ pub(crate) fn mark(member: &Path, reason: &str) -> io::Result<()> {
 pub(crate) fn check(member: &Path) -> Result<(), FatalError> {
     let path = member.join(FENCED);
     match std::fs::read_to_string(&path) {
-        Ok(reason) => Err(FatalError::NeedsRepair(format!(
+        Ok(reason) => Err(FatalError::corrupt(format!(
             "{}: {}. This member cannot serve this data again: run `reeve rebuild` with the same flags to rebuild it from its \
              peers",
             path.display(),

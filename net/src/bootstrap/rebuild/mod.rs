@@ -42,18 +42,25 @@ pub fn rebuild(config: &Config) -> Result<String, String> {
 /// # Errors
 /// As for [`rebuild`].
 pub fn rebuild_with(config: &Config, client: &ClientOptions) -> Result<String, String> {
-    rebuild_within(config, client, config.max_learners)
+    rebuild_for(config, client, Initiator::Operator)
 }
 
-/// Like [`rebuild_with`], but refuses while another member is a learner, because that member may be being rebuilt.
+/// Like [`rebuild_with`], but refuses while another member is a learner, because that member may be being rebuilt, and if an
+/// operator has removed this member.
 pub(crate) fn rebuild_alone(config: &Config, client: &ClientOptions) -> Result<String, String> {
-    rebuild_within(config, client, config.max_learners.min(1))
+    rebuild_for(config, client, Initiator::Member)
 }
 
-fn rebuild_within(
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Initiator {
+    Operator,
+    Member,
+}
+
+fn rebuild_for(
     config: &Config,
     client: &ClientOptions,
-    max_learners: u64,
+    initiator: Initiator,
 ) -> Result<String, String> {
     let wal = Some(&*config.wal_dir).filter(|path| !path.as_os_str().is_empty());
     let data = config.data_directory();
@@ -71,6 +78,13 @@ fn rebuild_within(
     let others = ClusterClient::new(&remote, &own_urls, client.connection(config))?;
     let members = others.members()?;
     let old = find_own(&members, &own_urls, known)?;
+    let mut max_learners = config.max_learners;
+    if initiator == Initiator::Member {
+        if old.is_none() && previous.pending.is_none() {
+            return Err("this member has been removed from its cluster".to_owned());
+        }
+        max_learners = max_learners.min(1);
+    }
     let role = previous.role(old);
     // A learner that an earlier, interrupted run has added.
     let unstarted_learner =

@@ -73,3 +73,38 @@ fn a_member_repairs_itself_once_the_others_have_a_quorum_but_not_twice_in_a_row(
     );
     assert_eq!(quarantines(&cluster.members[2]), 1);
 }
+
+#[test]
+fn a_member_that_lacks_its_data_or_was_removed_does_not_repair_itself() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("self_repair") {
+        return;
+    }
+    let mut cluster = Plan::new(3).start_with(|_, launch| launch.argument("--self-repair"));
+    let endpoint = cluster.members[0].endpoint();
+    run(write(&endpoint, 0));
+    let id = id_of(&cluster, 0, 2);
+    let empty = tempfile::tempdir().expect("no temporary directory");
+    let clone = cluster.members[2].launch().data_dir(empty.path());
+    let exit = clone.run_until_exit();
+    assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
+    assert_eq!(id_of(&cluster, 0, 2), id);
+
+    fence(&mut cluster.members[2]);
+    cluster.leader();
+    crate::membership::remove(&endpoint, id);
+    cluster.respawn(2);
+    let refuses = |lines: &[String]| {
+        lines
+            .iter()
+            .any(|line| line.contains("has been removed from its cluster"))
+    };
+    assert!(
+        cluster.members[2]
+            .stderr
+            .wait(Duration::from_secs(120), refuses),
+        "timed out: {}",
+        cluster.printed()
+    );
+    assert_eq!(crate::membership::list(&endpoint).len(), 2);
+}
