@@ -341,6 +341,7 @@ impl Sequencer {
                 self.node.pages_arrived();
                 self.node.background_pages_arrived();
             }
+            self.scheduler.expire(now);
             self.parked.expire(now);
             self.lease_batches.expire(now);
             self.propose_parked();

@@ -67,6 +67,16 @@ impl<F: Flow> FairQueue<F> {
         }
     }
 
+    /// Calls `remove` on every flow. The items that it removes are not charged to their flow.
+    pub(super) fn discard(&mut self, mut remove: impl FnMut(&mut F)) {
+        self.flows.retain(|_, flow| {
+            remove(flow);
+            flow.next_cost().is_some()
+        });
+        self.schedule
+            .retain(|Reverse(tag)| self.flows.contains_key(&tag.key));
+    }
+
     fn reschedule(&mut self, key: u32, start: u64, next_cost: Option<u64>) {
         let Some(cost) = next_cost else {
             self.flows.remove(&key);

@@ -151,6 +151,22 @@ impl<T> Scheduler<T> {
         }
     }
 
+    /// Drops the writes that have timed out. If they waited for their turn instead, they would use up their connection's share, and
+    /// the client's retries would time out behind them.
+    pub(super) fn expire(&mut self, now: Instant) {
+        let timeout = self.request_timeout;
+        let has_timed_out = |(_, write): &(u64, Write<T>)| {
+            now.saturating_duration_since(write.arrived_at) >= timeout
+        };
+        self.queue.discard(|connections| {
+            connections.discard(|writes| {
+                while writes.front().is_some_and(has_timed_out) {
+                    writes.pop_front();
+                }
+            });
+        });
+    }
+
     fn has_timed_out(&self, write: &Write<T>, now: Instant) -> bool {
         now.saturating_duration_since(write.arrived_at) >= self.request_timeout
     }

@@ -295,6 +295,31 @@ fn a_write_that_timed_out_in_the_queue_never_enters_the_log() {
 }
 
 #[test]
+fn a_retry_does_not_wait_for_the_turns_of_writes_that_timed_out() {
+    let (now, later) = (Instant::now(), Instant::now() + TIMEOUT + LOSS_TIMEOUT);
+    let mut scheduler = congested(now);
+    for (connection, sequences) in [(1, 100..200), (0, 200..201)] {
+        let origin = Origin {
+            connection,
+            cost: LARGE,
+            pending_cost: u32::MAX,
+            ..Origin::default()
+        };
+        for sequence in sequences {
+            assert!(
+                scheduler
+                    .submit(origin, write(sequence, later, ()))
+                    .is_none()
+            );
+        }
+    }
+    scheduler.expire(later);
+    let order: Vec<u64> = std::iter::from_fn(|| Some(scheduler.take(later)?.sequence)).collect();
+    assert_eq!(order.len(), 101);
+    assert!(order[..3].contains(&200), "{order:?}");
+}
+
+#[test]
 fn another_members_light_client_shortens_the_log_and_its_flood_does_not() {
     use super::window::Goal;
     for (foreign_entries, goal) in [
