@@ -196,7 +196,10 @@ impl SequencerHandle {
     /// Waits until the Raft entry that issued the call's token is applied. A token of another cluster may name an entry that will
     /// never exist. A valid token's entry is committed, so the wait also ends once this member has caught up with the leader. Without
     /// a quorum, it ends after a timeout. The token is then checked against the current state.
-    async fn wait_for_token_entry(&self, context: &RequestContext) -> Result<(), Failure> {
+    pub(super) async fn wait_for_token_entry(
+        &self,
+        context: &RequestContext,
+    ) -> Result<(), Failure> {
         let until = Instant::now() + self.settings.timeout;
         let applied = async {
             while self.is_token_ahead(context) && Instant::now() < until {

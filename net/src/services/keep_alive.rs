@@ -150,6 +150,10 @@ async fn try_renew(
     mut ids: Vec<i64>,
 ) -> Result<RenewedBatch, Status> {
     handle.confirm_auth_state().await.map_err(leader_error)?;
+    if handle.published.auth().enabled {
+        // The stream may have been admitted before this member had enabled auth.
+        handle.wait_for_token_entry(context).await?;
+    }
     handle.require_user(context)?;
     let is_allowed = is_certainly_allowed(handle, context, &ids).await;
     if !is_allowed {
