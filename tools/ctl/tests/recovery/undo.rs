@@ -198,7 +198,21 @@ fn a_namespace_comes_back_before_and_after_a_compaction() {
                 ])),
                 &["4 to create"],
             );
+            let stale = tempfile::tempdir().expect("no temporary directory");
+            // The archiver may merge files meanwhile, so the copy is repeated until it is consistent.
+            let copy = || {
+                std::process::Command::new("cp")
+                    .arg("-rT")
+                    .arg(&archive.place)
+                    .arg(stale.path())
+                    .status()
+            };
+            assert!((0..10).any(|_| copy().is_ok_and(|status| status.success())));
             succeeds(undo(&["--from", &archive.place]));
+            assert_contains(
+                &fails(undo(&["--from", &stale.path().to_string_lossy()])),
+                &["exists again"],
+            );
         } else {
             succeeds(undo(&[]));
         }

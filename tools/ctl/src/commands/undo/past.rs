@@ -51,6 +51,24 @@ impl Past {
             Some(place) => Past::from_archive(place, scope, namespace, options).await?,
             None => Past::from_cluster(context, client, scope, namespace, options).await?,
         };
+        if let Some(namespace) =
+            namespace.filter(|_| options.from.is_some() && options.to_time.is_none())
+        {
+            // The archive may end before the namespace was created again.
+            let refuse_if_live = |kv: KeyValue| {
+                if kv.key == namespace.key && is_terminating(&kv.value) != Some(true) {
+                    return Err(exists_again(namespace, past.revision));
+                }
+                Ok(())
+            };
+            scope
+                .read(
+                    client,
+                    current_revision(client, scope).await?,
+                    refuse_if_live,
+                )
+                .await?;
+        }
         let is_intact = |namespace: &&Namespace| {
             let object = past.keys.get(&namespace.key);
             object.is_some_and(|kv| is_terminating(&kv.value) != Some(true))
@@ -181,11 +199,16 @@ fn before_deletion(
         }
         (Some(revision), _) if deletion.is_in_effect => Ok(Some(revision)),
         (_, Some(_)) => Ok(None),
-        (Some(revision), None) => Err(Failure::error(format!(
-            "namespace {name} exists again. To replace its objects with those from before its last deletion, pass --to-revision={revision}"
-        ))),
+        (Some(revision), None) => Err(exists_again(namespace, revision)),
         (None, None) => Err(no_intact_version(namespace, options)),
     }
+}
+
+fn exists_again(namespace: &Namespace, revision: i64) -> Failure {
+    let name = &namespace.name;
+    Failure::error(format!(
+        "namespace {name} exists again. To replace its objects with those from before its last deletion, pass --to-revision={revision}"
+    ))
 }
 
 fn no_intact_version(namespace: &Namespace, options: &Undo) -> Failure {
