@@ -12,7 +12,7 @@ initContainers:
     command:
       - /bin/sh
       - -c
-      - '[ -e /var/lib/reeve/data/member ] || [ "$MAY_BOOTSTRAP" != true ] || exec reeveutl snapshot restore "$@"'
+      - '[ -e /var/lib/reeve/data/member ] || [ "$MAY_BOOTSTRAP" != true ] || [ "$(date +%s)" -gt "${BOOTSTRAP_UNTIL:-9999999999}" ] || exec reeveutl snapshot restore "$@"'
       - restore
       - {{ $restore.source | default "/var/backups/reeve" | quote }}
       - --data-dir=/var/lib/reeve/data
