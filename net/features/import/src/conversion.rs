@@ -78,9 +78,11 @@ impl Layout {
         if self.wal_dir.is_some() {
             return Ok(());
         }
-        let has_segment = files::names(&wal)?
-            .iter()
-            .any(|name| name.ends_with(".wal"));
+        // Opening the directory reports this error, with the exit code of a wrong path instead of that of lost data.
+        let Ok(names) = files::names(&wal) else {
+            return Ok(());
+        };
+        let has_segment = names.iter().any(|name| name.ends_with(".wal"));
         // A finished import has the fence, and gets its markers when the member first starts.
         let had_segment = exists(&self.database()) && !self.is_fenced();
         if exists(&self.old_pages()) && had_segment && !has_segment {

@@ -105,7 +105,8 @@ fn a_json_request_that_stalls_loses_its_reservation() {
     let mut http = Http::connect(&endpoint);
     let small = http.request("POST", "/v3/kv/put", &[], r#"{"key":"AA=="}"#);
     assert_eq!((small.status, fixture.metric(BODIES) >= 8e6), (200, true));
-    let body = format!(r#"{start}{}"}}"#, "A".repeat(1_000_000));
+    // A body of up to an eighth of the pool would not have to wait.
+    let body = format!(r#"{start}{}"}}"#, "A".repeat(1_500_000));
     http.send((request_head("/v3/kv/put", body.len()) + &body).as_bytes());
     assert_eq!(wait_for_response(&mut http).status, 200);
     let evicted = wait_for_response(&mut stalled);
