@@ -1,7 +1,9 @@
 //! The phases of one run: start the cluster, run the clients under faults, let the cluster recover, and check the final state.
 
 use crate::checks::{User, ZONES};
-use crate::clients::{Client, auth, bulk, demanding, flood, get_all, kv, leases, operator, put, watches};
+use crate::clients::{
+    Client, auth, bulk, demanding, flood, get_all, kv, leases, operator, put, watches,
+};
 use crate::options::{Fault, SeedProperty};
 use crate::random::{chance, pick};
 use crate::report::{self, Check, fail};
