@@ -416,15 +416,8 @@ impl Pipeline {
                 self.has_yielded = true;
                 return Ok(Some(Pause::Budget));
             }
-            Ok(Step::Done(applied)) => {
-                let command = Some(&entry.data);
-                self.applied_entries.record(&mut self.applier, command);
-                Ok(applied)
-            }
-            Ok(Step::Refused(refusal)) => {
-                self.applied_entries.record(&mut self.applier, None);
-                Err(refusal)
-            }
+            Ok(Step::Done(applied)) => Ok(applied),
+            Ok(Step::Refused(refusal)) => Err(refusal),
             Err(PageAccessError::NeedPages(mut faults)) => {
                 let next = self.entries.iter();
                 let next = next.filter(|entry| entry.kind == EntryKind::Command);
@@ -435,6 +428,8 @@ impl Pipeline {
             }
             Err(error) => return Pause::from_page_error(error).map(Some),
         };
+        let command = outcome.is_ok().then_some(&entry.data);
+        self.applied_entries.record(&mut self.applier, command);
         let request = task.request();
         // As in etcd, compacting an already compacted revision counts as a success.
         let is_success = matches!(outcome, Ok(_) | Err(Refusal::Compacted { .. }));

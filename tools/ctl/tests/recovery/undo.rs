@@ -198,21 +198,10 @@ fn a_namespace_comes_back_before_and_after_a_compaction() {
                 ])),
                 &["4 to create"],
             );
-            let stale = tempfile::tempdir().expect("no temporary directory");
-            // The archiver may merge files meanwhile, so the copy is repeated until it is consistent.
-            let copy = || {
-                std::process::Command::new("cp")
-                    .arg("-rT")
-                    .arg(&archive.place)
-                    .arg(stale.path())
-                    .status()
-            };
-            assert!((0..10).any(|_| copy().is_ok_and(|status| status.success())));
+            let stale = copy_of(&archive.place);
             succeeds(undo(&["--from", &archive.place]));
-            assert_contains(
-                &fails(undo(&["--from", &stale.path().to_string_lossy()])),
-                &["exists again"],
-            );
+            let again = undo(&["--from", &stale.path().to_string_lossy()]);
+            assert_contains(&fails(again), &["exists again"]);
         } else {
             succeeds(undo(&[]));
         }
@@ -223,4 +212,23 @@ fn a_namespace_comes_back_before_and_after_a_compaction() {
             &["is not in the archive"],
         );
     }
+}
+
+/// A copy of an archive. Its archiver may rename files meanwhile, so the copy is repeated until it succeeds.
+fn copy_of(place: &str) -> tempfile::TempDir {
+    let copy = || {
+        let folder = tempfile::tempdir().expect("no temporary directory");
+        let status = std::process::Command::new("cp")
+            .arg("-rT")
+            .arg(place)
+            .arg(folder.path())
+            .status();
+        status
+            .expect("cp failed to start")
+            .success()
+            .then_some(folder)
+    };
+    (0..10)
+        .find_map(|_| copy())
+        .expect("failed to copy the archive")
 }
