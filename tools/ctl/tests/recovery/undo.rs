@@ -198,7 +198,7 @@ fn a_namespace_comes_back_before_and_after_a_compaction() {
                 ])),
                 &["4 to create"],
             );
-            let stale = copy_of(&archive.place);
+            let stale = copy_of(&archive.place).expect("failed to copy the archive");
             succeeds(undo(&["--from", &archive.place]));
             let again = undo(&["--from", &stale.path().to_string_lossy()]);
             assert_contains(&fails(again), &["exists again"]);
@@ -215,20 +215,14 @@ fn a_namespace_comes_back_before_and_after_a_compaction() {
 }
 
 /// A copy of an archive. Its archiver may rename files meanwhile, so the copy is repeated until it succeeds.
-fn copy_of(place: &str) -> tempfile::TempDir {
-    let copy = || {
-        let folder = tempfile::tempdir().expect("no temporary directory");
+fn copy_of(place: &str) -> Option<tempfile::TempDir> {
+    (0..10).find_map(|_| {
+        let folder = tempfile::tempdir().ok()?;
         let status = std::process::Command::new("cp")
             .arg("-rT")
             .arg(place)
             .arg(folder.path())
             .status();
-        status
-            .expect("cp failed to start")
-            .success()
-            .then_some(folder)
-    };
-    (0..10)
-        .find_map(|_| copy())
-        .expect("failed to copy the archive")
+        status.ok()?.success().then_some(folder)
+    })
 }
