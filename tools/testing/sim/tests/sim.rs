@@ -248,17 +248,17 @@ fn finds_a_vote_that_is_not_synced() {
 
 #[test]
 fn finds_a_commit_of_an_old_term() {
-    check_rare("commit-of-old-term", 52);
+    check_rare("commit-of-old-term", 100);
 }
 
 #[test]
 fn finds_a_stale_read_index() {
-    check_rare("stale-read-index", 49);
+    check_rare("stale-read-index", 7);
 }
 
 #[test]
 fn finds_two_configuration_changes_at_once() {
-    check_rare("two-configuration-changes", 53);
+    check_rare("two-configuration-changes", 19);
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn finds_a_read_before_its_index_is_applied() {
 
 #[test]
 fn finds_a_checkpoint_ahead_of_the_log() {
-    check_rare("checkpoint-ahead", 190);
+    check_rare("checkpoint-ahead", 9);
 }
 
 #[test]
