@@ -94,17 +94,10 @@ async fn used_bytes(client: &mut Client) -> f64 {
     status.expect("status failed").db_size_in_use as f64
 }
 
-/// The size of etcd's data without the pages that its last transactions have freed.
+/// The size of etcd's data. Without defragmentation, it would include a varying number of freed pages that bbolt has not released yet.
 async fn etcd_bytes(etcd: &mut Client) -> f64 {
-    // Each compaction commits the backend's transaction.
-    for _ in 0..2 {
-        let request = CompactionRequest {
-            revision: etcd.put(b"commit", b"").await.expect("put failed"),
-            physical: true,
-        };
-        let compacted = etcd.call::<CompactionResponse>(kv_methods::COMPACT, &request);
-        compacted.await.expect("compaction failed");
-    }
+    let defragmented = etcd.call::<DefragmentResponse>(maintenance_methods::DEFRAGMENT, &());
+    defragmented.await.expect("defragmentation failed");
     used_bytes(etcd).await
 }
 
@@ -118,7 +111,7 @@ fn only_the_documented_shapes_need_a_quarter_more_space_than_in_etcd() {
     let mut shapes = Shape::matrix(&[16, 64, 200, 1025, 2048, 4096], &[0, 64, 700, 5000]);
     shapes.extend(Shape::matrix(&[64, 4096], &[1_000_000]));
     let mut failures = Vec::new();
-    // A new etcd for each key length, because its compactions scan all keys.
+    // A new etcd for each key length, because defragmentation copies all keys.
     for shapes in shapes.chunk_by(|first, second| first.key == second.key) {
         let launches = [Launch::under_test(), Launch::program(oracle.etcd())];
         let servers = launches.map(|launch| launch.argument("--unsafe-no-fsync").start());
