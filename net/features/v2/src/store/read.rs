@@ -2,7 +2,7 @@
 
 use super::lookup::{Consistency, look_up};
 use super::scan::Scan;
-use crate::backend::{RpcError, Session};
+use crate::backend::{Backend, RpcError, Session};
 use crate::error::{Code, Error};
 use crate::json::{Event, Node};
 use crate::path::KeyPath;
@@ -10,9 +10,13 @@ use crate::record::Record;
 use crate::request::Get;
 use bytes::Bytes;
 use std::iter::Peekable;
+use std::time::Duration;
 
 /// A listing that grows beyond this size is discarded, and starts again once memory has been reserved for it.
 const UNRESERVED_LISTING_BYTES: usize = 256 << 10;
+
+/// How long a listing waits for that memory. A v3 request waits equally long.
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The memory that a listed node takes in addition to its key and value.
 const NODE_OVERHEAD_BYTES: usize = 200;
@@ -38,13 +42,21 @@ pub(crate) async fn get(session: &Session, request: &Get) -> Result<Listing, Err
         return Ok(listing);
     }
     drop(listing);
-    let limit = session.backend.reserve_for_listing().await;
+    let limit = reserve_in_time(&*session.backend).await?;
     let listing = get_up_to(session, request, limit).await?;
     if listing.is_truncated {
         let cause = format!("listing is larger than {} MiB", limit >> 20);
         return Err(Code::InvalidField.error_at(cause, listing.index));
     }
     Ok(listing)
+}
+
+async fn reserve_in_time(backend: &dyn Backend) -> Result<usize, Error> {
+    let timeout = async {
+        backend.sleep(RESERVE_TIMEOUT).await;
+        Err(Code::Internal.error("timed out waiting for memory that other requests were using"))
+    };
+    futures_lite::future::or(async { Ok(backend.reserve_for_listing().await) }, timeout).await
 }
 
 async fn get_up_to(session: &Session, request: &Get, limit: usize) -> Result<Listing, Error> {
