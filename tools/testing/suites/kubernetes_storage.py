@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Run the tests of Kubernetes' storage layer (k8s.io/apiserver, pkg/storage/etcd3 and cacher) against Reeve.
 
-Needs Go, unshare and ip. REEVE_BIN names the server (default: a release build). The tests are unmodified: the module in
+Needs Go 1.27, unshare and ip. REEVE_BIN names the server (default: a release build). The tests are unmodified: the module in
 kubernetes-storage/etcd-server replaces their embedded etcd. They run in a network namespace with only loopback. The command
 fails if a test fails, or if no test has started the server.
 """
@@ -16,16 +16,17 @@ from go_tests import OUTPUT, ROOT
 
 MODULE = ROOT / "tools/testing/suites/kubernetes-storage"
 APISERVER = "k8s.io/apiserver"
-PACKAGES = ("etcd3", "cacher")
+PACKAGES = ("etcd3", "cacher", "cacher/delegator")
 # These generated packages take most of the build time, and the tests barely execute them.
 UNOPTIMIZED = [f"-gcflags=k8s.io/{module}/...=-N -l -dwarf=false" for module in ("api", "client-go")]
 
 
 def run_package(package: str, pattern: str, server: str) -> bool:
     """Run the tests of one package, and return whether they passed."""
-    binary = go_tests.build(MODULE, f"{APISERVER}/pkg/storage/{package}", f"kubernetes-{package}", *UNOPTIMIZED)
+    file_name = "kubernetes-" + package.replace("/", "-")
+    binary = go_tests.build(MODULE, f"{APISERVER}/pkg/storage/{package}", file_name, *UNOPTIMIZED)
     sources = go_tests.module_directory(MODULE, APISERVER) / "pkg/storage" / package
-    log = OUTPUT / f"kubernetes-{package}.log"
+    log = OUTPUT / f"{file_name}.log"
     with tempfile.TemporaryDirectory() as scratch:
         flags = [f"-test.run={pattern}", "-test.timeout=30m"]
         results = go_tests.run(binary, flags, sources, {"TMPDIR": scratch, "REEVE_BIN": server}, log)
@@ -41,7 +42,7 @@ def run_package(package: str, pattern: str, server: str) -> bool:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("package", nargs="?", choices=PACKAGES, help="the package to test (default: both)")
+    parser.add_argument("package", nargs="?", choices=PACKAGES, help="the package to test (default: all)")
     parser.add_argument("pattern", nargs="?", default=".", help="selects tests, as in `go test -run`")
     options = parser.parse_args()
     server = str(go_tests.reeve_program("reeve"))
