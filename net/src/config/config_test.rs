@@ -258,7 +258,7 @@ fn help_and_version_exit_without_a_server() {
         panic!()
     };
     let lines: Vec<&str> = stdout.lines().collect();
-    assert_eq!(lines[0], "etcd Version: 3.7.3");
+    assert_eq!(lines[0], "etcd Version: 3.7.5");
     assert!(lines[4].starts_with("Reeve Version: "));
     let Ok(Outcome::Print { stdout, stderr }) = load_with(&["-h"], &[]) else {
         panic!()

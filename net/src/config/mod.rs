@@ -39,7 +39,7 @@ pub use tracing::Tracing;
 pub use url::{Scheme, Url};
 
 /// The etcd version that this server reports, from which clients infer its capabilities.
-pub const ETCD_VERSION: &str = "3.7.3";
+pub const ETCD_VERSION: &str = "3.7.5";
 
 /// The cluster version and storage version that this server reports.
 pub const CLUSTER_VERSION: &str = reeve_node::CLUSTER_VERSION;

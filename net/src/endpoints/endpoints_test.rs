@@ -27,7 +27,7 @@ fn endpoints_respond_as_in_etcd() {
     assert_eq!(health.status, 200);
     assert_eq!(health.body, br#"{"health":"true","reason":""}"#);
     let version = respond(&healthy, "GET /version");
-    let text = r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
+    let text = r#"{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
     assert_eq!(version.body, text.as_bytes());
     assert_eq!(version.content_type, Some("application/json"));
     let (unhealthy, source) = endpoints(FixedSource {

@@ -28,7 +28,7 @@ impl Source for FixedSource {
 
     fn versions(&self) -> Versions {
         Versions {
-            server: "3.7.3".to_owned(),
+            server: "3.7.5".to_owned(),
             cluster: "3.7.0".to_owned(),
             storage: "3.7.0".to_owned(),
         }

@@ -7,7 +7,7 @@ use crate::error::{LabError, LabResult};
 use crate::print_line;
 
 /// The etcd version that Reeve is compared with.
-pub(crate) const ETCD_VERSION: &str = "v3.7.3";
+pub(crate) const ETCD_VERSION: &str = "v3.7.5";
 
 /// Runs a command to completion and returns its stdout. On failure, the error includes the end of its stderr.
 pub(crate) fn run(command: &mut Command) -> LabResult<String> {

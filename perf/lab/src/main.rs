@@ -92,7 +92,7 @@ struct RunArguments {
     /// Measure only this server
     #[arg(long, value_enum)]
     only: Option<Kind>,
-    /// An etcd binary [default: version 3.7.3, built]
+    /// An etcd binary [default: version 3.7.5, built]
     #[arg(long, env = "REEVE_LAB_ETCD")]
     etcd: Option<PathBuf>,
     /// A reeve binary [default: built from this tree]

@@ -251,7 +251,7 @@ mod tests {
             let mut table = Table {
                 date: format!("2026-01-0{day} 03:04"),
                 commit: format!("commit{day}"),
-                etcd: "v3.7.3".to_owned(),
+                etcd: "v3.7.5".to_owned(),
                 quick,
                 environment: Environment::default(),
                 rows: Vec::new(),

@@ -41,7 +41,7 @@ use crate::output::{print, print_stderr};
 use std::path::Path;
 
 /// The etcdctl version that this client is compatible with.
-const ETCDCTL_VERSION: &str = "3.7.3";
+const ETCDCTL_VERSION: &str = "3.7.5";
 
 pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     let globals = with_endpoints(options.globals, &options.command)?;

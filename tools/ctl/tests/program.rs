@@ -43,7 +43,7 @@ fn invalid_arguments_exit_with_etcdctls_codes() {
     assert!(
         version
             .stdout
-            .starts_with(b"etcdctl version: 3.7.3\nAPI version: 3.7\n")
+            .starts_with(b"etcdctl version: 3.7.5\nAPI version: 3.7\n")
     );
 }
 

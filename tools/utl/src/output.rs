@@ -8,7 +8,7 @@ use reeve_cli::{human_bytes, table};
 use reeve_node::CLUSTER_VERSION;
 
 /// The etcdutl version that this tool is compatible with.
-const ETCDUTL_VERSION: &str = "3.7.3";
+const ETCDUTL_VERSION: &str = "3.7.5";
 
 pub(crate) fn version() -> String {
     let api = CLUSTER_VERSION

@@ -366,7 +366,7 @@ mod tests {
                 member_id: id,
                 ..pb::ResponseHeader::default()
             }),
-            version: "3.7.3".to_owned(),
+            version: "3.7.5".to_owned(),
             leader: 1,
             raft_index: 10_000,
             raft_applied_index: 10_000,

@@ -45,7 +45,7 @@ impl PeerSource for Source {
 
     fn versions(&self) -> Versions {
         Versions {
-            server: "3.7.3".to_owned(),
+            server: "3.7.5".to_owned(),
             cluster: "3.7.0".to_owned(),
             storage: "3.7.0".to_owned(),
         }
@@ -117,7 +117,7 @@ fn the_endpoints_respond_as_in_etcd() {
         assert_eq!(listed.header("x-etcd-cluster-id"), Some("cdf818194e3a8c32"));
         assert_eq!(read_listing(&listed.body).unwrap(), members());
         let version = request("GET", "/version").body;
-        let expected = r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
+        let expected = r#"{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
         assert_eq!(String::from_utf8_lossy(&version), expected);
         assert_eq!(request("GET", "/downgrade/enabled").body, b"false");
         let unknown = request("POST", "/members/promote/2");

@@ -127,7 +127,7 @@ func status(ctx context.Context, client *clientv3.Client) {
 	members := must(client.MemberList(ctx)).Members
 	same(len(members), 1, "the number of members")
 	status := must(client.Status(ctx, client.Endpoints()[0]))
-	same([]any{status.Version, status.Leader}, []any{"3.7.3", members[0].ID}, "version and leader")
+	same([]any{status.Version, status.Leader}, []any{"3.7.5", members[0].ID}, "version and leader")
 	must(client.HashKV(ctx, client.Endpoints()[0], 0))
 	must(client.Defragment(ctx, client.Endpoints()[0]))
 	same(len(must(client.AlarmList(ctx)).Alarms), 0, "alarms")

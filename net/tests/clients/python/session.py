@@ -129,7 +129,7 @@ def compaction(client):
 
 def status(client):
     status = client.status()
-    assert status.version == "3.7.3", status.version
+    assert status.version == "3.7.5", status.version
     members = list(client.members)
     assert len(members) == 1
     assert members[0].id == status.leader.id

@@ -281,7 +281,7 @@ fn version_and_help_exit_with_0() {
     assert!(version.status.success());
     assert_eq!(
         first_line(&version.stdout).as_deref(),
-        Some("etcd Version: 3.7.3")
+        Some("etcd Version: 3.7.5")
     );
     let help = run(programs::under_test(), "--help");
     assert!(help.status.success());

@@ -200,7 +200,7 @@ const VARIABLES: &[Variables] = &[
     ("variable", &[("ETCD_NAME", "m1"), ("ETCD_MAX_LEARNERS", "2")], ""),
     ("empty variable", &[("ETCD_NAME", ""), ("ETCD_LISTEN_CLIENT_URLS", "")], ""),
     ("unknown variable", &[("ETCD_NONSENSE", "1")], "unrecognized environment variable"),
-    ("version as a variable", &[("ETCD_VERSION", "v3.7.3")], "ETCD_VERSION"),
+    ("version as a variable", &[("ETCD_VERSION", "v3.7.5")], "ETCD_VERSION"),
     ("invalid numeric env var", &[("ETCD_SNAPSHOT_COUNT", "many")], ""),
     ("invalid boolean env var", &[("ETCD_PRE_VOTE", "yes")], ""),
     ("name in quotes", &[("ETCD_NAME", "\"m1\"")], "quotes"),

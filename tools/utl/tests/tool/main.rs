@@ -308,6 +308,6 @@ fn corrupt_snapshots_are_rejected_and_leave_nothing() {
     assert!(
         version
             .stdout
-            .starts_with("etcdutl version: 3.7.3\nAPI version: 3.7\n")
+            .starts_with("etcdutl version: 3.7.5\nAPI version: 3.7\n")
     );
 }

@@ -239,7 +239,7 @@ async fn compaction(client: &mut Client) -> Outcome {
 
 async fn status(client: &mut Client) -> Outcome {
     let status = client.status().await?;
-    assert_eq!(status.version(), "3.7.3");
+    assert_eq!(status.version(), "3.7.5");
     assert_ne!(status.leader(), 0);
     let members = client.member_list().await?;
     assert_eq!(members.members().len(), 1);
