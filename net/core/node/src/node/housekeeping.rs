@@ -39,6 +39,8 @@ pub(crate) struct Housekeeping {
     pub(crate) migration: Option<LayoutMigrationTask>,
     /// When to check next whether that migration is due, in milliseconds.
     pub(crate) next_migration_check_ms: u64,
+    /// The applied index at the last check.
+    pub(crate) migration_checked_index: Option<u64>,
     /// Background work is waiting for pages to be loaded. Other work continues.
     waits_for_pages: bool,
 }
@@ -66,6 +68,7 @@ impl Housekeeping {
             saves_space: false,
             migration: None,
             next_migration_check_ms: 0,
+            migration_checked_index: None,
             waits_for_pages: false,
         })
     }

@@ -19,7 +19,11 @@ impl<D: Disk> Node<D> {
         let key_threshold = self.options.large_store_keys;
         let housekeeping = &self.housekeeping;
         let is_running = housekeeping.migration.is_some();
-        let is_check_due = is_running || now_ms >= housekeeping.next_migration_check_ms;
+        // The check reads a page, and an idle member would wake up to expire that page's verification.
+        let applied_index = Some(self.pipeline.applier().state().applied_index);
+        let has_changed = housekeeping.migration_checked_index != applied_index;
+        let is_check_due =
+            is_running || (has_changed && now_ms >= housekeeping.next_migration_check_ms);
         // Do not migrate when space is short: on a full disk the remaining space is needed for deletes and compaction, and near the
         // quota it is needed for user data.
         let lacks_space =
@@ -46,6 +50,7 @@ impl<D: Disk> Node<D> {
         match outcome {
             Ok(Step::Done(())) => {
                 housekeeping.migration = None;
+                housekeeping.migration_checked_index = applied_index;
                 housekeeping.next_migration_check_ms = now_ms + CHECK_INTERVAL_MS;
             }
             Ok(_) => turn.work_left = true,
