@@ -124,7 +124,7 @@ impl Links {
         let weak = Rc::downgrade(&links);
         reactor::spawn(async move {
             loop {
-                reactor::sleep(PING_INTERVAL).await;
+                reactor::sleep_with_slack(PING_INTERVAL).await;
                 match weak.upgrade() {
                     Some(links) => links.check(),
                     None => return,

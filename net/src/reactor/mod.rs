@@ -16,6 +16,7 @@ mod stop;
 pub use cores::{available_cores, raise_descriptor_limit};
 #[cfg(feature = "simulation")]
 pub(crate) use executor::SimulatedExecutor;
+pub(crate) use executor::sleep_with_slack;
 pub(crate) use executor::{
     Background, Watched, is_overdue, spawn_blocking, with_time_slice, yield_to_requests,
 };

@@ -43,7 +43,7 @@ async fn receive(
 async fn clean_up_periodically(handle: Rc<SequencerHandle>) {
     let mut trim_requests = 0;
     loop {
-        reactor::sleep(EXPIRY_INTERVAL).await;
+        reactor::sleep_with_slack(EXPIRY_INTERVAL).await;
         handle.housekeep(Instant::now());
         crate::allocator::trim_heap_if_requested(&mut trim_requests);
     }

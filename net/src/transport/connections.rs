@@ -85,7 +85,7 @@ impl Connections {
                 }
                 reactor::sleep(TICK).await;
             };
-            futures_lite::future::or(reactor::sleep(until_sweep), next_tick).await;
+            futures_lite::future::or(reactor::sleep_with_slack(until_sweep), next_tick).await;
             let sweep = Instant::now() >= next_sweep;
             if sweep {
                 next_sweep = Instant::now() + SWEEP_INTERVAL;

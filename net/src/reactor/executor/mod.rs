@@ -40,6 +40,7 @@ pub(crate) use self::simulated::SimulatedExecutor;
 pub(crate) use self::task::Background;
 pub use self::task::{Detached, Task, spawn};
 pub use self::timers::sleep;
+pub(crate) use self::timers::sleep_with_slack;
 
 /// How long tasks run between two polls for events.
 const TIME_SLICE: Duration = Duration::from_micros(500);
@@ -195,7 +196,7 @@ impl Local {
     fn poll_events(&self) {
         let may_sleep = self.queues.is_idle() && self.remote.prepare_sleep();
         let mut max_wait = if may_sleep {
-            self.timers.until_next()
+            self.timers.max_sleep()
         } else {
             Some(Duration::ZERO)
         };
