@@ -335,3 +335,19 @@ fn another_members_light_client_shortens_the_log_and_its_flood_does_not() {
         assert_eq!(scheduler.contention.goal(now + TIMEOUT), Goal::Throughput);
     }
 }
+
+#[test]
+fn a_slow_round_at_the_start_of_a_probe_does_not_raise_the_target() {
+    let (mut window, mut now) = (Window::new(), Instant::now());
+    let mut run_round = |window: &mut Window, in_flight, milliseconds| {
+        window.record_admission(in_flight, SMALL.into(), now);
+        now += Duration::from_millis(milliseconds);
+        window.end_round(window::Goal::Latency, now);
+    };
+    for milliseconds in [10, 1, 1] {
+        run_round(&mut window, 0, milliseconds);
+    }
+    let before = window.limit();
+    run_round(&mut window, before, 20);
+    assert_eq!(window.limit(), before / 2);
+}

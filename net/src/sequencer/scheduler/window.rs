@@ -5,8 +5,9 @@
 //! duration of a round with almost nothing else in flight. The window grows while rounds are shorter than the target, which is a
 //! multiple of the base latency, and shrinks while they are longer.
 //!
-//! Under constant load no round shows the base latency, so a periodic *probe* holds the window at its minimum for one round. Probes
-//! follow the wall clock, so that members do not measure each other's queues. Clock skew can only make the window too large.
+//! Under constant load no round shows the base latency, so a periodic *probe* holds the window at its minimum for a few rounds.
+//! Probes follow the wall clock, so that members do not measure each other's queues. Clock skew can only make the window too
+//! large.
 
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,10 @@ const MAX_WINDOW: u64 = 64 << 20;
 /// The base latency is the median of this many recent samples. The mean would follow a stall, and the minimum would be an
 /// unreachable target on a disk with jitter.
 const BASE_SAMPLES: usize = 5;
+
+/// A probe's sample is the shortest of this many rounds. The first ones are slow, because the clients of the drained window all send
+/// their next writes at once.
+const PROBE_ROUNDS: u32 = 3;
 
 /// While the log is kept short, probes are this many base latencies apart, within the limits below.
 const BASE_LATENCIES_PER_PROBE: u64 = 64;
@@ -63,6 +68,17 @@ struct Round {
     foreign_cost: u64,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Probe {
+    rounds: u32,
+    shortest: Duration,
+}
+
+const NEW_PROBE: Probe = Probe {
+    rounds: 0,
+    shortest: Duration::MAX,
+};
+
 #[derive(Debug)]
 pub(super) struct Window {
     size: u64,
@@ -70,7 +86,7 @@ pub(super) struct Window {
     /// Recent samples of the base latency, newest first.
     samples: [Option<Duration>; BASE_SAMPLES],
     base_latency: Duration,
-    is_probing: bool,
+    probe: Option<Probe>,
     last_unix_ms: u64,
 }
 
@@ -82,14 +98,14 @@ impl Window {
             samples: [None; BASE_SAMPLES],
             base_latency: Duration::ZERO,
             // The target is unknown until the base latency has been measured.
-            is_probing: true,
+            probe: Some(NEW_PROBE),
             last_unix_ms: 0,
         }
     }
 
     /// Writes are admitted while the cost in flight is below this.
     pub(super) fn limit(&self) -> u64 {
-        if self.is_probing {
+        if self.probe.is_some() {
             MIN_WINDOW
         } else {
             self.size
@@ -114,8 +130,9 @@ impl Window {
                 .next_power_of_two(),
         };
         let previous = std::mem::replace(&mut self.last_unix_ms, unix_ms);
-        if previous / interval != unix_ms / interval {
-            self.is_probing |= self.round.as_ref().is_some_and(|round| round.is_loaded);
+        let is_loaded = self.round.as_ref().is_some_and(|round| round.is_loaded);
+        if previous / interval != unix_ms / interval && is_loaded {
+            self.probe.get_or_insert(NEW_PROBE);
         }
     }
 
@@ -154,13 +171,18 @@ impl Window {
             return;
         };
         let took = now.saturating_duration_since(round.started_at);
-        let was_probing = self.is_probing;
+        if let Some(probe) = &mut self.probe {
+            if !round.is_loaded {
+                probe.rounds += 1;
+                probe.shortest = probe.shortest.min(took);
+            }
+            if let Some(probe) = self.probe.take_if(|probe| probe.rounds == PROBE_ROUNDS) {
+                self.add_sample(probe.shortest);
+            }
+            return;
+        }
         if !round.is_loaded {
             self.add_sample(took);
-            self.is_probing = false;
-        }
-        if was_probing {
-            return;
         }
         let target = goal.target(self.base_latency);
         let factor = (target.as_secs_f64() / took.as_secs_f64()).clamp(0.5, 2.0);
@@ -180,6 +202,6 @@ impl Window {
     /// Ends the round without a measurement, because its write may be lost.
     pub(super) fn abandon_round(&mut self) {
         self.round = None;
-        self.is_probing = false;
+        self.probe = None;
     }
 }
