@@ -382,7 +382,7 @@ fn shutdown_finishes_unary_calls_and_aborts_streams() {
     server.reactors.take().unwrap().join().unwrap();
     assert!(
         started_at.elapsed() < Duration::from_millis(1500),
-        "took too long: {:?}",
+        "timed out: took {:?}",
         started_at.elapsed()
     );
     assert!(TcpStream::connect(server.at).is_err());

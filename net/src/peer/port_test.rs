@@ -125,6 +125,6 @@ fn garbage_closes_only_the_connection_that_sent_it() {
         other.links.set_peers(vec![here.address.clone()]);
         let started_at = Instant::now();
         until(|| other.activity.active_since(1).is_some()).await;
-        assert!(started_at.elapsed() < Duration::from_secs(30));
+        assert!(started_at.elapsed() < Duration::from_secs(30), "timed out");
     });
 }

@@ -74,7 +74,10 @@ fn a_read_of_cached_pages_yields_to_other_tasks() {
         while !is_finished.get() {
             let nothing_is_missing = PageAccessError::NeedPages(Vec::new());
             reader_with_pager.resolve(nothing_is_missing).await.unwrap();
-            assert!(begin.elapsed() < TIMEOUT, "no other task has run");
+            assert!(
+                begin.elapsed() < TIMEOUT,
+                "timed out: no other task has run"
+            );
         }
     });
 }
