@@ -1,4 +1,5 @@
-//! Keeps a stalled machine from looking like a wrong result. `tools/testing/ci/src/timeout.rs` defines the failures that CI reruns.
+//! Keeps a stalled machine from looking like a wrong result. CI reruns a test whose panic message starts with `timed out`; see
+//! `tools/testing/ci/src/timeout.rs`.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Child;
@@ -34,6 +35,27 @@ pub fn assert_no_timeout(code: Option<i32>, stderr: impl AsRef<[u8]>) {
     if has_failed && errors.any(is_timeout_error) {
         panic!("timed out: {stderr}");
     }
+}
+
+/// Asserts that a client's exit code is `Some(0)`. The other arguments format its output. If the first line of that text reports a
+/// timeout error, the panic is marked as a timeout.
+#[macro_export]
+macro_rules! assert_success {
+    ($code:expr, $($output:tt)+) => {
+        if $code != Some(0) {
+            $crate::timeouts::client_failed($code, &format!($($output)+));
+        }
+    };
+}
+
+/// The panic of [`assert_success`].
+#[track_caller]
+pub fn client_failed(code: Option<i32>, output: &str) -> ! {
+    let line = output.lines().next().unwrap_or_default();
+    if is_timeout_error(line) || line.contains("DeadlineExceeded") {
+        panic!("timed out: {output}");
+    }
+    panic!("exit code {code:?}: {output}");
 }
 
 /// Whether an error message reports a timeout.

@@ -12,7 +12,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::server::{EXIT_CORRUPT, Launch, Membership, Server};
 use reeve_testing::small_disk::SmallDisk;
-use reeve_testing::{run, scheduler};
+use reeve_testing::{assert_success, run, scheduler};
 
 pub fn put(server: &Server, key: &str) {
     let written = run(async {
@@ -43,7 +43,7 @@ pub fn reeveutl(program: &Path, directory: &Path, arguments: &str) -> String {
     command.args(arguments.split(' ')).current_dir(directory);
     let output = command.output().expect("failed to run reeveutl");
     let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{arguments}: {stderr}");
+    assert_success!(output.status.code(), "{arguments}: {stderr}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 

@@ -60,7 +60,7 @@ impl Members for ThreeMembers {
         for server in &self.cluster.members {
             assert!(
                 server.wait_until_ready(),
-                "{}",
+                "timed out: {}",
                 server.stderr.lines_so_far().concat()
             );
         }

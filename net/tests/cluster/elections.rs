@@ -19,7 +19,10 @@ fn term(cluster: &Cluster, member: usize) -> u64 {
         if let [Some(status)] = &run(statuses(&[endpoint]))[..] {
             return status.raft_term;
         }
-        assert!(Instant::now() < deadline, "the member does not respond");
+        assert!(
+            Instant::now() < deadline,
+            "timed out: the member does not respond"
+        );
     }
 }
 
@@ -51,7 +54,10 @@ fn elections_follow_the_election_flags() {
     let before = term(&cluster, 0);
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while term(&cluster, 0) == before {
-        assert!(Instant::now() < deadline, "the term did not increase");
+        assert!(
+            Instant::now() < deadline,
+            "timed out: the term did not increase"
+        );
         sleep(HEARTBEAT_INTERVAL);
     }
     cluster.restart(1);

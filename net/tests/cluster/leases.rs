@@ -220,7 +220,10 @@ fn responses_may_stay_unread(uses_proxy: bool) {
         let started_at = Instant::now();
         while renewals_answered(&server.endpoint()) < RENEWALS {
             assert!(!sender.is_closed(), "the stream has ended");
-            assert!(started_at.elapsed() < TIMEOUT, "the stream has stalled");
+            assert!(
+                started_at.elapsed() < TIMEOUT,
+                "timed out: the stream has stalled"
+            );
             sleep(Duration::from_millis(100)).await;
         }
         for id in 1..=RENEWALS {
@@ -320,7 +323,10 @@ fn lease_expiry_benchmark() {
         let waiting = async {
             sleep_until(deadline.into()).await;
             while leased_keys(&mut client).await > 0 {
-                assert!(deadline.elapsed() < TIMEOUT, "leased keys did not expire");
+                assert!(
+                    deadline.elapsed() < TIMEOUT,
+                    "timed out: leased keys did not expire"
+                );
                 sleep(Duration::from_millis(100)).await;
             }
             is_done.set(true);

@@ -288,7 +288,7 @@ impl Cluster {
             }
             assert!(
                 Instant::now() < deadline,
-                "no leader in {LEADER_TIMEOUT:?}: {statuses:?}\n{}",
+                "timed out: no leader in {LEADER_TIMEOUT:?}: {statuses:?}\n{}",
                 self.printed()
             );
             std::thread::sleep(POLL_INTERVAL);
@@ -305,7 +305,7 @@ impl Cluster {
             }
             assert!(
                 Instant::now() < deadline,
-                "leadership was not transferred:\n{}",
+                "timed out: leadership was not transferred:\n{}",
                 self.printed()
             );
             run(move_leader(&self.endpoints(), leader, member));

@@ -26,7 +26,10 @@ impl Proxy {
         );
         let log = Log::read(proxy.0.stderr.take().expect("missing pipe"));
         let is_ready = |line: &String| line.contains("started gRPC proxy");
-        assert!(log.wait(TIMEOUT, |lines| lines.iter().any(is_ready)));
+        assert!(
+            log.wait(TIMEOUT, |lines| lines.iter().any(is_ready)),
+            "timed out"
+        );
         (proxy, endpoint)
     }
 }

@@ -59,7 +59,7 @@ fn join(
     let server = change(launch).spawn();
     assert!(
         server.wait_until_ready(),
-        "{} did not become ready:\n{}",
+        "timed out: {} did not become ready:\n{}",
         name_and_port.0,
         server.stderr.lines_so_far().concat()
     );
@@ -137,7 +137,10 @@ fn a_member_far_behind_while_all_others_were_replaced() {
     });
     let installed = |line: &String| line.contains("installed a snapshot of entry");
     let log = &rejoined.cluster.members[2].stderr;
-    assert!(log.wait(WAIT_TIMEOUT, |lines| lines.iter().any(installed)));
+    assert!(
+        log.wait(WAIT_TIMEOUT, |lines| lines.iter().any(installed)),
+        "timed out"
+    );
     rejoined.assert_votes();
 }
 

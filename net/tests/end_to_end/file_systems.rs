@@ -263,7 +263,7 @@ fn a_killed_server_holds_its_lock_until_its_last_write_completes() {
         );
     }
     while lock.try_lock().is_err() {
-        assert!(started_at.elapsed() < Duration::from_secs(60));
+        assert!(started_at.elapsed() < Duration::from_secs(60), "timed out");
         thread::sleep(Duration::from_millis(5));
     }
     drop(lock);

@@ -26,7 +26,7 @@ fn each_put_of_one_client_flushes_the_disk() {
                 .filter(|line| line.contains("put latency by stage"));
             reports.any(|line| line.contains("'write and fsync the WAL' (p50: "))
         };
-        assert!(server.stderr.wait(LOG_TIMEOUT, is_logged));
+        assert!(server.stderr.wait(LOG_TIMEOUT, is_logged), "timed out");
     }
 }
 

@@ -43,7 +43,10 @@ fn endpoint(port: u16) -> String {
 fn wait_until_open(port: u16) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while TcpStream::connect(endpoint(port)).is_err() {
-        assert!(Instant::now() < deadline, "nothing listens on port {port}");
+        assert!(
+            Instant::now() < deadline,
+            "timed out: nothing listens on port {port}"
+        );
         std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -243,7 +243,7 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
             longest
         };
         let ((), longest) = tokio::join!(defragment, writes);
-        assert!(started_at.elapsed() < WAIT_TIMEOUT);
+        assert!(started_at.elapsed() < WAIT_TIMEOUT, "timed out");
         println!(
             "defragmentation: {:?}, longest put {longest:?}",
             started_at.elapsed()
@@ -284,7 +284,10 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
         let mut client = Client::connect(&server.endpoint()).await;
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while status(&mut client).await.db_size > full / 2 {
-            assert!(Instant::now() < deadline, "the file still has {full} bytes");
+            assert!(
+                Instant::now() < deadline,
+                "timed out: the file still has {full} bytes"
+            );
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     });

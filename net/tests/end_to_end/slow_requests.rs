@@ -41,7 +41,7 @@ fn slow_request_lines(launch: Launch) -> Vec<Value> {
         let ranges = lines.iter().filter(|line| line.contains("KV/Range"));
         ranges.filter(|line| line.contains("request stats")).count() == 1
     };
-    assert!(server.stderr.wait(LOG_TIMEOUT, all_logged));
+    assert!(server.stderr.wait(LOG_TIMEOUT, all_logged), "timed out");
     let lines = server.stderr.lines_so_far();
     assert!(!lines.iter().any(|line| line.contains("secret")));
     lines

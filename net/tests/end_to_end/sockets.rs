@@ -62,7 +62,10 @@ fn http2debug_logs_the_authority_header() {
         server.endpoint()
     );
     let is_logged = |lines: &[String]| lines.iter().any(|logged| logged.ends_with(&line));
-    assert!(server.stderr.wait(Duration::from_secs(60), is_logged));
+    assert!(
+        server.stderr.wait(Duration::from_secs(60), is_logged),
+        "timed out"
+    );
     let lines = server.stderr.lines_so_far().concat();
     assert!(
         !lines.contains("secret") || !under_test_is_reeve(),

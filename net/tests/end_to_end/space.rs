@@ -10,7 +10,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::programs::{Oracle, built_program, only_for_reeve};
 use reeve_testing::random::Random;
 use reeve_testing::server::Launch;
-use reeve_testing::{notice, run, scheduler};
+use reeve_testing::{assert_success, notice, run, scheduler};
 
 /// The approximate size of one shape's data in etcd.
 const SHAPE_BYTES: usize = 600_000;
@@ -157,7 +157,7 @@ fn a_restored_or_rewritten_store_is_about_as_large_as_the_original() {
     let reeveutl = |arguments: &[&str]| {
         let output = Command::new(&reeveutl).args(arguments).output();
         let output = output.expect("failed to run reeveutl");
-        assert!(output.status.success(), "{output:?}");
+        assert_success!(output.status.code(), "{output:?}");
     };
     let measure =
         |endpoint: String| run(async { used_bytes(&mut Client::connect(&endpoint).await).await });

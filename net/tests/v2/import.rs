@@ -2,6 +2,7 @@
 
 use crate::client::{Client, eventually, index, json};
 use crate::servers;
+use reeve_testing::assert_success;
 use reeve_testing::ports;
 use reeve_testing::programs::built_program;
 use reeve_testing::server::{Launch, Server};
@@ -103,7 +104,7 @@ fn import(etcd: Launch, filler: usize) {
             .arg(copy.folder())
             .output()
             .unwrap();
-        assert!(output.status.success(), "{output:?}");
+        assert_success!(output.status.code(), "{output:?}");
         check(&copy.start(), &expected, last_index);
     }
     let in_place = etcd
@@ -140,7 +141,7 @@ fn a_live_migration_warns_that_it_omits_v2_keys() {
         .arg(copy.folder())
         .output()
         .unwrap();
-    assert!(output.status.success(), "{output:?}");
+    assert_success!(output.status.code(), "{output:?}");
     assert!(
         String::from_utf8_lossy(&output.stderr).contains("v2 API are not copied"),
         "{output:?}"

@@ -45,7 +45,7 @@ pub fn name_members(launches: Vec<Launch>, with_initial_cluster: bool) -> Vec<La
 pub fn start_all(launches: Vec<Launch>) -> Vec<Server> {
     let servers: Vec<Server> = launches.into_iter().map(Launch::spawn).collect();
     for server in &servers {
-        assert!(server.wait_until_ready());
+        assert!(server.wait_until_ready(), "timed out");
     }
     servers
 }

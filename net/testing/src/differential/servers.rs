@@ -56,7 +56,7 @@ impl Servers {
                 if versions.matches("\"3.7.0\"").count() == 2 {
                     break;
                 }
-                assert!(Instant::now() < deadline, "{versions}");
+                assert!(Instant::now() < deadline, "timed out: {versions}");
                 std::thread::sleep(Duration::from_millis(50));
             }
         }

@@ -31,7 +31,10 @@ async fn promote(client: &mut Client, id: u64) {
             result.expect("member promote failed");
             return;
         }
-        assert!(Instant::now() < deadline, "the learner did not catch up");
+        assert!(
+            Instant::now() < deadline,
+            "timed out: the learner did not catch up"
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

@@ -97,7 +97,10 @@ fn a_member_is_not_ready_while_it_cannot_enable_authentication() {
     });
     let has_published = |line: &String| line.contains("published local member");
     let log = &members[0].stderr;
-    assert!(log.wait(TIMEOUT, |lines| lines.iter().any(has_published)));
+    assert!(
+        log.wait(TIMEOUT, |lines| lines.iter().any(has_published)),
+        "timed out"
+    );
     let probe = |path| Http::connect(&metrics[0]).request("GET", path, &[], "");
     assert_eq!(probe("/livez").status, 200);
     for path in ["/readyz", "/health"] {
@@ -136,7 +139,10 @@ fn the_password_replaces_that_of_an_existing_root_only_while_authentication_is_d
             assert_only_root_is_served(&server);
         }
         let warns = |line: &String| line.contains("is not root's password");
-        assert!(server.stderr.wait(TIMEOUT, |lines| lines.iter().any(warns)));
+        assert!(
+            server.stderr.wait(TIMEOUT, |lines| lines.iter().any(warns)),
+            "timed out"
+        );
     }
 }
 

@@ -108,7 +108,7 @@ fn a_new_token_replaces_a_cluster_member_by_member() {
     }
     assert!(
         cluster.members[0].wait_until_ready(),
-        "{}",
+        "timed out: {}",
         cluster.printed()
     );
     // The new cluster starts empty, so its first write has revision 2 as well.
@@ -280,7 +280,10 @@ fn a_removed_member_that_returns() {
     };
     let deadline = Instant::now() + super::LOG_TIMEOUT;
     while !has_logged(0) && !has_logged(1) {
-        assert!(Instant::now() < deadline, "no peer logged the removal");
+        assert!(
+            Instant::now() < deadline,
+            "timed out: no peer logged the removal"
+        );
         std::thread::sleep(Duration::from_millis(10));
     }
     let exit = cluster.members[2].wait_for_exit();

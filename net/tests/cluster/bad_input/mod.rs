@@ -63,7 +63,7 @@ fn responses(queried_endpoints: &[String]) -> Vec<StatusResponse> {
         }
         assert!(
             Instant::now() < deadline,
-            "no status from some of {queried_endpoints:?}: {responses:?}"
+            "timed out: no status from some of {queried_endpoints:?}: {responses:?}"
         );
     }
 }

@@ -34,7 +34,7 @@ fn assert_clients_unaffected_by(test: &str, noise: impl FnOnce(&mut Cluster, &mu
     let mut cluster = Plan::new(3).without_proxies().stable_leader().start();
     cluster.leader();
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
-    assert!(workload.await_writes(20, super::LOG_TIMEOUT));
+    assert!(workload.await_writes(20, super::LOG_TIMEOUT), "timed out");
     let before = LeaderView::of(&cluster, &[0, 1, 2]);
     let memory = |cluster: &Cluster| -> Vec<u64> {
         let pids = cluster.members.iter().map(|member| member.pid());
@@ -42,7 +42,7 @@ fn assert_clients_unaffected_by(test: &str, noise: impl FnOnce(&mut Cluster, &mu
     };
     let memory_before = memory(&cluster);
     noise(&mut cluster, &mut random);
-    assert!(workload.await_writes(20, super::LOG_TIMEOUT));
+    assert!(workload.await_writes(20, super::LOG_TIMEOUT), "timed out");
     cluster.assert_all_running();
     assert_eq!(LeaderView::of(&cluster, &[0, 1, 2]), before);
     for (before, after) in memory_before.iter().zip(memory(&cluster)) {

@@ -66,7 +66,7 @@ fn messages_of_old_terms() {
     cluster.leader_other_than(Some(2));
     std::thread::sleep(Duration::from_secs(3));
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
-    assert!(workload.await_writes(20, super::LOG_TIMEOUT));
+    assert!(workload.await_writes(20, super::LOG_TIMEOUT), "timed out");
     let before = LeaderView::of(&cluster, &[0, 1]);
     for _ in 0..20 {
         for to in [0, 1] {
@@ -79,7 +79,7 @@ fn messages_of_old_terms() {
             }
         }
     }
-    assert!(workload.await_writes(20, super::LOG_TIMEOUT));
+    assert!(workload.await_writes(20, super::LOG_TIMEOUT), "timed out");
     assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
     cluster.restart(2);
     assert_consistent(test, &workload.finish(), &cluster);
@@ -96,14 +96,14 @@ fn replayed_peer_connections() {
     let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
-    assert!(workload.await_writes(50, super::LOG_TIMEOUT));
+    assert!(workload.await_writes(50, super::LOG_TIMEOUT), "timed out");
     // A restarted member opens new connections, which are recorded from the handshake on.
     cluster.network().recorder().start();
     let leader = cluster.leader();
     cluster.kill(leader);
     cluster.leader_other_than(Some(leader));
     cluster.restart(leader);
-    assert!(workload.await_writes(50, super::LOG_TIMEOUT));
+    assert!(workload.await_writes(50, super::LOG_TIMEOUT), "timed out");
     let recorded = cluster.network().recorder().recorded();
     assert!(!recorded.is_empty(), "nothing was recorded");
     for (to, bytes) in &recorded {
@@ -112,7 +112,7 @@ fn replayed_peer_connections() {
         link.send(bytes);
         std::thread::sleep(Duration::from_millis(100));
     }
-    assert!(workload.await_writes(50, super::LOG_TIMEOUT));
+    assert!(workload.await_writes(50, super::LOG_TIMEOUT), "timed out");
     cluster.assert_all_running();
     assert_consistent(test, &workload.finish(), &cluster);
     notice(&format!("{test}: {} connections replayed", recorded.len()));

@@ -10,7 +10,7 @@ use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::grpc::Client;
 use reeve_testing::server::{EXIT_CORRUPT, Launch, Membership, Server};
-use reeve_testing::{ports, programs, run, scheduler};
+use reeve_testing::{assert_success, ports, programs, run, scheduler};
 use rustix::process::Signal;
 use std::fs;
 use std::io::Read as _;
@@ -237,7 +237,7 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
         size_key("secret"),
         "1".to_owned(),
     ]);
-    assert_eq!(put.code, Some(0), "{put:?}");
+    assert_success!(put.code, "{put:?}");
     let member = |ca: String| {
         let member_ports = (ports::free(), ports::free());
         without_initial_cluster(programs::under_test(), "m1", member_ports, "127.0.0.1")
@@ -369,7 +369,7 @@ fn a_member_that_lost_its_disk_cannot_bootstrap_again() {
     let rebuild_exit = static_bootstrap_launch(1, &member_ports, &data)
         .subcommand("rebuild")
         .run_until_exit();
-    assert_eq!(rebuild_exit.code, Some(0), "{}", rebuild_exit.stderr);
+    assert_success!(rebuild_exit.code, "{}", rebuild_exit.stderr);
     cluster.restart(1);
     assert_eq!(run(names(&cluster.endpoints()[0])), ["m1", "m2", "m3"]);
 }

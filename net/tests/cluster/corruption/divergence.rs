@@ -17,7 +17,7 @@ use crate::bad_input::assert_logs;
 use crate::members::{Cluster, Plan, name};
 use crate::rebuild::{await_three_voters, members, write};
 use reeve_testing::server::{EXIT_CORRUPT, Launch};
-use reeve_testing::{programs, scheduler};
+use reeve_testing::{assert_success, programs, scheduler};
 
 /// The possible exit codes of a diverged member, at startup or while serving.
 const FENCED_EXIT_CODES: [Option<i32>; 3] = [EXIT_CORRUPT, Some(1), Some(126)];
@@ -147,7 +147,7 @@ fn a_diverged_member_is_reported_fenced_and_rebuilt() {
     assert!(exit.stderr.contains("reeve rebuild"), "{}", exit.stderr);
     let rebuild = cluster.members[diverged].launch().subcommand("rebuild");
     let rebuild_exit = rebuild.run_until_exit();
-    assert_eq!(rebuild_exit.code, Some(0), "{}", rebuild_exit.stderr);
+    assert_success!(rebuild_exit.code, "{}", rebuild_exit.stderr);
     cluster.restart(diverged);
     await_three_voters(&mut cluster, leader, old_id);
     // The rebuilt member also lists the alarm, until an operator disarms it.
@@ -211,7 +211,7 @@ fn the_initial_corruption_check_stops_a_diverged_member() {
         .launch()
         .subcommand("rebuild")
         .run_until_exit();
-    assert_eq!(rebuild_exit.code, Some(0), "{}", rebuild_exit.stderr);
+    assert_success!(rebuild_exit.code, "{}", rebuild_exit.stderr);
     cluster.restart(diverged);
     await_three_voters(&mut cluster, leader, diverged_id);
 }

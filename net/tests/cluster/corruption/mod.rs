@@ -79,7 +79,7 @@ fn await_listed(cluster: &mut Cluster, queried_members: &[usize], expected: &[u6
             let printed = cluster.printed();
             assert!(
                 Instant::now() < deadline,
-                "{reported:?}, not {expected:?}\n{printed}"
+                "timed out: {reported:?}, not {expected:?}\n{printed}"
             );
             std::thread::sleep(POLL_INTERVAL);
         }

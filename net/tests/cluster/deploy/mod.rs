@@ -72,7 +72,7 @@ fn assert_one_cluster(endpoints: &[String]) {
         }
         assert!(
             Instant::now() < deadline,
-            "the members are not ready: {statuses:?}"
+            "timed out: the members are not ready: {statuses:?}"
         );
         std::thread::sleep(Duration::from_millis(50));
     };

@@ -116,7 +116,7 @@ fn kill_leader(cluster: &mut Cluster) -> Duration {
             }
             assert!(
                 killed_at.elapsed() < super::RECOVERY_TIMEOUT,
-                "no new leader"
+                "timed out: no new leader"
             );
         }
     });

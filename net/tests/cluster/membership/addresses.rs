@@ -43,7 +43,7 @@ fn a_moved_member_warns_and_serves_after_its_peer_url_is_updated() {
     );
     assert!(
         cluster.members[2].wait_until_ready(),
-        "{}",
+        "timed out: {}",
         cluster.printed()
     );
 }

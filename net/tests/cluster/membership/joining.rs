@@ -53,7 +53,7 @@ async fn assert_learner_responses(endpoint: &str) {
         ..RangeRequest::default()
     };
     let response: Result<RangeResponse, _> = client.call(kv_methods::RANGE, &serializable).await;
-    assert!(response.is_ok(), "{response:?}");
+    response.expect("the serializable read must succeed");
     let refused = client
         .get(b"any")
         .await
@@ -142,7 +142,10 @@ fn a_dead_member_is_replaced() {
         let is_logged =
             |line: &String| line.contains("a member counts as connected after five seconds");
         let is_logged = |lines: &[String]| lines.iter().any(is_logged);
-        assert!(cluster.members[0].stderr.wait(CHANGE_TIMEOUT, is_logged));
+        assert!(
+            cluster.members[0].stderr.wait(CHANGE_TIMEOUT, is_logged),
+            "timed out"
+        );
     }
     remove(&endpoint, id_of(&list(&endpoint), dead_server.name()));
     let added = add(&endpoint, launch.peer_listen_port(), false);

@@ -61,7 +61,7 @@ fn assert_installed(cluster: &mut Cluster, member: usize) {
     let log = cluster.members[member].stderr.clone();
     assert!(
         log.wait(SNAPSHOT_TIMEOUT, has_install_line),
-        "{} got no snapshot:\n{}",
+        "timed out: {} got no snapshot:\n{}",
         name(member),
         cluster.printed()
     );
@@ -100,7 +100,7 @@ fn members_far_behind_get_snapshots() {
     let log = cluster.members[leader].stderr.clone();
     assert!(
         log.wait(SNAPSHOT_TIMEOUT, is_peer_inactive),
-        "{}",
+        "timed out: {}",
         cluster.printed()
     );
     run(write_large_values(&cluster.endpoints()[leader], 1));
@@ -112,7 +112,7 @@ fn members_far_behind_get_snapshots() {
     let log = cluster.members[paused].stderr.clone();
     assert!(
         log.wait(SNAPSHOT_TIMEOUT, installed),
-        "{}",
+        "timed out: {}",
         cluster.printed()
     );
     for endpoint in cluster.endpoints() {
@@ -185,7 +185,7 @@ fn the_page_file_replaced_by_a_snapshot_is_released() {
         };
         assert!(
             Instant::now() < deadline,
-            "the old page file is still mapped: {held}"
+            "timed out: the old page file is still mapped: {held}"
         );
         std::thread::sleep(RETRY_DELAY);
     }

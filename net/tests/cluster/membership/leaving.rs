@@ -127,7 +127,10 @@ fn pending_requests_fail_when_their_member_is_removed() {
         status.is_none_or(|status| status.leader != 0)
     };
     while knows_a_leader() {
-        assert!(Instant::now() < deadline, "the member still has a leader");
+        assert!(
+            Instant::now() < deadline,
+            "timed out: the member still has a leader"
+        );
         thread::sleep(RETRY_DELAY);
     }
     let (connected_sender, connected) = mpsc::channel();

@@ -91,7 +91,10 @@ fn retry_while_unhealthy<R: prost::Message + Default>(
         let is_retryable =
             text.contains(LEARNER_NOT_READY) || UNHEALTHY.iter().any(|error| text.contains(error));
         assert!(is_retryable, "{what}: {refusal}");
-        assert!(Instant::now() < deadline, "{what}: still {refusal}");
+        assert!(
+            Instant::now() < deadline,
+            "timed out: {what}: still {refusal}"
+        );
         thread::sleep(RETRY_DELAY);
     }
 }

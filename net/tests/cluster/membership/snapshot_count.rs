@@ -42,7 +42,7 @@ fn a_low_snapshot_count_forces_a_snapshot_transfer_under_load() {
         }
         assert!(
             Instant::now() < deadline,
-            "the follower always caught up from the log"
+            "timed out: the follower always caught up from the log"
         );
     }
     assert_consistent(test, &workload.finish(), &cluster);

@@ -133,12 +133,12 @@ fn assert_puts(cluster: &Cluster, member: usize) {
 fn assert_survives_a_kill(test: &str, cluster: &mut Cluster) {
     let mut random = Random::with_logged_seed(test);
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
-    assert!(workload.await_writes(20, WAIT_TIMEOUT));
+    assert!(workload.await_writes(20, WAIT_TIMEOUT), "timed out");
     let leader = cluster.leader();
     cluster.kill(leader);
-    assert!(workload.await_writes(20, WAIT_TIMEOUT));
+    assert!(workload.await_writes(20, WAIT_TIMEOUT), "timed out");
     cluster.restart(leader);
-    assert!(workload.await_writes(20, WAIT_TIMEOUT));
+    assert!(workload.await_writes(20, WAIT_TIMEOUT), "timed out");
     assert_consistent(test, &workload.finish(), cluster);
 }
 
@@ -185,7 +185,7 @@ fn members_with_certificates_from_one_ca() {
     // A learner becomes ready only after it has heard from the leader.
     assert!(
         cluster.members[3].wait_until_ready(),
-        "{}",
+        "timed out: {}",
         cluster.printed()
     );
     let deadline = std::time::Instant::now() + WAIT_TIMEOUT;
@@ -265,7 +265,7 @@ fn repeated_handshakes_do_not_disturb_the_cluster() {
     cluster.leader();
     let mut random = Random::with_logged_seed(test);
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
-    assert!(workload.await_writes(20, WAIT_TIMEOUT));
+    assert!(workload.await_writes(20, WAIT_TIMEOUT), "timed out");
     let before = LeaderView::of(&cluster, &[0, 1, 2]);
     let stop = AtomicBool::new(false);
     let trusted = pki.ca.pem.as_bytes();
@@ -338,7 +338,7 @@ fn a_certificate_from_another_ca() {
     pki.ca.issue(pki.folder.path(), "stranger", Subject::LOCAL);
     assert!(
         cluster.members[2].wait_until_ready(),
-        "{}",
+        "timed out: {}",
         cluster.printed()
     );
     assert_puts(&cluster, 2);

@@ -211,7 +211,7 @@ fn a_cluster_on_both_file_systems() {
         for member in 0..3 {
             assert!(
                 cluster.members[member].wait_until_ready(),
-                "no start after cut {done}:\n{}",
+                "timed out: no start after cut {done}:\n{}",
                 cluster.printed()
             );
         }

@@ -31,7 +31,11 @@ fn fill(server: &Server) -> Arc<Ledger> {
 /// Starts the member, checks its data, and empties the disk for the next round.
 fn check_and_clear(launch: Launch, disk: &Disk, ledger: &Ledger) {
     let mut server = launch.spawn();
-    assert!(server.wait_until_ready(), "no start:\n{}", server.printed());
+    assert!(
+        server.wait_until_ready(),
+        "timed out: no start:\n{}",
+        server.printed()
+    );
     let outcome = ledger.check(&server.endpoint());
     outcome.unwrap_or_else(|reason| panic!("{reason}\n{}", server.printed()));
     server.kill();

@@ -18,7 +18,7 @@ use reeve_api::etcdserverpb::{
 use crate::members::{Cluster, Plan};
 use reeve_testing::grpc::Client;
 use reeve_testing::server::EXIT_CORRUPT;
-use reeve_testing::{programs, run, scheduler};
+use reeve_testing::{assert_success, programs, run, scheduler};
 
 const KEYS: u32 = 150;
 
@@ -96,7 +96,7 @@ fn rebuild(cluster: &Cluster, member: usize) {
         .launch()
         .subcommand("rebuild")
         .run_until_exit();
-    assert_eq!(rebuild_exit.code, Some(0), "{}", rebuild_exit.stderr);
+    assert_success!(rebuild_exit.code, "{}", rebuild_exit.stderr);
 }
 
 /// Waits until the cluster has three voters, none of them with the id `old_id`.

@@ -9,7 +9,7 @@ use super::{
 use crate::members::{Cluster, Plan};
 use crate::membership::{add, new_member};
 use crate::network::Rule;
-use reeve_testing::{programs, run, scheduler};
+use reeve_testing::{assert_success, programs, run, scheduler};
 
 /// A rebuilt member that is corrupted again before it catches up may already have acknowledged entries, so it cannot keep its ID.
 #[test]
@@ -37,7 +37,7 @@ fn a_member_corrupted_again_while_catching_up_gets_a_new_id() {
     let log = cluster.members[corrupted].stderr.clone();
     assert!(
         log.wait(PROMOTION_TIMEOUT, |lines| lines.iter().any(is_recovered)),
-        "{}",
+        "timed out: {}",
         cluster.printed()
     );
     assert_eq!(unstarted_member_id(&cluster, leader), first);
@@ -92,7 +92,7 @@ fn is_interrupted(
         .wait(PROMOTION_TIMEOUT, |lines| lines.iter().any(is_retry_line));
     if !has_logged {
         let rebuild_exit = command.wait_for_exit();
-        assert_eq!(rebuild_exit.code, Some(0), "{}", rebuild_exit.stderr);
+        assert_success!(rebuild_exit.code, "{}", rebuild_exit.stderr);
         return false;
     }
     command.kill();

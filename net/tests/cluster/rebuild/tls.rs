@@ -6,7 +6,7 @@ use super::PROMOTION_TIMEOUT;
 use crate::members::Plan;
 use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::etcdctl::Etcdctl;
-use reeve_testing::{programs, scheduler};
+use reeve_testing::{assert_success, programs, scheduler};
 
 #[test]
 fn a_member_is_rebuilt_with_tls_and_authentication() {
@@ -45,7 +45,7 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
         let command = format!("--command-timeout=30s --dial-timeout=30s {command}");
         words.extend(command.split(' ').map(str::to_owned));
         let response = etcdctl.run(&words, "");
-        assert_eq!(response.code, Some(0), "{}", response.stderr.escape_ascii());
+        assert_success!(response.code, "{}", response.stderr.escape_ascii());
         String::from_utf8_lossy(&response.stdout).into_owned()
     };
     for command in [

@@ -49,7 +49,7 @@ pub fn record(folder: &Path) {
     let mut tool = command.stderr(Stdio::piped()).spawn().expect("no reeveutl");
     let log = Log::read(tool.stderr.take().expect("missing pipe"));
     let is_following = |lines: &[String]| lines.concat().contains("following etcd");
-    assert!(log.wait(Duration::from_secs(60), is_following));
+    assert!(log.wait(Duration::from_secs(60), is_following), "timed out");
     process::signal(tool.id(), Signal::TERM);
     tool.wait().expect("wait failed");
     put(&etcd, "not in the copy yet");
@@ -128,7 +128,7 @@ fn a_rolling_migration_mixes_the_previous_release_with_this_build() {
     }
     cluster.kill(2);
     for server in &mut cluster.members[..2] {
-        assert!(server.wait_until_ready(), "{}", server.printed());
+        assert!(server.wait_until_ready(), "timed out: {}", server.printed());
     }
     cluster.members[2] = cluster.members[2].launch().with_program(&older).start();
     cluster.await_caught_up();

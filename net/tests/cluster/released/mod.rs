@@ -160,7 +160,7 @@ fn data_from_earlier_releases_opens_intact() {
                     cluster.respawn(member);
                 }
                 for server in &cluster.members {
-                    assert!(server.wait_until_ready());
+                    assert!(server.wait_until_ready(), "timed out");
                 }
             }
             // Members with peers are converted only after a checkpoint has recorded the upgrade of the cluster.

@@ -18,6 +18,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use reeve_testing::assert_success;
 use reeve_testing::etcdctl::{CommandOutput, Etcdctl};
 use reeve_testing::http1::Http;
 use reeve_testing::programs::{self, Oracle};
@@ -53,7 +54,7 @@ fn try_ctl(oracle: &Oracle, server: &Server, command: &str) -> CommandOutput {
 fn ctl(oracle: &Oracle, server: &Server, command: &str) -> String {
     let response = try_ctl(oracle, server, command);
     let stderr = String::from_utf8_lossy(&response.stderr);
-    assert_eq!(response.code, Some(0), "{command}: {stderr}");
+    assert_success!(response.code, "{command}: {stderr}");
     String::from_utf8(response.stdout).expect("text")
 }
 
@@ -84,7 +85,7 @@ fn await_log(server: &Server, text: &str) {
     let log = || server.stderr.lines_so_far().concat();
     assert!(
         server.stderr.wait(TIMEOUT, found),
-        "no {text:?} in:\n{}",
+        "timed out: no {text:?} in:\n{}",
         log()
     );
 }
@@ -96,7 +97,7 @@ fn has_logged(server: &Server, text: &str) -> bool {
 fn await_true(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < deadline, "timeout: {what}");
+        assert!(Instant::now() < deadline, "timed out: {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -2,6 +2,7 @@
 
 use super::rolling::{FORWARDING, etcd_cluster};
 use super::{as_reeve, await_log, oracle, try_ctl};
+use reeve_testing::assert_success;
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::scheduler;
 
@@ -22,9 +23,8 @@ fn the_first_byte_decides_where_a_connection_is_served() {
     await_log(&standby, FORWARDING);
     let _silent = std::net::TcpStream::connect(&address).expect("failed to connect");
     let forwarded = try_ctl(&oracle, &standby, "get key --consistency=s");
-    assert_eq!(
+    assert_success!(
         forwarded.code,
-        Some(0),
         "{}",
         String::from_utf8_lossy(&forwarded.stderr)
     );

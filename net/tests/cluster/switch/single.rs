@@ -90,7 +90,7 @@ fn a_killed_etcd_with_auth_and_a_wal_dir_is_imported_and_rolled_back() {
         .argument(NO_COMMIT_FLAGS[1])
         .spawn();
     // `start` would wait for the storage version, which etcd cannot set before a commit has stored its term.
-    assert!(etcd.wait_until_ready(), "{}", etcd.printed());
+    assert!(etcd.wait_until_ready(), "timed out: {}", etcd.printed());
     populate(&oracle, &etcd);
     let expected = state(&oracle, &etcd);
     etcd.kill();

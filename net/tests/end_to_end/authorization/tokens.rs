@@ -167,7 +167,7 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
             .expect("another user's login failed");
         assert!(
             sent_at.elapsed() < Duration::from_secs(20),
-            "took too long: {:?}",
+            "timed out: took {:?}",
             sent_at.elapsed()
         );
         for attempt in attempts {
@@ -178,7 +178,7 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
         }
         assert!(
             started_at.elapsed() < Duration::from_secs(180),
-            "took too long: {:?}",
+            "timed out: took {:?}",
             started_at.elapsed()
         );
     });
@@ -213,7 +213,10 @@ fn the_jwt_secret_is_reloaded_without_a_restart() {
         let refused = loop {
             match auth.ann.get(b"a").await {
                 Err(refused) => break refused,
-                Ok(_) => assert!(Instant::now() < deadline, "the old secret still works"),
+                Ok(_) => assert!(
+                    Instant::now() < deadline,
+                    "timed out: the old secret still works"
+                ),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         };

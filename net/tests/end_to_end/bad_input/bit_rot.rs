@@ -164,5 +164,5 @@ fn the_scrubber_finds_an_unread_corrupt_page() {
     let pages = corrupt(&server, 234, Change::InMemory);
     let begin = Instant::now();
     assert_exits_and_names_page(server, &pages);
-    assert!(begin.elapsed() < EXIT_TIMEOUT);
+    assert!(begin.elapsed() < EXIT_TIMEOUT, "timed out");
 }

@@ -101,7 +101,10 @@ fn range_and_delete_of_many_keys() {
             && line.contains(r#"delete_range:<key:\"large/"#)
     };
     let has_warning = |lines: &[String]| lines.iter().any(is_warning);
-    assert!(server.stderr.wait(Duration::from_secs(10), has_warning));
+    assert!(
+        server.stderr.wait(Duration::from_secs(10), has_warning),
+        "timed out"
+    );
     server.assert_log_is_clean();
 }
 

@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use reeve_testing::etcdctl::{CommandOutput, Etcdctl};
 use reeve_testing::programs::{Oracle, under_test};
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{notice, ports};
+use reeve_testing::{assert_success, notice, ports};
 
 use reeve_testing::certificates::{CertificateAuthority, Files, Subject};
 
@@ -378,7 +378,7 @@ fn auto_tls_generates_a_certificate() {
         let right_ca = [flag("cacert", &flags_for)];
         let response = put(&oracle, &server, "https", &right_ca);
         let error = String::from_utf8_lossy(&response.stderr);
-        assert_eq!(response.code, Some(0), "{server_name}: {error}");
+        assert_success!(response.code, "{server_name}: {error}");
     }
 }
 
@@ -439,9 +439,8 @@ fn one_port_serves_clients_with_and_without_tls() {
         let secure = [flag("cacert", &fixture.trusted_ca)];
         for (scheme, arguments) in [("http", &[][..]), ("https", &secure[..])] {
             let response = put(&oracle, &server, scheme, arguments);
-            assert_eq!(
+            assert_success!(
                 response.code,
-                Some(0),
                 "{name}, {scheme}: {}",
                 response.stderr.escape_ascii()
             );

@@ -38,7 +38,10 @@ fn assert_revocations_hold(fixture: &Fixture, ports: &[u16]) {
         let list = fixture.revoke(serials);
         let deadline = Instant::now() + RELOAD_TIMEOUT;
         while is_accepted(ports[0], client) {
-            assert!(Instant::now() < deadline, "the new CRL was never applied");
+            assert!(
+                Instant::now() < deadline,
+                "timed out: the new CRL was never applied"
+            );
             std::thread::sleep(Duration::from_millis(50));
         }
         list
@@ -116,6 +119,9 @@ fn revocations_hold_in_the_grpc_proxy_while_a_file_is_invalid() {
     let mut proxy = KilledOnDrop(spawned.expect("failed to start the proxy"));
     let log = Log::read(proxy.0.stderr.take().expect("missing pipe"));
     let is_ready = |line: &String| line.contains("started gRPC proxy");
-    assert!(log.wait(3 * RELOAD_TIMEOUT, |lines| lines.iter().any(is_ready)));
+    assert!(
+        log.wait(3 * RELOAD_TIMEOUT, |lines| lines.iter().any(is_ready)),
+        "timed out"
+    );
     assert_revocations_hold(&fixture, &[port]);
 }

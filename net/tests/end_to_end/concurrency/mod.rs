@@ -108,7 +108,7 @@ impl Scenario {
         // Later requests must not overtake the write, however slow the server is.
         let deadline = Instant::now() + RESPONSE_TIMEOUT;
         while self.revision().await == before && !task.is_finished() {
-            assert!(Instant::now() < deadline, "{path} wrote no key");
+            assert!(Instant::now() < deadline, "timed out: {path} wrote no key");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         let early_result = tokio::time::timeout(BLOCKED_AFTER, &mut task).await;

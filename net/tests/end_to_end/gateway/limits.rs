@@ -33,7 +33,7 @@ fn unfinished_requests_use_little_memory() {
     assert_eq!(background.request("GET", "/health", &[], "").status, 200);
     assert!(
         started_at.elapsed() < Duration::from_secs(5),
-        "took too long: {:?}",
+        "timed out: took {:?}",
         started_at.elapsed()
     );
     let growth = resident_bytes(server.pid()).saturating_sub(before);
@@ -99,7 +99,7 @@ fn oversized_and_deeply_nested_bodies_are_rejected_early() {
     assert_eq!(endless.status, 429, "{}", endless.body);
     assert!(
         started_at.elapsed() < Duration::from_secs(20),
-        "took too long: {:?}",
+        "timed out: took {:?}",
         started_at.elapsed()
     );
     assert!(server.is_running());

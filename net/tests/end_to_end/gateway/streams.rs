@@ -92,7 +92,7 @@ fn a_watch_streams_events() {
     server.terminate();
     assert!(
         started_at.elapsed() < Duration::from_secs(4),
-        "took too long: {:?}",
+        "timed out: took {:?}",
         started_at.elapsed()
     );
 }

@@ -136,7 +136,7 @@ impl Fixture {
         while !is_reached(self.metric(name)) {
             assert!(
                 started_at.elapsed() < Duration::from_secs(120),
-                "{name} stays at {}",
+                "timed out: {name} stays at {}",
                 self.metric(name)
             );
             thread::sleep(Duration::from_millis(50));

@@ -35,7 +35,10 @@ fn the_log_goes_to_the_configured_outputs() {
         .argument("--log-outputs=stdout")
         .spawn();
     let is_ready = |lines: &[String]| lines.iter().any(|line| line.contains(READY));
-    assert!(server.stdout.wait(Duration::from_secs(60), is_ready));
+    assert!(
+        server.stdout.wait(Duration::from_secs(60), is_ready),
+        "timed out"
+    );
     assert!(!is_ready(&server.stderr.lines_so_far()));
 }
 
@@ -147,13 +150,19 @@ fn auto_compaction_removes_old_revisions() {
             .body
             .contains("required revision has been compacted")
         {
-            assert!(Instant::now() < deadline, "no compaction happened");
+            assert!(
+                Instant::now() < deadline,
+                "timed out: no compaction happened"
+            );
             assert_eq!(fetch("/v3/kv/put", r#"{"key":"YQ=="}"#).status, 200);
             std::thread::sleep(Duration::from_millis(100));
         }
         let is_logged = |line: &String| line.contains("completed auto periodic compaction");
         let is_logged = |lines: &[String]| lines.iter().any(is_logged);
-        assert!(server.stderr.wait(Duration::from_secs(60), is_logged));
+        assert!(
+            server.stderr.wait(Duration::from_secs(60), is_logged),
+            "timed out"
+        );
     }
 }
 

@@ -1,6 +1,7 @@
 //! `reeve-bench bystander` against etcd.
 
 use crate::etcd::Etcd;
+use reeve_testing::assert_success;
 use std::process::Command;
 
 #[test]
@@ -16,7 +17,7 @@ fn the_bystander_and_the_flood_are_both_measured() {
         .arg(&path)
         .output()
         .unwrap();
-    assert!(output.status.success(), "{output:?}");
+    assert_success!(output.status.code(), "{output:?}");
     let json = std::fs::read(path).unwrap();
     let result = &serde_json::from_slice::<serde_json::Value>(&json).unwrap()[0];
     assert_eq!(result["flood"], "small");

@@ -5,6 +5,7 @@ use reeve_bench::client::Client;
 use reeve_bench::messages::{requests, responses};
 use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
+use reeve_testing::assert_success;
 use std::process::{Command, Output};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ fn bench(etcd: &Etcd, arguments: &str) -> Output {
 }
 
 fn figure(output: &Output, name: &str) -> f64 {
-    assert!(output.status.success(), "{output:?}");
+    assert_success!(output.status.code(), "{output:?}");
     let text = String::from_utf8_lossy(&output.stdout).replace(',', "");
     let mut lines = text.lines().filter_map(|line| line.split_once(' '));
     let (_, value) = lines.find(|(found, _)| *found == name).unwrap();

@@ -8,6 +8,7 @@ use crate::fake::{Fake, Fault};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use reeve_bench::result::RunResult;
 use reeve_bench::target::TlsFiles;
+use reeve_testing::assert_success;
 
 const RETRY_COUNTER: &str = "requests retried after re-authentication";
 
@@ -42,7 +43,7 @@ fn an_expired_token_is_renewed_during_a_run() {
     let shape = ["--conns", "4", "--clients", "20", "--threads", "2"];
     let (output, result) =
         run_against(&server, &[&["put", "--total", "2000"], &shape[..]].concat());
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
     let result = result.unwrap();
     let put = &result.operations[0];
     assert_eq!((put.count, put.failures), (2000, 0), "{:?}", result.errors);
@@ -63,7 +64,7 @@ fn an_expired_token_is_renewed_during_a_run() {
         "0s",
     ];
     let (output, result) = run_against(&server, &open);
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
     let result = result.unwrap();
     let put = &result.operations[0];
     assert_eq!(put.count, 1500);
@@ -192,7 +193,7 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         &["kubernetes", "--clients", "5", "--duration", "7s"],
     ] {
         let output = bench(&[workload, &connection_flags, &user].concat());
-        assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+        assert_success!(output.status.code(), "{}", errors(&output));
         let result = read_result(&json);
         assert_eq!(result.errors.len(), 0, "{:?}", result.errors);
         assert!(result.counters[RETRY_COUNTER] > 0, "{:?}", result.counters);
@@ -206,7 +207,7 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         ]
         .concat(),
     );
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
     let output = bench(&[&["put"], &connection_flags[..2], &user[..2]].concat());
     assert_eq!(output.status.code(), Some(2), "without certificates");
 }

@@ -1,6 +1,7 @@
 //! Checks that the HTML report is self-contained: it has no external addresses and renders in a browser without network access. The
 //! browser test is skipped, with a message, if Chromium is not installed.
 
+use reeve_testing::assert_success;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -25,9 +26,8 @@ fn report(directory: &Path) -> PathBuf {
         ])
         .output()
         .unwrap();
-    assert_eq!(
+    assert_success!(
         output.status.code(),
-        Some(0),
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::fake::{Fake, Fault, PUT_DURATION};
 use reeve_bench::result::RunResult;
+use reeve_testing::assert_success;
 
 fn bench(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
@@ -48,7 +49,7 @@ fn a_put_run_reports_its_results() {
         "--hdr-log",
         log.to_str().unwrap(),
     ]);
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
     let result = read_result(&json);
     let put = &result.operations[0];
     assert_eq!((put.count, put.failures), (3001, 0));
@@ -117,7 +118,7 @@ fn reads_are_loaded_and_find_their_keys() {
         ]
         .concat(),
     );
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
     let result = read_result(&json);
     assert_eq!(result.operations[0].count, 1000);
     assert!(
@@ -127,7 +128,7 @@ fn reads_are_loaded_and_find_their_keys() {
     );
     let pages = ["pages", "--limit", "100", "--pinned", "--duration", "500ms"];
     let output = bench(&[&pages[..], &common[..]].concat());
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
 }
 
 #[test]
@@ -151,7 +152,7 @@ fn open_loop_latency_counts_from_the_scheduled_time() {
         "--json",
         json.to_str().unwrap(),
     ]);
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
     let result = read_result(&json);
     let put = &result.operations[0];
     assert_eq!(put.count, 400);
@@ -181,7 +182,7 @@ fn history_is_compacted_during_a_run() {
         "--json",
         json.to_str().unwrap(),
     ]);
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
     let result = read_result(&json);
     let compactions = result.counters["compactions"];
     let max_compactions = started_at.elapsed().as_millis() as u64 / 100 + 1;
@@ -208,7 +209,7 @@ fn watch_events_reach_every_watcher() {
     let run = ["--total", "50", "--json", json.to_str().unwrap()];
     let endpoint = server.endpoint();
     let output = bench(&[&["watch", "--endpoints", &endpoint], &shape[..], &run[..]].concat());
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
     let result = read_result(&json);
     assert_eq!(result.operations[0].count, 50);
     assert_eq!(
@@ -495,9 +496,9 @@ fn tls_and_authentication_work() {
     let ca = ["--cacert", cacert.to_str().unwrap()];
     let user = ["--user", "root:pass:word"];
     let output = bench(&[&put[..], &ca, &user].concat());
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
     let output = bench(&[&put[..], &["--insecure-skip-tls-verify"], &user].concat());
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
     let output = bench(&[&put[..], &user].concat());
     assert_eq!(output.status.code(), Some(2), "an unknown CA was accepted");
     assert!(
@@ -529,7 +530,7 @@ fn two_servers_are_compared() {
         "--total",
         "300",
     ]);
-    assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
+    assert_success!(output.status.code(), "{}", errors(&output));
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(
         text.contains("B / A") && text.contains("3 rounds"),

@@ -1,6 +1,7 @@
 //! Runs `verify` against a correct server and against servers with known faults. It must detect each fault and report the violating
 //! operation.
 
+use reeve_testing::assert_success;
 use std::process::{Command, Output};
 
 use crate::etcd::Etcd;
@@ -129,7 +130,7 @@ fn assert_faulty_proxies_are_detected(endpoint: &str) {
         verify_at(&proxy.endpoint(), fault)
     };
     let (output, text) = proxied(Fault::None);
-    assert_eq!(output.status.code(), Some(0), "{text}");
+    assert_success!(output.status.code(), "{text}");
     assert!(text.contains("linearizable, and consistent"), "{text}");
     assert_found(
         &proxied(Fault::StaleRead),

@@ -83,7 +83,10 @@ fn a_key_that_changes_after_the_preview_is_left_alone_also_when_resuming() {
         .spawn()
         .unwrap();
     let stdout = Log::read(process.stdout.take().unwrap());
-    assert!(stdout.wait(TIMEOUT, |lines| lines.concat().contains("2 to create")));
+    assert!(
+        stdout.wait(TIMEOUT, |lines| lines.concat().contains("2 to create")),
+        "timed out"
+    );
     store.put("app/b", "new");
     process.stdin.take().unwrap().write_all(b"y\n").unwrap();
     assert!(!process.wait().unwrap().success());

@@ -6,7 +6,7 @@ use crate::servers::{
 };
 use prost::Message as _;
 use reeve_api::etcdserverpb::ResponseHeader;
-use reeve_testing::{ports, timeouts};
+use reeve_testing::{assert_success, ports, timeouts};
 use regex::Regex;
 use std::io::Read as _;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -262,7 +262,7 @@ impl ClientComparison<'_> {
         for case in cases() {
             if case.is_setup {
                 let response = self.prepare(&case.words);
-                assert_eq!(response.code, Some(0), "{}: {response:?}", case.words);
+                assert_success!(response.code, "{}: {response:?}", case.words);
                 continue;
             }
             if KNOWN_DIFFERENCES

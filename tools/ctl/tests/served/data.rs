@@ -1,6 +1,7 @@
 //! Tests of `put --ttl`, `export`, `import`, `backup`, `cp`, `mv` and `del`.
 
 use crate::servers::{Server, command, oracle, run_command, with_each};
+use reeve_testing::assert_success;
 use reeve_testing::timeouts;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -40,12 +41,12 @@ fn keys_and_values_in_arguments_can_be_binary() {
         let run = |args: &[&[u8]]| {
             let args = args.iter().map(|arg| OsStr::from_bytes(arg));
             let output = server.command(&[]).args(args).output().unwrap();
-            assert!(output.status.success(), "{output:?}");
+            assert_success!(output.status.code(), "{output:?}");
             output.stdout
         };
         run(&[b"put", b"a\xfe", b"\xff"]);
         let txn = server.run_with_stdin(&["txn"], b"\nput \"a\\xff\" \"\\x80\"\n\n\n");
-        assert_eq!(txn.code, Some(0), "{txn:?}");
+        assert_success!(txn.code, "{txn:?}");
         assert_eq!(run(&[b"get", b"a\xfe", b"a\xff"]), b"a\xfe\n\xff\n");
         assert_eq!(run(&[b"del", b"--prefix", b"a\xfe"]), b"1\n");
         assert_eq!(run(&[b"get", b"--prefix", b"a"]), b"a\xff\n\x80\n");
@@ -98,7 +99,7 @@ fn the_json_output_of_etcdctl_is_imported() {
             "json",
         ]);
         let output = run_command(get, b"");
-        assert_eq!(output.code, Some(0), "{output:?}");
+        assert_success!(output.code, "{output:?}");
         let (json, before) = (output.bytes, contents(server));
         server.run(&["del", "", "--prefix"]);
         assert_eq!(
@@ -246,11 +247,11 @@ fn mv_does_not_lose_concurrent_writes() {
         let line = |number| format!("{{\"key\":\"a/{number:04}\",\"value\":\"0\"}}\n");
         let lines: String = (0..10_000).map(line).collect();
         let imported = server.run_with_stdin(&["import"], lines.as_bytes());
-        assert_eq!(imported.code, Some(0), "{imported:?}");
+        assert_success!(imported.code, "{imported:?}");
         let put_if_present = |value: u64| {
             let input = format!("ver(\"a/9999\") > \"0\"\n\nput a/9999 {value}\n\n\n");
             let output = server.run_with_stdin(&["txn"], input.as_bytes());
-            assert_eq!(output.code, Some(0), "{output:?}");
+            assert_success!(output.code, "{output:?}");
             output.stdout.starts_with("SUCCESS")
         };
         let mut last = 1;
@@ -262,7 +263,7 @@ fn mv_does_not_lose_concurrent_writes() {
             last += 1;
         }
         let moved = moving.join().unwrap();
-        assert_eq!(moved.code, Some(0), "{moved:?}");
+        assert_success!(moved.code, "{moved:?}");
         assert_eq!(moved.stdout, "10000 keys moved\n", "{moved:?}");
         assert_eq!(server.ctl("get b/9999"), format!("b/9999\n{last}\n"));
         assert_eq!(server.ctl("get a/ --prefix"), "");

@@ -1,6 +1,7 @@
 //! Tests of lease IDs that a client has chosen, which may be small or negative.
 
 use crate::servers::{Server, command, oracle, run_command, with_each};
+use reeve_testing::assert_success;
 use reeve_testing::timeouts;
 
 const IDS: [&str; 4] = [
@@ -16,7 +17,7 @@ fn exported_line(id: &str) -> String {
 
 fn import_with_lease(server: &Server, id: &str) {
     let output = server.run_with_stdin(&["import"], exported_line(id).as_bytes());
-    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_success!(output.code, "{output:?}");
 }
 
 #[test]

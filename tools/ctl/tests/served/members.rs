@@ -2,6 +2,7 @@
 
 use crate::servers::{Background, Program, Server, command, free_url, programs, with_each};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use reeve_testing::assert_success;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -88,7 +89,7 @@ fn doctor_reports_problems_and_omits_secrets() {
         let bundle = format!("--bundle={}", file.display());
         let login = "--user=root:password-of-root";
         let output = server.run(&[login, "doctor", &bundle]);
-        assert_eq!(output.code, Some(0), "{output:?}");
+        assert_success!(output.code, "{output:?}");
         assert!(output.stdout.contains("leader"), "{output:?}");
         assert!(output.stdout.contains("there is one voter"), "{output:?}");
         assert!(
@@ -138,7 +139,7 @@ fn doctor_reports_expiring_certificates() {
     for program in programs() {
         let server = Server::start_with_tls(&program, &ca, &certificate, &key);
         let output = server.run(&["doctor"]);
-        assert_eq!(output.code, Some(0), "{output:?}");
+        assert_success!(output.code, "{output:?}");
         assert!(
             output
                 .stdout

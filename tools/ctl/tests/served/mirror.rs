@@ -1,6 +1,7 @@
 //! Tests of `make-mirror`.
 
 use crate::servers::{Background, Server, with_each};
+use reeve_testing::assert_success;
 
 #[test]
 fn the_initial_copy_is_paged_by_size() {
@@ -8,7 +9,7 @@ fn the_initial_copy_is_paged_by_size() {
         let destination = Server::start(program, &[]);
         for key in 0..10 {
             let output = source.run_with_stdin(&["put", &format!("a/{key}")], &vec![b'x'; 100_000]);
-            assert_eq!(output.code, Some(0), "{output:?}");
+            assert_success!(output.code, "{output:?}");
         }
         // The ten values do not fit into one response.
         let mirror = Background::spawn(source.command(&[

@@ -253,7 +253,10 @@ impl Server {
     pub fn wait(&self) {
         let end = Instant::now() + TIMEOUT;
         while run_command(self.command(&["endpoint", "health"]), b"").code != Some(0) {
-            assert!(Instant::now() < end, "the server did not become ready");
+            assert!(
+                Instant::now() < end,
+                "timed out: the server did not become ready"
+            );
             sleep(Duration::from_millis(20));
         }
     }

@@ -1,5 +1,4 @@
-//! `reeve-reruns LOG...` reads the output of failed `cargo test --no-fail-fast` runs. Run it in the workspace root, because it
-//! opens source files by relative path.
+//! `reeve-reruns LOG...` reads the output of failed `cargo test --no-fail-fast` runs.
 //!
 //! If every failure is a timeout, it prints the names of the failed tests, which CI may then run once more. Otherwise it exits
 //! with 1: a wrong result or a crash must fail CI even if it would not happen again.
@@ -28,15 +27,12 @@ enum Refusal {
     TooMany(Vec<String>),
 }
 
-/// The tests to run again. `source` returns the contents of a source file.
-fn reruns(
-    logs: &[String],
-    source: &dyn Fn(&str) -> Option<String>,
-) -> Result<Vec<String>, Refusal> {
+/// The tests to run again.
+fn reruns(logs: &[String]) -> Result<Vec<String>, Refusal> {
     let (mut timeouts, mut others) = (Vec::new(), Vec::new());
     for log in logs {
         for failure in report::failures(log).ok_or(Refusal::Incomplete)? {
-            if timeout::is_timeout(&failure.output, source) {
+            if timeout::is_timeout(&failure.output) {
                 timeouts.push(failure.test);
             } else {
                 others.push(failure.test);
@@ -59,7 +55,7 @@ fn main() -> ExitCode {
         Err(error) => Err(Refusal::Unreadable(path, error.to_string())),
     };
     let logs: Result<Vec<String>, Refusal> = std::env::args().skip(1).map(read).collect();
-    match logs.and_then(|logs| reruns(&logs, &|path| std::fs::read_to_string(path).ok())) {
+    match logs.and_then(|logs| reruns(&logs)) {
         Ok(tests) if writeln!(std::io::stdout(), "{}", tests.join("\n")).is_ok() => {
             ExitCode::SUCCESS
         }

@@ -225,7 +225,10 @@ impl Server {
         {
             let ended = self.process.try_wait().unwrap();
             assert!(ended.is_none(), "the server exited: {ended:?}");
-            assert!(Instant::now() < end, "the server did not become ready");
+            assert!(
+                Instant::now() < end,
+                "timed out: the server did not become ready"
+            );
             sleep(Duration::from_millis(50));
         }
     }

@@ -7,6 +7,7 @@ use reeve_api::etcdserverpb::{
     MemberListRequest, MemberListResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
     auth_methods, cluster_methods, kv_methods, lease_methods,
 };
+use reeve_testing::assert_success;
 use reeve_testing::timeouts;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -38,7 +39,7 @@ fn etcdctl(address: &str, args: &[&str]) -> Output {
 }
 
 fn stdout(output: &Output) -> String {
-    assert!(output.status.success(), "{output:?}");
+    assert_success!(output.status.code(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 

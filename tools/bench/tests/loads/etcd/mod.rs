@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use reeve_bench::client::Client;
 use reeve_bench::target::{Target, TlsFiles};
-use reeve_testing::{ports, timeouts};
+use reeve_testing::{assert_success, ports, timeouts};
 
 /// An etcd process in a temporary directory, killed on drop.
 pub(crate) struct Etcd {
@@ -99,7 +99,7 @@ impl Etcd {
             .output()
             .unwrap();
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "etcdctl {arguments:?}: {errors}");
+        assert_success!(output.status.code(), "etcdctl {arguments:?}: {errors}");
     }
 
     /// The temporary directory.
