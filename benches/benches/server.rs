@@ -5,9 +5,8 @@
 #![allow(missing_docs, clippy::unwrap_used, clippy::print_stdout)]
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
@@ -16,6 +15,7 @@ use reeve_bench::http2::{Connection, Event};
 use reeve_bench::messages::{requests, responses};
 use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
+use reeve_testing::server::Launch;
 
 const KEY: &[u8] = b"watched";
 const VALUE: [u8; 256] = [b'v'; 256];
@@ -25,7 +25,7 @@ const SHAPE: (usize, u32, usize) = (10, 10, 10);
 
 /// The server process, killed on drop.
 struct Server {
-    process: Child,
+    _process: reeve_testing::server::Server,
     target: Target,
     _directory: tempfile::TempDir,
 }
@@ -44,52 +44,18 @@ impl Server {
             Some(directory) => tempfile::tempdir_in(directory).unwrap(),
             None => tempfile::tempdir().unwrap(),
         };
-        // Keep both sockets bound until both ports are known, so that the ports differ.
-        let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [client, peer] = sockets.map(|socket| socket.local_addr().unwrap().to_string());
-        let (client_url, peer_url) = (format!("http://{client}"), format!("http://{peer}"));
-        let process = Command::new(program)
-            .arg("--data-dir")
-            .arg(directory.path().join("data"))
-            .args(["--listen-client-urls", &client_url])
-            .args(["--advertise-client-urls", &client_url])
-            .args(["--listen-peer-urls", &peer_url])
-            .args(["--initial-advertise-peer-urls", &peer_url])
-            .args(["--initial-cluster", &format!("default={peer_url}")])
-            .args(["--log-level", "error"])
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
-        let server = Self {
-            process,
-            target: Target::new(&[client], &TlsFiles::default(), TIMEOUT).unwrap(),
+        let process = Launch::program(program)
+            .data_dir(directory.path().join("data"))
+            .start();
+        Some(Self {
+            target: Target::new(&[process.endpoint()], &TlsFiles::default(), TIMEOUT).unwrap(),
+            _process: process,
             _directory: directory,
-        };
-        for _ in 0..600 {
-            let count = server
-                .try_client()
-                .and_then(|mut client| client.count(KEY, b"").ok());
-            if count.is_some() {
-                return Some(server);
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        panic!("the server did not become ready");
-    }
-
-    fn try_client(&self) -> Option<Client> {
-        Client::connect(&self.target, &self.target.endpoints[0], TIMEOUT).ok()
+        })
     }
 
     fn client(&self) -> Client {
-        self.try_client().unwrap()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        Client::connect(&self.target, &self.target.endpoints[0], TIMEOUT).unwrap()
     }
 }
 

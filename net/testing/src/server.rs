@@ -103,6 +103,7 @@ pub struct Launch {
     data_dir: PathBuf,
     /// The temporary directory, which is removed when the last `Launch` or `Server` that uses it is dropped.
     _temporary: Arc<TempDir>,
+    client_scheme: &'static str,
     client_port: u16,
     peer_port: u16,
     membership: Membership,
@@ -144,6 +145,7 @@ impl Launch {
             program,
             data_dir: temporary.path().join("data"),
             _temporary: Arc::new(temporary),
+            client_scheme: "http",
             client_port: ports::free(),
             peer_port,
             membership,
@@ -200,6 +202,11 @@ impl Launch {
         self
     }
 
+    /// Appends arguments.
+    pub fn arguments(self, arguments: &[&str]) -> Launch {
+        arguments.iter().copied().fold(self, Launch::argument)
+    }
+
     /// Sets an environment variable, replacing any earlier value.
     pub fn environment(mut self, name: &str, value: &str) -> Launch {
         self.environment.retain(|(known, _)| known != name);
@@ -229,6 +236,12 @@ impl Launch {
         self
     }
 
+    /// Sets the scheme of the client URL. For `https`, the arguments must name a certificate.
+    pub fn client_scheme(mut self, scheme: &'static str) -> Launch {
+        self.client_scheme = scheme;
+        self
+    }
+
     /// Sets the peer port.
     pub fn peer_port(mut self, port: u16) -> Launch {
         self.peer_port = port;
@@ -239,6 +252,17 @@ impl Launch {
     pub fn membership(mut self, membership: Membership) -> Launch {
         self.membership = membership;
         self
+    }
+
+    /// Like [`Launch::membership`], for a member that listens on the port of its advertised peer URL.
+    pub fn member(self, name: &str, peer_url: &str, initial_cluster: &str) -> Launch {
+        let (_, port) = peer_url.rsplit_once(':').expect("the URL must have a port");
+        self.peer_port(port.parse().expect("invalid port"))
+            .membership(Membership {
+                name: name.to_owned(),
+                peer_url: peer_url.to_owned(),
+                initial_cluster: initial_cluster.to_owned(),
+            })
     }
 
     /// Runs the server as this user. Requires root.
@@ -265,8 +289,12 @@ impl Launch {
         self
     }
 
+    fn client_url(&self) -> String {
+        format!("{}://127.0.0.1:{}", self.client_scheme, self.client_port)
+    }
+
     fn command(&self) -> Command {
-        let client = format!("http://127.0.0.1:{}", self.client_port);
+        let client = self.client_url();
         let peer = format!("http://127.0.0.1:{}", self.peer_port);
         let Membership {
             name,
@@ -336,7 +364,7 @@ impl Launch {
     }
 
     /// Starts the server and waits until it logs that it is ready.
-    pub fn start(self) -> Server {
+    pub fn start_serving(self) -> Server {
         let server = self.spawn();
         let ready = server.wait_until_ready();
         assert!(
@@ -345,6 +373,12 @@ impl Launch {
             server.launch.program.display(),
             server.stderr.lines_so_far().concat()
         );
+        server
+    }
+
+    /// Like [`Launch::start_serving`], but also waits for a new single-member etcd to set its versions, which can take seconds.
+    pub fn start(self) -> Server {
+        let server = self.start_serving();
         // A cluster decides its version only once all members run.
         if server
             .launch
@@ -484,6 +518,10 @@ impl Server {
     /// The client endpoint, as `127.0.0.1:port`.
     pub fn endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.launch.client_port)
+    }
+
+    pub fn client_url(&self) -> String {
+        self.launch.client_url()
     }
 
     /// Whether the process still runs.

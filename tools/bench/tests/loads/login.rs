@@ -7,7 +7,6 @@ use crate::etcd::Etcd;
 use crate::fake::{Fake, Fault};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use reeve_bench::result::RunResult;
-use reeve_bench::target::TlsFiles;
 use reeve_testing::assert_success;
 
 const RETRY_COUNTER: &str = "requests retried after re-authentication";
@@ -149,14 +148,8 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         // At the default bcrypt cost, a login on a busy machine can take longer than the token's TTL.
         "--bcrypt-cost=4",
     ];
-    let tls = TlsFiles {
-        cacert: Some(files.ca.clone()),
-        cert: Some(files.certificate.clone()),
-        key: Some(files.key.clone()),
-        skip_verify: false,
-    };
     let test = "etcd_with_tls_certificates_and_short_tokens_is_served";
-    let Some(etcd) = Etcd::start_with(test, folder, "https", &flags, &tls) else {
+    let Some(etcd) = Etcd::start_with(test, folder, "https", &flags) else {
         return;
     };
     let endpoint = format!("https://{}", etcd.endpoint);

@@ -387,7 +387,7 @@ fn every_command_matches_etcdctl() {
     else {
         return;
     };
-    let server = Server::start(&reeve, &[]);
+    let server = Server::start(&reeve);
     let mut comparison = ClientComparison {
         server: &server,
         etcdctl: &etcdctl,

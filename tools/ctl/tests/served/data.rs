@@ -153,7 +153,7 @@ fn export_and_import_round_trip() {
             output.stdout.starts_with("3 keys of revision "),
             "{output:?}"
         );
-        let copy = Server::start(program, &[]);
+        let copy = Server::start(program);
         assert_eq!(copy.ctl(&format!("import {name}")), "3 keys imported\n");
         assert_eq!(contents(&copy), text);
         let lost = server.run(&["export", "--output", "/nowhere/keys"]);

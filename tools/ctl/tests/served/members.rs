@@ -7,11 +7,9 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 fn check_replacement(program: &Program) {
-    let old = Server::start(program, &[]);
-    if program.name == "etcd" {
-        // A joining etcd exits if the cluster has no version yet.
-        old.wait_for_etcd_versions();
-    }
+    let old = Server::start(program);
+    // A joining etcd exits if the cluster has no version yet.
+    old.process.wait_for_etcd_versions();
     old.ctl("put a 1");
     let peer = free_url();
     let urls = format!("--peer-urls={peer}");
@@ -23,13 +21,8 @@ fn check_replacement(program: &Program) {
     let second_run = Background::spawn(old.command(&args));
     second_run.find_line(|line| line.contains("was already added"));
     let cluster = cluster.split('"').nth(1).unwrap();
-    let new = Server::spawn(
-        program,
-        "m2",
-        &peer,
-        cluster,
-        &["--initial-cluster-state=existing"],
-    );
+    let launch = program.member("m2", &peer, cluster);
+    let new = Server::spawn(launch.argument("--initial-cluster-state=existing"));
     second_run.find_line(|line| line.contains("was promoted"));
     second_run.find_line(|line| line.contains("replacement complete"));
     assert!(second_run.finish().success());

@@ -6,7 +6,7 @@ use reeve_testing::assert_success;
 #[test]
 fn the_initial_copy_is_paged_by_size() {
     with_each(|source, program| {
-        let destination = Server::start(program, &[]);
+        let destination = Server::start(program);
         for key in 0..10 {
             let output = source.run_with_stdin(&["put", &format!("a/{key}")], &vec![b'x'; 100_000]);
             assert_success!(output.code, "{output:?}");

@@ -1,5 +1,6 @@
 //! Test helpers that start Reeve and etcd servers and run `reevectl`.
 
+use reeve_testing::server::{self, Launch};
 use reeve_testing::{etcdctl, ports, timeouts};
 use rustix::process::Signal;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -122,6 +123,22 @@ pub struct Program {
     path: PathBuf,
 }
 
+impl Program {
+    /// The settings of a member. It is the only one unless `cluster` lists others.
+    pub fn member(&self, name: &str, peer: &str, cluster: &str) -> Launch {
+        Launch::program(self.path.clone())
+            .member(name, peer, cluster)
+            .argument("--bcrypt-cost=4")
+            // Otherwise members can be added only after the others have been connected for five seconds.
+            .argument("--strict-reconfig-check=false")
+    }
+
+    fn single_member(&self) -> Launch {
+        let peer = free_url();
+        self.member("m1", &peer, &format!("m1={peer}"))
+    }
+}
+
 /// A binary of this workspace, in the same directory as the one under test.
 pub fn workspace_binary(name: &str) -> Option<PathBuf> {
     if_exists(
@@ -165,87 +182,49 @@ pub fn free_url() -> String {
 
 /// A running server; killed when dropped.
 pub struct Server {
-    process: Child,
+    pub process: server::Server,
     pub client: String,
     /// The CA certificate, if the server uses TLS.
     ca: Option<PathBuf>,
-    _data: tempfile::TempDir,
 }
 
 /// Runs a test against each kind of server in turn.
 pub fn with_each(test: impl Fn(&Server, &Program)) {
     for program in programs() {
         println!("with {}", program.name);
-        let server = Server::start(&program, &[]);
+        let server = Server::start(&program);
         test(&server, &program);
     }
 }
 
 impl Server {
     /// Starts a single-member cluster and waits until it is ready.
-    pub fn start(program: &Program, flags: &[&str]) -> Server {
-        let peer = free_url();
-        let cluster = format!("m1={peer}");
-        let server = Server::spawn(program, "m1", &peer, &cluster, flags);
+    pub fn start(program: &Program) -> Server {
+        let server = Server::spawn(program.single_member());
         server.wait();
         server
     }
 
     /// Like [`Server::start`], with TLS using a certificate signed by the given CA.
     pub fn start_with_tls(program: &Program, ca: &Path, certificate: &Path, key: &Path) -> Server {
-        let peer = free_url();
-        let flags = [("cert", certificate), ("key", key)];
-        let flags = flags.map(|(name, path)| format!("--{name}-file={}", path.display()));
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        let client = free_url().replace("http", "https");
-        let mut server =
-            Server::spawn_at(program, client, "m1", &peer, &format!("m1={peer}"), &flags);
+        let launch = program
+            .single_member()
+            .client_scheme("https")
+            .argument(format!("--cert-file={}", certificate.display()))
+            .argument(format!("--key-file={}", key.display()));
+        let mut server = Server::spawn(launch);
         server.ca = Some(ca.to_owned());
         server.wait();
         server
     }
 
-    /// Starts a member of a cluster.
-    pub fn spawn(
-        program: &Program,
-        name: &str,
-        peer: &str,
-        cluster: &str,
-        flags: &[&str],
-    ) -> Server {
-        Server::spawn_at(program, free_url(), name, peer, cluster, flags)
-    }
-
-    fn spawn_at(
-        program: &Program,
-        client: String,
-        name: &str,
-        peer: &str,
-        cluster: &str,
-        flags: &[&str],
-    ) -> Server {
-        let data = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let process = command(&program.path)
-            .arg(format!("--data-dir={}", data.path().join("data").display()))
-            .arg(format!("--listen-client-urls={client}"))
-            .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!("--listen-peer-urls={peer}"))
-            .arg(format!("--initial-advertise-peer-urls={peer}"))
-            .arg(format!("--name={name}"))
-            .arg(format!("--initial-cluster={cluster}"))
-            .arg("--bcrypt-cost=4")
-            // Otherwise members can be added only after the others have been connected for five seconds.
-            .arg("--strict-reconfig-check=false")
-            .args(flags)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
+    /// Starts a server without waiting for it.
+    pub fn spawn(launch: Launch) -> Server {
+        let process = launch.spawn();
         Server {
+            client: process.client_url(),
             process,
-            client,
             ca: None,
-            _data: data,
         }
     }
 
@@ -258,16 +237,6 @@ impl Server {
                 "timed out: the server did not become ready"
             );
             sleep(Duration::from_millis(20));
-        }
-    }
-
-    /// Waits for etcd's storage version, which it sets after its cluster version and up to 8 s after it is ready.
-    pub fn wait_for_etcd_versions(&self) {
-        let end = Instant::now() + TIMEOUT;
-        let version = r#""StorageVersion" : "3.7."#;
-        while !self.ctl("endpoint status -w fields").contains(version) {
-            assert!(Instant::now() < end, "timed out waiting for {version}");
-            sleep(Duration::from_millis(50));
         }
     }
 
@@ -301,13 +270,5 @@ impl Server {
         let response = self.run(&args.split(' ').collect::<Vec<_>>());
         assert_eq!(response.code, Some(0), "{args}: {response:?}");
         response.stdout
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        timeouts::report_crash(&mut self.process);
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

@@ -36,7 +36,7 @@ fn dump_reports_and_skips_corruption() {
     ] {
         server.ctl(command);
     }
-    server.terminate();
+    server.process.terminate();
 
     let log = dump(&data, &["log"]).stdout;
     for text in [

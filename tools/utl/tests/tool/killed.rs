@@ -26,7 +26,7 @@ fn the_wal_of_a_killed_etcd_is_replayed() {
         spawn_writers(scope, &url, 5000, &stop, &written);
         sleep(stage());
         await_writes(&written);
-        etcd.kill();
+        etcd.process.kill();
     });
     let from = format!("--from={}", path("etcd").display());
     let migrate = |name: &str| {
@@ -48,7 +48,7 @@ fn the_wal_of_a_killed_etcd_is_replayed() {
     etcd.ctl("auth enable");
     etcd.ctl("--user root:root put later 1");
     etcd.fails("--user app:app put later 2");
-    etcd.kill();
+    etcd.process.kill();
     let wal = path("elsewhere");
     std::fs::rename(path("etcd/member/wal"), &wal).unwrap();
     let refused = migrate("other");

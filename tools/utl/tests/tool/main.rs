@@ -160,7 +160,7 @@ fn restore_and_migrate_preserve_etcds_state() {
     let later = contents(&reeve);
     let locked = reeveutl(&["verify", &format!("--data-dir={}", text("restored"))]);
     assert!(locked.stderr.contains("running"), "{}", locked.stderr);
-    reeve.terminate();
+    reeve.process.terminate();
 
     // Verify and defragment the stopped member's files.
     let data = format!("--data-dir={}", text("restored"));
@@ -171,7 +171,7 @@ fn restore_and_migrate_preserve_etcds_state() {
     let mut reeve = Server::start(&oracle, Program::Reeve, &path("restored"));
     assert_eq!(reeve.ctl("get after --print-value-only"), "1\n");
     assert_eq!(contents(&reeve), later);
-    reeve.terminate();
+    reeve.process.terminate();
 
     // Restore with a revision higher than any that clients have seen.
     let bumped = restore("bumped", &["--bump-revision=1000", "--mark-compacted"]);
@@ -194,7 +194,7 @@ fn restore_and_migrate_preserve_etcds_state() {
         "{}",
         running.stderr
     );
-    etcd.terminate();
+    etcd.process.terminate();
     let migrated = reeveutl(&arguments);
     assert_eq!(migrated.code, Some(0), "{}", migrated.stderr);
     let reeve = Server::start(&oracle, Program::Reeve, &path("migrated"));

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use reeve_testing::server::Log;
+use reeve_testing::server::{self, Launch, Log};
 use reeve_testing::{etcdctl, ports, timeouts};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -156,8 +156,7 @@ pub fn free_url() -> String {
 
 /// A running server; killed when dropped.
 pub struct Server {
-    command: Command,
-    process: Child,
+    pub process: server::Server,
     etcdctl: PathBuf,
     client: String,
 }
@@ -169,9 +168,7 @@ impl Server {
         let cluster = format!("default={peer}");
         let mut server = Server::spawn(oracle, program, data, "default", &peer, &cluster, "new");
         server.wait();
-        if program == Program::Etcd {
-            server.wait_for_etcd_versions();
-        }
+        server.process.wait_for_etcd_versions();
         server
     }
 
@@ -189,28 +186,18 @@ impl Server {
             Program::Etcd => oracle.folder.join("etcd"),
             Program::Reeve => oracle.reeve.clone(),
         };
-        let client = free_url();
-        let mut command = Command::new(program);
-        command
-            .arg(format!("--data-dir={}", data.display()))
-            .arg(format!("--listen-client-urls={client}"))
-            .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!("--listen-peer-urls={peer}"))
-            .arg(format!("--initial-advertise-peer-urls={peer}"))
-            .arg(format!("--name={name}"))
-            .arg(format!("--initial-cluster={cluster}"))
-            .arg(format!("--initial-cluster-state={state}"))
-            .arg("--bcrypt-cost=4")
+        let process = Launch::program(program)
+            .data_dir(data)
+            .member(name, peer, cluster)
+            .argument(format!("--initial-cluster-state={state}"))
+            .argument("--bcrypt-cost=4")
             // Otherwise members can be added only after the others have been connected for five seconds.
-            .arg("--strict-reconfig-check=false")
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let process = command.spawn().expect("the server must start");
+            .argument("--strict-reconfig-check=false")
+            .spawn();
         Server {
-            command,
+            client: process.client_url(),
             process,
             etcdctl: oracle.folder.join("etcdctl"),
-            client,
         }
     }
 
@@ -223,22 +210,11 @@ impl Server {
             .iter()
             .any(|check| self.etcdctl_output(&[], check).code == Some(0))
         {
-            let ended = self.process.try_wait().unwrap();
-            assert!(ended.is_none(), "the server exited: {ended:?}");
+            assert!(self.process.is_running(), "{}", self.process.printed());
             assert!(
                 Instant::now() < end,
                 "timed out: the server did not become ready"
             );
-            sleep(Duration::from_millis(50));
-        }
-    }
-
-    /// Waits for etcd's storage version, which it sets after its cluster version and up to 8 s after it is ready.
-    fn wait_for_etcd_versions(&self) {
-        let end = Instant::now() + TIMEOUT;
-        let version = r#""StorageVersion" : "3.7."#;
-        while !self.ctl("endpoint status -w fields").contains(version) {
-            assert!(Instant::now() < end, "timed out waiting for {version}");
             sleep(Duration::from_millis(50));
         }
     }
@@ -272,36 +248,10 @@ impl Server {
         &self.client
     }
 
-    /// Kills the server with SIGKILL.
-    pub fn kill(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
-    }
-
     /// Kills the server if it is still running, and restarts it with additional flags.
     pub fn restart(&mut self, flags: &[&str]) {
-        self.kill();
-        self.process = self
-            .command
-            .args(flags)
-            .spawn()
-            .expect("the server must start");
+        self.process.kill();
+        self.process = self.process.launch().arguments(flags).spawn();
         self.wait();
-    }
-
-    /// Stops the server with SIGTERM.
-    pub fn terminate(&mut self) {
-        let process = Pid::from_raw(self.process.id() as i32).unwrap();
-        kill_process(process, Signal::TERM).unwrap();
-        etcdctl::wait(&mut self.process, TIMEOUT)
-            .expect("timed out waiting for the server to exit");
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        timeouts::report_crash(&mut self.process);
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message;
+use reeve_testing::server::{Launch, Server};
 use reeve_testing::{ports, timeouts};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -121,55 +122,31 @@ pub fn grpc_proxy(directory: &Path, flags: &[&str]) -> (Process, String) {
 
 /// A single-member etcd cluster.
 pub struct Etcd {
-    pub process: Process,
+    process: Server,
     pub address: String,
-    command: Box<dyn Fn() -> Command + Send>,
-    folder: PathBuf,
 }
 
 impl Etcd {
     pub fn start(folder: &Path, flags: &[&str]) -> Option<Self> {
-        let program = etcd("etcd")?;
-        let address = format!("127.0.0.1:{}", port());
-        let peers = format!("http://127.0.0.1:{}", port());
         let scheme = if flags.iter().any(|flag| flag.starts_with("--cert-file")) {
             "https"
         } else {
             "http"
         };
-        let url = format!("{scheme}://{address}");
-        let data = folder.join(format!("data-{}", port()));
-        let flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let command = move || {
-            let mut command = Command::new(&program);
-            command
-                .arg("--data-dir")
-                .arg(&data)
-                .arg(format!("--listen-client-urls={url}"))
-                .arg(format!("--advertise-client-urls={url}"))
-                .arg(format!("--listen-peer-urls={peers}"))
-                .arg(format!("--initial-advertise-peer-urls={peers}"))
-                .arg(format!("--initial-cluster=default={peers}"))
-                .arg("--unsafe-no-fsync")
-                .args(&flags);
-            command
-        };
-        let mut process = Process::start(command(), folder);
-        process.wait_for_log("serving client traffic");
-        Some(Etcd {
-            process,
-            address,
-            command: Box::new(command),
-            folder: folder.to_owned(),
-        })
+        let process = Launch::program(etcd("etcd")?)
+            .data_dir(folder.join(format!("data-{}", port())))
+            .client_scheme(scheme)
+            .argument("--unsafe-no-fsync")
+            .arguments(flags)
+            .start_serving();
+        let address = process.endpoint();
+        Some(Etcd { process, address })
     }
 
     /// Kills etcd and restarts it on the same data directory.
     pub fn restart(&mut self) {
-        self.process.child.kill().unwrap();
-        self.process.child.wait().unwrap();
-        self.process = Process::start((self.command)(), &self.folder);
-        self.process.wait_for_log("serving client traffic");
+        self.process.kill();
+        self.process = self.process.launch().start_serving();
     }
 }
 
