@@ -1,6 +1,6 @@
 //! Builds the binaries: etcd from the Go module proxy, and Reeve and the load generator with Cargo.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::error::{LabError, LabResult};
@@ -26,6 +26,23 @@ pub(crate) fn run(command: &mut Command) -> LabResult<String> {
         output.status,
         tail.join("\n")
     )))
+}
+
+/// A command that runs `binary`, on one CPU if `processor` is set.
+pub(crate) fn pinned(binary: &Path, processor: Option<usize>) -> Command {
+    let Some(processor) = processor else {
+        return Command::new(binary);
+    };
+    let mut command = Command::new("taskset");
+    command.args(["-c", &processor.to_string()]).arg(binary);
+    command
+}
+
+/// The path of a program, if it is installed.
+pub(crate) fn installed(name: &str) -> Option<PathBuf> {
+    let directories = std::env::var_os("PATH")?;
+    let mut paths = std::env::split_paths(&directories).map(|directory| directory.join(name));
+    paths.find(|path| path.is_file())
 }
 
 /// The path of the etcd binary. `perf/etcd/build` builds it from pinned sources if it is missing or out of date.

@@ -27,6 +27,9 @@ pub(crate) enum LabError {
     /// An error from the `reeve-bench` library.
     #[error(transparent)]
     Bench(#[from] BenchError),
+    /// A server returned a wrong result.
+    #[error("{0}")]
+    WrongResult(String),
     /// This host or server does not support what the row requires.
     #[error("{0}")]
     Unsupported(String),

@@ -1,11 +1,15 @@
 //! Runs `reeve-bench` as a separate process, so that its CPU usage and affinity are independent of the harness's.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use reeve_bench::result::{OperationResult, RunResult};
+use serde::de::DeserializeOwned;
 
+use crate::build::pinned;
 use crate::error::{LabError, LabResult};
+use crate::files::read_json;
 use crate::server::Server;
 
 /// The `reeve-bench` binary and the directory for its result files.
@@ -47,6 +51,18 @@ impl Generator {
         self.start(server, workload, Some(processor))?.finish()
     }
 
+    /// Runs the Kubernetes workload against one member, and returns its figures by name.
+    pub(crate) fn kubernetes(
+        &self,
+        server: &Server,
+        member: usize,
+        arguments: &str,
+    ) -> LabResult<BTreeMap<String, f64>> {
+        let workload = format!("kubernetes {arguments}");
+        self.launch(server, &server.endpoint_of(member), &workload, None)?
+            .finish_as()
+    }
+
     /// Starts a workload with its clients spread over all members.
     pub(crate) fn start(
         &self,
@@ -69,16 +85,7 @@ impl Generator {
         let json = self.output.join(server_name).with_extension("json");
         let _ = std::fs::remove_file(&json);
         let pids: Vec<String> = server.pids().iter().map(u32::to_string).collect();
-        let mut command = match processor {
-            None => Command::new(&self.binary),
-            Some(processor) => {
-                let mut command = Command::new("taskset");
-                command
-                    .args(["-c", &processor.to_string()])
-                    .arg(&self.binary);
-                command
-            }
-        };
+        let mut command = pinned(&self.binary, processor);
         command
             .args(workload.split_ascii_whitespace())
             .args(["--endpoints", endpoints])
@@ -104,6 +111,11 @@ impl Generator {
 impl Running {
     /// Waits for the end of the run, and reads its result.
     pub(crate) fn finish(self) -> LabResult<RunResult> {
+        self.finish_as()
+    }
+
+    /// Like [`Running::finish`], for any type of result.
+    pub(crate) fn finish_as<T: DeserializeOwned>(self) -> LabResult<T> {
         let output = self
             .child
             .wait_with_output()
@@ -115,16 +127,10 @@ impl Running {
                 self.command_line
             )));
         }
-        let result = read(&self.json);
+        let result = read_json(&self.json);
         let _ = std::fs::remove_file(&self.json);
         result
     }
-}
-
-fn read(path: &Path) -> LabResult<RunResult> {
-    let text = std::fs::read_to_string(path).map_err(LabError::file(path))?;
-    serde_json::from_str(&text)
-        .map_err(|error| LabError::Command(format!("{}: {error}", path.display())))
 }
 
 /// The results of the operation called `name`. Fails if none completed.

@@ -2,7 +2,8 @@
 //!
 //! Each benchmark is a *row* of the results table. `table` runs every row, and `row N` runs the selected rows. Each row is measured
 //! in rounds that alternate between the servers, always on a fresh server with default durability. Medians, ratios and their ranges
-//! go to stdout and to `perf/results/`. `everyday` measures light loads, and `profile` draws a flame graph.
+//! go to stdout and to `perf/results/`. `everyday`, `kubernetes` and `large-store` run other workloads, `publish`
+//! generates the performance page, and `profile` draws a flame graph.
 
 mod build;
 mod cgroup;
@@ -11,11 +12,16 @@ mod device;
 mod disk_settle;
 mod error;
 mod everyday;
+mod files;
 mod generator;
+mod kubernetes;
+mod large_store;
 mod maintenance;
 mod measure;
+mod page;
 mod pictures;
 mod profile;
+mod publish;
 mod readme;
 mod results;
 mod rows;
@@ -28,7 +34,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use error::LabResult;
-use measure::{Lab, Row, Scale};
+use measure::{Lab, LabArguments, Row, Scale};
 use server::Kind;
 
 /// Benchmarks etcd and Reeve on this machine.
@@ -53,6 +59,12 @@ enum Command {
     },
     /// Measure the cost of an idle or lightly loaded cluster
     Everyday(everyday::EverydayArguments),
+    /// Compare the servers on the Kubernetes workload
+    Kubernetes(kubernetes::KubernetesArguments),
+    /// Take a store that is larger than memory through a restart, a compaction, a snapshot and a new member
+    LargeStore(large_store::LargeStoreArguments),
+    /// Run every benchmark of docs/performance.md on the current commit, then generate that page
+    Publish(publish::PublishArguments),
     /// List the rows, with the time each takes
     List,
     /// Publish the newest run of both servers in the README and in docs/performance.md
@@ -86,24 +98,11 @@ struct RunArguments {
     /// Number of compactions during the mixed load of rows 11 to 14; more make the run longer [default: 3]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     compactions: Option<u64>,
-    /// Smoke test with short runs over few keys; the results are not published
-    #[arg(long)]
-    quick: bool,
     /// Measure only this server
     #[arg(long, value_enum)]
     only: Option<Kind>,
-    /// An etcd binary [default: version 3.7.5, built]
-    #[arg(long, env = "REEVE_LAB_ETCD")]
-    etcd: Option<PathBuf>,
-    /// A reeve binary [default: built from this tree]
-    #[arg(long, env = "REEVE_LAB_REEVE")]
-    reeve: Option<PathBuf>,
-    /// A reeve-bench binary [default: built from this tree]
-    #[arg(long, env = "REEVE_LAB_BENCH")]
-    bench: Option<PathBuf>,
-    /// Where servers keep their data
-    #[arg(long, default_value = "perf/out/data")]
-    data: PathBuf,
+    #[command(flatten)]
+    lab: LabArguments,
     /// Where the results are written
     #[arg(long, default_value = "perf/results")]
     results: PathBuf,
@@ -134,6 +133,9 @@ fn execute(command: Command) -> LabResult<()> {
         }
         Command::Row { rows, run } => run_rows(&rows, &run),
         Command::Everyday(arguments) => everyday::run(&arguments),
+        Command::Kubernetes(arguments) => kubernetes::run(&arguments),
+        Command::LargeStore(arguments) => large_store::run(&arguments),
+        Command::Publish(arguments) => publish::run(&arguments),
         Command::List => {
             for (index, row) in rows::ALL.iter().enumerate() {
                 let rounds = Lab::rounds(row, None);
@@ -193,10 +195,9 @@ fn run_rows(numbers: &[usize], run: &RunArguments) -> LabResult<()> {
         let row = row.ok_or(error::LabError::NoSuchRow(number, rows::ALL.len()))?;
         chosen.push((number, row));
     }
-    let mut scale = if run.quick { Scale::QUICK } else { Scale::FULL };
-    scale.compactions = run.compactions.unwrap_or(scale.compactions);
-    let lab = Lab::new(run, scale)?;
-    let mut table = results::Table::begin(&lab, &run.results, run.quick)?;
+    let mut lab = Lab::new(&run.lab, run.only)?;
+    lab.scale.compactions = run.compactions.unwrap_or(lab.scale.compactions);
+    let mut table = results::Table::begin(&lab, &run.results, run.lab.quick)?;
     print_estimate(&lab, &chosen, run.rounds);
     for (number, row) in chosen {
         print_line(format!("row {number}: {}", row.title));

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use reeve_bench::messages::requests;
+use reeve_bench::messages::{requests, responses};
 use reeve_bench::method::Method;
 
 use crate::error::LabResult;
@@ -27,6 +27,13 @@ pub(crate) fn compact(server: &Server) -> LabResult<()> {
         requests::compact(out, revision, true)
     })?;
     Ok(())
+}
+
+/// The first member's database size in use, in bytes.
+pub(crate) fn bytes_in_use(server: &Server) -> LabResult<f64> {
+    const DB_SIZE_IN_USE: u32 = 9;
+    let status = server.client()?.call(Method::Status, |_| {})?;
+    Ok(responses::number_of(&status, DB_SIZE_IN_USE) as f64)
 }
 
 /// Defragments the first member.

@@ -9,7 +9,6 @@ use reeve_bench::compare::median;
 use reeve_bench::environment::Environment;
 use serde::{Deserialize, Serialize};
 
-use crate::RunArguments;
 use crate::build;
 use crate::cgroup::Cgroup;
 use crate::disk_settle;
@@ -148,12 +147,32 @@ pub(crate) struct RowResult {
     pub(crate) seconds: u64,
 }
 
+/// The options that select a [`Lab`].
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct LabArguments {
+    /// Smoke test with short runs over few keys; the results are not published
+    #[arg(long)]
+    pub(crate) quick: bool,
+    /// An etcd binary [default: version 3.7.5, built]
+    #[arg(long, env = "REEVE_LAB_ETCD")]
+    etcd: Option<PathBuf>,
+    /// A reeve binary [default: built from this tree]
+    #[arg(long, env = "REEVE_LAB_REEVE")]
+    reeve: Option<PathBuf>,
+    /// A reeve-bench binary [default: built from this tree]
+    #[arg(long, env = "REEVE_LAB_BENCH")]
+    bench: Option<PathBuf>,
+    /// Where servers keep their data
+    #[arg(long, default_value = "perf/out/data")]
+    data: PathBuf,
+}
+
 /// The binaries, directories and scale shared by all rows.
 pub(crate) struct Lab {
     pub(crate) scale: Scale,
     pub(crate) generator: Generator,
     pub(crate) environment: Environment,
-    data: PathBuf,
+    pub(crate) data: PathBuf,
     etcd: Result<PathBuf, String>,
     reeve: Result<PathBuf, String>,
     etcd_maximum: OnceCell<f64>,
@@ -161,9 +180,9 @@ pub(crate) struct Lab {
 
 impl Lab {
     /// Builds every binary that was not given on the command line.
-    pub(crate) fn new(run: &RunArguments, scale: Scale) -> LabResult<Self> {
+    pub(crate) fn new(run: &LabArguments, only: Option<Kind>) -> LabResult<Self> {
         fs::create_dir_all(&run.data).map_err(LabError::file(&run.data))?;
-        let wanted = |kind: Kind| run.only.is_none_or(|only| only == kind);
+        let wanted = |kind: Kind| only.is_none_or(|only| only == kind);
         let find = |kind: Kind, given: &Option<PathBuf>| match given {
             _ if !wanted(kind) => Err("excluded by --only".to_owned()),
             Some(path) => Ok(path.clone()),
@@ -171,7 +190,7 @@ impl Lab {
             None => build::workspace_binary("reeve").map_err(|error| error.to_string()),
         };
         Ok(Self {
-            scale,
+            scale: if run.quick { Scale::QUICK } else { Scale::FULL },
             generator: Generator {
                 binary: match &run.bench {
                     Some(path) => path.clone(),
@@ -187,7 +206,8 @@ impl Lab {
         })
     }
 
-    fn binary(&self, kind: Kind) -> LabResult<&PathBuf> {
+    /// The path of a server's binary.
+    pub(crate) fn binary(&self, kind: Kind) -> LabResult<&PathBuf> {
         let found = if kind == Kind::Etcd {
             &self.etcd
         } else {
@@ -196,6 +216,14 @@ impl Lab {
         found
             .as_ref()
             .map_err(|why| LabError::Unsupported(why.clone()))
+    }
+
+    /// The path of one of etcd's tools. They are next to the etcd binary, or else are built.
+    pub(crate) fn etcd_tool(&self, name: &str) -> LabResult<PathBuf> {
+        match self.etcd.as_ref().map(|etcd| etcd.with_file_name(name)) {
+            Ok(tool) if tool.is_file() => Ok(tool),
+            _ => Ok(build::etcd()?.with_file_name(name)),
+        }
     }
 
     /// Starts a single-member server with default settings.

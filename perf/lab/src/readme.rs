@@ -17,11 +17,14 @@ use crate::pictures::PICTURES;
 use crate::print_line;
 use crate::results::{RESULTS, Table};
 
+/// The comments before and after a generated section.
+pub(crate) type Markers = (&'static str, &'static str);
+
 const BEGIN: &str = "<!-- figures: written by perf/run readme -->";
 const END: &str = "<!-- end of figures -->";
 
 /// The performance page, relative to the README's directory.
-const PAGE: &str = "docs/performance.md";
+pub(crate) const PAGE: &str = "docs/performance.md";
 
 /// An optional file in a run's directory with caveats that apply to that run only. The page includes it.
 const NOTES: &str = "notes.md";
@@ -39,20 +42,28 @@ const HEADLINES: [(&str, &str, &str); 5] = [
 /// Draws the charts of the newest run in `results`, and updates `readme` and the performance page.
 pub(crate) fn refresh(results: &Path, readme: &Path) -> LabResult<()> {
     let (directory, table) = newest(results)?;
+    publish(&directory, &table, readme)
+}
+
+/// Like [`refresh`], for the run in `directory`.
+pub(crate) fn publish(directory: &Path, table: &Table, readme: &Path) -> LabResult<()> {
     let page = readme.with_file_name(PAGE);
-    let link = relative(&directory, &page)?;
-    let mut section = introduction(&table, &link);
+    let link = relative(directory, &page)?;
+    let mut section = introduction(table, &link);
     let notes = directory.join(NOTES);
     if notes.exists() {
         let notes = fs::read_to_string(&notes).map_err(LabError::file(&notes))?;
         let _ = write!(section, "\n{notes}");
     }
     section += "\n## Small values\n";
-    section += &figures(&table, &directory, &link)?;
-    section += &remarks(&table);
+    section += &figures(table, directory, &link)?;
+    section += &remarks(table);
     let updated = [
-        (readme, with_section(readme, &headlines(&table))?),
-        (&page, with_section(&page, &section)?),
+        (
+            readme,
+            with_section(readme, (BEGIN, END), &headlines(table))?,
+        ),
+        (&page, with_section(&page, (BEGIN, END), &section)?),
     ];
     for (path, text) in updated {
         fs::write(path, text).map_err(LabError::file(path))?;
@@ -72,7 +83,7 @@ fn newest(results: &Path) -> LabResult<(PathBuf, Table)> {
         }
     }
     runs.into_iter()
-        .filter(|(_, table)| !table.quick && compares_both(table))
+        .filter(|(_, table)| is_publishable(table))
         .max_by(|(_, one), (_, other)| one.date.cmp(&other.date))
         .ok_or_else(|| {
             LabError::Unsupported(format!(
@@ -82,9 +93,10 @@ fn newest(results: &Path) -> LabResult<(PathBuf, Table)> {
         })
 }
 
-fn compares_both(table: &Table) -> bool {
+/// Whether this is a full-length run that measured both servers.
+pub(crate) fn is_publishable(table: &Table) -> bool {
     let mut figures = table.rows.iter().flat_map(|row| &row.measured.figures);
-    figures.any(|figure| figure.ratio().is_some())
+    !table.quick && figures.any(|figure| figure.ratio().is_some())
 }
 
 /// The path of `target` as a link in the file `page`.
@@ -200,15 +212,15 @@ fn remarks(table: &Table) -> String {
 }
 
 /// The text of the file at `path` with its generated section replaced.
-fn with_section(path: &Path, section: &str) -> LabResult<String> {
+pub(crate) fn with_section(path: &Path, (begin, end): Markers, section: &str) -> LabResult<String> {
     let text = fs::read_to_string(path).map_err(LabError::file(path))?;
-    let replaced = text.split_once(BEGIN).and_then(|(before, rest)| {
-        let (_, after) = rest.split_once(END)?;
-        Some(format!("{before}{BEGIN}\n\n{section}\n{END}{after}"))
+    let replaced = text.split_once(begin).and_then(|(before, rest)| {
+        let (_, after) = rest.split_once(end)?;
+        Some(format!("{before}{begin}\n\n{section}\n{end}{after}"))
     });
     replaced.ok_or_else(|| {
         let path = path.display();
-        LabError::Unsupported(format!("{path} lacks the markers {BEGIN} and {END}"))
+        LabError::Unsupported(format!("{path} lacks the markers {begin} and {end}"))
     })
 }
 

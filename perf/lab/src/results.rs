@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::build::{ETCD_VERSION, run};
 use crate::error::{LabError, LabResult};
+use crate::files::read_json;
 use crate::measure::{Lab, RowResult};
 
 /// A row with its number and title.
@@ -47,16 +48,28 @@ fn command_output(program: &str, arguments: &[&str]) -> LabResult<String> {
         .to_owned())
 }
 
+/// The current commit, with the suffix `+changes` if the working tree is modified.
+fn commit() -> LabResult<String> {
+    let commit = command_output("git", &["rev-parse", "--short=12", "HEAD"])?;
+    let changes = command_output("git", &["status", "--porcelain", "--untracked-files=no"])?;
+    Ok(commit + if changes.is_empty() { "" } else { "+changes" })
+}
+
+/// The name of the directory for a full-length run that starts now.
+pub(crate) fn run_name() -> LabResult<String> {
+    Ok(format!(
+        "{}-{}",
+        command_output("date", &["-u", "+%Y-%m-%d"])?,
+        commit()?
+    ))
+}
+
 impl Table {
     /// Loads the table for this commit and day from `results`, or starts an empty one.
     pub(crate) fn begin(lab: &Lab, results: &Path, quick: bool) -> LabResult<Self> {
-        let mut commit = command_output("git", &["rev-parse", "--short=12", "HEAD"])?;
-        if !command_output("git", &["status", "--porcelain", "--untracked-files=no"])?.is_empty() {
-            commit += "+changes";
-        }
         let table = Self {
             date: command_output("date", &["-u", "+%Y-%m-%d %H:%M"])?,
-            commit,
+            commit: commit()?,
             etcd: ETCD_VERSION.to_owned(),
             quick,
             environment: lab.environment.clone(),
@@ -70,10 +83,7 @@ impl Table {
 
     /// Reads the table stored in `directory`.
     pub(crate) fn read(directory: &Path) -> LabResult<Self> {
-        let path = directory.join(RESULTS);
-        let text = fs::read_to_string(&path).map_err(LabError::file(&path))?;
-        serde_json::from_str(&text)
-            .map_err(|error| LabError::Command(format!("{}: {error}", path.display())))
+        read_json(&directory.join(RESULTS))
     }
 
     /// Adds a row, replacing any earlier measurement of it.

@@ -13,10 +13,12 @@ use nix::unistd::Pid;
 use reeve_bench::client::Client;
 use reeve_bench::messages::requests;
 use reeve_bench::method::Method;
+use reeve_bench::metrics::scrape;
 use reeve_bench::process::ProcessSample;
 use reeve_bench::target::{Target, TlsFiles};
 use serde::{Deserialize, Serialize};
 
+use crate::build::{pinned, run};
 use crate::cgroup::Cgroup;
 use crate::error::{LabError, LabResult};
 
@@ -40,6 +42,18 @@ impl Kind {
     }
 }
 
+/// The command line that a server binary accepts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Syntax {
+    /// etcd's flags, which Reeve also accepts.
+    #[default]
+    Etcd,
+    /// kine on SQLite.
+    Kine,
+    /// Valkey, which does not serve the etcd API.
+    Valkey,
+}
+
 /// Settings that differ from the defaults.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Setup {
@@ -49,14 +63,22 @@ pub(crate) struct Setup {
     pub(crate) processor: Option<usize>,
     /// Storage quota in bytes; defaults to [`QUOTA`].
     pub(crate) quota: Option<u64>,
+    /// The kind of command line.
+    pub(crate) syntax: Syntax,
+    /// Whether clients connect over TLS. The certificate is self-signed.
+    pub(crate) tls: bool,
     /// Additional flags.
     pub(crate) flags: Vec<String>,
 }
 
 /// Default storage quota in bytes.
 const QUOTA: u64 = 8 << 30;
+/// kine's default settings for SQLite, except that each transaction is fsynced.
+const SQLITE_OPTIONS: &str = "_journal_mode=WAL&_busy_timeout=30000&_synchronous=FULL&_txlock=immediate&_stmt_cache_size=20&cache=shared";
 /// Time allowed for a server to serve its first read.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time allowed for a maintenance request, such as the compaction of a store that is larger than memory.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Time allowed for a server to exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -99,6 +121,13 @@ impl Server {
             setup,
             members: Vec::new(),
         };
+        if server.setup.tls {
+            let request =
+                "req -x509 -newkey rsa:2048 -nodes -subj /CN=bench -keyout key.pem -out cert.pem";
+            run(Command::new("openssl")
+                .args(request.split(' '))
+                .current_dir(&server.directory))?;
+        }
         server.launch(cgroup)?;
         server.check_one_cluster()?;
         Ok(server)
@@ -112,82 +141,119 @@ impl Server {
                 .map(|_| Ok((free_port()?, free_port()?)))
                 .collect::<LabResult<_>>()?
         } else {
-            self.members
-                .iter()
-                .map(|one| (one.client_port, one.peer_port))
-                .collect()
+            self.ports()
         };
         self.members.clear();
         let started_at = Instant::now();
-        for (index, &(client_port, peer_port)) in ports.iter().enumerate() {
-            let child = self.spawn(index, &ports)?;
-            if let Some(cgroup) = cgroup {
-                cgroup.add(child.id())?;
-            }
-            self.members.push(Member {
-                child,
-                client_port,
-                peer_port,
-            });
+        for _ in &ports {
+            self.spawn(&ports, cgroup)?;
         }
         self.wait_until_ready(started_at)?;
         Ok(started_at.elapsed())
     }
 
-    fn spawn(&self, index: usize, ports: &[(u16, u16)]) -> LabResult<Child> {
-        let (client_port, peer_port) = ports[index];
-        let client = format!("http://127.0.0.1:{client_port}");
-        let peer = format!("http://127.0.0.1:{peer_port}");
-        let cluster: Vec<String> = ports
-            .iter()
-            .enumerate()
-            .map(|(member, (_, port))| format!("m{member}=http://127.0.0.1:{port}"))
-            .collect();
-        let mut command = match self.setup.processor {
-            None => Command::new(&self.binary),
-            Some(processor) => {
-                let mut command = Command::new("taskset");
-                command
-                    .args(["-c", &processor.to_string()])
-                    .arg(&self.binary);
-                command
-            }
-        };
+    /// Each member's client port and peer port.
+    fn ports(&self) -> Vec<(u16, u16)> {
+        let members = self.members.iter();
+        members
+            .map(|one| (one.client_port, one.peer_port))
+            .collect()
+    }
+
+    /// Starts a member that has been added to the running cluster with this peer port. Does not wait for it.
+    pub(crate) fn join(&mut self, peer_port: u16, cgroup: Option<&Cgroup>) -> LabResult<()> {
+        let mut ports = self.ports();
+        ports.push((free_port()?, peer_port));
+        self.setup
+            .flags
+            .push("--initial-cluster-state=existing".into());
+        self.spawn(&ports, cgroup)
+    }
+
+    /// Starts the first member in `ports` that is not running yet.
+    fn spawn(&mut self, ports: &[(u16, u16)], cgroup: Option<&Cgroup>) -> LabResult<()> {
+        let index = self.members.len();
         let log = self.directory.join(format!("m{index}.log"));
         let log_file = File::create(&log).map_err(LabError::file(&log))?;
         let log_errors = log_file.try_clone().map_err(LabError::file(&log))?;
-        command
-            .args(["--name", &format!("m{index}")])
-            .arg("--data-dir")
-            .arg(self.directory.join(format!("m{index}")))
-            .args([
-                "--listen-client-urls",
-                &client,
-                "--advertise-client-urls",
-                &client,
-            ])
-            .args([
-                "--listen-peer-urls",
-                &peer,
-                "--initial-advertise-peer-urls",
-                &peer,
-            ])
-            .args(["--initial-cluster", &cluster.join(",")])
-            .arg("--quota-backend-bytes")
-            .arg(self.setup.quota.unwrap_or(QUOTA).to_string())
-            .args(["--log-level", "error"])
+        let child = pinned(&self.binary, self.setup.processor)
+            .args(self.flags(index, ports))
             .args(&self.setup.flags)
             .stdin(Stdio::null())
             .stdout(log_file)
             .stderr(log_errors)
             .spawn()
-            .map_err(|error| {
-                LabError::Server(format!("{} did not start: {error}", self.kind.name()))
-            })
+            .map_err(|error| LabError::Server(format!("{} did not start: {error}", self.name())))?;
+        let (pid, (client_port, peer_port)) = (child.id(), ports[index]);
+        self.members.push(Member {
+            child,
+            client_port,
+            peer_port,
+        });
+        cgroup.map_or(Ok(()), |cgroup| cgroup.add(pid))
     }
 
-    /// Waits until every member has served a linearizable read.
-    fn wait_until_ready(&mut self, started_at: Instant) -> LabResult<()> {
+    fn flags(&self, index: usize, ports: &[(u16, u16)]) -> Vec<String> {
+        let (directory, (port, peer_port)) = (self.directory.display(), ports[index]);
+        let scheme = if self.setup.tls { "https" } else { "http" };
+        let cluster: Vec<String> = ports
+            .iter()
+            .enumerate()
+            .map(|(member, (_, port))| format!("m{member}=http://127.0.0.1:{port}"))
+            .collect();
+        let quota = self.setup.quota.unwrap_or(QUOTA);
+        let mut flags = match self.setup.syntax {
+            Syntax::Etcd => vec![
+                format!("--name=m{index}"),
+                format!("--data-dir={directory}/m{index}"),
+                format!("--listen-client-urls={scheme}://127.0.0.1:{port}"),
+                format!("--advertise-client-urls={scheme}://127.0.0.1:{port}"),
+                format!("--listen-peer-urls=http://127.0.0.1:{peer_port}"),
+                format!("--initial-advertise-peer-urls=http://127.0.0.1:{peer_port}"),
+                format!("--initial-cluster={}", cluster.join(",")),
+                format!("--quota-backend-bytes={quota}"),
+                "--log-level=error".into(),
+            ],
+            Syntax::Kine => vec![
+                format!("--listen-address=127.0.0.1:{port}"),
+                format!("--endpoint=sqlite://{directory}/state.db?{SQLITE_OPTIONS}"),
+                "--metrics-bind-address=0".into(),
+                // With an interval of 0, kine compacts when a client asks it to, as the other servers do.
+                "--compact-interval=0".into(),
+            ],
+            Syntax::Valkey => [
+                ["--bind", "127.0.0.1"],
+                ["--port", &port.to_string()],
+                ["--dir", &directory.to_string()],
+                ["--appendonly", "yes"],
+                ["--appendfsync", "always"],
+                ["--save", ""],
+                ["--auto-aof-rewrite-percentage", "0"],
+            ]
+            .into_iter()
+            .flatten()
+            .map(str::to_owned)
+            .collect(),
+        };
+        if self.setup.tls {
+            let is_kine = self.setup.syntax == Syntax::Kine;
+            let prefix = if is_kine { "server-" } else { "" };
+            let flag = |name| format!("--{prefix}{name}-file={directory}/{name}.pem");
+            flags.extend(["cert", "key"].map(flag));
+        }
+        flags
+    }
+
+    fn name(&self) -> &'static str {
+        match self.setup.syntax {
+            Syntax::Etcd => self.kind.name(),
+            Syntax::Kine => "kine",
+            Syntax::Valkey => "valkey",
+        }
+    }
+
+    /// Waits until every member has served a linearizable read. kine and Valkey only have to accept a connection.
+    pub(crate) fn wait_until_ready(&mut self, started_at: Instant) -> LabResult<()> {
         let mut last = String::new();
         let mut ready_members = 0;
         while started_at.elapsed() < START_TIMEOUT {
@@ -196,7 +262,7 @@ impl Server {
                     let log = self.directory.join(format!("m{index}.log"));
                     let text = fs::read_to_string(log).unwrap_or_default();
                     let reason = last_error(&text);
-                    let name = self.kind.name();
+                    let name = self.name();
                     return Err(LabError::Server(format!(
                         "{name} exited with {status}: {reason}"
                     )));
@@ -205,11 +271,12 @@ impl Server {
             if ready_members == self.members.len() {
                 return Ok(());
             }
-            match self
-                .client_of(ready_members)
-                .and_then(|mut client| Ok(client.count(b"x", b"")?))
-            {
-                Ok(_) => {
+            let read = |mut client: Client| match self.setup.syntax {
+                Syntax::Etcd => Ok(client.count(b"x", b"").map(drop)?),
+                Syntax::Kine | Syntax::Valkey => Ok(()),
+            };
+            match self.client_of(ready_members).and_then(read) {
+                Ok(()) => {
                     ready_members += 1;
                     continue;
                 }
@@ -219,7 +286,7 @@ impl Server {
         }
         Err(LabError::Server(format!(
             "{} did not become ready: {last}",
-            self.kind.name()
+            self.name()
         )))
     }
 
@@ -234,7 +301,7 @@ impl Server {
             .call(Method::Put, |out| requests::put(out, KEY, b"1", 0))?;
         for member in 1..self.members.len() {
             if self.client_of(member)?.count(KEY, b"")?.0 != 1 {
-                let name = self.kind.name();
+                let name = self.name();
                 let text = format!("the {name} members do not form one cluster");
                 return Err(LabError::Unsupported(text));
             }
@@ -247,14 +314,34 @@ impl Server {
         self.client_of(0)
     }
 
-    fn client_of(&self, member: usize) -> LabResult<Client> {
-        let endpoint = self.endpoint_of(member);
-        let target = Target::new(&[endpoint], &TlsFiles::default(), Duration::from_secs(2))?;
+    /// A client of one member.
+    pub(crate) fn client_of(&self, member: usize) -> LabResult<Client> {
+        let target = self.target_of(member)?;
         Ok(Client::connect(
             &target,
             &target.endpoints[0],
-            Duration::from_secs(600),
+            REQUEST_TIMEOUT,
         )?)
+    }
+
+    fn target_of(&self, member: usize) -> LabResult<Target> {
+        let tls = TlsFiles {
+            skip_verify: self.setup.tls,
+            ..TlsFiles::default()
+        };
+        Ok(Target::new(
+            &[self.endpoint_of(member)],
+            &tls,
+            Duration::from_secs(2),
+        )?)
+    }
+
+    /// A metric of the first member.
+    pub(crate) fn metric(&self, name: &str) -> LabResult<f64> {
+        let target = self.target_of(0)?;
+        let metrics = scrape(&target, &target.endpoints[0]).unwrap_or_default();
+        let missing = || LabError::Server(format!("{} does not report {name}", self.name()));
+        metrics.get(name).copied().ok_or_else(missing)
     }
 
     /// Client endpoints, separated by commas.
@@ -265,7 +352,8 @@ impl Server {
         all.join(",")
     }
 
-    fn endpoint_of(&self, member: usize) -> String {
+    /// One member's client endpoint.
+    pub(crate) fn endpoint_of(&self, member: usize) -> String {
         format!("127.0.0.1:{}", self.members[member].client_port)
     }
 
@@ -281,7 +369,7 @@ impl Server {
             slot.get_or_insert(self.endpoint_of(member));
         }
         leader.zip(follower).ok_or_else(|| {
-            let name = self.kind.name();
+            let name = self.name();
             LabError::Unsupported(format!("the {name} members report no leader"))
         })
     }
@@ -298,7 +386,7 @@ impl Server {
     pub(crate) fn cpu_seconds(&self) -> LabResult<f64> {
         let samples = self.pids().into_iter().map(ProcessSample::read);
         let total: Option<f64> = samples.map(|sample| Some(sample?.cpu_seconds)).sum();
-        total.ok_or_else(|| LabError::Server(format!("{} has exited", self.kind.name())))
+        total.ok_or_else(|| LabError::Server(format!("{} has exited", self.name())))
     }
 
     /// Stops every member with `SIGTERM`, or with `SIGKILL` if `use_sigkill` is set.
@@ -320,10 +408,7 @@ impl Server {
                 std::thread::sleep(Duration::from_millis(2));
             }
             if !matches!(member.child.try_wait(), Ok(Some(_))) {
-                return Err(LabError::Server(format!(
-                    "{} did not stop",
-                    self.kind.name()
-                )));
+                return Err(LabError::Server(format!("{} did not stop", self.name())));
             }
         }
         Ok(())

@@ -22,7 +22,7 @@ struct Summary {
 
 /// Row 17: measures puts and gets with etcd's `benchmark` tool.
 pub(super) fn puts_and_gets(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
-    let binary = build::etcd()?.with_file_name("benchmark");
+    let binary = lab.etcd_tool("benchmark")?;
     let server = lab.server(kind)?;
     let run = |clients: &str, workload: &str, total: u64| {
         let endpoints = server.endpoints();
