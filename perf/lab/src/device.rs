@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use nix::unistd::syncfs;
 
@@ -25,6 +26,12 @@ pub(crate) fn written(server: &Server) -> LabResult<u64> {
     let text = fs::read_to_string(DISKSTATS).map_err(LabError::file(DISKSTATS))?;
     let device = metadata.dev();
     sectors_written(&text, major(device), minor(device)).map(|sectors| sectors * SECTOR_BYTES)
+}
+
+/// The device that holds `path`, as `major:minor`.
+pub(crate) fn number(path: &Path) -> LabResult<String> {
+    let device = fs::metadata(path).map_err(LabError::file(path))?.dev();
+    Ok(format!("{}:{}", major(device), minor(device)))
 }
 
 /// Extracts a device's count of written sectors from the text of `/proc/diskstats`.

@@ -4,6 +4,7 @@ mod data;
 mod etcd_benchmark;
 mod idle;
 mod rates;
+mod slow_follower;
 mod stalls;
 mod stores;
 mod watch;
@@ -18,7 +19,7 @@ const START_SECONDS: u64 = 3;
 const LOAD_RATE: u64 = 12_000;
 
 /// All rows, in numerical order.
-pub(crate) const ALL: [Row; 18] = [
+pub(crate) const ALL: [Row; 20] = [
     Row {
         title: "Durable puts of 256 B: 1,000 clients on 100 connections, and one client",
         max_rounds: UNLIMITED_ROUNDS,
@@ -135,5 +136,17 @@ pub(crate) const ALL: [Row; 18] = [
         max_rounds: UNLIMITED_ROUNDS,
         seconds: |scale| scale.stall_seconds + START_SECONDS,
         measure: rates::first_minute,
+    },
+    Row {
+        title: "Agreement of reeve-bench with etcd's benchmark tool",
+        max_rounds: 3,
+        seconds: |scale| 14 * (scale.keys / 25 / LOAD_RATE + START_SECONDS),
+        measure: etcd_benchmark::agreement,
+    },
+    Row {
+        title: "Put latency at 2,000/s while a follower's disk allows 100 writes/s",
+        max_rounds: UNLIMITED_ROUNDS,
+        seconds: |scale| 2 * (scale.seconds + START_SECONDS),
+        measure: slow_follower::put_latency,
     },
 ];
