@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use reeve_bench::result::{OperationResult, RunResult};
 use serde::de::DeserializeOwned;
