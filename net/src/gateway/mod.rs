@@ -1,7 +1,8 @@
 //! The JSON gateway: etcd's v3 API over HTTP and JSON, under `/v3/`.
 //!
 //! It calls the methods of the gRPC [`Router`](crate::grpc::Router) instead of reimplementing them, so a registered method only
-//! needs a path in `routes`. It is independent of the transport: it takes a request with a body stream and returns a response.
+//! needs a route in `reeve_api::policy`. It is independent of the transport: it takes a request with a body stream and returns a
+//! response.
 
 mod call;
 mod console;

@@ -5,47 +5,30 @@ use super::{
     names::Bounds,
     text::{Exposition, Kind},
 };
-use reeve_api::etcdserverpb::{auth_methods, kv_methods, lease_methods, maintenance_methods};
+use reeve_api::policy::POLICIES;
 use std::time::Duration;
 
-/// The methods, with etcd's label for each. Range must come first.
-const KINDS: [(&str, &str); 26] = [
-    (kv_methods::RANGE, "Range"),
-    (kv_methods::PUT, "Put"),
-    (kv_methods::DELETE_RANGE, "DeleteRange"),
-    (kv_methods::TXN, "Txn"),
-    (kv_methods::COMPACT, "Compaction"),
-    (lease_methods::LEASE_GRANT, "LeaseGrant"),
-    (lease_methods::LEASE_REVOKE, "LeaseRevoke"),
-    (maintenance_methods::ALARM, "Alarm"),
-    (auth_methods::AUTH_ENABLE, "AuthEnable"),
-    (auth_methods::AUTH_DISABLE, "AuthDisable"),
-    (auth_methods::AUTH_STATUS, "AuthStatus"),
-    (auth_methods::AUTHENTICATE, "Authenticate"),
-    (auth_methods::USER_ADD, "AuthUserAdd"),
-    (auth_methods::USER_GET, "AuthUserGet"),
-    (auth_methods::USER_LIST, "AuthUserList"),
-    (auth_methods::USER_DELETE, "AuthUserDelete"),
-    (auth_methods::USER_CHANGE_PASSWORD, "AuthUserChangePassword"),
-    (auth_methods::USER_GRANT_ROLE, "AuthUserGrantRole"),
-    (auth_methods::USER_REVOKE_ROLE, "AuthUserRevokeRole"),
-    (auth_methods::ROLE_ADD, "AuthRoleAdd"),
-    (auth_methods::ROLE_GET, "AuthRoleGet"),
-    (auth_methods::ROLE_LIST, "AuthRoleList"),
-    (auth_methods::ROLE_DELETE, "AuthRoleDelete"),
-    (
-        auth_methods::ROLE_GRANT_PERMISSION,
-        "AuthRoleGrantPermission",
-    ),
-    (
-        auth_methods::ROLE_REVOKE_PERMISSION,
-        "AuthRoleRevokePermission",
-    ),
-    // Not a method: a transaction is classified as read-only after it is decoded.
-    ("", "ReadonlyTxn"),
-];
+/// The kinds of request are the methods that have a latency label, in table order, followed by [`READ_ONLY_TXN`].
+fn labelled_methods() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let policies = POLICIES.iter();
+    policies.filter_map(|policy| Some((policy.path, policy.latency_label?)))
+}
+
 const RANGE: usize = 0;
-pub(super) const READ_ONLY_TXN: usize = KINDS.len() - 1;
+const _: () = assert!(matches!(
+    POLICIES[RANGE].path.as_bytes(),
+    b"/etcdserverpb.KV/Range"
+));
+
+/// The last kind, which is not a method: a transaction is classified as read-only after it is decoded.
+pub(super) const READ_ONLY_TXN: usize = {
+    let (mut count, mut policies) = (0, POLICIES);
+    while let [policy, rest @ ..] = policies {
+        count += policy.latency_label.is_some() as usize;
+        policies = rest;
+    }
+    count
+};
 
 /// The histogram buckets for all kinds of request, and finer buckets for Range requests.
 const BOUNDS: Bounds = Bounds {
@@ -63,12 +46,12 @@ const RANGE_BOUNDS: Bounds = Bounds {
 /// and one for successes, and the two finer range histograms follow.
 const STRIDE: usize = BOUNDS.count + 2;
 const RANGE_STRIDE: usize = RANGE_BOUNDS.count + 2;
-const RANGES: usize = 2 * KINDS.len() * STRIDE;
+const RANGES: usize = 2 * (READ_ONLY_TXN + 1) * STRIDE;
 pub(super) const CELLS: usize = RANGES + 2 * RANGE_STRIDE;
 
 /// The kind of a method's requests, if it has one.
 pub(super) fn kind_of(path: &str) -> Option<usize> {
-    KINDS.iter().position(|(known, _)| *known == path)
+    labelled_methods().position(|(known, _)| known == path)
 }
 
 /// Records the latency of a request.
@@ -92,7 +75,8 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     let help = "Request latency, from arrival to response.";
     to.family(Kind::Histogram, name, help);
     for (index, cells) in all.chunks_exact(STRIDE).enumerate() {
-        let kind = KINDS.get(index / 2).map_or("", |(_, kind)| kind);
+        let kind = labelled_methods().nth(index / 2);
+        let kind = kind.map_or("ReadonlyTxn", |(_, label)| label);
         histogram(name, &[("type", kind)], index % 2, &BOUNDS, cells, to);
     }
     let name = "etcd_server_range_duration_seconds";

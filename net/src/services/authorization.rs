@@ -2,12 +2,12 @@
 
 use super::errors;
 use super::kv::check_leader;
-use crate::auth::{Freshness, Rule, freshness, rule};
 use crate::grpc::{Method, RequestContext, Router, Status};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_if_needed};
 use crate::sequencer::{Failure, SequencerHandle};
 use futures_lite::future;
+use reeve_api::policy::{self, Freshness, Rule};
 use reeve_engine::auth::{AuthRefusal, Need, PermissionCheck};
 use reeve_engine::mvcc::{Budget, Step};
 use std::rc::Rc;
@@ -26,17 +26,21 @@ const BEST_EFFORT_ELECTIONS: u32 = 2;
 /// What a method requires of its caller and of this member's auth state.
 #[derive(Clone, Copy)]
 struct Policy {
-    rule: Option<Rule>,
+    rule: Rule,
     freshness: Freshness,
 }
 
 /// Wraps every method registered so far in its policy. Call it after all registrations.
 pub(crate) fn require_authorization(router: &mut Router, handle: &Rc<SequencerHandle>) {
-    router.wrap(|path, method| match rule(path) {
-        Some(Rule::Public) => method,
-        rule => {
-            let freshness = freshness(path);
-            with_policy(method, handle, Policy { rule, freshness })
+    router.wrap(|path, method| {
+        // A method that is not in the `.proto` files gets the strictest policy.
+        let (rule, freshness) = policy::policy(path)
+            .map_or((Rule::Root, Freshness::Confirmed), |row| {
+                (row.rule, row.freshness)
+            });
+        match rule {
+            Rule::Public => method,
+            _ => with_policy(method, handle, Policy { rule, freshness }),
         }
     });
 }
@@ -83,7 +87,7 @@ fn needs_no_check(handle: &SequencerHandle, context: &RequestContext, policy: Po
     ) || handle.published.reads_are_linearizable();
     is_fresh
         && (!handle.published.auth().enabled
-            || policy.rule == Some(Rule::Request) && !handle.is_token_ahead(context))
+            || policy.rule == Rule::Request && !handle.is_token_ahead(context))
 }
 
 async fn admit(
@@ -104,10 +108,9 @@ async fn admit(
         handle.wait_for_token_entry(context).await?;
     }
     match policy.rule {
-        Some(Rule::Public | Rule::Request) => Ok(()),
-        Some(Rule::User) => handle.require_user(context),
-        // A method without a rule is for administrators only.
-        Some(Rule::Root) | None => handle.require(context, &[Need::Root]).await,
+        Rule::Public | Rule::Request => Ok(()),
+        Rule::User => handle.require_user(context),
+        Rule::Root => handle.require(context, &[Need::Root]).await,
     }
 }
 

@@ -47,7 +47,7 @@ use crate::grpc::Router;
 use crate::sequencer::SequencerHandle;
 use authorization::require_authorization;
 use queues::LockElectionContext;
-use reeve_api::etcdserverpb::{kv_methods, maintenance_methods};
+use reeve_api::policy::{Members, policy};
 use reeve_requests as convert;
 use std::rc::Rc;
 
@@ -83,17 +83,13 @@ pub(crate) fn serve(
     (router, health::endpoints(handle))
 }
 
-/// Restricts a learner to the methods that need no quorum: Status, Snapshot and Range. The Range handler rejects linearizable reads
-/// on a learner.
+/// Restricts a learner to the methods that any member may serve.
 fn guard(router: &mut Router, handle: &Rc<SequencerHandle>) {
-    const LEARNER_METHODS: [&str; 3] = [
-        maintenance_methods::STATUS,
-        maintenance_methods::SNAPSHOT,
-        kv_methods::RANGE,
-    ];
     let published = std::sync::Arc::clone(&handle.published);
     router.guard(move |path| {
-        if published.is_learner() && !LEARNER_METHODS.contains(&path) {
+        if published.is_learner()
+            && policy(path).is_none_or(|policy| policy.members != Members::Any)
+        {
             return Err(errors::learner());
         }
         Ok(())

@@ -81,6 +81,8 @@ generated!(
     "v3lockpb"
 );
 
+#[doc(hidden)]
+pub mod policy;
 pub mod schema;
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The proxy's Prometheus metrics, under etcd's names.
 
-use super::methods::{Kind, METHODS, Method};
+use super::methods::Method;
+use reeve_api::policy::{Forwarding, POLICIES};
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -76,7 +77,7 @@ impl Metrics {
     pub(super) fn new() -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         Metrics {
-            methods: METHODS.iter().map(|_| MethodCounters::default()).collect(),
+            methods: POLICIES.iter().map(|_| MethodCounters::default()).collect(),
             cache_hits: Count::default(),
             cache_misses: Count::default(),
             cache_keys: Count::default(),
@@ -174,17 +175,17 @@ impl Metrics {
 
     /// The methods that have been called, with their labels.
     fn called_methods(&self) -> impl Iterator<Item = (String, &MethodCounters)> {
-        let called = METHODS.iter().zip(&self.methods);
+        let called = Method::all().filter_map(|method| Some((method, self.of(method)?)));
         let called = called.filter(|(_, counts)| counts.started.get() > 0);
-        called.map(|((path, kind), counts)| {
+        called.map(|(Method { path, kind, .. }, counts)| {
             let (service, method) = path
                 .trim_start_matches('/')
                 .split_once('/')
                 .unwrap_or_default();
             let kind = match kind {
-                Kind::NonRetryable | Kind::Retryable => "unary",
-                Kind::ServerStream => "server_stream",
-                Kind::KeepAlive | Kind::Watch => "bidi_stream",
+                Forwarding::NonRetryable | Forwarding::Retryable => "unary",
+                Forwarding::ServerStream => "server_stream",
+                Forwarding::KeepAlive | Forwarding::Watch => "bidi_stream",
             };
             let labels =
                 format!("grpc_method=\"{method}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"");

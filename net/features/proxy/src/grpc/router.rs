@@ -1,6 +1,6 @@
 //! Routes each request to its handler and records its metrics.
 
-use super::methods::{Kind, Method};
+use super::methods::Method;
 use super::metrics::MethodCounters;
 use super::{Proxy, pages};
 use crate::memory::{CallMemory, ConnectionMemory};
@@ -8,6 +8,7 @@ use crate::upstream::{Call, Message, client_status};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use reeve_api::etcdserverpb::{cluster_methods, kv_methods, lease_methods, maintenance_methods};
+use reeve_api::policy::Forwarding;
 use reeve_log as log;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ pub(super) async fn handle(
         };
         return Status::unimplemented(text).into_http();
     };
-    let is_stream = matches!(method.kind, Kind::KeepAlive | Kind::Watch);
+    let is_stream = matches!(method.kind, Forwarding::KeepAlive | Forwarding::Watch);
     let codec = proxy.decompression.codec(request.headers(), is_stream);
     let memory = CallMemory::new(&connection);
     let request = request.map(|body| {
@@ -58,7 +59,7 @@ pub(super) async fn handle(
         }
     });
     let new_call = |metadata: &MetadataMap| Call {
-        is_retryable: method.kind != Kind::NonRetryable,
+        is_retryable: method.kind != Forwarding::NonRetryable,
         memory: Some(Arc::clone(&memory)),
         ..Call::new(method.path, metadata)
     };
@@ -68,7 +69,7 @@ pub(super) async fn handle(
         .max_encoding_message_size(usize::MAX);
     let meter = RequestMeter::begin(proxy, method);
     let response = match method.kind {
-        Kind::NonRetryable | Kind::Retryable => {
+        Forwarding::NonRetryable | Forwarding::Retryable => {
             let mut meter = Some(meter);
             let service = service_fn(move |request: Request<Message>| {
                 let (meter, call) = (meter.take(), new_call(request.metadata()));
@@ -84,7 +85,7 @@ pub(super) async fn handle(
             });
             grpc.unary(service, request).await
         }
-        Kind::ServerStream => {
+        Forwarding::ServerStream => {
             let mut meter = Some(meter);
             let service = service_fn(move |request: Request<Message>| {
                 let (meter, call) = (meter.take(), new_call(request.metadata()));
@@ -106,7 +107,7 @@ pub(super) async fn handle(
             });
             grpc.server_streaming(service, request).await
         }
-        Kind::KeepAlive | Kind::Watch => {
+        Forwarding::KeepAlive | Forwarding::Watch => {
             let mut meter = Some(meter);
             let service = service_fn(move |request: Request<Streaming<Message>>| {
                 let meter = meter.take();
@@ -114,7 +115,7 @@ pub(super) async fn handle(
                     let meter = meter.ok_or_else(|| Status::internal("handler called twice"))?;
                     let (metadata, _, requests) = request.into_parts();
                     let responses: ResponseStream = match method.kind {
-                        Kind::Watch => {
+                        Forwarding::Watch => {
                             Box::pin(Arc::clone(&meter.proxy.watches).serve(&metadata, requests))
                         }
                         _ => Box::pin(Arc::clone(&meter.proxy.renewals).serve(metadata, requests)),
