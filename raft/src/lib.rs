@@ -2,6 +2,114 @@
 //! messages, proposals and reports go in; an [`Output`] comes out that says what to write, send and apply. There is no clock, no
 //! I/O, no thread and no randomness except a seed. A single voter runs the same code as a cluster of five.
 //!
+//! # Overview
+//!
+//! Each member of a cluster owns one [`Raft`], which it creates from a [`Config`] and the [`Recovered`] state of its disk. The
+//! crate implements elections with pre-vote, pipelined replication, ReadIndex and lease reads, learners, single-member
+//! configuration changes, leadership transfer and the coordination of snapshots. The application provides the storage, the network,
+//! the timer and the state machine.
+//!
+//! | To | Call | Then handle |
+//! |---|---|---|
+//! | advance time | [`Raft::tick`] | [`Output::messages`], [`Output::leadership`] |
+//! | receive a peer's message | [`Raft::step`] | any field of [`Output`] |
+//! | write | [`Raft::propose`] on the leader, [`Raft::forward`] on a follower | [`Output::entries`], later [`Output::committed`] |
+//! | read linearizably | [`Raft::read_index`] | [`Output::reads`] |
+//! | add or remove a member | [`Raft::propose_configuration`] | [`Output::committed`] |
+//!
+//! # Example
+//!
+//! Three members in one process elect a leader and replicate a command. Their disks and their network are in memory. The example
+//! never compacts the log or changes the membership, so it needs only rules 1 to 4 of the contract below.
+//!
+//! ```
+//! use bytes::Bytes;
+//! use reeve_raft::{
+//!     Config, ConfigurationState, Entry, EntryKind, HardState, Message, Output, Raft, Recovered, StepError,
+//! };
+//!
+//! struct Member {
+//!     raft: Raft,
+//!     // The durable state. A real member writes it to disk, and passes it to `Raft::new` after a restart.
+//!     hard_state: HardState,
+//!     log: Vec<Entry>,
+//!     // The state machine.
+//!     commands: Vec<Bytes>,
+//! }
+//!
+//! impl Member {
+//!     /// Executes Raft's output until there is none left.
+//!     fn run(&mut self, network: &mut Vec<Message>) {
+//!         let mut output = Output::default();
+//!         loop {
+//!             self.raft.drain(&mut output);
+//!             if output.is_empty() {
+//!                 return;
+//!             }
+//!             network.append(&mut output.messages);
+//!             if let Some(write) = output.write {
+//!                 self.hard_state = output.hard_state.unwrap_or(self.hard_state);
+//!                 if let Some(first) = output.entries.first() {
+//!                     self.log.retain(|entry| entry.index < first.index);
+//!                 }
+//!                 self.log.append(&mut output.entries);
+//!                 // A real member reports this only after its fsync has returned.
+//!                 self.raft.persisted(write);
+//!             }
+//!             for entry in output.committed.drain(..) {
+//!                 if entry.kind == EntryKind::Command {
+//!                     self.commands.push(entry.data);
+//!                 }
+//!                 self.raft.applied(entry.index);
+//!             }
+//!         }
+//!     }
+//! }
+//!
+//! /// Advances all members by one tick, and delivers messages until none are left.
+//! fn tick(members: &mut [Member]) -> Result<(), StepError> {
+//!     members.iter_mut().for_each(|member| member.raft.tick());
+//!     loop {
+//!         let mut network = Vec::new();
+//!         members.iter_mut().for_each(|member| member.run(&mut network));
+//!         if network.is_empty() {
+//!             return Ok(());
+//!         }
+//!         for message in network {
+//!             members[message.to as usize - 1].raft.step(message)?;
+//!         }
+//!     }
+//! }
+//!
+//! fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let configuration = ConfigurationState::new([1, 2, 3], [])?;
+//!     let mut members = Vec::new();
+//!     for id in 1..=3 {
+//!         members.push(Member {
+//!             raft: Raft::new(Config::new(id), Recovered::fresh(configuration.clone()))?,
+//!             hard_state: HardState::default(),
+//!             log: Vec::new(),
+//!             commands: Vec::new(),
+//!         });
+//!     }
+//!
+//!     // The default election timeout is 10 to 20 ticks.
+//!     for _ in 0..100 {
+//!         tick(&mut members)?;
+//!     }
+//!     let leader = members.iter_mut().find(|member| member.raft.is_leader());
+//!     leader.ok_or("no leader")?.raft.propose(Bytes::from("x = 1"))?;
+//!
+//!     // The followers learn the commit index with the next heartbeat at the latest.
+//!     tick(&mut members)?;
+//!     tick(&mut members)?;
+//!     for member in &members {
+//!         assert_eq!(member.commands, ["x = 1"]);
+//!     }
+//!     Ok(())
+//! }
+//! ```
+//!
 //! # The contract between the core and the application
 //!
 //! The application is the code that embeds this crate and performs its I/O. In each iteration of its loop, it passes [`Raft`] any
