@@ -107,7 +107,8 @@ impl Sequencer {
         self.links.set_has_leader(has_leader);
         let mut refused: Vec<Message> = Vec::new();
         self.links.send(self.turn.messages.drain(..), &mut refused);
-        self.links.send_node_messages(self.turn.parcels.drain(..));
+        self.links
+            .send_node_messages(self.turn.node_messages_mut().drain(..));
         self.links.flush();
         for message in refused {
             // The proposal was never sent, so treat it as rejected by the leader.

@@ -63,7 +63,7 @@ impl Sequencer {
     pub(super) fn count_foreign_entries(&mut self) {
         let applied = self.node.consensus().applied_index();
         let entries = applied.saturating_sub(std::mem::replace(&mut self.applied_index, applied));
-        let foreign = entries.saturating_sub(self.turn.answers.len() as u64);
+        let foreign = entries.saturating_sub(self.turn.results().len() as u64);
         self.scheduler.record_foreign_entries(foreign);
     }
 

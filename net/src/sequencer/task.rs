@@ -377,10 +377,10 @@ impl Sequencer {
         count(Count::LeasesExpired, std::mem::take(expired));
         record_measurements(&mut self.turn.measured);
         self.compactions.update(&self.node, now);
-        for report in self.turn.reports.drain(..) {
+        for report in self.turn.info_messages_mut().drain(..) {
             crate::info!(report);
         }
-        for notice in self.turn.notices.drain(..) {
+        for notice in self.turn.warnings_mut().drain(..) {
             crate::warn!(notice);
         }
         for request in std::mem::take(&mut self.turn.refused) {
@@ -389,7 +389,7 @@ impl Sequencer {
                 self.reply(request.sequence, Err(Failure::Busy));
             }
         }
-        if std::mem::take(&mut self.turn.room_settled) && !self.parked.is_empty() {
+        if self.turn.take_retry_proposals() && !self.parked.is_empty() {
             self.propose_parked();
             self.turn.work_left = true;
         }
@@ -483,7 +483,7 @@ impl Sequencer {
         self.dispatch_reads();
         self.count_foreign_entries();
         let now = Instant::now();
-        for answered in self.turn.answers.drain(..) {
+        for answered in self.turn.results_mut().drain(..) {
             let sequence = answered.request.sequence;
             record_trace_point(PutTracePoint::Applied);
             self.parked.applied(sequence);
@@ -499,7 +499,7 @@ impl Sequencer {
                 });
             }
         }
-        for (number, response) in std::mem::take(&mut self.turn.lease_answers) {
+        for (number, response) in std::mem::take(self.turn.lease_responses_mut()) {
             self.turn.work_left |= self.lease_batches.has_backlog();
             if let Some((sequence, responses)) = self.lease_batches.respond(number, response) {
                 self.reply(sequence, Ok(Reply::Lease(responses)));
@@ -546,7 +546,7 @@ impl Sequencer {
             file_bytes: status.file_bytes,
             used_bytes: status.used_bytes,
             no_space: status.no_space,
-            waits_for_space: status.waits_for_room,
+            waits_for_space: status.waits_for_space(),
             defragmenting: self.node.is_defragmenting(),
             learner: status.learner,
             version_settled: status.version_settled,

@@ -10,7 +10,7 @@
 //!
 //! A request may get no response if messages are lost or the leader changes, so the host must time it out. Definite rejections are
 //! reported immediately. If a command has to wait for disk space, the host retries it after each [`Node::tick`], and when
-//! [`Turn::room_settled`] is set.
+//! [`Turn::take_retry_proposals`] returns true.
 
 mod applied_entries;
 mod apply;

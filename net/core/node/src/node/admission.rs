@@ -401,7 +401,7 @@ impl<D: Disk> Node<D> {
 
     /// Wakes the work that waits for space, if a resize has finished.
     pub(super) fn wake_waiters(&self, has_resize_finished: bool, turn: &mut Turn) {
-        turn.room_settled |= has_resize_finished;
+        turn.retry_proposals_if(has_resize_finished);
         turn.work_left |= has_resize_finished && self.admission.next_entry_pages > 0;
     }
 
@@ -429,7 +429,7 @@ impl<D: Disk> Node<D> {
         }
         self.admission.has_reserved_runs = false;
         if std::mem::take(&mut self.admission.awaits_earlier_proposals) {
-            turn.room_settled = true;
+            turn.retry_proposals_if(true);
             turn.work_left |= !self.admission.held_groups.is_empty();
         }
     }
@@ -440,7 +440,7 @@ impl<D: Disk> Node<D> {
             && now_ms >= self.admission.silent_until_ms
         {
             self.admission.silent_until_ms = now_ms + WARNING_INTERVAL_MS;
-            turn.notices.push(pending_warning);
+            turn.warn(pending_warning);
         }
         if !self.admission.lacks_space {
             self.admission.stalled_since = None;
@@ -449,7 +449,7 @@ impl<D: Disk> Node<D> {
         let (since, is_logged) = self.admission.stalled_since.get_or_insert((now_ms, false));
         if !*is_logged && now_ms.saturating_sub(*since) >= STALL_WARNING_MS {
             *is_logged = true;
-            turn.notices.push(format!(
+            turn.warn(format!(
                 "{APPLY_STALLED} for the next committed entry: applying is paused until space is freed; serializable \
                  reads continue")
             );

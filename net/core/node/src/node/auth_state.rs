@@ -121,7 +121,8 @@ impl<D: Disk> Node<D> {
             .take_ready(confirmed, &mut turn.reads);
         let mut send = |to, kind, body: &[u8]| {
             let (bulk, bytes) = (false, encode_node_message(kind, body));
-            turn.parcels.push(NodeMessage { to, bulk, bytes });
+            turn.node_messages_mut()
+                .push(NodeMessage { to, bulk, bytes });
         };
         if std::mem::take(&mut confirmations.is_stalled)
             && !self.raft.is_leader()

@@ -145,7 +145,7 @@ impl<D: Disk> Node<D> {
         {
             schedule.record_compaction(revision, now_ms);
             let took_ms = now_ms.saturating_sub(begun_ms);
-            turn.reports.push(format!(
+            turn.info(format!(
                 "completed auto {mode_name} compaction at revision {revision} after {took_ms} ms"
             ));
         }
@@ -157,11 +157,11 @@ impl<D: Disk> Node<D> {
             return;
         };
         if let Some((revision, _)) = schedule.pending_compaction.take() {
-            turn.notices.push(format!(
+            turn.warn(format!(
                 "{AUTO_COMPACTION_FAILED} {mode_name} compaction at revision {revision}; trying again"
             ));
         }
-        turn.reports.push(format!(
+        turn.info(format!(
             "starting auto {mode_name} compaction at revision {revision}"
         ));
         let body = Body::Compact(Compact {

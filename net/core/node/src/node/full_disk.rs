@@ -70,13 +70,12 @@ impl<D: Disk> Node<D> {
         if is_full != self.is_disk_full {
             self.is_disk_full = is_full;
             if is_full {
-                turn.notices.push(format!(
+                turn.warn(format!(
                     "{DISK_FULL}: writes that grow the store are rejected; free space on its \
                      file system, or delete keys and compact"
                 ));
             } else {
-                turn.reports
-                    .push("the disk has free space again".to_owned());
+                turn.info("the disk has free space again".to_owned());
             }
         }
         if is_full {

@@ -321,7 +321,7 @@ impl<D: Disk> Node<D> {
         self.transfer_leadership_if_needed(now_ms, turn)?;
         self.adapt_to_load(now_ms)?;
         self.wal.pump(&mut self.disk)?;
-        turn.room_settled |= self.wal_space.take_wakeup();
+        turn.retry_proposals_if(self.wal_space.take_wakeup());
         turn.early_faults = self.prefetcher.take();
         turn.work_left |= self.store.collect();
         // The next turn may be far off. Unpin the store's epoch, so that retired pages can be reclaimed meanwhile.
@@ -412,7 +412,7 @@ impl<D: Disk> Node<D> {
                     self.housekeeping.await_all();
                 }
                 self.forwarding.answered(result.request);
-                turn.answers.push(result);
+                turn.results_mut().push(result);
             }
         }
         if !self.pipeline.is_dirty() {
@@ -558,7 +558,8 @@ pub struct Status {
     pub used_bytes: u64,
     /// Whether the disk is full, so that requests that grow the store must be rejected.
     pub no_space: bool,
-    /// Whether applying has been stalled for a while by lack of disk space.
+    /// See [`Self::waits_for_space`].
+    #[deprecated(note = "use `waits_for_space`")]
     pub waits_for_room: bool,
     /// Whether this member is a learner.
     pub learner: bool,
@@ -568,8 +569,18 @@ pub struct Status {
     pub auth: AuthState,
 }
 
+impl Status {
+    /// Whether applying has been stalled for a while by lack of disk space.
+    #[must_use]
+    #[allow(deprecated, reason = "replaces direct use of the field")]
+    pub fn waits_for_space(&self) -> bool {
+        self.waits_for_room
+    }
+}
+
 impl<D: Disk> Node<D> {
     /// The node's current status.
+    #[allow(deprecated, reason = "fills in every field")]
     #[must_use]
     pub fn status(&self) -> Status {
         Status {

@@ -146,7 +146,7 @@ impl<D: Disk> Node<D> {
         };
         if self.raft.transfer_leadership(next).is_ok() {
             self.slow_disk.next_attempt = now_ms + TRANSFER_INTERVAL_MS;
-            turn.notices.push(match transfer_target {
+            turn.warn(match transfer_target {
                 Some(_) => format!(
                     "{DISK_FULL} and cannot take the writes that member {next:x} forwards: transferring leadership to it"
                 ),

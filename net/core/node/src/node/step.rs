@@ -186,7 +186,7 @@ impl<D: Disk> Node<D> {
     pub(super) fn report_lost_requests(&mut self, turn: &mut Turn) {
         let applied_term = self.pipeline.applier().state().applied_term;
         let lost = self.forwarding.take_lost(applied_term);
-        turn.room_settled |= !lost.is_empty();
+        turn.retry_proposals_if(!lost.is_empty());
         turn.refused.extend(lost);
     }
 

@@ -26,7 +26,8 @@ pub struct PublishedRoot {
 /// The output of a turn. The host passes the same value to every turn, and anything that it has not drained stays in it.
 #[derive(Debug, Default)]
 pub struct Turn {
-    /// Results that may be sent to clients. Their entries are durable on a quorum, applied and published.
+    /// See [`Self::results`].
+    #[deprecated(note = "use `results` or `results_mut`")]
     pub answers: Vec<CommandResult>,
     /// The published roots that advanced the revision, oldest first.
     pub published: Vec<PublishedRoot>,
@@ -44,16 +45,18 @@ pub struct Turn {
     pub work_left: bool,
     /// Throttled work is pending: run another turn in a millisecond or two.
     pub work_later: bool,
-    /// Warnings to log.
+    /// See [`Self::warnings`].
+    #[deprecated(note = "use `warnings` or `warnings_mut`")]
     pub notices: Vec<String>,
-    /// Informational messages to log.
+    /// See [`Self::info_messages`].
+    #[deprecated(note = "use `info_messages` or `info_messages_mut`")]
     pub reports: Vec<String>,
     /// Entries that took more than one event loop iteration to be applied.
     pub long_entries: Vec<LongEntry>,
     /// Raft messages to other members. They may be sent immediately, and losing one is safe.
     pub messages: Vec<Message>,
-    /// Messages to other members that are not Raft messages. The recipient passes them to
-    /// [`Node::step_node_message`](super::Node::step_node_message).
+    /// See [`Self::node_messages`].
+    #[deprecated(note = "use `node_messages` or `node_messages_mut`")]
     pub parcels: Vec<NodeMessage>,
     /// Reads that may be served from the currently published root.
     pub reads: Vec<ReadId>,
@@ -63,10 +66,11 @@ pub struct Turn {
     pub leadership: Option<Leadership>,
     /// Membership changes that were applied or rejected.
     pub members: Vec<MembersChanged>,
-    /// Responses to lease requests, with the host's IDs.
+    /// See [`Self::lease_responses`].
+    #[deprecated(note = "use `lease_responses` or `lease_responses_mut`")]
     pub lease_answers: Vec<(u64, LeaseResponse)>,
-    /// Commands that were rejected with [`ProposalRefusal::AwaitsRoom`](crate::ProposalRefusal::AwaitsRoom), or lost in a leader
-    /// change, may be proposed again now. Stays set until the host clears it.
+    /// See [`Self::take_retry_proposals`].
+    #[deprecated(note = "use `take_retry_proposals`")]
     pub room_settled: bool,
     /// Changes to auth tokens. The host stores the tokens, and must apply these before it sends this turn's responses.
     pub token_changes: Vec<TokenChange>,
@@ -77,4 +81,81 @@ pub struct Turn {
     pub leases_expired: u64,
     /// Further counters and timings, which the host drains.
     pub measured: Measurements,
+}
+
+#[allow(deprecated, reason = "the accessors replace direct use of the fields")]
+impl Turn {
+    /// Results that may be sent to clients. Their entries are durable on a quorum, applied and published.
+    #[must_use]
+    pub fn results(&self) -> &[CommandResult] {
+        &self.answers
+    }
+
+    /// [`Self::results`], for draining.
+    pub fn results_mut(&mut self) -> &mut Vec<CommandResult> {
+        &mut self.answers
+    }
+
+    /// Messages to other members that are not Raft messages. The recipient passes them to
+    /// [`Node::step_node_message`](super::Node::step_node_message).
+    #[must_use]
+    pub fn node_messages(&self) -> &[NodeMessage] {
+        &self.parcels
+    }
+
+    /// [`Self::node_messages`], for draining.
+    pub fn node_messages_mut(&mut self) -> &mut Vec<NodeMessage> {
+        &mut self.parcels
+    }
+
+    /// Responses to lease requests, with the host's IDs.
+    #[must_use]
+    pub fn lease_responses(&self) -> &[(u64, LeaseResponse)] {
+        &self.lease_answers
+    }
+
+    /// [`Self::lease_responses`], for draining.
+    pub fn lease_responses_mut(&mut self) -> &mut Vec<(u64, LeaseResponse)> {
+        &mut self.lease_answers
+    }
+
+    /// Warnings to log.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.notices
+    }
+
+    /// [`Self::warnings`], for draining.
+    pub fn warnings_mut(&mut self) -> &mut Vec<String> {
+        &mut self.notices
+    }
+
+    /// Informational messages to log.
+    #[must_use]
+    pub fn info_messages(&self) -> &[String] {
+        &self.reports
+    }
+
+    /// [`Self::info_messages`], for draining.
+    pub fn info_messages_mut(&mut self) -> &mut Vec<String> {
+        &mut self.reports
+    }
+
+    /// Whether commands that were rejected with [`ProposalRefusal::AwaitsRoom`](crate::ProposalRefusal::AwaitsRoom), or lost in a
+    /// leader change, may be proposed again now. Clears that signal.
+    pub fn take_retry_proposals(&mut self) -> bool {
+        std::mem::take(&mut self.room_settled)
+    }
+
+    pub(crate) fn retry_proposals_if(&mut self, may_succeed: bool) {
+        self.room_settled |= may_succeed;
+    }
+
+    pub(crate) fn warn(&mut self, message: String) {
+        self.notices.push(message);
+    }
+
+    pub(crate) fn info(&mut self, message: String) {
+        self.reports.push(message);
+    }
 }

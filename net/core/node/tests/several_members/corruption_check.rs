@@ -313,7 +313,13 @@ mod planted {
     ) -> Option<Result<Applied, Refusal>> {
         let request = cluster.propose(id, body);
         cluster.settle();
-        let answers = cluster.members.get_mut(&id).unwrap().turn.answers.drain(..);
+        let answers = cluster
+            .members
+            .get_mut(&id)
+            .unwrap()
+            .turn
+            .results_mut()
+            .drain(..);
         let mut matching = answers.filter(|result| result.request == request);
         matching.next().map(|result| result.outcome)
     }

@@ -84,8 +84,9 @@ impl Cluster {
 
     fn take_lease_responses(&mut self, id: MemberId) -> Vec<(u64, LeaseResponse)> {
         let turn = &mut self.members.get_mut(&id).unwrap().turn;
-        turn.lease_answers.sort_by_key(|(request, _)| *request);
-        std::mem::take(&mut turn.lease_answers)
+        turn.lease_responses_mut()
+            .sort_by_key(|(request, _)| *request);
+        std::mem::take(turn.lease_responses_mut())
     }
 }
 

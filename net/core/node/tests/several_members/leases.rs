@@ -8,7 +8,13 @@ use reeve_raft::MemberId;
 impl Cluster {
     fn lease_answers(&mut self, id: MemberId) -> Vec<(u64, LeaseResponse)> {
         self.settle();
-        std::mem::take(&mut self.members.get_mut(&id).unwrap().turn.lease_answers)
+        std::mem::take(
+            self.members
+                .get_mut(&id)
+                .unwrap()
+                .turn
+                .lease_responses_mut(),
+        )
     }
 
     fn submit_lease_request(
@@ -72,7 +78,7 @@ fn a_pending_request_is_answered_by_the_next_leader() {
         );
     }
     let alive = |cluster: &Cluster, id: MemberId| {
-        cluster.members[&id].turn.lease_answers == [(1, LeaseResponse::KeptAlive(50))]
+        cluster.members[&id].turn.lease_responses() == [(1, LeaseResponse::KeptAlive(50))]
     };
     cluster.wait_until(|cluster| alive(cluster, follower));
     assert!(cluster.lease_answers(leader).is_empty());
@@ -97,7 +103,7 @@ fn a_keepalive_for_an_expired_lease_waits_for_the_revoke() {
     }
     for id in [leader, follower] {
         cluster.wait_until(|cluster| {
-            cluster.members[&id].turn.lease_answers == [(1, LeaseResponse::KeptAlive(0))]
+            cluster.members[&id].turn.lease_responses() == [(1, LeaseResponse::KeptAlive(0))]
         });
         assert!(!cluster.members[&leader].node.lessor().contains(9));
     }

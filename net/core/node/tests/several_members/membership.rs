@@ -26,7 +26,7 @@ impl Cluster {
         };
         self.node(by).change_member(&change).unwrap();
         self.settle();
-        let answers = &mut self.members.get_mut(&by).unwrap().turn.answers;
+        let answers = self.members.get_mut(&by).unwrap().turn.results_mut();
         let mut matching = answers.drain(..).filter(|answer| answer.request == request);
         matching.next().unwrap().outcome
     }

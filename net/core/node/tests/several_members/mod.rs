@@ -320,7 +320,7 @@ impl Cluster {
             node_messages.extend(
                 member
                     .turn
-                    .parcels
+                    .node_messages_mut()
                     .drain(..)
                     .map(|node_message| (*id, node_message)),
             );
@@ -329,8 +329,8 @@ impl Cluster {
             let is_delayed = device.next_due().is_some_and(|due| due > device.now());
             busy |= member.node.disk().outstanding() > 0 && !is_delayed;
             messages.append(&mut member.turn.messages);
-            self.notices.append(&mut member.turn.notices);
-            self.reports.append(&mut member.turn.reports);
+            self.notices.append(member.turn.warnings_mut());
+            self.reports.append(member.turn.info_messages_mut());
             self.refused.append(&mut member.turn.refused);
         }
         busy |= !messages.is_empty() || !node_messages.is_empty();
@@ -420,7 +420,13 @@ impl Cluster {
     }
 
     fn take_result(&mut self, id: MemberId, request: RequestId) -> Option<Applied> {
-        let answers = self.members.get_mut(&id).unwrap().turn.answers.drain(..);
+        let answers = self
+            .members
+            .get_mut(&id)
+            .unwrap()
+            .turn
+            .results_mut()
+            .drain(..);
         let mut matching = answers.filter(|result| result.request == request);
         matching.next().map(|result| result.outcome.unwrap())
     }

@@ -42,7 +42,7 @@ fn idle_until_flushed(member: &mut Member) {
         member.now_ms += 100;
         member.settle();
     }
-    member.turn.answers.clear();
+    member.turn.results_mut().clear();
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn page_faults_of_a_batch_are_served_together() {
     let before = member.faults;
     propose(&mut member, (0..KEYS).step_by(40));
     member.settle();
-    assert_eq!(member.turn.answers.len(), 50);
+    assert_eq!(member.turn.results().len(), 50);
     let waits = member.faults - before;
     assert!(waits > 0, "expected at least one page fault");
     assert!(waits <= 10, "50 puts blocked on page faults {waits} times");

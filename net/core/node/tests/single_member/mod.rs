@@ -248,7 +248,7 @@ impl Member {
     fn result_of(&mut self, sequence: u64) -> Option<Applied> {
         let result = self
             .turn
-            .answers
+            .results_mut()
             .drain(..)
             .find(|result| result.request.sequence == sequence);
         result.map(|result| result.outcome.unwrap())
@@ -401,7 +401,7 @@ fn no_response_is_sent_before_the_wal_fsync() {
     for _ in 0..100 {
         member.node.turn(0, &mut member.turn).unwrap();
         assert!(
-            member.turn.answers.is_empty(),
+            member.turn.results().is_empty(),
             "a response was sent before the fsync completed"
         );
         assert!(
@@ -411,7 +411,7 @@ fn no_response_is_sent_before_the_wal_fsync() {
     }
     device.release();
     member.node.turn(0, &mut member.turn).unwrap();
-    assert_eq!(member.turn.answers.len(), 1);
+    assert_eq!(member.turn.results().len(), 1);
 }
 
 #[test]
@@ -443,7 +443,7 @@ fn acknowledged_writes_survive_a_power_loss_at_any_point() {
         restarted.settle();
         // Discard the results of replayed commands, which have the same request IDs as new ones in this test. A real startup draws
         // a new nonce.
-        restarted.turn.answers.clear();
+        restarted.turn.results_mut().clear();
         assert_eq!(restarted.all(), expected, "seed {seed}");
         assert_eq!(restarted.put(b"next", b""), seed as i64 + 3);
     }

@@ -47,14 +47,14 @@ fn a_burst_is_held_back_and_woken_when_the_wal_catches_up() {
     assert_eq!((admitted, refusal), (16, ProposalRefusal::AwaitsRoom));
     // Leases still expire.
     member.now_ms += 10_000;
-    member.turn.room_settled = false;
+    member.turn.take_retry_proposals();
     member.node.turn(member.now_ms, &mut member.turn).unwrap();
     assert_eq!(
         member.node.consensus().last_point().index,
         before + admitted + 1
     );
     member.settle();
-    assert!(member.turn.room_settled);
+    assert!(member.turn.take_retry_proposals());
     member.propose_once(&put(&value)).unwrap();
 }
 
@@ -136,12 +136,12 @@ fn no_write_is_admitted_for_a_segment_that_is_not_allocated_yet() {
         );
     };
     assert_eq!(refusal, ProposalRefusal::AwaitsRoom);
-    member.turn.room_settled = false;
+    member.turn.take_retry_proposals();
     device.set_capacity(device.used());
     device.set_fault_injector(Faultless);
     device.release();
     member.settle();
-    assert!(member.turn.room_settled);
+    assert!(member.turn.take_retry_proposals());
     assert_eq!(
         member.propose_once(&put(&value)),
         Err(ProposalRefusal::NoSpace)

@@ -71,7 +71,7 @@ impl<D: Disk> Node<D> {
                 return;
             }
             Some(_) => {
-                turn.notices.push(format!(
+                turn.warn(format!(
                     "member {:x} reported that this member differs from the majority at entry {}, but this member matches the majority: \
                      check member {:x}",
                     confirmation.from, confirmation.index, confirmation.from
@@ -90,7 +90,7 @@ impl<D: Disk> Node<D> {
             let unresponsive = voters
                 .iter()
                 .filter(|voter| !confirmation.digests.contains_key(*voter));
-            turn.parcels.extend(
+            turn.node_messages_mut().extend(
                 unresponsive.map(|voter| node_message(*voter, KIND_DIGEST_REQUEST, &request)),
             );
         }

@@ -187,7 +187,8 @@ impl<D: Disk> Node<D> {
     pub(crate) fn check_corruption(&mut self, turn: &mut Turn) {
         self.serve_digest_requests(turn);
         self.handle_disarmed_alarms();
-        turn.notices.append(&mut self.corruption_checks.warnings);
+        turn.warnings_mut()
+            .append(&mut self.corruption_checks.warnings);
         let corruption_checks = &mut self.corruption_checks;
         if !corruption_checks.differing.is_empty() {
             let members = self.raft.configuration();
@@ -226,8 +227,11 @@ impl<D: Disk> Node<D> {
             // If the index is too old, there is no response. The next check uses a newer index.
             if let Some(digest) = self.own_digest(index) {
                 let reply = DigestResponse { index, digest };
-                turn.parcels
-                    .push(node_message(from, KIND_DIGEST_RESPONSE, &reply.encode()));
+                turn.node_messages_mut().push(node_message(
+                    from,
+                    KIND_DIGEST_RESPONSE,
+                    &reply.encode(),
+                ));
                 self.corruption_checks.recent_replies.note(reply);
             }
         }
@@ -249,12 +253,12 @@ impl<D: Disk> Node<D> {
             ..
         } = self.pipeline.applier().state();
         let request = DigestRequest { index }.encode();
-        let before = turn.parcels.len();
-        turn.parcels.extend(
+        let before = turn.node_messages().len();
+        turn.node_messages_mut().extend(
             self.other_members()
                 .map(|member| node_message(member, KIND_DIGEST_REQUEST, &request)),
         );
-        if turn.parcels.len() == before {
+        if turn.node_messages().len() == before {
             // A single member is its own majority.
             self.corruption_checks.result = CheckResult::Majority;
             return;
@@ -318,7 +322,7 @@ impl<D: Disk> Node<D> {
             let unresponsive = self
                 .other_members()
                 .filter(|member| !check.digests.contains_key(member));
-            turn.parcels.extend(
+            turn.node_messages_mut().extend(
                 unresponsive.map(|member| node_message(member, KIND_DIGEST_REQUEST, &request)),
             );
         }
@@ -335,7 +339,7 @@ impl<D: Disk> Node<D> {
         let previous = std::mem::replace(&mut corruption_checks.result, CheckResult::NoMajority);
         // Log the disagreement only once, although every check finds it again.
         if previous != CheckResult::NoMajority {
-            turn.notices.push(format!(
+            turn.warn(format!(
                 "members differ from each other at entry {}, and no digest has a majority, so the correct state is \
                  unknown: {}",
                 check.index,
@@ -384,7 +388,7 @@ impl<D: Disk> Node<D> {
                 node_message(member, KIND_LEGACY_REPORT, &legacy_report)
             }
         });
-        turn.parcels.extend(others);
+        turn.node_messages_mut().extend(others);
     }
 
     /// Queues another member's digest request.

@@ -243,7 +243,7 @@ impl LeaseRequests {
 }
 
 impl<D: Disk> Node<D> {
-    /// Submits a lease request. The response appears in [`Turn::lease_answers`] under `host_request_id`. There is no response if
+    /// Submits a lease request. The response appears in [`Turn::lease_responses`] under `host_request_id`. There is no response if
     /// no leader is reachable or the revoke of an expired lease cannot be committed, so the host must time the request out.
     ///
     /// # Errors
@@ -278,7 +278,7 @@ impl<D: Disk> Node<D> {
         let term = self.raft.term();
         let unsent = self.lease_requests.take_unsent();
         for requests in unsent.chunks(wire::MAX_PER_MESSAGE) {
-            turn.parcels.push(NodeMessage {
+            turn.node_messages_mut().push(NodeMessage {
                 to: leader,
                 bulk: false,
                 bytes: encode_node_message(
@@ -385,7 +385,7 @@ impl<D: Disk> Node<D> {
         }
         for (to, responses) in responses {
             for responses in responses.chunks(wire::MAX_PER_MESSAGE) {
-                turn.parcels.push(NodeMessage {
+                turn.node_messages_mut().push(NodeMessage {
                     to,
                     bulk: false,
                     bytes: encode_node_message(
@@ -422,7 +422,7 @@ impl<D: Disk> Node<D> {
 
     fn complete_lease_request(&mut self, number: u64, response: LeaseResponse, turn: &mut Turn) {
         if let Some(outstanding) = self.lease_requests.outstanding.remove(&number) {
-            turn.lease_answers
+            turn.lease_responses_mut()
                 .push((outstanding.host_request_id, response));
         }
     }

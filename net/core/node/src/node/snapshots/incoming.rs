@@ -317,7 +317,7 @@ impl<D: Disk> Node<D> {
             Some(Stage::Offered(_)) => {}
             Some(Stage::Installing(..)) => self.continue_installing(now_ms, turn)?,
         }
-        self.incoming.collect(&mut turn.parcels);
+        self.incoming.collect(turn.node_messages_mut());
         turn.measured.note_transfers(&mut self.incoming.transfers);
         Ok(())
     }
@@ -386,7 +386,7 @@ impl<D: Disk> Node<D> {
             BuildError::Disk(DiskError::NoSpace { .. }) => AckStatus::NoSpace,
             _ => AckStatus::Failed,
         };
-        turn.notices.push(format!(
+        turn.warn(format!(
             "a snapshot from member {from:x} {SNAPSHOT_NOT_STORED}: {error}. The member keeps its current state, and the leader \
              will retry later"
         ));

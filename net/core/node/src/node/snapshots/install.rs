@@ -168,7 +168,7 @@ impl<D: Disk> Node<D> {
         self.incoming.end(from, id, AckStatus::Installed);
         self.incoming.record_transfer(from, TransferStep::Done);
         turn.work_left = true;
-        turn.reports.push(format!(
+        turn.info(format!(
             "{SNAPSHOT_INSTALLED} of entry {} from member {from:x}",
             point.point.index
         ));

@@ -336,7 +336,8 @@ impl<D: Disk> Node<D> {
         if self.outgoing.is_idle() {
             return Ok(());
         }
-        turn.parcels.append(&mut self.outgoing.node_messages);
+        turn.node_messages_mut()
+            .append(&mut self.outgoing.node_messages);
         self.end_transfers(turn);
         while self.begin_transfer(turn) {}
         if self.outgoing.waits_for_pages {
@@ -351,7 +352,7 @@ impl<D: Disk> Node<D> {
         } = &mut self.outgoing;
         let options = &self.options.snapshots;
         for transfer in active {
-            match transfer.send_next(options, byte_budget, &mut turn.parcels) {
+            match transfer.send_next(options, byte_budget, turn.node_messages_mut()) {
                 Ok(SendStatus::Throttled) => {}
                 Ok(SendStatus::MoreToSend) => turn.work_left = true,
                 Ok(SendStatus::NeedsPages(faults)) => {
@@ -392,7 +393,7 @@ impl<D: Disk> Node<D> {
                 self.outgoing
                     .catching_up
                     .insert(transfer.peer, (matched, tick));
-                turn.reports.push(format!(
+                turn.info(format!(
                     "member {:x} has the snapshot of entry {index}",
                     transfer.peer
                 ));
@@ -480,10 +481,10 @@ impl<D: Disk> Node<D> {
             last_ack_tick: tick,
             last_progress_tick: tick,
         };
-        transfer.send(Content::First(snapshot), &mut turn.parcels);
+        transfer.send(Content::First(snapshot), turn.node_messages_mut());
         self.outgoing.active.push(transfer);
         self.outgoing.record_transfer(peer, TransferStep::Begun);
-        turn.reports.push(format!(
+        turn.info(format!(
             "member {peer:x} is behind the retained Raft log: sending a snapshot of entry {}",
             point.index
         ));
@@ -506,7 +507,7 @@ impl<D: Disk> Node<D> {
         self.outgoing
             .start_backoff(peer, reason, &self.options.snapshots);
         self.raft.snapshot_failed(peer);
-        turn.reports.push(format!(
+        turn.info(format!(
             "the snapshot of entry {} for member {peer:x} was aborted: {}",
             transfer.point.index,
             reason.text()
