@@ -4,7 +4,7 @@
 //! only then are the batch's results returned. One entry, such as a delete of millions of keys, may take many turns (calls of
 //! `Node::turn`); no root is published until that entry is complete.
 
-use crate::applied_entries::AppliedEntries;
+use crate::applied_entries::{AppliedEntries, AppliedEntry};
 use crate::measured::{AppliedCommands, Measurements, count_applied};
 use crate::recent_digests::RecentDigests;
 use crate::{NodeError, NodeOptions, prefetch};
@@ -114,7 +114,7 @@ pub(crate) struct Pipeline {
     applied: Vec<AppliedCommands>,
     applier: Applier,
     recent_digests: RecentDigests,
-    pub(crate) applied_entries: AppliedEntries,
+    applied_entries: AppliedEntries,
     /// Results that wait for the root to be published.
     unpublished: Vec<CommandResult>,
     /// Disarmed alarms that were not yet reported.
@@ -128,7 +128,7 @@ pub(crate) struct Pipeline {
     /// The `RequestId::member` value of this process.
     nonce: u64,
     /// The limit on the bytes of key-values in the response to a write.
-    pub(crate) response_limit: u64,
+    response_limit: u64,
     /// The members as of the entries applied so far.
     members: MemberTable,
     /// The highest command format that this member supports.
@@ -197,6 +197,19 @@ impl Pipeline {
 
     pub(crate) fn applier(&self) -> &Applier {
         &self.applier
+    }
+
+    pub(crate) fn response_limit(&self) -> u64 {
+        self.response_limit
+    }
+
+    pub(crate) fn set_response_limit(&mut self, bytes: u64) {
+        self.response_limit = bytes;
+    }
+
+    /// Takes the entries that were applied since the last call.
+    pub(crate) fn take_applied_entries(&mut self) -> std::vec::Drain<'_, AppliedEntry> {
+        self.applied_entries.take()
     }
 
     /// Takes the alarms that were disarmed since the last call.

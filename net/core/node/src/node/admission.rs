@@ -90,9 +90,9 @@ pub(super) struct Admission {
     pending_warning: Option<String>,
     silent_until_ms: u64,
     /// The entry being applied is waiting for space.
-    pub(super) lacks_space: bool,
+    lacks_space: bool,
     /// Pages that should be free before the next entry starts; 0 if it need not wait.
-    pub(super) next_entry_pages: u64,
+    next_entry_pages: u64,
     /// When applying stalled, and whether that was logged.
     stalled_since: Option<(u64, bool)>,
 }
@@ -140,6 +140,16 @@ impl Admission {
     /// Takes the member that should become leader because it has more space, if there is one.
     pub(super) fn take_transfer_target(&mut self) -> Option<MemberId> {
         self.transfer_target.take()
+    }
+
+    /// Records whether the entry being applied is waiting for space.
+    pub(super) fn set_lacks_space(&mut self, lacks_space: bool) {
+        self.lacks_space = lacks_space;
+    }
+
+    /// Makes the next entry wait for this many free pages.
+    pub(super) fn set_next_entry_pages(&mut self, pages: u64) {
+        self.next_entry_pages = pages;
     }
 
     /// Takes the number of free pages that the next entry was waiting for.

@@ -9,13 +9,15 @@
 //! The request has no body. The response is the applied index (u64), the auth revision (u64) and the auth-enabled flag (u8),
 //! little-endian.
 
+use crate::apply::Pipeline;
+use crate::lookahead::Lookahead;
 use crate::node::{Node, Turn};
 use crate::node_message::{NodeMessage, NodeMessageError, encode_node_message};
 use crate::reads::WaitingReads;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use reeve_engine::auth::AuthState;
 use reeve_engine::disk::Disk;
-use reeve_raft::{MemberId, ReadError, ReadId, ReadReady};
+use reeve_raft::{MemberId, Raft, ReadError, ReadId, ReadReady};
 use std::collections::BTreeSet;
 
 pub(super) const KIND_AUTH_STATE_REQUEST: u8 = 48;
@@ -103,34 +105,39 @@ impl<D: Disk> Node<D> {
             index > self.raft.applied_index() && state != confirmations.published
         })
     }
+}
 
+impl AuthConfirmations {
     /// Completes the confirmations that are ready, and sends requests and responses.
-    pub(super) fn advance_auth_confirmations(&mut self, turn: &mut Turn) {
-        let confirmations = &mut self.auth_confirmations;
-        let applier = self.pipeline.applier();
-        if !self.pipeline.is_dirty() {
-            confirmations.published = applier.auth();
+    pub(super) fn advance(
+        &mut self,
+        raft: &Raft,
+        pipeline: &Pipeline,
+        lookahead: &Lookahead,
+        turn: &mut Turn,
+    ) {
+        let applier = pipeline.applier();
+        if !pipeline.is_dirty() {
+            self.published = applier.auth();
         }
-        let confirmed = match confirmations.leader_report {
-            Some((index, state)) if state == confirmations.published => index,
+        let confirmed = match self.leader_report {
+            Some((index, state)) if state == self.published => index,
             _ => 0,
         };
-        let confirmed = confirmed.max(self.lookahead.auth_unchanged_until());
-        confirmations
-            .awaiting_apply
-            .take_ready(confirmed, &mut turn.reads);
+        let confirmed = confirmed.max(lookahead.auth_unchanged_until());
+        self.awaiting_apply.take_ready(confirmed, &mut turn.reads);
         let mut send = |to, kind, body: &[u8]| {
             let (bulk, bytes) = (false, encode_node_message(kind, body));
             turn.node_messages_mut()
                 .push(NodeMessage { to, bulk, bytes });
         };
-        if std::mem::take(&mut confirmations.is_stalled)
-            && !self.raft.is_leader()
-            && let Some(leader) = self.raft.leader()
+        if std::mem::take(&mut self.is_stalled)
+            && !raft.is_leader()
+            && let Some(leader) = raft.leader()
         {
             send(leader, KIND_AUTH_STATE_REQUEST, &[]);
         }
-        while let Some(member) = confirmations.requesters.pop_first() {
+        while let Some(member) = self.requesters.pop_first() {
             let body = encode_response(applier.state().applied_index, applier.auth());
             send(member, KIND_AUTH_STATE_RESPONSE, &body);
         }
@@ -138,18 +145,15 @@ impl<D: Disk> Node<D> {
 
     /// Queues a peer's request. The response states a fact about the committed log, so this member need not confirm that it is the
     /// leader.
-    pub(super) fn handle_auth_state_request(&mut self, from: MemberId) {
-        if self.raft.configuration().contains(from) {
-            self.auth_confirmations.requesters.insert(from);
+    pub(super) fn handle_request(&mut self, raft: &Raft, from: MemberId) {
+        if raft.configuration().contains(from) {
+            self.requesters.insert(from);
         }
     }
 
-    pub(super) fn handle_auth_state_response(
-        &mut self,
-        body: &[u8],
-    ) -> Result<(), NodeMessageError> {
+    pub(super) fn handle_response(&mut self, body: &[u8]) -> Result<(), NodeMessageError> {
         let (index, state) = decode_response(body)?;
-        let leader_report = &mut self.auth_confirmations.leader_report;
+        let leader_report = &mut self.leader_report;
         if leader_report.is_none_or(|(known, _)| known < index) {
             *leader_report = Some((index, state));
         }

@@ -1,10 +1,12 @@
 //! Automatic compaction (`--auto-compaction-mode`, `--auto-compaction-retention`), on etcd's schedule. The leader proposes the
 //! compactions. Every member tracks the schedule, so that a new leader continues it.
 
-use crate::node::{Node, Turn};
+use super::Turn;
+use super::internal_commands::InternalCommands;
 use crate::phrases::AUTO_COMPACTION_FAILED;
-use reeve_engine::command::{Body, Compact, Header};
-use reeve_engine::disk::Disk;
+use reeve_engine::command::{Body, Compact};
+use reeve_engine::mvcc::State;
+use reeve_raft::Raft;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -123,40 +125,41 @@ impl CompactionSchedule {
         self.has_compacted = true;
         self.pending_compaction = None;
     }
-}
 
-impl<D: Disk> Node<D> {
     /// Proposes a compaction when one is due, and logs its result.
-    pub(crate) fn run_auto_compaction(&mut self, now_ms: u64, turn: &mut Turn) {
-        let Some(schedule) = &mut self.auto_compaction else {
-            return;
-        };
-        let state = self.pipeline.applier().state();
+    pub(super) fn run(
+        &mut self,
+        raft: &mut Raft,
+        state: &State,
+        commands: &mut InternalCommands,
+        now_ms: u64,
+        turn: &mut Turn,
+    ) {
         let revisions = Revisions {
             revision: state.revision,
             compacted: state.compacted,
         };
-        let mode_name = match schedule.mode {
+        let mode_name = match self.mode {
             AutoCompaction::Periodic(_) => "periodic",
             AutoCompaction::Revision(_) => "revision",
         };
-        if let Some((revision, begun_ms)) = schedule.pending_compaction
+        if let Some((revision, begun_ms)) = self.pending_compaction
             && revision <= revisions.compacted
         {
-            schedule.record_compaction(revision, now_ms);
+            self.record_compaction(revision, now_ms);
             let took_ms = now_ms.saturating_sub(begun_ms);
             turn.info(format!(
                 "completed auto {mode_name} compaction at revision {revision} after {took_ms} ms"
             ));
         }
-        let leads = self.raft.is_leader();
+        let leads = raft.is_leader();
         if !leads {
-            schedule.pending_compaction = None;
+            self.pending_compaction = None;
         }
-        let Some(revision) = schedule.sample(now_ms, revisions, leads) else {
+        let Some(revision) = self.sample(now_ms, revisions, leads) else {
             return;
         };
-        if let Some((revision, _)) = schedule.pending_compaction.take() {
+        if let Some((revision, _)) = self.pending_compaction.take() {
             turn.warn(format!(
                 "{AUTO_COMPACTION_FAILED} {mode_name} compaction at revision {revision}; trying again"
             ));
@@ -168,12 +171,10 @@ impl<D: Disk> Node<D> {
             revision,
             physical: false,
         });
-        let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
-            unreachable!("failed to encode the compaction command");
-        };
+        let command = commands.encode(&body);
         // A rejected proposal is retried at the next sample.
-        let _ = self.raft.propose(command);
-        schedule.pending_compaction = Some((revision, now_ms));
+        let _ = raft.propose(command);
+        self.pending_compaction = Some((revision, now_ms));
     }
 }
 

@@ -102,7 +102,7 @@ pub(crate) struct Checkpoints {
     /// The running checkpoint was due only because of the time.
     is_timed: bool,
     /// The last checkpoint has not truncated the WAL, because that would have freed no segment.
-    pub(super) is_truncation_deferred: bool,
+    is_truncation_deferred: bool,
 }
 
 impl Checkpoints {
@@ -148,6 +148,10 @@ impl Checkpoints {
     /// Whether the file has no write-out or resize in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.job.is_none() && !self.is_changing_length()
+    }
+
+    pub(super) fn is_truncation_deferred(&self) -> bool {
+        self.is_truncation_deferred
     }
 
     fn is_changing_length(&self) -> bool {
@@ -416,11 +420,11 @@ impl<D: Disk> Node<D> {
     /// and then miss the same page again, so each entry's loads are discarded at most once.
     fn start_due_job_unless_it_starves_applying(&mut self, now_ms: u64, turn: &mut Turn) {
         let index = Some(self.pipeline.applier().state().applied_index);
-        if self.waits_for_pages && self.checkpoints.interrupted_index == index {
+        if self.applying.waits_for_pages() && self.checkpoints.interrupted_index == index {
             return;
         }
         self.start_due_job(now_ms, turn);
-        if self.waits_for_pages && self.checkpoints.job.is_some() {
+        if self.applying.waits_for_pages() && self.checkpoints.job.is_some() {
             self.checkpoints.interrupted_index = index;
         }
     }
@@ -474,7 +478,7 @@ impl<D: Disk> Node<D> {
 
     /// Whether something waits for a checkpoint to free space.
     pub(super) fn awaits_written_pages(&self) -> bool {
-        self.is_disk_full
+        self.disk_space.is_full()
             || self.wal.space() == Space::Full
             || self.is_short_of_pages()
             || self.admission.awaits_checkpoint()
@@ -623,7 +627,8 @@ impl<D: Disk> Node<D> {
     /// The index up to which the Raft log may be truncated, given a checkpoint's index. Lagging members may need earlier entries.
     pub(crate) fn log_floor(&self, checkpoint: u64) -> u64 {
         let options = &self.options.checkpoints;
-        let must_save_space = self.is_disk_full || self.wal.file_bytes() > options.keep_bytes;
+        let must_save_space =
+            self.disk_space.is_full() || self.wal.file_bytes() > options.keep_bytes;
         let floor = if self.is_alone() || must_save_space {
             checkpoint
         } else {

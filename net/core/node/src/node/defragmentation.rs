@@ -185,7 +185,7 @@ impl<D: Disk> Node<D> {
         turn.work_left = true;
         let before = self.store.dirty_bytes();
         // On a full disk, the remaining free pages are needed for deletes and compaction.
-        let step = if self.is_disk_full {
+        let step = if self.disk_space.is_full() {
             Ok(true)
         } else {
             task.step(&mut self.store, leaves)

@@ -21,6 +21,19 @@ const SMALL_BATCH_DIVISOR: u64 = 4;
 /// Upper bound on the bytes that an entry needs in the WAL besides its data.
 pub(super) const ENTRY_OVERHEAD: u64 = 64;
 
+/// Whether the disk is full. Only [`Node::update_disk_full`] changes this, so it changes at most once per turn.
+#[derive(Debug, Default)]
+pub(super) struct DiskSpace {
+    is_full: bool,
+}
+
+impl DiskSpace {
+    /// Whether an allocation for the WAL or the page file has failed, and none has succeeded since.
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full
+    }
+}
+
 /// The reserve of a segment of this size.
 pub(super) fn reserved_log_bytes(segment: u64) -> u64 {
     RESERVED_LOG_BYTES.min(segment / RESERVE_DIVISOR)
@@ -51,7 +64,7 @@ impl<D: Disk> Node<D> {
         };
         // If a spare segment is ready, only the page file is out of space, and the entries that free pages must be accepted.
         let has_segment = self.wal.space() == Space::Ready;
-        if entries.is_empty() || !self.is_disk_full || has_segment {
+        if entries.is_empty() || !self.disk_space.is_full() || has_segment {
             return true;
         }
         let wal_segment = self.wal.segment_space();
@@ -64,11 +77,11 @@ impl<D: Disk> Node<D> {
         let is_full = match self.wal.space() {
             _ if self.checkpoints.is_out_of_space() => true,
             Space::Full => true,
-            Space::Preparing => self.is_disk_full,
+            Space::Preparing => self.disk_space.is_full(),
             Space::Ready => false,
         };
-        if is_full != self.is_disk_full {
-            self.is_disk_full = is_full;
+        if is_full != self.disk_space.is_full() {
+            self.disk_space.is_full = is_full;
             if is_full {
                 turn.warn(format!(
                     "{DISK_FULL}: writes that grow the store are rejected; free space on its \

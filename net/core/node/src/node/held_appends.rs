@@ -71,7 +71,7 @@ impl<D: Disk> Node<D> {
             || match self.wal.space() {
                 Space::Ready => self.fits_next_segment(bytes),
                 // `has_space_for` has decided how much of the segment's reserve the entries may use.
-                _ if self.is_disk_full => true,
+                _ if self.disk_space.is_full() => true,
                 Space::Preparing => !self.is_segment_short(),
                 Space::Full => false,
             };

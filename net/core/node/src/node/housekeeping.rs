@@ -8,7 +8,7 @@ use crate::NodeError;
 use crate::prefetch::with_pages;
 use reeve_engine::btree::Store;
 use reeve_engine::disk::Disk;
-use reeve_engine::mvcc::{Budget, CompactTask, LayoutMigrationTask, Step, SweepMode};
+use reeve_engine::mvcc::{Budget, CompactTask, Step, SweepMode};
 use reeve_engine::pages::{PageAccessError, PageFault};
 
 /// Rows that a sweep visits per turn.
@@ -32,15 +32,9 @@ pub(crate) struct Housekeeping {
     /// The last step ran out of space.
     lacks_space: bool,
     /// Bytes of pages that a full sweep has copied since the last checkpoint started.
-    pub(super) swept_bytes: u64,
+    swept_bytes: u64,
     /// Space is short, so every sweep is a full sweep.
-    pub(crate) saves_space: bool,
-    /// The running migration to the large-store layout.
-    pub(crate) migration: Option<LayoutMigrationTask>,
-    /// When to check next whether that migration is due, in milliseconds.
-    pub(crate) next_migration_check_ms: u64,
-    /// The applied index at the last check.
-    pub(crate) migration_checked_index: Option<u64>,
+    saves_space: bool,
     /// Background work is waiting for pages to be loaded. Other work continues.
     waits_for_pages: bool,
 }
@@ -66,9 +60,6 @@ impl Housekeeping {
             lacks_space: false,
             swept_bytes: 0,
             saves_space: false,
-            migration: None,
-            next_migration_check_ms: 0,
-            migration_checked_index: None,
             waits_for_pages: false,
         })
     }
@@ -114,6 +105,14 @@ impl Housekeeping {
         self.compaction.is_none()
     }
 
+    pub(super) fn swept_bytes(&self) -> u64 {
+        self.swept_bytes
+    }
+
+    pub(super) fn saves_space(&self) -> bool {
+        self.saves_space
+    }
+
     /// Records the start of a checkpoint.
     pub(crate) fn checkpoint_begun(&mut self) {
         self.swept_bytes = 0;
@@ -136,7 +135,7 @@ impl<D: Disk> Node<D> {
     /// Whether background work may modify the store now.
     pub(crate) fn can_run_background_work(&self) -> bool {
         !(self.incoming.is_installing()
-            || self.waits_for_pages
+            || self.applying.waits_for_pages()
             || self.housekeeping.waits_for_pages
             || self.pipeline.is_inside_entry()
             || self.pipeline.is_dirty()
@@ -160,7 +159,7 @@ impl<D: Disk> Node<D> {
     pub(crate) fn housekeep(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         let compacted = self.pipeline.applier().state().compacted;
         let wants_full_sweep = self.housekeeping.is_sweep_awaited || self.housekeeping.saves_space;
-        let sweep_mode = if wants_full_sweep || self.is_member_idle() || self.is_disk_full {
+        let sweep_mode = if wants_full_sweep || self.is_member_idle() || self.disk_space.is_full() {
             SweepMode::Everything
         } else {
             SweepMode::Worthwhile

@@ -13,21 +13,38 @@ const KEYS_PER_TURN: u32 = 64;
 /// Interval between checks of the number of keys.
 const CHECK_INTERVAL_MS: u64 = 1000;
 
+/// The progress of the migration.
+#[derive(Debug, Default)]
+pub(super) struct LayoutMigration {
+    task: Option<LayoutMigrationTask>,
+    /// When to check next whether the migration is due.
+    next_check_ms: u64,
+    /// The applied index at the last check.
+    checked_index: Option<u64>,
+}
+
+impl LayoutMigration {
+    pub(super) fn is_running(&self) -> bool {
+        self.task.is_some()
+    }
+}
+
 impl<D: Disk> Node<D> {
     /// Runs the next step of the migration, if the migration is due and no compaction sweep is running.
     pub(crate) fn migrate_layout(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         let key_threshold = self.options.large_store_keys;
         let housekeeping = &self.housekeeping;
-        let is_running = housekeeping.migration.is_some();
+        let is_running = self.layout_migration.is_running();
         // The check reads a page, and an idle member would wake up to expire that page's verification.
         let applied_index = Some(self.pipeline.applier().state().applied_index);
-        let has_changed = housekeeping.migration_checked_index != applied_index;
+        let has_changed = self.layout_migration.checked_index != applied_index;
         let is_check_due =
-            is_running || (has_changed && now_ms >= housekeeping.next_migration_check_ms);
+            is_running || (has_changed && now_ms >= self.layout_migration.next_check_ms);
         // Do not migrate when space is short: on a full disk the remaining space is needed for deletes and compaction, and near the
         // quota it is needed for user data.
-        let lacks_space =
-            self.is_disk_full || self.store.is_short_of_space() || housekeeping.saves_space;
+        let lacks_space = self.disk_space.is_full()
+            || self.store.is_short_of_space()
+            || housekeeping.saves_space();
         if !is_check_due
             || lacks_space
             || !housekeeping.is_idle()
@@ -35,13 +52,13 @@ impl<D: Disk> Node<D> {
         {
             return Ok(());
         }
-        let (store, housekeeping) = (&mut self.store, &mut self.housekeeping);
-        let outcome = match &mut housekeeping.migration {
+        let (store, migration) = (&mut self.store, &mut self.layout_migration);
+        let outcome = match &mut migration.task {
             Some(task) => task.step(store, &mut Budget::new(KEYS_PER_TURN)),
             None => match LayoutMigrationTask::is_due(store, key_threshold) {
                 Ok(false) => Ok(Step::Done(())),
                 Ok(true) => {
-                    housekeeping.migration = Some(LayoutMigrationTask::new());
+                    migration.task = Some(LayoutMigrationTask::new());
                     Ok(Step::Yield)
                 }
                 Err(error) => Err(error),
@@ -49,9 +66,9 @@ impl<D: Disk> Node<D> {
         };
         match outcome {
             Ok(Step::Done(())) => {
-                housekeeping.migration = None;
-                housekeeping.migration_checked_index = applied_index;
-                housekeeping.next_migration_check_ms = now_ms + CHECK_INTERVAL_MS;
+                migration.task = None;
+                migration.checked_index = applied_index;
+                migration.next_check_ms = now_ms + CHECK_INTERVAL_MS;
             }
             Ok(_) => turn.work_left = true,
             Err(PageAccessError::NeedPages(faults)) => self.wait_in_background(faults, turn),

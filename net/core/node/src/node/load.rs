@@ -92,7 +92,7 @@ impl<D: Disk> Node<D> {
         }
         // A peer may have caught up, or the WAL may have left an oversized segment.
         if self.has_old_segments() && self.checkpoints.is_idle() && !self.incoming.is_installing() {
-            if self.checkpoints.is_truncation_deferred {
+            if self.checkpoints.is_truncation_deferred() {
                 self.release_checkpointed_entries()?;
             }
             self.truncate_log();

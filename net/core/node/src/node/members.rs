@@ -26,6 +26,14 @@ impl<D: Disk> Node<D> {
         self.pipeline.members()
     }
 
+    /// Whether this is the only member.
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        let own = self.options.member_id;
+        let configuration = self.raft.configuration();
+        configuration.members().all(|member| member == own)
+    }
+
     /// Whether this member was removed from the cluster. If so, it can no longer take part in the cluster and its data is obsolete.
     #[must_use]
     pub fn is_removed(&self) -> bool {

@@ -5,11 +5,10 @@
 //! because nothing is gained if all disks are slow. A full disk triggers a transfer when a forwarded command does not fit; the
 //! member that forwarded the command then takes over.
 
-use crate::NodeError;
-use crate::node::{Node, Turn};
+use super::Turn;
 use crate::phrases::{DISK_FULL, SLOW_DISK};
-use reeve_engine::disk::Disk;
-use reeve_raft::MemberId;
+use reeve_engine::wal::Wal;
+use reeve_raft::{MemberId, Raft};
 use std::collections::BTreeSet;
 
 /// An fsync that takes longer than this is slow.
@@ -105,47 +104,47 @@ impl FastPeers {
     }
 }
 
-impl<D: Disk> Node<D> {
+impl SlowDisk {
     /// The most up-to-date active voter with a fast disk.
-    fn fast_voter(&self) -> Option<MemberId> {
-        self.raft
-            .peers()
-            .filter(|peer| {
-                !peer.learner && peer.active && self.slow_disk.peers.is_fast(peer.member)
-            })
+    fn fast_voter(&self, raft: &Raft) -> Option<MemberId> {
+        raft.peers()
+            .filter(|peer| !peer.learner && peer.active && self.peers.is_fast(peer.member))
             .max_by_key(|peer| (peer.matched, std::cmp::Reverse(peer.member)))
             .map(|peer| peer.member)
     }
 
-    /// Transfers leadership if this member's disk has been slow for long enough and another voter's is fast, or if a peer has more
-    /// space.
-    pub(crate) fn transfer_leadership_if_needed(
+    /// Transfers leadership if this member's disk has been slow for long enough and another voter's is fast, or to
+    /// `transfer_target`, a peer with more space. Returns whether a transfer has started.
+    pub(super) fn transfer_leadership_if_needed(
         &mut self,
+        raft: &mut Raft,
+        wal: &Wal,
+        transfer_target: Option<MemberId>,
         now_ms: u64,
         turn: &mut Turn,
-    ) -> Result<(), NodeError> {
-        let flushes = self.wal.statistics().flushes;
+    ) -> bool {
+        let flushes = wal.statistics().flushes;
         // A WAL that has no space for its next group commit counts as being in an fsync that does not end.
-        let is_flushing = self.wal.is_pending();
-        let last = self.raft.last_point().index;
-        let slow_ms = self.slow_disk.observe(now_ms, flushes, is_flushing);
-        self.slow_disk.peers.observe(now_ms, last);
-        for peer in self.raft.peers() {
-            let peers = &mut self.slow_disk.peers;
-            peers.record_match_index(peer.member, peer.matched, now_ms);
+        let is_flushing = wal.is_pending();
+        let last = raft.last_point().index;
+        let slow_ms = self.observe(now_ms, flushes, is_flushing);
+        self.peers.observe(now_ms, last);
+        for peer in raft.peers() {
+            self.peers
+                .record_match_index(peer.member, peer.matched, now_ms);
         }
-        let transfer_target = self.admission.take_transfer_target();
         let is_due = slow_ms >= TRANSFER_AFTER_MS || transfer_target.is_some();
-        let in_cooldown = now_ms < self.slow_disk.next_attempt;
-        let leads = self.raft.is_leader() && self.raft.transferring_to().is_none();
+        let in_cooldown = now_ms < self.next_attempt;
+        let leads = raft.is_leader() && raft.transferring_to().is_none();
         if !is_due || in_cooldown || !leads {
-            return Ok(());
+            return false;
         }
-        let Some(next) = transfer_target.or_else(|| self.fast_voter()) else {
-            return Ok(());
+        let Some(next) = transfer_target.or_else(|| self.fast_voter(raft)) else {
+            return false;
         };
-        if self.raft.transfer_leadership(next).is_ok() {
-            self.slow_disk.next_attempt = now_ms + TRANSFER_INTERVAL_MS;
+        let has_started = raft.transfer_leadership(next).is_ok();
+        if has_started {
+            self.next_attempt = now_ms + TRANSFER_INTERVAL_MS;
             turn.warn(match transfer_target {
                 Some(_) => format!(
                     "{DISK_FULL} and cannot take the writes that member {next:x} forwards: transferring leadership to it"
@@ -155,10 +154,8 @@ impl<D: Disk> Node<D> {
                      leadership to member {next:x}"
                 ),
             });
-            // Send the transfer's messages immediately.
-            self.exchange(now_ms, turn)?;
         }
-        Ok(())
+        has_started
     }
 }
 

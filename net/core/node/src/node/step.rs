@@ -139,10 +139,19 @@ impl<D: Disk> Node<D> {
                 }
             },
             KIND_ACK => self.handle_snapshot_ack(from, Ack::decode(body).map_err(refuse)?),
-            KIND_LEASE_REQUESTS => self.handle_lease_requests(from, &body).map_err(refuse)?,
-            KIND_LEASE_RESPONSES => self.handle_lease_responses(&body).map_err(refuse)?,
-            KIND_AUTH_STATE_REQUEST => self.handle_auth_state_request(from),
-            KIND_AUTH_STATE_RESPONSE => self.handle_auth_state_response(&body).map_err(refuse)?,
+            KIND_LEASE_REQUESTS => self
+                .lease_requests
+                .handle_requests(&self.raft, from, &body)
+                .map_err(refuse)?,
+            KIND_LEASE_RESPONSES => self
+                .lease_requests
+                .handle_responses(&body)
+                .map_err(refuse)?,
+            KIND_AUTH_STATE_REQUEST => self.auth_confirmations.handle_request(&self.raft, from),
+            KIND_AUTH_STATE_RESPONSE => self
+                .auth_confirmations
+                .handle_response(&body)
+                .map_err(refuse)?,
             KIND_DIGEST_REQUEST => {
                 self.handle_digest_request(from, &DigestRequest::decode(body).map_err(refuse)?)
             }

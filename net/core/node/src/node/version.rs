@@ -2,9 +2,11 @@
 //! supports a higher one.
 
 use super::Node;
-use reeve_engine::command::{Body, ClusterVersion, Header};
+use super::internal_commands::InternalCommands;
+use reeve_engine::command::{Body, ClusterVersion};
 use reeve_engine::disk::Disk;
 use reeve_engine::members::MemberTable;
+use reeve_raft::Raft;
 
 /// The etcd cluster version that this release reports.
 pub const CLUSTER_VERSION: &str = "3.7.0";
@@ -36,30 +38,35 @@ impl<D: Disk> Node<D> {
         let version = &self.member_records().version;
         version.as_ref().map_or(0, |version| version.format)
     }
+}
 
+impl VersionProposals {
     /// Proposes the cluster version if it is due.
-    pub(super) fn propose_version(&mut self) {
-        if !self.raft.is_leader() {
+    pub(super) fn propose_if_due(
+        &mut self,
+        raft: &mut Raft,
+        members: &MemberTable,
+        own_format: u64,
+        commands: &mut InternalCommands,
+    ) {
+        if !raft.is_leader() {
             return;
         }
-        let Some(format) = format_to_propose(self.pipeline.members(), self.options.format) else {
+        let Some(format) = format_to_propose(members, own_format) else {
             return;
         };
-        let term = self.raft.term();
-        let last_proposal = &self.version_proposals;
-        if last_proposal.term == term && last_proposal.format >= format {
+        let term = raft.term();
+        if self.term == term && self.format >= format {
             return;
         }
         let body = Body::ClusterVersion(ClusterVersion {
             version: CLUSTER_VERSION.as_bytes(),
             format,
         });
-        let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
-            unreachable!("failed to encode the cluster version command");
-        };
+        let command = commands.encode(&body);
         // A rejected proposal is retried in the next turn.
-        if self.raft.propose(command).is_ok() {
-            self.version_proposals = VersionProposals { term, format };
+        if raft.propose(command).is_ok() {
+            *self = VersionProposals { term, format };
         }
     }
 }

@@ -116,7 +116,7 @@ impl<D: Disk> Node<D> {
         let segment_space = self.wal.segment_space();
         let space = match self.wal.space() {
             // An allocation is being retried on a full disk.
-            Space::Preparing if self.is_disk_full => Space::Full,
+            Space::Preparing if self.disk_space.is_full() => Space::Full,
             space => space,
         };
         let fits = match space {

@@ -49,7 +49,7 @@ impl<D: Disk> Node<D> {
             is_wal_full: self.wal.space() == Space::Full,
             short_segment_bytes: (self.is_segment_short())
                 .then(|| self.wal.segment_space().segment),
-            is_disk_full: self.is_disk_full,
+            is_disk_full: self.disk_space.is_full(),
             needs_free_pages: self.is_short_of_pages() || self.admission.awaits_checkpoint(),
             can_free_space: self.would_checkpoint_help(),
             is_pass_finished: self.defragmentation.wants_checkpoint(),
@@ -60,13 +60,13 @@ impl<D: Disk> Node<D> {
     /// Why a checkpoint is due because of the time, if one is. A checkpoint would slow down the replay at startup.
     pub(super) fn due_timed_checkpoint(&self, now_ms: u64) -> Option<CheckpointReason> {
         let applied = self.pipeline.applier().state().applied_index;
-        let is_replaying = applied < self.recovered_index.min(self.wal.last_index());
+        let is_replaying = applied < self.applying.recovered_index().min(self.wal.last_index());
         if self.load.is_none() || is_replaying {
             return None;
         }
         // Background work has its own triggers. Its remaining dirty pages are written when it has ended.
         let has_background_work = !self.housekeeping.is_idle()
-            || self.housekeeping.migration.is_some()
+            || self.layout_migration.is_running()
             || self.is_defragmenting();
         let has_changed = self.entries_since_checkpoint() > 0
             || (self.store.dirty_bytes() > 0 && !has_background_work);
@@ -102,7 +102,7 @@ impl<D: Disk> Node<D> {
         if self.awaits_written_pages() {
             0
         } else {
-            self.housekeeping.swept_bytes
+            self.housekeeping.swept_bytes()
         }
     }
 
@@ -150,7 +150,8 @@ impl<D: Disk> Node<D> {
 
     /// Bytes replayed at startup. This is 0 until the replay has finished, because a checkpoint would slow the replay down.
     pub(super) fn replayed_bytes(&self) -> u64 {
-        let is_applied = self.pipeline.applier().state().applied_index >= self.recovered_index;
+        let is_applied =
+            self.pipeline.applier().state().applied_index >= self.applying.recovered_index();
         if is_applied {
             self.checkpoints.replayed_bytes
         } else {

@@ -7,7 +7,7 @@
 use super::{CHECK_TIMEOUT_TICKS, CheckResult, UNKNOWN_MEMBER};
 use crate::node::{Node, Turn};
 use reeve_engine::alarms::{Alarm, AlarmCause, AlarmTable, CORRUPT};
-use reeve_engine::command::{ALARM_FORMAT, AlarmChange, Body, Header};
+use reeve_engine::command::{ALARM_FORMAT, AlarmChange, Body};
 use reeve_engine::disk::Disk;
 use reeve_raft::MemberId;
 
@@ -61,9 +61,7 @@ impl<D: Disk> Node<D> {
         self.corruption_checks.alarms_due_tick = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
         for change in changes {
             let body = Body::Alarm(change);
-            let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
-                unreachable!("failed to encode the alarm command");
-            };
+            let command = self.internal_commands.encode(&body);
             // If the proposal is rejected, the alarm is still missing later and is proposed again.
             if self.raft.propose(command).is_ok() {
                 turn.work_left = true;

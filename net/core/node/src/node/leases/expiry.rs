@@ -7,7 +7,7 @@ use crate::apply::CommandResult;
 use crate::node::wal_space::Origin;
 use crate::node::{Node, ProposalRefusal};
 use reeve_engine::apply::Applied;
-use reeve_engine::command::{Body, Header, LeaseRevoke};
+use reeve_engine::command::{Body, LeaseRevoke};
 use reeve_engine::disk::Disk;
 use reeve_engine::lease::Lessor;
 use std::collections::VecDeque;
@@ -67,14 +67,13 @@ impl<D: Disk> Node<D> {
                 id,
                 expired_in_term,
             });
-            let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
-                unreachable!("failed to encode the revoke command");
-            };
+            let command = self.internal_commands.encode(&body);
             let demand = match self.admit(std::slice::from_ref(&command), Origin::Expiry) {
                 Ok(demand) => demand,
                 Err(refusal) => {
                     self.lessor.retry_later(id, now_ms);
-                    let is_transient = refusal == ProposalRefusal::AwaitsRoom && !self.is_disk_full;
+                    let is_transient =
+                        refusal == ProposalRefusal::AwaitsRoom && !self.disk_space.is_full();
                     delay_ms = if is_transient {
                         RETRY_MS
                     } else {

@@ -12,11 +12,13 @@ mod wire;
 pub(super) use expiry::{Expiry, note_lease};
 pub(super) use wire::{KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES};
 
+use crate::lookahead::Lookahead;
 use crate::node::{Node, Turn};
 use crate::node_message::{NodeMessage, NodeMessageError, encode_node_message};
+use crate::reads::WaitingReads;
 use reeve_engine::disk::Disk;
-use reeve_engine::lease::Renewal;
-use reeve_raft::{MemberId, ReadId, ReadReady};
+use reeve_engine::lease::{Lessor, Renewal};
+use reeve_raft::{MemberId, Raft, ReadId, ReadReady};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The first ID of the ReadIndex rounds for lease requests. The host's own read IDs must be below this value.
@@ -260,23 +262,30 @@ impl<D: Disk> Node<D> {
         requests.add(host_request_id, request);
         Ok(())
     }
+}
 
+impl LeaseRequests {
     /// Processes new requests on the leader, or forwards them to it.
-    pub(crate) fn start_lease_requests(&mut self, now_ms: u64, turn: &mut Turn) {
-        self.deliver_lease_responses(turn);
-        if !self.raft.is_leader() {
-            if let Some(leader) = self.raft.leader() {
-                self.forward_lease_requests(leader, turn);
+    pub(crate) fn start(
+        &mut self,
+        raft: &mut Raft,
+        lessor: &mut Lessor,
+        now_ms: u64,
+        turn: &mut Turn,
+    ) {
+        self.deliver_responses(turn);
+        if !raft.is_leader() {
+            if let Some(leader) = raft.leader() {
+                self.forward(leader, raft.term(), turn);
             }
-        } else if self.lessor.is_primary() {
-            self.lease_requests.queue_local_requests();
-            self.process_lease_requests(now_ms);
+        } else if lessor.is_primary() {
+            self.queue_local_requests();
+            self.process(raft, lessor, now_ms);
         }
     }
 
-    fn forward_lease_requests(&mut self, leader: MemberId, turn: &mut Turn) {
-        let term = self.raft.term();
-        let unsent = self.lease_requests.take_unsent();
+    fn forward(&mut self, leader: MemberId, term: u64, turn: &mut Turn) {
+        let unsent = self.take_unsent();
         for requests in unsent.chunks(wire::MAX_PER_MESSAGE) {
             turn.node_messages_mut().push(NodeMessage {
                 to: leader,
@@ -290,10 +299,10 @@ impl<D: Disk> Node<D> {
     }
 
     /// Renews leases, and starts one ReadIndex round for all requests that can then be answered.
-    fn process_lease_requests(&mut self, now_ms: u64) {
-        let mut pending = std::mem::take(&mut self.lease_requests.leader_queue);
-        if std::mem::take(&mut self.lease_requests.has_changed) {
-            let awaiting_revoke = std::mem::take(&mut self.lease_requests.awaiting_revoke);
+    fn process(&mut self, raft: &mut Raft, lessor: &mut Lessor, now_ms: u64) {
+        let mut pending = std::mem::take(&mut self.leader_queue);
+        if std::mem::take(&mut self.has_changed) {
+            let awaiting_revoke = std::mem::take(&mut self.awaiting_revoke);
             pending.extend(
                 awaiting_revoke
                     .into_iter()
@@ -310,7 +319,7 @@ impl<D: Disk> Node<D> {
         let mut group = Vec::new();
         for mut request in pending {
             let renewal = match request.request {
-                LeaseRequest::KeepAlive(id) => self.lessor.renew(id, now_ms),
+                LeaseRequest::KeepAlive(id) => lessor.renew(id, now_ms),
                 LeaseRequest::TimeToLive(_) => Renewal::Unknown,
             };
             request.renewed = match renewal {
@@ -320,9 +329,7 @@ impl<D: Disk> Node<D> {
                     let LeaderRequest {
                         requester, request, ..
                     } = request;
-                    self.lease_requests
-                        .awaiting_revoke
-                        .insert(requester, request);
+                    self.awaiting_revoke.insert(requester, request);
                     continue;
                 }
             };
@@ -331,50 +338,63 @@ impl<D: Disk> Node<D> {
         if group.is_empty() {
             return;
         }
-        let id = self.lease_requests.next_round;
-        if self.raft.read_index(id).is_ok() {
-            self.lease_requests.next_round += 1;
-            self.lease_requests.rounds.insert(id, group);
+        let id = self.next_round;
+        if raft.read_index(id).is_ok() {
+            self.next_round += 1;
+            self.rounds.insert(id, group);
         } else {
-            self.lease_requests.leader_queue = group;
+            self.leader_queue = group;
         }
     }
 
     /// Takes the requests whose response no unapplied entry can change. Removes the completed lease rounds from the turn's reads.
-    fn take_answerable(&mut self, turn: &mut Turn) -> Vec<LeaderRequest> {
-        let (requests, lookahead) = (&mut self.lease_requests, &self.lookahead);
+    fn take_answerable(
+        &mut self,
+        applied_index: u64,
+        lookahead: &Lookahead,
+        reads: &mut WaitingReads,
+        turn: &mut Turn,
+    ) -> Vec<LeaderRequest> {
         let mut answerable = Vec::new();
         for id in turn.reads.extract_if(.., |id| *id >= FIRST_ROUND) {
             // Rounds started before a leader change have been discarded.
-            answerable.extend(requests.rounds.remove(&id).into_iter().flatten());
+            answerable.extend(self.rounds.remove(&id).into_iter().flatten());
         }
-        while !requests.confirmed.is_empty()
-            && requests.confirmed[0].index <= lookahead.scanned()
-            && let Some(round) = requests.confirmed.pop_front()
+        while !self.confirmed.is_empty()
+            && self.confirmed[0].index <= lookahead.scanned()
+            && let Some(round) = self.confirmed.pop_front()
         {
-            let mut group = requests.rounds.remove(&round.id).unwrap_or_default();
-            let is_applied = round.index <= self.raft.applied_index();
+            let mut group = self.rounds.remove(&round.id).unwrap_or_default();
+            let is_applied = round.index <= applied_index;
             answerable.extend(group.extract_if(.., |pending| {
                 is_applied || !lookahead.changes_lease(pending.request.lease())
             }));
             if !group.is_empty() {
-                requests.rounds.insert(round.id, group);
-                self.reads.await_index(std::iter::once(round));
+                self.rounds.insert(round.id, group);
+                reads.await_index(std::iter::once(round));
             }
         }
         answerable
     }
 
     /// Responds to the requests of the completed lease rounds.
-    pub(crate) fn end_lease_rounds(&mut self, now_ms: u64, turn: &mut Turn) {
+    pub(crate) fn end_rounds(
+        &mut self,
+        applied_index: u64,
+        lessor: &Lessor,
+        lookahead: &Lookahead,
+        reads: &mut WaitingReads,
+        now_ms: u64,
+        turn: &mut Turn,
+    ) {
         let mut responses: BTreeMap<MemberId, Vec<(u64, LeaseResponse)>> = BTreeMap::new();
-        for pending in self.take_answerable(turn) {
-            let Some(response) = self.lease_response(pending, now_ms) else {
+        for pending in self.take_answerable(applied_index, lookahead, reads, turn) {
+            let Some(response) = self.response(lessor, pending, now_ms) else {
                 turn.work_left = true;
                 continue;
             };
             match pending.requester {
-                Requester::Local(number) => self.complete_lease_request(number, response, turn),
+                Requester::Local(number) => self.complete(number, response, turn),
                 Requester::Peer(member, number) => {
                     responses
                         .entry(member)
@@ -398,55 +418,56 @@ impl<D: Disk> Node<D> {
     }
 
     /// The response to a request, now that leadership is confirmed. `None` if the request was queued again.
-    fn lease_response(&mut self, pending: LeaderRequest, now_ms: u64) -> Option<LeaseResponse> {
+    fn response(
+        &mut self,
+        lessor: &Lessor,
+        pending: LeaderRequest,
+        now_ms: u64,
+    ) -> Option<LeaseResponse> {
         let id = pending.request.lease();
         match pending.request {
-            LeaseRequest::KeepAlive(_) if !self.lessor.contains(id) => {
-                Some(LeaseResponse::KeptAlive(0))
-            }
+            LeaseRequest::KeepAlive(_) if !lessor.contains(id) => Some(LeaseResponse::KeptAlive(0)),
             LeaseRequest::KeepAlive(_) => match pending.renewed {
                 Some(ttl) => Some(LeaseResponse::KeptAlive(ttl)),
                 // The lease was granted only after the renewal attempt, so try the renewal again.
                 None => {
-                    self.lease_requests.leader_queue.push(pending);
+                    self.leader_queue.push(pending);
                     None
                 }
             },
             LeaseRequest::TimeToLive(_) => {
-                let granted = self.lessor.granted_ttl(id);
-                let ttls = granted.zip(self.lessor.remaining_ttl(id, now_ms));
+                let granted = lessor.granted_ttl(id);
+                let ttls = granted.zip(lessor.remaining_ttl(id, now_ms));
                 Some(LeaseResponse::TimeToLive(ttls))
             }
         }
     }
 
-    fn complete_lease_request(&mut self, number: u64, response: LeaseResponse, turn: &mut Turn) {
-        if let Some(outstanding) = self.lease_requests.outstanding.remove(&number) {
+    fn complete(&mut self, number: u64, response: LeaseResponse, turn: &mut Turn) {
+        if let Some(outstanding) = self.outstanding.remove(&number) {
             turn.lease_responses_mut()
                 .push((outstanding.host_request_id, response));
         }
     }
 
     /// Queues a peer's requests. Those that this member cannot answer are dropped, and the peer resends them.
-    pub(crate) fn handle_lease_requests(
+    pub(crate) fn handle_requests(
         &mut self,
+        raft: &Raft,
         from: MemberId,
         bytes: &[u8],
     ) -> Result<(), NodeMessageError> {
         let (term, requests) = wire::decode_requests(bytes)?;
-        if !self.raft.is_leader()
-            || self.raft.term() != term
-            || !self.raft.configuration().contains(from)
-        {
+        if !raft.is_leader() || raft.term() != term || !raft.configuration().contains(from) {
             return Ok(());
         }
-        let mut free_slots = MAX_WAITING.saturating_sub(self.lease_requests.count_of(from));
+        let mut free_slots = MAX_WAITING.saturating_sub(self.count_of(from));
         for (number, request) in requests {
             let requester = Requester::Peer(from, number);
             // A resent request may already be waiting for the revoke.
-            if free_slots > 0 && !self.lease_requests.awaiting_revoke.contains_key(&requester) {
+            if free_slots > 0 && !self.awaiting_revoke.contains_key(&requester) {
                 free_slots -= 1;
-                self.lease_requests.leader_queue.push(LeaderRequest {
+                self.leader_queue.push(LeaderRequest {
                     requester,
                     request,
                     renewed: None,
@@ -457,16 +478,16 @@ impl<D: Disk> Node<D> {
     }
 
     /// Queues the leader's responses for the next turn.
-    pub(crate) fn handle_lease_responses(&mut self, bytes: &[u8]) -> Result<(), NodeMessageError> {
+    pub(crate) fn handle_responses(&mut self, bytes: &[u8]) -> Result<(), NodeMessageError> {
         let responses = wire::decode_responses(bytes)?;
-        self.lease_requests.leader_responses.extend(responses);
+        self.leader_responses.extend(responses);
         Ok(())
     }
 
     /// Passes the responses received from the leader to the host.
-    fn deliver_lease_responses(&mut self, turn: &mut Turn) {
-        for (number, response) in std::mem::take(&mut self.lease_requests.leader_responses) {
-            self.complete_lease_request(number, response, turn);
+    fn deliver_responses(&mut self, turn: &mut Turn) {
+        for (number, response) in std::mem::take(&mut self.leader_responses) {
+            self.complete(number, response, turn);
         }
     }
 }

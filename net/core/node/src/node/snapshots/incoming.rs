@@ -5,7 +5,7 @@
 
 use super::install::Installation;
 use super::part::{Ack, AckStatus, Content, KIND_ACK, Part, SnapshotId};
-use super::{TOKEN_BUILDER, page_files};
+use super::{PageFiles, TOKEN_BUILDER, page_files};
 use crate::NodeError;
 use crate::measured::{Transfer, TransferStep};
 use crate::node::{Node, Turn};
@@ -25,8 +25,9 @@ const LEASES_PER_TURN: u32 = 1024;
 /// Per-part overhead in bytes, counted against the buffer limit.
 const PART_OVERHEAD: usize = 64;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Incoming {
+    pub(super) page_files: Box<dyn PageFiles>,
     tick: u64,
     pub(super) receiving: Option<IncomingSnapshot>,
     /// The sender, ID and final status of the last finished transfer.
@@ -125,6 +126,17 @@ impl IncomingSnapshot {
 }
 
 impl Incoming {
+    pub(crate) fn new(page_files: Box<dyn PageFiles>) -> Self {
+        Incoming {
+            page_files,
+            tick: 0,
+            receiving: None,
+            last_finished: None,
+            node_messages: Vec::new(),
+            transfers: Vec::new(),
+        }
+    }
+
     pub(crate) fn tick(&mut self) {
         self.tick += 1;
         if let Some(receiving) = &mut self.receiving {
@@ -270,7 +282,7 @@ impl<D: Disk> Node<D> {
         }
         let checkpoints = &self.options.checkpoints;
         let options = BuilderOptions {
-            store: self.page_files.sizes(),
+            store: self.incoming.page_files.sizes(),
             identity: self.store.newest_checkpoint().identity,
             dirty_bytes: checkpoints.dirty_bytes,
             slice_bytes: checkpoints.slice_bytes,
@@ -281,7 +293,7 @@ impl<D: Disk> Node<D> {
             .format()
             .max(self.agreed_format())
             .min(self.options.format);
-        let path = page_files::path_of(self.page_files.path(), point.point);
+        let path = page_files::path_of(self.incoming.page_files.path(), point.point);
         self.incoming.receiving = Some(IncomingSnapshot {
             from,
             id,
@@ -346,7 +358,7 @@ impl<D: Disk> Node<D> {
         if !receiving.is_aborting() {
             receiving.feed_builder();
         }
-        let files = &self.page_files;
+        let files = &self.incoming.page_files;
         let step_result = receiving
             .builder
             .step(&mut self.disk, &mut |path| files.source(path));

@@ -8,7 +8,8 @@ use crate::apply::Pipeline;
 use crate::measured::TransferStep;
 use crate::node::defragmentation::Defragmentation;
 use crate::node::housekeeping::Housekeeping;
-use crate::node::{Node, PublishedRoot, Turn};
+use crate::node::large_store::LayoutMigration;
+use crate::node::{Node, Turn};
 use crate::phrases::SNAPSHOT_INSTALLED;
 use crate::prefetch::with_pages;
 use reeve_engine::apply::Applier;
@@ -35,7 +36,7 @@ impl<D: Disk> Node<D> {
         // The snapshot includes the committed entries that are not applied yet.
         self.pipeline.abandon();
         self.forwarding.entries_skipped();
-        self.waits_for_pages = false;
+        self.applying.resume();
         let Some(receiving) = &mut self.incoming.receiving else {
             unreachable!("Raft accepted a snapshot that was not offered to it")
         };
@@ -106,7 +107,10 @@ impl<D: Disk> Node<D> {
         }
         let rename_steps = installation.rename_steps.get_or_insert_with(|| {
             let path = builder.path().to_path_buf();
-            let mut operations = Vec::from(page_files::rename_steps(self.page_files.path(), path));
+            let mut operations = Vec::from(page_files::rename_steps(
+                self.incoming.page_files.path(),
+                path,
+            ));
             operations.reverse();
             operations
         });
@@ -142,11 +146,12 @@ impl<D: Disk> Node<D> {
         // Blocking is acceptable, because the few pages needed were just written.
         let applier = with_pages(&space, || Applier::open(&store))?;
         self.housekeeping = Housekeeping::new(&store)?;
+        self.layout_migration = LayoutMigration::default();
         let state = applier.state();
         let members = with_pages(&space, || MemberTable::load(&store))?;
-        let response_limit = self.pipeline.response_limit;
+        let response_limit = self.pipeline.response_limit();
         self.pipeline = Pipeline::new(applier, members, &self.options)?;
-        self.pipeline.response_limit = response_limit;
+        self.pipeline.set_response_limit(response_limit);
         self.corruption_checks.discard_digests();
         self.lessor = *lessor;
         self.lease_requests.changed();
@@ -159,11 +164,12 @@ impl<D: Disk> Node<D> {
         self.outgoing.clear();
         self.defragmentation = Defragmentation::default();
         self.store = store;
-        self.waits_for_pages = false;
+        self.applying.resume();
         turn.faults.clear();
         turn.background_faults.clear();
         turn.store_replaced = true;
-        self.publish_without_events(state.revision, turn);
+        let root = self.publisher.advance_without_events(state.revision);
+        turn.published.push(root);
         self.raft.applied(state.applied_index);
         self.incoming.end(from, id, AckStatus::Installed);
         self.incoming.record_transfer(from, TransferStep::Done);
@@ -173,16 +179,5 @@ impl<D: Disk> Node<D> {
             point.point.index
         ));
         Ok(())
-    }
-
-    /// Publishes the new revision without events, so that watchers catch up from the store.
-    fn publish_without_events(&mut self, revision: i64, turn: &mut Turn) {
-        self.events.clear();
-        let after_revision = std::mem::replace(&mut self.published_revision, revision);
-        turn.published.push(PublishedRoot {
-            after_revision,
-            revision,
-            events: None,
-        });
     }
 }
