@@ -513,4 +513,20 @@ impl Pipeline {
         };
         self.unpublished.drain(..all)
     }
+
+    /// Asserts the invariants that hold between turns.
+    pub(crate) fn check_invariants(&self) {
+        debug_assert!(
+            !self.is_inside_entry() || !self.started.is_empty(),
+            "the entry in progress must be tracked"
+        );
+        debug_assert!(
+            self.dirty || self.is_inside_entry() || self.started.is_empty(),
+            "published entries must not be tracked"
+        );
+        debug_assert!(
+            self.dirty || self.unpublished.is_empty(),
+            "results must be returned in the turn that publishes them"
+        );
+    }
 }

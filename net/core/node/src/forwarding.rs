@@ -201,6 +201,14 @@ impl Forwarding {
         }
         self.unanswered.retain(|_, (_, tick)| *tick >= oldest);
     }
+
+    /// Asserts the invariants that hold between turns.
+    pub(crate) fn check_invariants(&self) {
+        debug_assert!(
+            self.waiting.is_empty(),
+            "a turn must forward or reject all queued commands"
+        );
+    }
 }
 
 /// The leader's side of forwarding: the groups that it received in the terms that it led.

@@ -122,4 +122,19 @@ impl Lookahead {
         let entries = self.attachments.range((id, 0)..=(id, u64::MAX));
         entries.flat_map(|(_, keys)| keys)
     }
+
+    /// Asserts the invariants that hold between turns.
+    pub(crate) fn check_invariants(&self) {
+        debug_assert!(
+            self.auth_changes
+                .back()
+                .is_none_or(|index| *index <= self.scanned),
+            "auth changes must come from scanned entries"
+        );
+        debug_assert!(
+            self.log_order.is_empty()
+                == (self.lease_changes.is_empty() && self.attachments.is_empty()),
+            "lease changes must be forgotten when their entries are published"
+        );
+    }
 }

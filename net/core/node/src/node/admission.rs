@@ -161,6 +161,19 @@ impl Admission {
     pub(super) fn take_growth_request(&mut self) -> u64 {
         std::mem::take(&mut self.requested_pages)
     }
+
+    /// Asserts the invariants that hold between turns.
+    pub(super) fn check_invariants(&self) {
+        debug_assert!(
+            !self.reservations.is_empty()
+                || (self.reserved.bytes, self.reserved.adjacent) == (0, 0),
+            "reserved space must belong to a reservation"
+        );
+        debug_assert!(
+            self.held_groups.len() <= MAX_HELD_GROUPS,
+            "held groups must be bounded"
+        );
+    }
 }
 
 impl<D: Disk> Node<D> {

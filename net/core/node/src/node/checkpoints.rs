@@ -338,6 +338,18 @@ impl Checkpoints {
         };
         disk.submit(TOKEN_RESIZE, operation);
     }
+
+    /// Asserts the invariants that hold between turns.
+    pub(super) fn check_invariants(&self) {
+        debug_assert!(
+            self.job.is_some() || !self.waits_for_disk,
+            "only a running write-out can wait for the disk"
+        );
+        debug_assert!(
+            self.job.is_some() || self.overwrite_space == OverwriteSpace::Sufficient,
+            "a write-out that ran out of space must be kept for its retry"
+        );
+    }
 }
 
 impl<D: Disk> Node<D> {

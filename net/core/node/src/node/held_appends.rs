@@ -22,6 +22,20 @@ pub(super) struct HeldAppends {
     bytes: u64,
 }
 
+impl HeldAppends {
+    /// Asserts the invariants that hold between turns.
+    pub(super) fn check_invariants(&self) {
+        debug_assert!(
+            !self.messages.is_empty() || self.bytes == 0,
+            "held bytes must belong to a message"
+        );
+        debug_assert!(
+            self.messages.len() <= MAX_MESSAGES,
+            "held messages must be bounded"
+        );
+    }
+}
+
 /// The WAL bytes of the entries in a message.
 fn entry_bytes(body: &Body) -> u64 {
     match body {

@@ -63,6 +63,14 @@ impl Housekeeping {
             waits_for_pages: false,
         })
     }
+
+    /// Asserts the invariants that hold between turns.
+    pub(super) fn check_invariants(&self) {
+        debug_assert!(
+            self.is_sweep_awaited || self.awaited_revision.is_none(),
+            "only an awaited sweep has a fixed target"
+        );
+    }
 }
 
 /// The sequence number of the sweep that a physical compaction or defragmentation waits for. Sweeps requested later do not delay

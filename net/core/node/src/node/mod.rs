@@ -14,6 +14,7 @@ mod full_disk;
 mod held_appends;
 mod housekeeping;
 mod internal_commands;
+mod invariants;
 mod large_store;
 mod leases;
 mod load;
@@ -334,6 +335,7 @@ impl<D: Disk> Node<D> {
         let waiting = self.pipeline.waiting();
         self.exchange(now_ms, turn)?;
         turn.work_left |= self.pipeline.waiting() > waiting;
+        self.check_lessor();
         Ok(())
     }
 
@@ -398,6 +400,7 @@ impl<D: Disk> Node<D> {
         turn.work_left |= self.store.collect();
         // The next turn may be far off. Unpin the store's epoch, so that retired pages can be reclaimed meanwhile.
         self.store.unpin();
+        self.check_invariants();
         Ok(())
     }
 

@@ -92,6 +92,14 @@ impl WalSpace {
             .take_if(|has_progressed| *has_progressed)
             .is_some()
     }
+
+    /// Asserts the invariants that hold between turns.
+    pub(super) fn check_invariants(&self) {
+        debug_assert!(
+            !self.appended.is_empty() || self.unsynced == self.proposed,
+            "unsynced bytes must belong to a proposal or an appended batch"
+        );
+    }
 }
 
 /// An upper bound on the bytes that these commands take in the WAL.

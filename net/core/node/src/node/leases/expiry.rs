@@ -37,6 +37,14 @@ impl Expiry {
     pub(in crate::node) fn restart(&mut self) {
         self.pending_revokes.clear();
     }
+
+    /// Asserts the invariants that hold between turns.
+    pub(in crate::node) fn check_invariants(&self) {
+        debug_assert!(
+            self.pending_revokes.len() <= MAX_PENDING_REVOKES,
+            "unapplied revokes must fit in the window"
+        );
+    }
 }
 
 impl<D: Disk> Node<D> {

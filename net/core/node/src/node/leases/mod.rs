@@ -242,6 +242,20 @@ impl LeaseRequests {
             });
         }
     }
+
+    /// Asserts the invariants that hold between turns.
+    pub(crate) fn check_invariants(&self) {
+        debug_assert!(
+            self.outstanding.len() <= MAX_WAITING,
+            "pending lease requests must be bounded"
+        );
+        debug_assert!(
+            self.rounds
+                .last_key_value()
+                .is_none_or(|(id, _)| *id < self.next_round),
+            "round IDs must not be reused"
+        );
+    }
 }
 
 impl<D: Disk> Node<D> {
