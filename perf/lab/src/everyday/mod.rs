@@ -3,6 +3,8 @@
 //! Unlike the numbered rows, this benchmark compares any number of servers in the same rounds, so that one run shows a change
 //! against etcd and against an earlier Reeve.
 
+mod consistent_lists;
+mod floods;
 mod limited_volume;
 mod scenarios;
 mod table;
@@ -33,6 +35,10 @@ enum Scenario {
     Density,
     /// One member at 3,000 puts/s on a volume of 500 IOPS and 125 MB/s; needs root (3 min per server)
     Iops,
+    /// One client's puts during floods of writes, with one and with three members (1 min per server)
+    Floods,
+    /// Consistent lists through kube-apiserver (15 s per server)
+    Lists,
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -69,6 +75,9 @@ pub(crate) struct EverydayArguments {
     /// A valkey-server binary, to be measured as a reference in the cluster scenario
     #[arg(long, env = "REEVE_LAB_VALKEY")]
     valkey: Option<PathBuf>,
+    /// The kube-apiserver binary for the lists scenario
+    #[arg(long, required_if_eq("scenarios", "lists"))]
+    kube_apiserver: Option<PathBuf>,
     /// A reeve-bench binary [default: built from this tree]
     #[arg(long, env = "REEVE_LAB_BENCH")]
     bench: Option<PathBuf>,
@@ -111,6 +120,9 @@ impl EverydayArguments {
             Scenario::Saturation => bench.saturation(),
             Scenario::Density => bench.density(self.clusters),
             Scenario::Iops => bench.limited_iops(self.iops_keys),
+            Scenario::Floods => bench.floods(),
+            Scenario::Lists => (self.kube_apiserver.as_ref())
+                .map_or(Ok(Vec::new()), |binary| bench.consistent_lists(binary)),
         }
     }
 }

@@ -89,7 +89,7 @@ pub(super) struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    fn start(&self, members: usize, data: &Path) -> LabResult<Server> {
+    pub(super) fn start(&self, members: usize, data: &Path) -> LabResult<Server> {
         let setup = Setup {
             members,
             ..Setup::default()
