@@ -365,9 +365,10 @@ impl Sequencer {
             self.replace_store();
         }
         self.load_pages();
-        self.update_tokens(now);
+        // The turn that completes the catch-up may have replayed entries too, so record them before `has_caught_up` changes.
         let journal = &self.published.journal;
         journal.record(&mut self.node, self.has_caught_up);
+        self.update_tokens(now);
         for entry in self.turn.long_entries.drain(..) {
             let took = Duration::from_millis(entry.took_ms);
             (self.on_slow_entry)(took, &entry.command);

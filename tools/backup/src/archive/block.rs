@@ -45,7 +45,7 @@ pub(super) struct Header {
     #[prost(uint64, tag = "5")]
     content_bytes: u64,
     #[prost(bool, tag = "6")]
-    is_encrypted: bool,
+    pub(super) is_encrypted: bool,
     /// The size of the whole snapshot.
     #[prost(uint64, tag = "7")]
     pub(super) snapshot_bytes: u64,

@@ -45,6 +45,16 @@ pub enum ArchiveError {
     OutOfRange { target: String, available: String },
     #[error("{target} is in more than one history: select one with --history. {available}")]
     Ambiguous { target: String, available: String },
+    #[error(
+        "the changes from {} to {} have no exact times, because the cluster restarted before they were archived. Select a time outside this period, or a revision: they follow revision {revision}",
+        format_time(*start_ms), format_time(*end_ms)
+    )]
+    UnknownTimes {
+        /// The last revision that is known to precede the period.
+        revision: i64,
+        start_ms: i64,
+        end_ms: i64,
+    },
     #[error("the change at revision {revision} ({}) does not follow from the state before it: the archive is inconsistent", format_time(*time_ms))]
     Inconsistent { revision: i64, time_ms: i64 },
 }

@@ -155,6 +155,8 @@ pub struct ChangeReader<'a> {
     position: Position,
     file: Option<BlockReader<'a>>,
     is_done: bool,
+    /// Set if the next change may have been made before the target time, although its recorded time is later.
+    unknown_times: Option<ArchiveError>,
 }
 
 impl<'a> ChangeReader<'a> {
@@ -172,6 +174,7 @@ impl<'a> ChangeReader<'a> {
             position: start,
             file: None,
             is_done: false,
+            unknown_times: None,
         }
     }
 
@@ -235,7 +238,7 @@ impl<'a> ChangeReader<'a> {
                 }
             }
         }
-        Ok(None)
+        self.unknown_times.take().map_or(Ok(None), Err)
     }
 
     async fn next_block(&mut self) -> Result<Vec<Change>, ArchiveError> {
@@ -294,6 +297,15 @@ impl<'a> ChangeReader<'a> {
             }
             check(&change, position.revision)?;
             if !self.target.includes(&next) || next.index > self.end.index {
+                let start_ms = position.time_ms.max(start.time_ms);
+                let is_ambiguous = matches!(self.target, Target::Time(time_ms) if (start_ms + 1..next.time_ms).contains(&time_ms));
+                if change.entry.replayed && is_ambiguous {
+                    self.unknown_times = Some(ArchiveError::UnknownTimes {
+                        revision: position.revision,
+                        start_ms,
+                        end_ms: next.time_ms,
+                    });
+                }
                 (self.position, self.is_done) = (position, true);
                 return Ok(changes);
             }

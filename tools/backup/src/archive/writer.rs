@@ -1,6 +1,6 @@
 //! Writes an archive. Changes wait in a bounded queue, so a slow destination delays only the archiver.
 
-use super::block::{Block, Header};
+use super::block::{Block, BlockReader, Header};
 use super::catalog::Catalog;
 use super::change::{Change, Changes, Position};
 use super::error::{ArchiveError, FileProblem};
@@ -41,7 +41,7 @@ pub struct Writer {
     queued_bytes: Cell<usize>,
     has_blocks: Notify,
     stored: Cell<Option<Tail>>,
-    /// Files that a merge found to be corrupt. They are left in place for `backup verify` to report.
+    /// Files that were found to be corrupt. They are left in place for `backup verify` to report.
     unreadable: RefCell<Vec<String>>,
 }
 
@@ -98,7 +98,48 @@ impl Writer {
         Some(catalog.history(history)?.snapshots.last()?.end)
     }
 
-    /// Whether a restore to the end of the history would fail, because a file after its newest snapshot is missing or corrupt.
+    /// Whether the newest changes are encrypted, but this writer would add unencrypted ones.
+    pub async fn would_drop_encryption(&self, catalog: &Catalog) -> bool {
+        let histories = catalog.histories.iter();
+        let newest = histories.flat_map(|history| &history.changes).next_back();
+        let Some(file) = newest.filter(|_| self.recipients.is_empty()) else {
+            return false;
+        };
+        let first = BlockReader::new(&self.storage, *file).next().await;
+        matches!(first, Ok(Some(block)) if block.header.is_encrypted)
+    }
+
+    /// Verifies the checksums of a history's newest snapshot, for [`Writer::is_broken`].
+    pub async fn check_last_snapshot(
+        &self,
+        catalog: &Catalog,
+        history: HistoryId,
+    ) -> Result<(), ArchiveError> {
+        let Some(file) = catalog
+            .history(history)
+            .and_then(|history| history.snapshots.last())
+        else {
+            return Ok(());
+        };
+        let mut blocks = BlockReader::new(&self.storage, *file);
+        loop {
+            match blocks.next().await {
+                Ok(Some(_)) => {}
+                Err(ArchiveError::File { file, problem }) => {
+                    self.report_unreadable(file, &problem);
+                    return Ok(());
+                }
+                end => return end.map(drop),
+            }
+        }
+    }
+
+    fn report_unreadable(&self, file: String, problem: &FileProblem) {
+        print_stderr(&format!("Error: {file}: {problem}"));
+        self.unreadable.borrow_mut().push(file);
+    }
+
+    /// Whether a restore to the end of the history would fail, because its newest snapshot or a later file is missing or corrupt.
     pub fn is_broken(&self, catalog: &Catalog, history: HistoryId) -> bool {
         let Some(history) = catalog.history(history) else {
             return false;
@@ -107,7 +148,8 @@ impl Writer {
         let mut needed = history
             .changes
             .iter()
-            .filter(|file| file.end.index > snapshot_index);
+            .filter(|file| file.end.index > snapshot_index)
+            .chain(history.snapshots.last());
         needed.any(|file| self.is_unreadable(file))
             || history
                 .ranges()
@@ -223,8 +265,12 @@ impl Writer {
         let file = blocking(encode)
             .await
             .map_err(|error| BackupError::file(&self.staging_directory, error))?;
-        let name = ArchiveFile::new(at.history, Kind::Snapshot, 0, at.position).to_string();
-        self.storage.write_file(name, file).await
+        let name = ArchiveFile::new(at.history, Kind::Snapshot, 0, at.position);
+        self.storage.write_file(name.to_string(), file).await?;
+        // It replaces a corrupt snapshot of the same position.
+        let path = self.storage.path(&name);
+        self.unreadable.borrow_mut().retain(|other| *other != path);
+        Ok(())
     }
 
     /// Merges small files, and deletes those that are older than `retention`. The time comes from the cluster, like all times in
@@ -257,10 +303,7 @@ impl Writer {
                     problem: FileProblem::Vanished,
                     ..
                 }) => {}
-                Err(ArchiveError::File { file, problem }) => {
-                    print_stderr(&format!("Error: {file}: {problem}"));
-                    self.unreadable.borrow_mut().push(file);
-                }
+                Err(ArchiveError::File { file, problem }) => self.report_unreadable(file, &problem),
                 merged => merged?,
             }
         }

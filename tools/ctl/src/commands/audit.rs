@@ -11,7 +11,7 @@ use reeve_api::journalpb::entry::Effect;
 use reeve_api::journalpb::{AuthChanged, Entry};
 use reeve_api::lease_to_hex;
 use reeve_api::mvccpb::KeyValue;
-use reeve_backup::archive::{Archive, Change, Target, describe_time, format_time};
+use reeve_backup::archive::{Archive, ArchiveError, Change, Target, describe_time, format_time};
 use serde_json::{Map, Value};
 
 /// One line of output.
@@ -51,9 +51,11 @@ pub(super) async fn run(context: &Context, options: &Audit) -> Result<(), Failur
             continue;
         };
         let start_ms = reader.start_time_ms().await?;
-        warn_of_gap(covered_until, start_ms.min(until));
+        // Changes must reach back to the oldest snapshot.
+        let oldest_ms = history.ranges().first().map(|(first, _)| first.time_ms);
+        warn_of_gap(covered_until.or(oldest_ms), start_ms.min(until));
         covered_until = covered_until.max(Some(history.end.time_ms));
-        while let Some(changes) = reader.next().await? {
+        while let Some(changes) = reader.next().await.or_else(warn_of_unknown_times)? {
             let mut text = Text::default();
             for change in changes
                 .iter()
@@ -73,6 +75,15 @@ pub(super) async fn run(context: &Context, options: &Audit) -> Result<(), Failur
         warn_of_gap(covered_until, until);
     }
     Ok(())
+}
+
+/// Ends the output with a warning if changes before `--until` may have later times.
+fn warn_of_unknown_times(error: ArchiveError) -> Result<Option<Vec<Change>>, ArchiveError> {
+    if !matches!(error, ArchiveError::UnknownTimes { .. }) {
+        return Err(error);
+    }
+    print_stderr(&format!("Warning: {error}"));
+    Ok(None)
 }
 
 fn warn_of_gap(start_ms: Option<i64>, end_ms: i64) {

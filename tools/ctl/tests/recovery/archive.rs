@@ -369,6 +369,85 @@ fn a_compaction_while_the_archiver_is_down_leaves_a_gap() {
 }
 
 #[test]
+fn a_time_is_refused_if_a_restart_has_lost_the_times_of_changes() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (mut server, store, archiver) = archived_server(&archive, &[]);
+    store.put("key", "archived");
+    let before = now();
+    archiver.stop();
+    let revision = store.put("key", "replayed");
+    server.kill();
+    let during = format!("--to-time={}", now());
+    server.restart();
+    let archiver = Archiver::start([&server], &archive, &[]);
+    archive.wait_for(revision);
+    // If a checkpoint preceded the kill, the write is not replayed and the archive has a gap.
+    let reason = if archiver.output().contains("ends with") {
+        "is not in the archive"
+    } else {
+        "have no exact times"
+    };
+    assert_contains(&archive.refusal(&[&during]), &[reason]);
+    let (_, output) = archive.restore(&[&format!("--to-time={before}")]);
+    assert_contains(&output, &[&format!("restored revision {} ", revision - 1)]);
+}
+
+#[test]
+fn a_restarted_archiver_replaces_a_corrupt_snapshot() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (server, _store, archiver) = archived_server(&archive, &[]);
+    archiver.stop();
+    let snapshot = &archive.files("snapshot")[0];
+    fs::write(snapshot, &fs::read(snapshot).unwrap()[..100]).unwrap();
+    let archiver = Archiver::start([&server], &archive, &[]);
+    archiver.wait_for_output("Snapshot stored");
+    archiver.stop();
+    archive.restore(&[]);
+}
+
+#[test]
+fn audit_reports_a_missing_first_file_and_undo_another_cluster() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (_server, store, archiver) = archived_server(&archive, &[]);
+    archive.wait_for(store.put("key", "first"));
+    store.put("key", "second");
+    archiver.stop();
+
+    let other = launch().argument("--initial-cluster-token=other").start();
+    let undo = [
+        "undo",
+        "key",
+        "--yes",
+        "--to-revision=2",
+        "--from",
+        &archive.place,
+    ];
+    assert_contains(
+        &fails(reevectl([&other], &undo)),
+        &["another cluster", "--history="],
+    );
+
+    let warning = "does not cover the time from";
+    assert!(!succeeds(archive.ctl(&["audit"], &[])).contains(warning));
+    for file in archive.files("changes").iter().rev().skip(1) {
+        fs::remove_file(file).unwrap();
+    }
+    assert_contains(&succeeds(archive.ctl(&["audit"], &[])), &[warning]);
+}
+
+#[test]
 fn two_archivers_share_a_history_and_old_files_expire() {
     if !has_programs() {
         return;
@@ -413,6 +492,8 @@ fn encrypted_backups_need_their_key() {
     let (server, store, archiver) = archived_server(&archive, &[&recipient]);
     store.put("key", "confidential");
     archiver.stop();
+    let unencrypted = reevectl([&server], &["backup", "--continuous", &archive.place]);
+    assert_contains(&fails(unencrypted), &["pass --encrypt-to"]);
     succeeds(reevectl([&server], &["backup", &recipient, &archive.place]));
     for path in ["changes", "snapshot", "db"]
         .map(|extension| archive.files(extension))

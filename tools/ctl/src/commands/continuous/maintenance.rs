@@ -27,6 +27,7 @@ impl Archiver {
         let (mut log, mut snapshot_log) = (FailureLog::default(), FailureLog::default());
         let (mut due, mut last_history, mut last_rival) = (Instant::now(), None, None);
         let (mut snapshot_due, mut snapshot_delay) = (Instant::now(), Duration::ZERO);
+        let mut has_checked_snapshot = false;
         loop {
             sleep(RETRY_DELAY).await;
             let (Some(tail), Some(source)) = (self.tail.get(), self.source.get()) else {
@@ -48,6 +49,16 @@ impl Archiver {
             {
                 self.rival.set(Some(rival));
                 continue;
+            }
+            if !has_checked_snapshot {
+                match self
+                    .writer
+                    .check_last_snapshot(&catalog, tail.history)
+                    .await
+                {
+                    Ok(()) => has_checked_snapshot = true,
+                    Err(error) => log.report(&format!("failed to read the last snapshot: {error}")),
+                }
             }
             if self.needs_snapshot(&catalog, tail) && Instant::now() >= snapshot_due {
                 match self.take_snapshot(source, tail.history).await {

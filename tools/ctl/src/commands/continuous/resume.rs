@@ -75,6 +75,10 @@ impl Archiver {
                 .and_then(Result::ok)
                 .unwrap_or_default(),
         };
+        if own.is_none() && self.writer.would_drop_encryption(&listed).await {
+            let text = "the archive is encrypted: pass --encrypt-to, or use another destination";
+            return Err(Interruption::Refused(text.to_owned()));
+        }
         // Only the newest history of a cluster may continue, because a restore of the latest state reads that one.
         let mut clusters = BTreeSet::new();
         for tail in Writer::tails(&listed).into_iter().rev() {

@@ -70,13 +70,17 @@ pub(super) async fn run(context: &Context, options: &Undo) -> Result<(), Failure
 
 /// Reads a key of the scope, because the user may have no permission for others.
 async fn current_revision(client: &Client, scope: &Scope) -> Result<i64, Failure> {
+    Ok(current_header(client, scope).await?.revision)
+}
+
+async fn current_header(client: &Client, scope: &Scope) -> Result<pb::ResponseHeader, Failure> {
     let request = pb::RangeRequest {
         key: scope.first_key(),
         count_only: true,
         ..pb::RangeRequest::default()
     };
     let response: pb::RangeResponse = client.call(kv_methods::RANGE, &request).await?.read()?;
-    Ok(response.header.map_or(0, |header| header.revision))
+    Ok(response.header.unwrap_or_default())
 }
 
 fn preview(plan: &Plan, options: &Undo) {

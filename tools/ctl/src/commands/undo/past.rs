@@ -1,8 +1,8 @@
 //! Loads the earlier state of the keys, from the cluster's history or from an archive.
 
-use super::current_revision;
 use super::kubernetes::{Deletion, Namespace, is_terminating};
 use super::scope::Scope;
+use super::{current_header, current_revision};
 use crate::client::Client;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -48,7 +48,7 @@ impl Past {
             _ => None,
         };
         let past = match &options.from {
-            Some(place) => Past::from_archive(place, scope, namespace, options).await?,
+            Some(place) => Past::from_archive(place, client, scope, namespace, options).await?,
             None => Past::from_cluster(context, client, scope, namespace, options).await?,
         };
         if let Some(namespace) =
@@ -131,6 +131,7 @@ impl Past {
 
     async fn from_archive(
         place: &str,
+        client: &Client,
         scope: &Scope,
         namespace: Option<&Namespace>,
         options: &Undo,
@@ -142,6 +143,13 @@ impl Past {
             .or(options.to_time.map(|time| Target::Time(time.0)));
         let mut target = target.unwrap_or(Target::Latest);
         let history = archive.select_history(target).await?;
+        let cluster_id = current_header(client, scope).await?.cluster_id;
+        if history.id.cluster_id != cluster_id && options.read.history.is_none() {
+            return Err(Failure::error(format!(
+                "the backup is of another cluster than {cluster_id:x}. To use it anyway, for example after a restore, pass --history={}",
+                history.id
+            )));
+        }
         if let Some(namespace) = namespace
             && let Some(mut reader) = archive.changes_since(&history, 0, target)
         {
