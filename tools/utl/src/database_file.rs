@@ -17,6 +17,10 @@ pub(crate) fn open(path: &Path) -> Result<SnapshotFile, Failure> {
                     member/reeve.pages";
         return Err(Failure::at(path, what));
     }
+    if std::fs::File::open(path).is_ok_and(|file| reeve_backup::is_encrypted_file(&file)) {
+        let what = "the backup is encrypted: decrypt it with `reeveutl snapshot restore --identity=KEY --output-snapshot=FILE`";
+        return Err(Failure::at(path, what));
+    }
     SnapshotFile::open(path)
 }
 

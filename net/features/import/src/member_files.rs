@@ -71,6 +71,10 @@ impl MemberFiles {
     pub fn lock(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Failure> {
         let layout = Layout::new(data_dir, wal_dir);
         let (pages, log) = (layout.existing_pages()?, layout.reeve_wal());
+        if !log.is_dir() {
+            let what = "no such directory: pass --wal-dir if the member uses that flag";
+            return Err(Failure::at(&log, what));
+        }
         let in_use = "a running server is using this directory: stop it first";
         let locks = [
             lock(layout.member(), MEMBER_LOCK, in_use)?,

@@ -49,6 +49,13 @@ pub(crate) fn check(options: &Migrate) -> Result<Findings, Failure> {
     let mut findings = Findings::default();
     let target = if let Some(endpoints) = options.endpoints() {
         cluster::check(&options.connection.settings()?, &endpoints, &mut findings)?;
+        if own
+            .as_ref()
+            .is_none_or(|layout| layout.kind() != Kind::Etcd)
+        {
+            let what = "--data-dir does not name an etcd data directory, so the files for an in-place migration were not checked";
+            findings.warnings.push(what.to_owned());
+        }
         own
     } else {
         let (data, wal) = match (&options.from, &options.data_dir) {

@@ -20,6 +20,10 @@ impl Layout {
     #[doc(hidden)]
     pub fn check_renames(&self) -> Result<(), Failure> {
         let (snap, wal) = (self.snap(), self.etcd_wal());
+        if !wal.exists() {
+            let what = "no such directory: pass --wal-dir if etcd uses that flag";
+            return Err(Failure::at(&wal, what));
+        }
         for directory in [&self.member, &snap, &wal] {
             let access = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
             accessat(CWD, directory, access, AtFlags::EACCESS).map_err(|error| {
