@@ -70,10 +70,9 @@ pub(super) fn puts_and_gets(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) ->
 /// Row 19: runs each load with both tools, each on a new server, and reports the ratios of their results.
 pub(super) fn agreement(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     for (name, is_split, workload, clients, total) in LOADS {
-        let arguments = format!(
-            "{workload} {clients} --total={}",
-            total / lab.scale.store_divisor
-        );
+        // `benchmark` prints no p99 for very few requests.
+        let total = (total / lab.scale.store_divisor).max(200);
+        let arguments = format!("{workload} {clients} --total={total}");
         let (server_core, client_core) = is_split.then_some((0, 1)).unzip();
         let measure = |tool: &dyn Fn(&Server) -> LabResult<Summary>| {
             let server = server_with_key(lab, kind, server_core)?;
