@@ -98,10 +98,10 @@ impl Writer {
         Some(catalog.history(history)?.snapshots.last()?.end)
     }
 
-    /// Whether the newest changes are encrypted, but this writer would add unencrypted ones.
+    /// Whether the newest snapshot is encrypted, but this writer would add unencrypted files.
     pub async fn would_drop_encryption(&self, catalog: &Catalog) -> bool {
         let histories = catalog.histories.iter();
-        let newest = histories.flat_map(|history| &history.changes).next_back();
+        let newest = histories.flat_map(|history| &history.snapshots).next_back();
         let Some(file) = newest.filter(|_| self.recipients.is_empty()) else {
             return false;
         };

@@ -52,8 +52,10 @@ pub(super) async fn run(context: &Context, options: &Audit) -> Result<(), Failur
         };
         let start_ms = reader.start_time_ms().await?;
         // Changes must reach back to the oldest snapshot.
-        let oldest_ms = history.ranges().first().map(|(first, _)| first.time_ms);
-        warn_of_gap(covered_until.or(oldest_ms), start_ms.min(until));
+        let oldest = history.ranges().first().map(|(first, _)| *first);
+        let missed = oldest.filter(|oldest| oldest.index < reader.position().index);
+        let expected_ms = covered_until.or(missed.map(|missed| missed.time_ms));
+        warn_of_gap(expected_ms, start_ms.min(until));
         covered_until = covered_until.max(Some(history.end.time_ms));
         while let Some(changes) = reader.next().await.or_else(warn_of_unknown_times)? {
             let mut text = Text::default();
