@@ -53,6 +53,10 @@ pub fn compare(cluster: &mut Cluster, member: usize) -> Progress<Equal> {
         apply_remedy(cluster, member)?;
         (equal, imported) = (Equal::AfterRemedy, import_copy(&original, launch.folder()));
     }
+    if imported.is_err() {
+        // etcd may refuse the files too, for example if it took a snapshot after the database that a history has put back.
+        cluster.start_all()?;
+    }
     let steps = cluster.steps.join("\n");
     let status = imported.unwrap_or_else(|error| panic!("{error}\nafter:\n{steps}"));
     let actual = Contents::read(&mut Session::open(&launch.start()));
