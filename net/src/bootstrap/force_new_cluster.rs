@@ -156,6 +156,7 @@ mod tests {
         assert_eq!(should_apply(8, "200 OK"), Ok(true), "foreign cluster ID");
         let refused = should_apply(7, "200 OK").unwrap_err();
         assert!(refused.contains("without the flag"), "{refused}");
+        assert!(refused.contains("--skip-hash-check"), "{refused}");
     }
 
     #[test]

@@ -136,4 +136,17 @@ mod tests {
             assert_eq!(error.to_string().contains(REBUILD), is_corrupt, "{error}");
         }
     }
+
+    #[test]
+    fn corruption_that_a_running_node_finds_does_not_claim_unchanged_files() {
+        let corruption = reeve_engine::wal::Corruption {
+            path: "segment".into(),
+            offset: 0,
+            what: "bad checksum".to_owned(),
+        };
+        let cause = NodeError::Log(WalError::Damaged(corruption));
+        let error = FatalError::of_node(&cause, Path::new("db"));
+        assert!(error.needs_repair());
+        assert!(!error.to_string().contains("changed"), "{error}");
+    }
 }

@@ -38,7 +38,6 @@ impl Bench<'_> {
                     .args([
                         "bystander",
                         "--duration=3s",
-                        "--timeout=60s",
                         "--floods",
                         flood,
                     ])
