@@ -228,6 +228,7 @@ pub struct ApplyTask {
     term: u64,
     command: Bytes,
     request: RequestId,
+    user: Bytes,
     name: &'static str,
     response: ResponseBudget,
     work: Work,
@@ -302,6 +303,7 @@ impl ApplyTask {
             term,
             command: command.clone(),
             request: parsed.header.request,
+            user: command.slice_ref(parsed.header.user),
             name,
             response: ResponseBudget::new(response),
             work,
@@ -316,6 +318,23 @@ impl ApplyTask {
     #[must_use]
     pub fn request(&self) -> RequestId {
         self.request
+    }
+
+    /// The authenticated user; empty if there was none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn user(&self) -> &Bytes {
+        &self.user
+    }
+
+    /// The encoded command, unless it can change only keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn command_unless_kv(&self) -> Option<&Bytes> {
+        match self.work {
+            Work::Put(_) | Work::DeleteRange(_) | Work::GuardedPut(_) | Work::Txn(_) => None,
+            _ => Some(&self.command),
+        }
     }
 
     /// The command's name. See [`Body::name`].

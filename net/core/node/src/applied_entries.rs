@@ -1,7 +1,7 @@
 //! Collects the applied entries for the host's journal.
 
 use bytes::Bytes;
-use reeve_engine::apply::Applier;
+use reeve_engine::apply::{Applier, ApplyTask};
 
 /// A Raft entry that was applied.
 #[doc(hidden)]
@@ -13,7 +13,9 @@ pub struct AppliedEntry {
     /// The store's revision after the entry.
     pub revision: i64,
     pub key_changes_hash: u64,
-    /// `None` if the entry holds no command, or the command was rejected.
+    /// The user of a command that succeeded.
+    pub user: Bytes,
+    /// A command that succeeded and can change more than keys. Parsing every put again would slow down the sequencer.
     pub command: Option<Bytes>,
 }
 
@@ -22,8 +24,8 @@ pub struct AppliedEntry {
 pub(crate) struct AppliedEntries(Option<Vec<AppliedEntry>>);
 
 impl AppliedEntries {
-    /// Records the entry that `applier` has just finished.
-    pub(crate) fn record(&mut self, applier: &mut Applier, command: Option<&Bytes>) {
+    /// Records the entry that `applier` has just finished. `task` is its command, if that succeeded.
+    pub(crate) fn record(&mut self, applier: &mut Applier, task: Option<&ApplyTask>) {
         let key_changes_hash = applier.take_key_changes_hash();
         if let Some(entries) = &mut self.0 {
             let state = applier.state();
@@ -32,7 +34,8 @@ impl AppliedEntries {
                 digest: state.digest.value,
                 revision: state.revision,
                 key_changes_hash,
-                command: command.cloned(),
+                user: task.map(ApplyTask::user).cloned().unwrap_or_default(),
+                command: task.and_then(ApplyTask::command_unless_kv).cloned(),
             });
         }
     }

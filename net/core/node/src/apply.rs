@@ -441,8 +441,8 @@ impl Pipeline {
             }
             Err(error) => return Pause::from_page_error(error).map(Some),
         };
-        let command = outcome.is_ok().then_some(&entry.data);
-        self.applied_entries.record(&mut self.applier, command);
+        let succeeded = outcome.is_ok().then_some(&*task);
+        self.applied_entries.record(&mut self.applier, succeeded);
         let request = task.request();
         // As in etcd, compacting an already compacted revision counts as a success.
         let is_success = matches!(outcome, Ok(_) | Err(Refusal::Compacted { .. }));

@@ -15,12 +15,12 @@ pub(super) fn entry(applied: &AppliedEntry) -> Entry {
         digest: applied.digest,
         revision: applied.revision,
         key_changes_hash: applied.key_changes_hash,
+        user: applied.user.clone(),
         ..Entry::default()
     };
     if let Some(bytes) = &applied.command
         && let Ok(command) = Command::parse(bytes)
     {
-        entry.user = bytes.slice_ref(command.header.user);
         entry.effect = effect(&command.body);
     }
     entry

@@ -35,12 +35,7 @@ impl Bench<'_> {
                 };
                 let json = server.directory().join("result.json");
                 run(Command::new(&self.generator.binary)
-                    .args([
-                        "bystander",
-                        "--duration=3s",
-                        "--floods",
-                        flood,
-                    ])
+                    .args(["bystander", "--duration=3s", "--floods", flood])
                     .args(["--endpoints", &bystander, "--flood-endpoints", &flooded])
                     .arg("--json")
                     .arg(&json))?;
