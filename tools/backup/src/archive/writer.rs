@@ -268,7 +268,7 @@ impl Writer {
         let name = ArchiveFile::new(at.history, Kind::Snapshot, 0, at.position);
         self.storage.write_file(name.to_string(), file).await?;
         // It replaces a corrupt snapshot of the same position.
-        let path = self.storage.path(&name);
+        let path = self.storage.path(name);
         self.unreadable.borrow_mut().retain(|other| *other != path);
         Ok(())
     }
