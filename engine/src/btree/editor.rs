@@ -152,9 +152,8 @@ impl Editor<'_> {
 
     /// Creates an empty page in this tree.
     pub(crate) fn create(&mut self, level: u8) -> PageNumber {
-        let page = self.workspace.create();
+        let page = self.workspace.create(self.tree, level);
         NodeEdit::format(self.workspace.edit(page), self.tree, level);
-        self.workspace.mark_if_settled(page);
         page
     }
 

@@ -9,6 +9,10 @@
 //!
 //! Only free pages are allocated, so a checkpoint's pages are not overwritten until two later checkpoints are complete. A *run* is
 //! a sequence of contiguous pages. In this module, a checkpoint's *image* is the bitmap of its used pages.
+//!
+//! *Unsettled* pages, mostly index pages, are soon replaced, and *settled* pages stay. If the two kinds alternated in the file, the
+//! freed pages would be isolated, and a checkpoint would need one disk request for each. So unsettled pages claim whole *extents*
+//! of 64 pages, which is one bitmap word. A claim only guides placement: it ends when space is scarce, and with each checkpoint.
 
 use super::bitmap::Bitmap;
 use super::identity::PageNumber;
@@ -19,10 +23,26 @@ use std::sync::Arc;
 /// The number of free extents that are examined before a multi-page run is allocated at the end of the file instead.
 const RUN_SEARCH_LIMIT: u32 = 1024;
 
+const EXTENT_PAGES: u32 = u64::BITS;
+
+/// A store with fewer used pages claims no extents, because they would noticeably add to its size.
+const MIN_PAGES_FOR_CLAIMS: u64 = 16 * EXTENT_PAGES as u64;
+
+/// The search for an extent to claim examines this many, and stops at one with [`GOOD_EXTENT_PAGES`] free pages.
+const CLAIM_SEARCH_LIMIT: usize = 64;
+const GOOD_EXTENT_PAGES: u32 = 40;
+
+/// A claim prefers the end of the file to isolated free pages while those are at most the used pages divided by this.
+const SKIPPED_PAGES_DIVISOR: u64 = 32;
+
 /// The state of every page number.
 #[derive(Debug)]
 pub(crate) struct Allocator {
+    /// The free pages outside claimed extents, and those inside.
     free: Bitmap,
+    claimed_free: Bitmap,
+    /// The numbers of the claimed extents.
+    claims: Bitmap,
     used: Bitmap,
     /// Used or in limbo.
     owned: Bitmap,
@@ -38,8 +58,11 @@ pub(crate) struct Allocator {
     fixed_past_end: u32,
     /// Upper bound on page numbers (exclusive).
     limit: u32,
-    /// Where the next search for a free page starts.
+    /// Where the next search in `free` starts, and the next search in `claimed_free`.
     cursor: u32,
+    claimed_cursor: u32,
+    /// The extent at which the next search for a claim starts.
+    next_extent: u32,
     /// Allocate the lowest free page first, so that the file can shrink.
     lowest_first: bool,
     /// Where the search for multi-page runs starts while `lowest_first` is set.
@@ -54,6 +77,8 @@ impl Allocator {
         let empty_image = Arc::new(Bitmap::default());
         let mut allocator = Allocator {
             free: Bitmap::default(),
+            claimed_free: Bitmap::default(),
+            claims: Bitmap::default(),
             used: Bitmap::default(),
             owned: Bitmap::default(),
             current: Arc::clone(&empty_image),
@@ -64,6 +89,8 @@ impl Allocator {
             fixed_past_end: 0,
             limit,
             cursor: 0,
+            claimed_cursor: 0,
+            next_extent: 0,
             lowest_first: false,
             runs_from: 0,
             has_growth_failed: false,
@@ -121,13 +148,18 @@ impl Allocator {
         }
         let fresh = candidates & !taken & allowed;
         if fresh != 0 {
-            self.free.set_word(index, self.free.word(index) | fresh);
+            let free = if self.claims.contains(index as u32) {
+                &mut self.claimed_free
+            } else {
+                &mut self.free
+            };
+            free.set_word(index, free.word(index) | fresh);
         }
     }
 
     /// Single pages that can be allocated without growing the file.
     pub(crate) fn available(&self) -> u64 {
-        self.free.count() + u64::from(self.available_at_end())
+        self.scattered() + u64::from(self.available_at_end())
     }
 
     /// Pages past the high-water mark that can be allocated without growing the file.
@@ -176,7 +208,7 @@ impl Allocator {
 
     /// Free pages below the high-water mark.
     pub(crate) fn scattered(&self) -> u64 {
-        self.free.count()
+        self.free.count() + self.claimed_free.count()
     }
 
     /// Where a run of `count` pages would be allocated below the high-water mark in lowest-first mode.
@@ -187,24 +219,106 @@ impl Allocator {
 
     /// Turns lowest-first allocation on or off. In that mode, the search for multi-page runs starts at `runs_from`.
     pub(crate) fn set_lowest_first(&mut self, lowest_first: bool, runs_from: u32) {
+        self.end_claims();
         (self.lowest_first, self.runs_from) = (lowest_first, runs_from);
     }
 
-    /// Allocates one page.
+    /// Allocates one settled page.
     pub(crate) fn take(&mut self) -> Option<PageNumber> {
-        let from = if self.lowest_first { 0 } else { self.cursor };
-        let found = self.free.next(from).or_else(|| self.free.next(0));
-        let page = match found {
-            Some(page) => {
-                self.free.remove(page);
-                page
-            }
-            None => self.extend(1)?,
+        // The last leaf of the history is copied often. Starting before the cursor refills the gaps that its copies leave.
+        let from = if self.lowest_first {
+            0
+        } else {
+            self.cursor.saturating_sub(EXTENT_PAGES)
         };
-        self.cursor = page + 1;
+        let found = self.free.next(from).or_else(|| self.free.next(0));
+        let Some(page) = found.or_else(|| self.extend(1)) else {
+            return self.take_claimed();
+        };
+        if !(from..self.cursor).contains(&page) {
+            self.cursor = page + 1;
+        }
+        self.free.remove(page);
+        Some(self.mark_used(page))
+    }
+
+    /// Allocates one unsettled page.
+    pub(crate) fn take_unsettled(&mut self) -> Option<PageNumber> {
+        let may_claim = !self.lowest_first
+            && !self.has_growth_failed
+            && self.used.count() >= MIN_PAGES_FOR_CLAIMS;
+        if may_claim && self.claimed_free.count() == 0 {
+            self.claim_extent();
+        }
+        self.take_claimed().or_else(|| self.take())
+    }
+
+    fn take_claimed(&mut self) -> Option<PageNumber> {
+        let free = &mut self.claimed_free;
+        let page = free.next(self.claimed_cursor).or_else(|| free.next(0))?;
+        free.remove(page);
+        self.claimed_cursor = page + 1;
+        Some(self.mark_used(page))
+    }
+
+    fn mark_used(&mut self, page: u32) -> PageNumber {
         self.used.insert(page);
         self.owned.insert(page);
-        Some(PageNumber(page))
+        PageNumber(page)
+    }
+
+    /// The extent that is best to claim.
+    fn choose_extent(&mut self) -> u32 {
+        let (mut best_pages, mut best) = (0, self.end / EXTENT_PAGES);
+        for _ in 0..CLAIM_SEARCH_LIMIT {
+            let from = self.next_extent.saturating_mul(EXTENT_PAGES);
+            let Some(page) = self.free.next(from).or_else(|| self.free.next(0)) else {
+                break;
+            };
+            let extent = page / EXTENT_PAGES;
+            self.next_extent = extent + 1;
+            let pages = self.free.word(extent as usize).count_ones();
+            if pages >= GOOD_EXTENT_PAGES {
+                return extent;
+            }
+            if extent == best && best_pages > 0 {
+                // The search has wrapped around.
+                break;
+            }
+            if pages > best_pages {
+                (best_pages, best) = (pages, extent);
+            }
+        }
+        let may_skip = self.free.count() <= self.used.count() / SKIPPED_PAGES_DIVISOR;
+        if may_skip && self.available_at_end() >= EXTENT_PAGES {
+            self.end / EXTENT_PAGES
+        } else {
+            best
+        }
+    }
+
+    /// Claims an extent, and raises the high-water mark to its end.
+    fn claim_extent(&mut self) {
+        let extent = self.choose_extent();
+        while self.end / EXTENT_PAGES == extent
+            && let Some(page) = self.extend(1)
+        {
+            self.free.insert(page);
+        }
+        let index = extent as usize;
+        self.claimed_free.set_word(index, self.free.word(index));
+        self.free.set_word(index, 0);
+        self.claims.insert(extent);
+    }
+
+    /// Makes the free pages of all claimed extents available to any allocation.
+    fn end_claims(&mut self) {
+        let claimed_free = std::mem::take(&mut self.claimed_free);
+        for index in 0..claimed_free.words() {
+            let word = self.free.word(index) | claimed_free.word(index);
+            self.free.set_word(index, word);
+        }
+        self.claims = Bitmap::default();
     }
 
     /// Allocates `count` contiguous pages.
@@ -222,14 +336,17 @@ impl Allocator {
             .next_run(from, count, RUN_SEARCH_LIMIT)
             .or_else(|| self.free.next_run(0, count, RUN_SEARCH_LIMIT));
         let mut first = found.or_else(|| self.extend(count));
+        if first.is_none() && self.claims.count() > 0 {
+            self.end_claims();
+            return self.take_run(count);
+        }
         if first.is_none() && self.has_growth_failed {
             first = self.free.next_run(0, count, u32::MAX);
         }
         let first = first?;
         for page in first..first + count {
             self.free.remove(page);
-            self.used.insert(page);
-            self.owned.insert(page);
+            self.mark_used(page);
         }
         self.cursor = first + count;
         Some(PageNumber(first))
@@ -237,6 +354,7 @@ impl Allocator {
 
     /// Records that growing the file failed. The flag is never cleared, because the disk may fill up again.
     pub(crate) fn record_growth_failure(&mut self) {
+        self.end_claims();
         self.has_growth_failed = true;
     }
 
@@ -315,6 +433,7 @@ impl Allocator {
             self.in_flight.is_none(),
             "another checkpoint is in progress"
         );
+        self.end_claims();
         self.in_flight = Some(image);
     }
 
@@ -346,6 +465,7 @@ impl Allocator {
 
     /// Lowers the high-water mark past trailing free pages. Returns the number of pages that the file still needs.
     pub(crate) fn trim_free_tail(&mut self) -> u32 {
+        self.end_claims();
         while let Some(last) = self.end.checked_sub(1) {
             let zone = zone::zone_of(last);
             if zone::is_fixed(last) && zone > 0 {
@@ -369,6 +489,88 @@ impl Allocator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use reeve_random::SplitMix64;
+
+    /// The most requests per page that a checkpoint may need, once the history has filled the gaps.
+    const MAX_REQUESTS_PER_PAGE: f64 = 1.0 / 8.0;
+
+    fn free(allocator: &mut Allocator, page: PageNumber) {
+        allocator.retire(page, 1);
+        allocator.release(page, 1);
+    }
+
+    #[test]
+    fn the_dirty_pages_of_random_puts_stay_adjacent() {
+        let mut allocator = Allocator::new(zone::ZONE_PAGES, zone::ZONE_PAGES);
+        let mut random = SplitMix64::new(1);
+        let mut index: Vec<_> = (0..1200).map(|_| allocator.take().unwrap()).collect();
+        // Old history with isolated free pages, which the index must not reuse forever.
+        let history: Vec<_> = (0..4000).map(|_| allocator.take().unwrap()).collect();
+        for page in history.into_iter().step_by(4) {
+            free(&mut allocator, page);
+        }
+        let mut last_leaf = allocator.take().unwrap();
+        for checkpoint in 0..10 {
+            // Each put copies an index page and the last leaf of the history, which twelve puts fill.
+            for put in 0..12_000 {
+                let slot = &mut index[(random.draw() % 1200) as usize];
+                let old = std::mem::replace(slot, allocator.take_unsettled().unwrap());
+                free(&mut allocator, old);
+                let old = std::mem::replace(&mut last_leaf, allocator.take().unwrap());
+                if put % 12 != 0 {
+                    free(&mut allocator, old);
+                }
+            }
+            let mut dirty = allocator.used_image();
+            dirty.remove_all(allocator.current_image());
+            let starts_request = |page: &u32| dirty.contains(*page) && !dirty.contains(page - 1);
+            let requests = (1..allocator.end()).filter(starts_request).count();
+            assert!(
+                checkpoint < 5 || requests as f64 <= dirty.count() as f64 * MAX_REQUESTS_PER_PAGE,
+                "checkpoint {checkpoint}: {requests} requests for {} pages",
+                dirty.count()
+            );
+            allocator.begin_image(Arc::new(allocator.used_image()));
+            allocator.finish_image();
+        }
+    }
+
+    #[test]
+    fn claims_neither_hide_nor_duplicate_free_pages() {
+        for seed in 0..20 {
+            let mut random = SplitMix64::new(seed);
+            // The file ends shortly after the start of a zone.
+            let mut allocator =
+                Allocator::new(u32::MAX, zone::ZONE_PAGES + (random.draw() % 200) as u32);
+            let mut taken = Vec::new();
+            while allocator.available() > 1000 {
+                taken.push(allocator.take().unwrap());
+            }
+            let capacity = allocator.available() + taken.len() as u64;
+            for _ in 0..20_000 {
+                let count = 1 + (random.draw() % 3) as u32;
+                let (first, count) = match random.draw() % 100 {
+                    0..30 => (allocator.take_unsettled(), 1),
+                    30..50 => (allocator.take_run(count), count),
+                    _ => {
+                        let at = (random.draw() % taken.len() as u64) as usize;
+                        free(&mut allocator, taken.swap_remove(at));
+                        continue;
+                    }
+                };
+                assert!(first.is_some() || count > 1 || allocator.available() == 0);
+                taken.extend(
+                    first
+                        .iter()
+                        .flat_map(|first| first.0..first.0 + count)
+                        .map(PageNumber),
+                );
+                assert_eq!(allocator.available() + taken.len() as u64, capacity);
+            }
+            assert_eq!(allocator.used() - allocator.fixed(), taken.len() as u64);
+            assert!(taken.iter().all(|page| !zone::is_fixed(page.0)));
+        }
+    }
 
     #[test]
     fn available_matches_the_number_of_allocatable_pages() {
@@ -395,8 +597,7 @@ mod tests {
         let taken: Vec<_> = std::iter::from_fn(|| allocator.take()).collect();
         let isolated_pages = taken.iter().step_by(2).take(RUN_SEARCH_LIMIT as usize + 10);
         for &page in isolated_pages.chain(&taken[taken.len() - 2..]) {
-            allocator.retire(page, 1);
-            allocator.release(page, 1);
+            free(&mut allocator, page);
         }
         allocator
     }

@@ -165,7 +165,12 @@ pub(crate) fn generation(page: &PageBytes) -> Generation {
 /// Whether the page is *settled*, that is, unlikely to change again: it is part of a run, or a leaf of the append-only `revisions`
 /// tree.
 pub(crate) fn is_settled(page: &PageBytes) -> bool {
-    !is_tree_page(page) || (kind(page) == 0 && tree(page) == TreeId::Revisions as u8)
+    !is_tree_page(page) || is_settled_level(tree(page), kind(page))
+}
+
+/// Whether the pages at `level` of the tree with the ID `tree` are settled.
+pub(crate) fn is_settled_level(tree: u8, level: u8) -> bool {
+    level == 0 && tree == TreeId::Revisions as u8
 }
 
 /// Whether the page is a leaf or an inner page.

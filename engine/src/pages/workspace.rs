@@ -255,8 +255,13 @@ impl Workspace {
         )
     }
 
-    fn take(&mut self) -> PageNumber {
-        let Some(page) = self.allocator.take() else {
+    fn take(&mut self, is_settled: bool) -> PageNumber {
+        let page = if is_settled {
+            self.allocator.take()
+        } else {
+            self.allocator.take_unsettled()
+        };
+        let Some(page) = page else {
             unreachable!("out of free pages after the space check passed")
         };
         page
@@ -264,7 +269,7 @@ impl Workspace {
 
     fn take_run(&mut self, count: u32) -> PageNumber {
         if count == 1 {
-            return self.take();
+            return self.take(true);
         }
         let index = self.runs.iter().position(|(_, taken)| *taken == count);
         let Some(index) = index else {
@@ -287,21 +292,18 @@ impl Workspace {
         unsafe { self.space.table.insert(page, self.stamp, image) }
     }
 
-    /// Creates a zeroed page with its number and creation stamp set.
-    pub(crate) fn create(&mut self) -> PageNumber {
-        let page = self.take();
+    /// Creates a zeroed page with its number and creation stamp set, for `level` of the tree with the ID `tree`.
+    pub(crate) fn create(&mut self, tree: u8, level: u8) -> PageNumber {
+        let is_settled = header::is_settled_level(tree, level);
+        let page = self.take(is_settled);
         let mut image = self.pool.zeroed();
         header::set_number_raw(image.page_mut(), page.0);
         header::set_born(image.page_mut(), self.stamp);
         self.install(page, image);
-        page
-    }
-
-    /// Marks a new page as settled if its header, which the caller has just filled in, qualifies it.
-    pub(crate) fn mark_if_settled(&mut self, page: PageNumber) {
-        if header::is_settled(self.edit(page)) {
+        if is_settled {
             self.settled.insert(page.0);
         }
+        page
     }
 
     /// Creates a run of `count` pages from `parts`, which start with its header and are padded with zeros. Sets the header's page
@@ -323,7 +325,7 @@ impl Workspace {
         if found.is_some_and(|found| found.created_stamp() == self.stamp) {
             return page;
         }
-        let copy = self.take();
+        let copy = self.take(self.staged(page).is_some_and(header::is_settled));
         let (mut image, chain_version) = self.image_for(page, copy);
         let created_stamp = header::created_stamp(image.page());
         header::set_number_raw(image.page_mut(), copy.0);
