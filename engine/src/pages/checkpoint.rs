@@ -91,6 +91,9 @@ pub struct CheckpointJob {
     unsynced: u64,
     /// Bytes that the current step may still write.
     allowance: u64,
+    /// See [`CheckpointJob::charge_at_least`].
+    min_charge: u64,
+    charged_bytes: u64,
     pub(super) written_bytes: u64,
     buffers: BufferPool,
     pub(super) failure: Option<DiskError>,
@@ -137,6 +140,8 @@ impl CheckpointJob {
             is_syncing: false,
             unsynced: 0,
             allowance: 0,
+            min_charge: 0,
+            charged_bytes: 0,
             written_bytes: 0,
             buffers: BufferPool::new(POOL_BYTES),
             failure: None,
@@ -170,6 +175,20 @@ impl CheckpointJob {
     /// Overrides [`WritePlan::sync_bytes`] for the rest of the job.
     pub fn sync_after(&mut self, bytes: u64) {
         self.sync_bytes = bytes.max(1);
+    }
+
+    /// Makes each write count as at least `bytes` towards the allowance of a step and towards the next fsync. This is for disks that
+    /// limit requests rather than bytes.
+    #[doc(hidden)]
+    pub fn charge_at_least(&mut self, bytes: u64) {
+        self.min_charge = bytes;
+    }
+
+    /// The bytes that the writes so far have counted as.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn charged_bytes(&self) -> u64 {
+        self.charged_bytes
     }
 
     /// Allows more writes in flight, at the expense of other users of the disk.
@@ -244,8 +263,10 @@ impl CheckpointJob {
             _ => self.gather_used_map(),
         };
         let bytes = buffer.len() as u64;
-        self.allowance = self.allowance.saturating_sub(bytes);
-        self.unsynced += bytes;
+        let charge = bytes.max(self.min_charge);
+        self.allowance = self.allowance.saturating_sub(charge);
+        self.unsynced += charge;
+        self.charged_bytes += charge;
         self.written_bytes += bytes;
         self.in_flight += 1;
         let offset = first.offset();

@@ -57,9 +57,25 @@ impl Wal {
         self.preparation.zeros.last_group()
     }
 
+    /// While `is_delayed` is set, [`Wal::pump`] starts only groups that are full or end with a seal.
+    #[doc(hidden)]
+    pub fn delay_commits(&mut self, is_delayed: bool) {
+        self.is_delayed = is_delayed;
+    }
+
+    /// Whether a group is in flight.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_committing(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
     fn start_flush(&mut self, disk: &mut dyn Disk) {
         if self.in_flight.is_some() {
             self.submit_pending_write(disk);
+            return;
+        }
+        if self.is_delayed && !self.groups.has_closed_group() {
             return;
         }
         let Some(mut group) = self.groups.next(&self.log) else {

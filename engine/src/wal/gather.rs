@@ -201,6 +201,10 @@ impl GroupQueue {
         Some(group)
     }
 
+    pub(super) fn has_closed_group(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
     /// Whether there is an open group.
     pub(super) fn is_open(&self) -> bool {
         self.builder.is_some()

@@ -225,6 +225,8 @@ pub struct Wal {
     retire_below: u64,
     /// The last durable group is a seal.
     sealed: bool,
+    /// See [`Wal::delay_commits`].
+    is_delayed: bool,
     segments: Segments,
     preparation: Preparation,
     reads: Reads,
@@ -580,7 +582,7 @@ impl Wal {
 
     fn flush_state(&self) -> FlushState {
         FlushState {
-            flushing: self.in_flight.is_some(),
+            flushing: self.in_flight.is_some() || self.is_delayed,
             needs_space: self.needs_space(),
             filled: self.segments.current().end,
             segment_bytes: self.segments.current().bytes,

@@ -536,6 +536,7 @@ impl Wal {
             preparation,
             reads: Reads::default(),
             pool: BufferPool::new(POOL_BYTES),
+            is_delayed: false,
             poisoned: None,
             statistics: Statistics::default(),
         }

@@ -573,13 +573,14 @@ impl<D: Disk> Node<D> {
             job.restart();
             checkpoints.overwrite_space = OverwriteSpace::Retrying;
         }
-        let before = job.written_bytes();
+        let before = job.charged_bytes();
+        job.charge_at_least(self.iops_limit.min_write_charge(now_ms));
         job.sync_after(slice.sync_bytes);
         if slice.is_urgent {
             job.raise_queue_depth();
         }
         let progress = job.step(&mut self.disk, slice.bytes);
-        self.pace.spend(job.written_bytes().saturating_sub(before));
+        self.pace.spend(job.charged_bytes() - before);
         match progress {
             Progress::Waiting => checkpoints.waits_for_disk = true,
             Progress::Paced if slice.bytes == 0 => turn.work_later = true,

@@ -15,6 +15,7 @@ mod held_appends;
 mod housekeeping;
 mod internal_commands;
 mod invariants;
+mod iops_limit;
 mod large_store;
 mod leases;
 mod load;
@@ -62,6 +63,7 @@ use full_disk::DiskSpace;
 use held_appends::HeldAppends;
 use housekeeping::Housekeeping;
 use internal_commands::InternalCommands;
+use iops_limit::IopsLimit;
 use large_store::LayoutMigration;
 use leases::{Expiry, LeaseRequests};
 use load::Load;
@@ -96,6 +98,7 @@ pub struct Node<D> {
     /// WAL reads in flight, and their purposes.
     log_reads: Vec<(Ticket, LogReadPurpose)>,
     slow_disk: SlowDisk,
+    iops_limit: IopsLimit,
 
     // Proposals.
     forwarding: Forwarding,
@@ -163,6 +166,7 @@ impl<D: Disk> Node<D> {
             ),
             dedup: DedupTable::default(),
             slow_disk: SlowDisk::default(),
+            iops_limit: IopsLimit::default(),
             lease_requests: LeaseRequests::new(options.incarnation, options.election_ticks),
             reads: WaitingReads::default(),
             auth_confirmations: AuthConfirmations::default(),
@@ -299,7 +303,7 @@ impl<D: Disk> Node<D> {
         //    wait for the next `exchange`.
         self.run_background_work(now_ms, turn)?;
         // 6. Background work appends WAL records and retires pages, so the WAL and the store come last.
-        self.end_turn(turn)
+        self.end_turn(now_ms, turn)
     }
 
     /// Passes disk completions, held messages and the node's own requests to Raft.
@@ -308,6 +312,7 @@ impl<D: Disk> Node<D> {
     /// which compete for that space.
     fn feed_raft(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         self.collect_completions(now_ms)?;
+        self.space_commits(now_ms, turn);
         self.retry_held_groups();
         self.retry_held_appends();
         self.expire_leases(now_ms);
@@ -393,8 +398,9 @@ impl<D: Disk> Node<D> {
     }
 
     /// Submits the remaining WAL writes, and releases the store until the next turn.
-    fn end_turn(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
+    fn end_turn(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         self.wal.pump(&mut self.disk)?;
+        self.track_commit(now_ms, turn);
         turn.retry_proposals_if(self.wal_space.take_wakeup());
         turn.early_faults = self.prefetcher.take();
         turn.work_left |= self.store.collect();
@@ -451,6 +457,9 @@ impl<D: Disk> Node<D> {
     /// # Errors
     /// [`NodeError`]; acknowledged writes are safe regardless.
     pub fn seal(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
+        self.iops_limit = IopsLimit::default();
+        self.wal.delay_commits(false);
+        self.wal.pump(&mut self.disk)?;
         while self.wal.is_pending() && self.disk.outstanding() > 0 {
             self.wait_for_disk(now_ms)?;
             self.turn(now_ms, turn)?;

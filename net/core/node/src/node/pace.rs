@@ -6,7 +6,7 @@
 //!
 //! A single client's put takes little more than one fsync, so a slice adds noticeably to its latency, which it does not under a
 //! thousand clients. With few clients, slices are therefore much smaller and the rate is lower, as long as the checkpoint or
-//! write-back still meets its deadlines.
+//! write-back still meets its deadlines. A volume at its IOPS limit gets the lower rate too, but in large slices.
 
 use super::checkpoints::SHRINK_STEP_BYTES;
 use crate::node::{Node, Turn};
@@ -104,11 +104,14 @@ impl<D: Disk> Node<D> {
     pub(super) fn slice(&mut self, now_ms: u64) -> Slice {
         self.pace.observe_last_index(self.wal.last_index(), now_ms);
         let options = self.options.checkpoints;
-        let (pace, sync_bytes) = if self.may_use_lowest_rate() {
-            (
-                options.pace.div_ceil(FEW_CLIENTS_PACE_DIVISOR),
-                FEW_CLIENTS_SYNC_BYTES,
-            )
+        let lowest_pace = options.pace.div_ceil(FEW_CLIENTS_PACE_DIVISOR);
+        // On a volume at its IOPS limit, hurrying to meet a deadline would stall the clients.
+        let is_limited =
+            self.iops_limit.is_detected(now_ms) && self.wal_deadline().0 < options.log_limit;
+        let (pace, sync_bytes) = if is_limited {
+            (lowest_pace, SYNC_BYTES)
+        } else if self.may_use_lowest_rate() {
+            (lowest_pace, FEW_CLIENTS_SYNC_BYTES)
         } else {
             (options.pace, SYNC_BYTES)
         };
@@ -121,7 +124,7 @@ impl<D: Disk> Node<D> {
             };
         }
         let is_within_limits = self.store.dirty_bytes() < self.max_throttled_dirty_bytes()
-            && !self.is_checkpoint_late();
+            && (is_limited || !self.is_checkpoint_late());
         if is_within_limits && self.should_throttle(now_ms) {
             Slice {
                 bytes: credit,

@@ -1,0 +1,260 @@
+//! Spaces out group commits on a volume whose IOPS limit is enforced in time slices, as a cgroup's is.
+//!
+//! On such a volume, fsyncs are fast until the slice's allowance is spent, and the next one stalls until the slice ends. Committing
+//! as often as possible therefore makes most writes wait for the next slice. A *cycle* is a series of fast commits and the stall that
+//! ends it. After a few cycles, the commits per cycle give the allowance, and an interval between commits keeps the WAL below it.
+//!
+//! While the interval applies, nothing shows whether the limit still exists, and a busy disk can resemble one. So the interval
+//! expires, at first quickly, and later each time that the stalls return at once.
+
+use super::{Node, Turn};
+use reeve_engine::disk::{BLOCK_BYTES, Disk};
+
+/// A commit that takes at least this long is a stall.
+const STALL_MS: u64 = 15;
+
+/// The number of consecutive cycles that indicate a limit.
+const CYCLES: u32 = 3;
+const MIN_COMMITS_PER_CYCLE: u64 = 4;
+const MAX_CYCLE_MS: u64 = 250;
+
+/// Larger commits gain little from further batching, and may be slow because of their size.
+const MAX_MEAN_COMMIT_BYTES: u64 = 64 << 10;
+
+const MAX_INTERVAL_MS: u64 = 16;
+
+/// A write to the page file counts as at least this many bytes per millisecond of the interval. At the lowest pace, such writes then
+/// take a quarter of the allowance.
+const WRITE_CHARGE_PER_INTERVAL_MS: u64 = 32 << 10;
+
+/// For how long the interval applies: at first, and after repeated detections.
+const MIN_DURATION_MS: u64 = 2000;
+const MAX_DURATION_MS: u64 = 128_000;
+const DURATION_FACTOR: u64 = 4;
+
+/// The WAL's counters at one time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sample {
+    now_ms: u64,
+    commits: u64,
+    bytes: u64,
+    last_index: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct IopsLimit {
+    /// The start of the latest commit, and whether that commit is still in flight.
+    commit_start: Sample,
+    is_in_flight: bool,
+    /// The latest commit held several entries. A single client would only be slowed down by an interval.
+    has_concurrent_writers: bool,
+    /// The start of the current cycle, and of the consecutive cycles before it.
+    cycle_start: Sample,
+    series_start: Sample,
+    cycles: u32,
+    interval_ms: u64,
+    /// For how long the interval applies, and until when.
+    duration_ms: u64,
+    expiry_ms: u64,
+}
+
+impl IopsLimit {
+    /// Whether the volume is believed to be at its limit.
+    pub(super) fn is_detected(&self, now_ms: u64) -> bool {
+        now_ms < self.expiry_ms
+    }
+
+    /// The bytes that a write to the page file counts as, however small it is.
+    pub(super) fn min_write_charge(&self, now_ms: u64) -> u64 {
+        u64::from(self.is_detected(now_ms)) * self.interval_ms * WRITE_CHARGE_PER_INTERVAL_MS
+    }
+
+    /// Whether the next commit should wait.
+    fn should_delay(&self, now_ms: u64) -> bool {
+        self.is_detected(now_ms)
+            && self.has_concurrent_writers
+            && now_ms < self.commit_start.now_ms + self.interval_ms
+    }
+
+    fn observe_start(&mut self, now: Sample) {
+        if !std::mem::replace(&mut self.is_in_flight, true) {
+            self.has_concurrent_writers = now.last_index > self.commit_start.last_index + 1;
+            self.commit_start = now;
+        }
+    }
+
+    /// Evaluates the commit in flight, if it has ended.
+    fn observe_end(&mut self, now: Sample) {
+        if !self.is_in_flight || now.commits == self.commit_start.commits {
+            return;
+        }
+        self.is_in_flight = false;
+        let took_ms = now.now_ms.saturating_sub(self.commit_start.now_ms);
+        if took_ms < STALL_MS {
+            return;
+        }
+        let start = std::mem::replace(&mut self.cycle_start, now);
+        let (cycle_ms, commits) = (
+            now.now_ms.saturating_sub(start.now_ms),
+            now.commits - start.commits,
+        );
+        let is_cycle = cycle_ms <= MAX_CYCLE_MS.min(3 * took_ms)
+            && commits >= MIN_COMMITS_PER_CYCLE
+            && now.bytes - start.bytes <= commits * MAX_MEAN_COMMIT_BYTES;
+        self.cycles = if is_cycle { self.cycles + 1 } else { 0 };
+        if self.cycles == CYCLES {
+            self.start_interval(now);
+        }
+        if self.cycles == 0 {
+            self.series_start = now;
+        }
+    }
+
+    fn start_interval(&mut self, now: Sample) {
+        self.cycles = 0;
+        let elapsed_ms = now.now_ms.saturating_sub(self.series_start.now_ms);
+        let commits = now.commits - self.series_start.commits;
+        // Half of the allowance is left for the page file.
+        let estimate_ms = ((2 * elapsed_ms + commits / 2) / commits).clamp(1, MAX_INTERVAL_MS);
+        let is_repeated = self.duration_ms > 0 && now.now_ms < self.expiry_ms + MIN_DURATION_MS;
+        if !is_repeated {
+            (self.interval_ms, self.duration_ms) = (estimate_ms, MIN_DURATION_MS);
+        } else {
+            // Writes to the page file make the allowance look smaller than it is, so the interval grows only slowly.
+            self.interval_ms = estimate_ms.min(self.interval_ms + 1);
+            if !self.is_detected(now.now_ms) {
+                self.duration_ms = (self.duration_ms * DURATION_FACTOR).min(MAX_DURATION_MS);
+            }
+        }
+        self.expiry_ms = now.now_ms + self.duration_ms;
+    }
+}
+
+impl<D: Disk> Node<D> {
+    fn wal_sample(&self, now_ms: u64) -> Sample {
+        let statistics = self.wal.statistics();
+        Sample {
+            now_ms,
+            commits: statistics.flushes,
+            bytes: statistics.blocks * BLOCK_BYTES as u64,
+            last_index: self.wal.last_index(),
+        }
+    }
+
+    /// Decides whether this turn may start a group commit. Call it after collecting the disk's completions.
+    pub(super) fn space_commits(&mut self, now_ms: u64, turn: &mut Turn) {
+        if self.options.checkpoints.pace == 0 {
+            return;
+        }
+        let previous_duration_ms = self.iops_limit.duration_ms;
+        self.iops_limit.observe_end(self.wal_sample(now_ms));
+        let limit = &self.iops_limit;
+        if limit.duration_ms == MAX_DURATION_MS && previous_duration_ms < MAX_DURATION_MS {
+            turn.warn(format!(
+                "WAL fsyncs stall periodically, as on a volume at its IOPS limit: starting a group commit at most every {} ms",
+                limit.interval_ms
+            ));
+        }
+        self.wal.delay_commits(limit.should_delay(now_ms));
+    }
+
+    /// Records a commit that this turn has started, or asks for another turn if one is being delayed.
+    pub(super) fn track_commit(&mut self, now_ms: u64, turn: &mut Turn) {
+        if self.wal.is_committing() {
+            self.iops_limit.observe_start(self.wal_sample(now_ms));
+        } else if self.wal.is_pending() {
+            turn.work_later |= self.iops_limit.should_delay(now_ms);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Writes three entries in each millisecond of `period`, to a disk on which a commit that starts at a given time ends at the
+    /// time that `disk` returns. Returns the sorted latencies.
+    fn latencies(
+        limit: &mut IopsLimit,
+        period: std::ops::Range<u64>,
+        mut disk: impl FnMut(u64) -> u64,
+    ) -> Vec<u64> {
+        let (mut now, mut waiting, mut latencies) = (limit.commit_start, Vec::new(), Vec::new());
+        let mut end_ms = limit.is_in_flight.then_some(0);
+        for now_ms in period {
+            now.now_ms = now_ms;
+            now.last_index += 3;
+            waiting.push(now_ms);
+            now.commits += u64::from(end_ms.take_if(|end_ms| now_ms >= *end_ms).is_some());
+            limit.observe_end(now);
+            if end_ms.is_none() && !limit.should_delay(now_ms) {
+                let end_ms = *end_ms.insert(disk(now_ms));
+                latencies.extend(waiting.drain(..).map(|arrival_ms| end_ms - arrival_ms));
+                now.bytes += BLOCK_BYTES as u64;
+                limit.observe_start(now);
+            }
+        }
+        latencies.sort_unstable();
+        latencies
+    }
+
+    /// A disk that allows `allowance` commits in each slice of 100 ms.
+    fn limited_disk(allowance: u64) -> impl FnMut(u64) -> u64 {
+        let (mut slice, mut used) = (0, 0);
+        move |now_ms| {
+            if now_ms / 100 > slice || used == allowance {
+                (slice, used) = ((now_ms / 100).max(slice + 1), 0);
+            }
+            used += 1;
+            now_ms.max(slice * 100) + 1
+        }
+    }
+
+    #[test]
+    fn writes_stop_waiting_for_the_next_slice() {
+        for allowance in [10, 25, 50] {
+            let mut limit = IopsLimit::default();
+            let latencies = latencies(&mut limit, 0..300_000, limited_disk(allowance));
+            let p99 = latencies[latencies.len() * 99 / 100];
+            assert!(
+                p99 <= 250 / allowance,
+                "allowance {allowance}: p99 of {p99} ms"
+            );
+        }
+    }
+
+    #[test]
+    fn other_slow_disks_get_no_interval() {
+        let disks: [fn(u64) -> u64; 3] = [
+            |now_ms| now_ms + 30,
+            |now_ms| now_ms + if now_ms % 1000 == 0 { 400 } else { 1 },
+            |now_ms| now_ms + if now_ms % 100 == 0 { 20 } else { 1 },
+        ];
+        for disk in disks {
+            let mut limit = IopsLimit::default();
+            latencies(&mut limit, 0..60_000, disk);
+            assert_eq!(limit.expiry_ms, 0);
+        }
+    }
+
+    #[test]
+    fn the_interval_ends_soon_after_a_short_limit() {
+        let mut limit = IopsLimit::default();
+        latencies(&mut limit, 0..1000, limited_disk(25));
+        assert!(limit.is_detected(1000));
+        let later = latencies(&mut limit, 3000..4000, |now_ms| now_ms + 1);
+        assert_eq!(later.last(), Some(&1));
+    }
+
+    #[test]
+    fn a_single_client_is_not_delayed() {
+        let mut limit = IopsLimit::default();
+        latencies(&mut limit, 0..1000, limited_disk(25));
+        let mut now = limit.commit_start;
+        assert!(limit.should_delay(now.now_ms));
+        (now.commits, now.last_index) = (now.commits + 1, now.last_index + 1);
+        limit.observe_end(now);
+        limit.observe_start(now);
+        assert!(!limit.should_delay(now.now_ms));
+    }
+}
