@@ -1,7 +1,7 @@
 //! Prepares the next segment in advance and disposes of old ones. This runs in the background, one disk operation at a time.
 //!
-//! - *Make* a segment: create `next.spare`, allocate it, fill it with zeros (so that later writes change no file metadata), write
-//!   and fsync its identity, rename it, and fsync the directory.
+//! - *Make* a segment: create `next.spare`, allocate it, fill it with zeros (so that later writes change no file metadata) unless
+//!   the load is heavy, write and fsync its identity, rename it, and fsync the directory.
 //! - *Retire* a segment: rename it to `<id>.spare` and fsync the directory. A few such spare files are kept.
 //! - *Recycle* a spare file: overwrite its identity, rename it, and fsync the directory. Its old blocks stay, since each names the
 //!   segment that it was written for.
@@ -492,6 +492,12 @@ impl Preparation {
                 Step::SyncSpareName
             }
             Step::Open => Step::Allocate,
+            // A WAL that is not elastic keeps its files, and may use them under any load.
+            Step::Allocate | Step::Zero { .. }
+                if self.sizing.is_elastic() && !self.zeros.is_worthwhile() =>
+            {
+                Step::WriteIdentity
+            }
             Step::Allocate => Step::Zero { from: 0 },
             Step::Zero { from } => {
                 let from = from + self.zeros.last_piece();

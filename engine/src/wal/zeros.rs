@@ -14,12 +14,18 @@ const GROUP_MULTIPLIER: u64 = 8;
 /// Grows the writes while the WAL is idle: each is at least `zeroed_since_group / IDLE_DIVISOR` bytes.
 const IDLE_DIVISOR: u64 = 4;
 
+/// While group commits are at least this large, new segments are not filled. Writing every byte twice then costs more than the update
+/// of the file's metadata that each commit needs in an unfilled segment.
+const UNFILLED_GROUP_BYTES: u64 = 64 << 10;
+
 #[derive(Debug, Default)]
 pub(super) struct Zeros {
     buffer: Option<AlignedBuffer>,
     /// Size of the last group, or 0 before the first.
     last_group_bytes: u64,
-    /// Bytes of zeros written since that group.
+    /// A moving average of the groups' sizes.
+    mean_group_bytes: u64,
+    /// Bytes of zeros written since the last group.
     zeroed_since_group: u64,
     /// Size of the last write.
     last_piece_bytes: u64,
@@ -29,6 +35,12 @@ impl Zeros {
     /// Records that the WAL wrote a group of `bytes` bytes.
     pub(super) fn record_group(&mut self, bytes: u64) {
         (self.last_group_bytes, self.zeroed_since_group) = (bytes, 0);
+        self.mean_group_bytes = (3 * self.mean_group_bytes + bytes) / 4;
+    }
+
+    /// Whether filling a segment pays off under the current load.
+    pub(super) fn is_worthwhile(&self) -> bool {
+        self.mean_group_bytes < UNFILLED_GROUP_BYTES
     }
 
     pub(super) fn last_group(&self) -> u64 {

@@ -1,6 +1,10 @@
 //! Tests of a WAL whose segments grow and shrink with its load.
 
-use reeve_engine::disk::SimulatedDevice;
+use std::cell::Cell;
+use std::rc::Rc;
+
+use reeve_engine::disk::simulated::{IoOutcome, Request};
+use reeve_engine::disk::{Action, SimulatedDevice};
 use reeve_engine::wal::{Space, Wal};
 
 use super::harness::*;
@@ -82,6 +86,24 @@ fn a_steady_load_recycles_its_files() {
             }
         }
         assert_eq!(rig.wal.statistics().made, made, "{groups_per_window}");
+    }
+}
+
+#[test]
+fn new_segments_are_filled_with_zeros_only_for_small_groups() {
+    for (groups, bytes, expects_zeros) in [(100, 3000, true), (10, 100_000, false)] {
+        let mut rig = elastic_rig();
+        write(&mut rig, groups, bytes, 0);
+        let (made, has_zeros) = (rig.wal.statistics().made, Rc::new(Cell::new(false)));
+        let seen = Rc::clone(&has_zeros);
+        rig.device.set_fault_injector(move |request: &Request<'_>| {
+            seen.set(seen.get() || (request.action == Action::Write && !request.durable));
+            IoOutcome::IMMEDIATE_SUCCESS
+        });
+        write(&mut rig, groups, bytes, 0);
+        assert!(rig.wal.statistics().made > made);
+        assert_eq!(has_zeros.get(), expects_zeros, "groups of {bytes} bytes");
+        rig.restarted(options(LONGEST));
     }
 }
 
