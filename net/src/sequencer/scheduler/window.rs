@@ -50,7 +50,7 @@ impl Goal {
     fn target(self, base: Duration) -> Duration {
         match self {
             Goal::Throughput => 16 * base + Duration::from_millis(30),
-            Goal::Latency => 3 * base + Duration::from_millis(2),
+            Goal::Latency => 5 * base / 2 + Duration::from_micros(500),
         }
     }
 }
