@@ -95,8 +95,9 @@ fn measure(
 ) -> BenchResult<FloodResult> {
     let workload = workload(options, flood);
     let flooded = Servers::connect(&workload.run_options().target)?;
-    let bystander_alone = put_repeatedly(options, servers, Duration::ZERO, stop)?;
+    // The flood comes first, because a server may favor the bystander for some seconds after its last put.
     let flood_alone = flood_rate(&workload, &flooded, stop)?;
+    let bystander_alone = put_repeatedly(options, servers, Duration::ZERO, stop)?;
     let (bystander, flood_with_bystander) = std::thread::scope(|scope| {
         let bystander = scope.spawn(|| put_repeatedly(options, servers, WARM_UP, stop));
         let rate = flood_rate(&workload, &flooded, stop);
