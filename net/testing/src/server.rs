@@ -3,16 +3,15 @@
 use std::io::{BufRead as _, BufReader, Read};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
+use reeve_launch::{Member, Process, Signal};
 use tempfile::TempDir;
 
-use super::etcdctl::wait;
-use super::{ports, process, programs, target};
+use super::{ports, programs, target};
 
 /// Time limit for a server to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -294,13 +293,19 @@ impl Launch {
     }
 
     fn command(&self) -> Command {
-        let client = self.client_url();
-        let peer = format!("http://127.0.0.1:{}", self.peer_port);
         let Membership {
             name,
             peer_url,
             initial_cluster,
-        } = &self.membership;
+        } = self.membership.clone();
+        let member = Member {
+            name,
+            data_dir: self.data_dir.clone(),
+            client_urls: self.client_url(),
+            listen_peer_url: format!("http://127.0.0.1:{}", self.peer_port),
+            peer_url,
+            initial_cluster,
+        };
         let mut command = match (&self.cgroup, self.memory_megabytes) {
             (None, None) => Command::new(&self.program),
             (Some(cgroup), _) => {
@@ -316,25 +321,14 @@ impl Launch {
                 shell
             }
         };
-        command.args(self.subcommand);
-        if !initial_cluster.is_empty() {
-            command.arg(format!("--initial-cluster={initial_cluster}"));
-        }
         command
-            .arg(format!("--data-dir={}", self.data_dir.display()))
-            .arg(format!("--listen-client-urls={client}"))
-            .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!("--listen-peer-urls={peer}"))
-            .arg(format!("--name={name}"))
-            .arg(format!("--initial-advertise-peer-urls={peer_url}"))
+            .args(self.subcommand)
+            .args(member.flags())
             .args(
                 self.io_backend()
                     .map(|io_backend| format!("--io={io_backend}")),
             )
-            .args(&self.arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
+            .args(&self.arguments);
         for (name, _) in std::env::vars() {
             if name.starts_with("ETCD") {
                 command.env_remove(name);
@@ -349,16 +343,12 @@ impl Launch {
 
     /// Starts the process without waiting for it to become ready.
     pub fn spawn(self) -> Server {
-        let mut child = self
-            .command()
-            .spawn()
+        let (process, stdout, stderr) = Process::piped(&mut self.command())
             .unwrap_or_else(|error| panic!("{}: {error}", self.program.display()));
-        let stdout = Log::read(child.stdout.take().expect("missing pipe"));
-        let stderr = Log::read(child.stderr.take().expect("missing pipe"));
         Server {
-            child,
-            stdout,
-            stderr,
+            process,
+            stdout: Log::read(stdout),
+            stderr: Log::read(stderr),
             launch: self,
         }
     }
@@ -426,7 +416,7 @@ pub struct Exit {
 
 /// A running server; dropping it kills it.
 pub struct Server {
-    child: Child,
+    process: Process,
     pub stdout: Log,
     pub stderr: Log,
     launch: Launch,
@@ -465,7 +455,7 @@ impl Server {
 
     /// Waits for the server to exit by itself. Panics if it keeps running.
     pub fn wait_for_exit(&mut self) -> Exit {
-        let status = wait(&mut self.child, STOP_TIMEOUT);
+        let status = self.process.wait(STOP_TIMEOUT);
         let exit = Exit {
             code: status.and_then(|status| status.code()),
             stderr: self.stderr.finished(),
@@ -488,14 +478,14 @@ impl Server {
         let mut text: String = lines
             .filter(|line| !line.contains(r#""level":"info""#))
             .collect();
-        if let Ok(Some(status)) = self.child.try_wait() {
+        if let Some(status) = self.process.exit_status() {
             text.push_str(&format!("The server exited: {status}\n"));
         }
         text
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.pid()
     }
 
     pub fn client_port(&self) -> u16 {
@@ -526,7 +516,7 @@ impl Server {
 
     /// Whether the process still runs.
     pub fn is_running(&mut self) -> bool {
-        matches!(self.child.try_wait(), Ok(None))
+        self.process.exit_status().is_none()
     }
 
     /// Shuts the server down gracefully (SIGTERM).
@@ -536,8 +526,8 @@ impl Server {
 
     /// Sends a signal that must stop the server, and returns the exit status.
     pub fn stop_with_signal(&mut self, signal: Signal) -> ExitStatus {
-        process::signal(self.pid(), signal);
-        wait(&mut self.child, STOP_TIMEOUT).unwrap_or_else(|| {
+        self.process.signal(signal);
+        self.process.wait(STOP_TIMEOUT).unwrap_or_else(|| {
             panic!(
                 "timed out: {signal:?} did not stop the server:\n{}",
                 self.printed()
@@ -547,8 +537,7 @@ impl Server {
 
     /// Kills the server (SIGKILL).
     pub fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.process.kill();
     }
 
     /// Restarts a stopped server with the same ports and data.
@@ -588,7 +577,7 @@ impl Drop for Server {
     fn drop(&mut self) {
         // CI reruns a test that timed out, unless this output shows that it was waiting for a crashed server.
         if thread::panicking() {
-            let status = self.child.try_wait().ok().flatten();
+            let status = self.process.exit_status();
             let was_stopped = |status: &ExitStatus| {
                 status.success() || matches!(status.signal(), Some(2 | 9 | 15))
             };
@@ -602,6 +591,5 @@ impl Drop for Server {
                 eprintln!("server failed: {}\n{printed}", self.name());
             }
         }
-        self.kill();
     }
 }

@@ -1,21 +1,19 @@
 //! Starts, stops, kills and restarts the servers under test.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use reeve_bench::client::Client;
 use reeve_bench::messages::requests;
 use reeve_bench::method::Method;
 use reeve_bench::metrics::scrape;
 use reeve_bench::process::ProcessSample;
 use reeve_bench::target::{Target, TlsFiles};
+use reeve_launch::{Process, Signal};
 use serde::{Deserialize, Serialize};
 
 use crate::build::{pinned, run};
@@ -84,7 +82,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One member's process.
 struct Member {
-    child: Child,
+    process: Process,
     client_port: u16,
     peer_port: u16,
 }
@@ -175,18 +173,15 @@ impl Server {
         let index = self.members.len();
         let log = self.directory.join(format!("m{index}.log"));
         let log_file = File::create(&log).map_err(LabError::file(&log))?;
-        let log_errors = log_file.try_clone().map_err(LabError::file(&log))?;
-        let child = pinned(&self.binary, self.setup.processor)
+        let mut command = pinned(&self.binary, self.setup.processor);
+        command
             .args(self.flags(index, ports))
-            .args(&self.setup.flags)
-            .stdin(Stdio::null())
-            .stdout(log_file)
-            .stderr(log_errors)
-            .spawn()
+            .args(&self.setup.flags);
+        let process = Process::logging_to(&mut command, log_file)
             .map_err(|error| LabError::Server(format!("{} did not start: {error}", self.name())))?;
-        let (pid, (client_port, peer_port)) = (child.id(), ports[index]);
+        let (pid, (client_port, peer_port)) = (process.pid(), ports[index]);
         self.members.push(Member {
-            child,
+            process,
             client_port,
             peer_port,
         });
@@ -203,17 +198,26 @@ impl Server {
             .collect();
         let quota = self.setup.quota.unwrap_or(QUOTA);
         let mut flags = match self.setup.syntax {
-            Syntax::Etcd => vec![
-                format!("--name=m{index}"),
-                format!("--data-dir={directory}/m{index}"),
-                format!("--listen-client-urls={scheme}://127.0.0.1:{port}"),
-                format!("--advertise-client-urls={scheme}://127.0.0.1:{port}"),
-                format!("--listen-peer-urls=http://127.0.0.1:{peer_port}"),
-                format!("--initial-advertise-peer-urls=http://127.0.0.1:{peer_port}"),
-                format!("--initial-cluster={}", cluster.join(",")),
-                format!("--quota-backend-bytes={quota}"),
-                "--log-level=error".into(),
-            ],
+            Syntax::Etcd => {
+                let name = format!("m{index}");
+                let (client_url, peer_url) = (
+                    format!("{scheme}://127.0.0.1:{port}"),
+                    format!("http://127.0.0.1:{peer_port}"),
+                );
+                let mut member = reeve_launch::Member::alone(
+                    &name,
+                    self.directory.join(&name),
+                    &client_url,
+                    &peer_url,
+                );
+                member.initial_cluster = cluster.join(",");
+                let mut flags = member.flags();
+                flags.extend([
+                    format!("--quota-backend-bytes={quota}"),
+                    "--log-level=error".into(),
+                ]);
+                flags
+            }
             Syntax::Kine => vec![
                 format!("--listen-address=127.0.0.1:{port}"),
                 format!("--endpoint=sqlite://{directory}/state.db?{SQLITE_OPTIONS}"),
@@ -258,7 +262,7 @@ impl Server {
         let mut ready_members = 0;
         while started_at.elapsed() < START_TIMEOUT {
             for index in 0..self.members.len() {
-                if let Ok(Some(status)) = self.members[index].child.try_wait() {
+                if let Some(status) = self.members[index].process.exit_status() {
                     let log = self.directory.join(format!("m{index}.log"));
                     let text = fs::read_to_string(log).unwrap_or_default();
                     let reason = last_error(&text);
@@ -378,7 +382,7 @@ impl Server {
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.members
             .iter()
-            .map(|member| member.child.id())
+            .map(|member| member.process.pid())
             .collect()
     }
 
@@ -392,22 +396,15 @@ impl Server {
     /// Stops every member with `SIGTERM`, or with `SIGKILL` if `use_sigkill` is set.
     pub(crate) fn stop(&mut self, use_sigkill: bool) -> LabResult<()> {
         let signal = if use_sigkill {
-            Signal::SIGKILL
+            Signal::KILL
         } else {
-            Signal::SIGTERM
+            Signal::TERM
         };
         for member in &mut self.members {
-            let _ = kill(Pid::from_raw(member.child.id().cast_signed()), signal);
+            member.process.signal(signal);
         }
-        let started_at = Instant::now();
         for member in &mut self.members {
-            while started_at.elapsed() < STOP_TIMEOUT {
-                if matches!(member.child.try_wait(), Ok(Some(_))) {
-                    break;
-                }
-                std::thread::sleep(Duration::from_millis(2));
-            }
-            if !matches!(member.child.try_wait(), Ok(Some(_))) {
+            if member.process.wait(STOP_TIMEOUT).is_none() {
                 return Err(LabError::Server(format!("{} did not stop", self.name())));
             }
         }
@@ -433,10 +430,8 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        for member in &mut self.members {
-            let _ = member.child.kill();
-            let _ = member.child.wait();
-        }
+        // The members must have exited before their files are removed.
+        self.members.clear();
         let _ = fs::remove_dir_all(&self.directory);
     }
 }
@@ -478,23 +473,9 @@ pub(crate) fn allocated_bytes(directory: &Path) -> u64 {
         .sum()
 }
 
-/// Ports below the ephemeral range. An outgoing connection could take an ephemeral port while a server is restarting.
-const PORTS: std::ops::Range<u16> = 20_000..30_000;
-
-/// The next port that has no listener.
+/// A port that has no listener.
 pub(crate) fn free_port() -> LabResult<u16> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let port_offset = (std::process::id() % u32::from(PORTS.end - PORTS.start)) as u16;
-    for _ in PORTS {
-        let step = NEXT
-            .fetch_add(1, Ordering::Relaxed)
-            .wrapping_add(port_offset);
-        let port = PORTS.start + step % (PORTS.end - PORTS.start);
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return Ok(port);
-        }
-    }
-    Err(LabError::Server("no free port".into()))
+    reeve_launch::free_port().map_err(|error| LabError::Server(error.to_string()))
 }
 
 #[cfg(test)]

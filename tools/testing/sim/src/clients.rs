@@ -1,9 +1,8 @@
 //! Simulated clients. Each has one request in flight, sends it to a random member, and gives up after a timeout.
 
-use super::history::{Kind, Request, Response, values_of};
+use super::history::{Kind, Request, Response, to_key_value, values_of};
 use super::holders::Holder;
 use super::lockers::{GUARDED_KEY, LOCK_KEY, Locker};
-use super::member::Found;
 use super::options::{MILLISECOND, SECOND};
 use super::world::{Event, World};
 use super::{SimResult, finding, users};
@@ -14,7 +13,7 @@ use reeve_engine::command::{
     LeaseGrant, Operation, PACKED_VALUE_FORMAT, Put, RangeRequest, Refusal, Relation, RequestId,
     Txn, ValueEncoding,
 };
-use reeve_engine::mvcc::{KeyValues, OperationResult};
+use reeve_engine::mvcc::OperationResult;
 use reeve_node::{CommandResult, LeaseRequest, LeaseResponse};
 use reeve_raft::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,6 +68,7 @@ impl World {
             kind: kind.clone(),
             is_from_guest: false,
             sent_at: self.now,
+            applied_before: self.ledger.revision(),
             ended: None,
             response: Response::Unknown,
         });
@@ -247,6 +247,10 @@ impl World {
         }
         let (kind, kept) = (request.kind.clone(), response.clone());
         request.response = response;
+        if matches!((&kind, &kept), (Kind::Swap { key, .. }, Response::Wrote { .. }) if key == LOCK_KEY)
+        {
+            self.summary.count("locks taken");
+        }
         self.clients.observe_response(number, kind, &kept);
         let mut pause = self
             .random
@@ -393,7 +397,7 @@ fn response_of(applied: Applied) -> Response {
         Applied::Txn { revision, result } => match result.results.first() {
             Some(OperationResult::Range { pairs, .. }) => Response::Saw {
                 revision,
-                found: first_key_value(pairs),
+                found: pairs.iter().next().as_ref().map(to_key_value),
             },
             _ => Response::Wrote { revision },
         },
@@ -411,13 +415,6 @@ fn response_of(applied: Applied) -> Response {
         }
         Applied::TooLargeToAnswer => unreachable!("a response exceeded the size limit"),
     }
-}
-
-fn first_key_value(pairs: &KeyValues) -> Option<Found> {
-    pairs.iter().next().map(|pair| Found {
-        value: pair.value.to_vec(),
-        mod_revision: pair.mod_revision,
-    })
 }
 
 /// A transaction that runs `put` if `key` has the mod revision `expected`, and otherwise reads `key`.

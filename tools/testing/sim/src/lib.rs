@@ -10,10 +10,9 @@
 //! `lockers`), in some runs with changing users and permissions (`users`). There is no external input: the same seed reproduces the
 //! same run down to the last message, which the trace hash confirms.
 //!
-//! `checks` and `watches` verify invariants during the run, and `history` and `causes` verify the clients' responses afterwards. In
+//! `checks` and `watches` verify invariants during the run, and `responses` verifies the clients' responses afterwards. In
 //! the final phase the faults stop and the cluster must recover.
 
-mod causes;
 mod checks;
 mod clients;
 mod disks;
@@ -22,13 +21,13 @@ mod faults;
 mod history;
 mod holders;
 mod lockers;
-mod log;
 mod member;
 mod network;
 mod operators;
 mod options;
 pub mod program;
 mod random;
+mod responses;
 mod summary;
 mod turns;
 mod users;
@@ -46,6 +45,12 @@ use world::World;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Finding(pub String);
+
+impl From<reeve_sim_checks::Violation> for Finding {
+    fn from(violation: reeve_sim_checks::Violation) -> Self {
+        Finding(violation.to_string())
+    }
+}
 
 /// The result of a check.
 pub(crate) type SimResult<T = ()> = Result<T, Finding>;

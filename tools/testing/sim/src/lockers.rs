@@ -3,12 +3,9 @@
 //! A client may lose the lock without noticing, so each write is fenced by the revision at which the lock was acquired. The lock is
 //! never released explicitly, only by lease expiry.
 
-use super::history::{Kind, Request, Response};
-use super::log::{Change, History};
+use super::history::{Kind, Response};
 use super::options::{MILLISECOND, SECOND};
 use super::random::Random;
-use super::{SimResult, finding};
-use std::collections::BTreeMap;
 
 /// Clients with this number or higher compete for the lock.
 pub(crate) const FIRST_LOCKER: u64 = 2000;
@@ -87,50 +84,4 @@ impl Locker {
         };
         random.between(50 * MILLISECOND, SECOND / 2)
     }
-}
-
-/// Checks that the lock had at most one holder at a time, and that only its current holder wrote the guarded key. Returns the
-/// number of acquisitions.
-pub(crate) fn check(requests: &[Request], log: &History) -> SimResult<u64> {
-    let mut fenced = BTreeMap::new();
-    for request in requests {
-        let Kind::Fenced { lock } = request.kind else {
-            continue;
-        };
-        fenced.insert(request.value(), lock);
-        if let Response::Wrote { revision } = request.response {
-            let value = Some(request.value());
-            let matches_write =
-                |change: &Change| change.key == GUARDED_KEY && change.value == value;
-            let record = log.at(revision);
-            if !record.is_some_and(|record| record.changes.iter().any(matches_write)) {
-                return Err(finding!(
-                    "lost write: {request:?}, but the log has {record:?}"
-                ));
-            }
-        }
-    }
-    let (mut holder, mut acquisitions) = (0, 0);
-    for (revision, record) in log.iter() {
-        for change in &record.changes {
-            let value = change.value.as_ref();
-            if change.key == GUARDED_KEY
-                && value.and_then(|value| fenced.get(value)) != Some(&holder)
-            {
-                return Err(finding!(
-                    "{change:?} was written at {revision} while the lock acquired at {holder} was held"
-                ));
-            }
-            if change.key == LOCK_KEY {
-                if value.is_some() && holder != 0 {
-                    return Err(finding!(
-                        "the lock was acquired at {revision} while still held since {holder}"
-                    ));
-                }
-                holder = if value.is_some() { revision } else { 0 };
-                acquisitions += u64::from(value.is_some());
-            }
-        }
-    }
-    Ok(acquisitions)
 }

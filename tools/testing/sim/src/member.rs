@@ -1,8 +1,10 @@
 //! A simulated member: its disk, which survives crashes, and its node while it is running.
 
+use super::history::to_key_value;
 use super::options::{MICROSECOND, MILLISECOND, Options, SECOND, TICK};
 use super::random::Random;
 use super::{SimResult, finding};
+use reeve_api::mvccpb::KeyValue;
 use reeve_engine::btree::{Reader, Store, StoreOptions};
 use reeve_engine::command::{COMMAND_FORMAT, RangeRequest, Refusal};
 use reeve_engine::disk::simulated::{Delay, Fault, IoOutcome, Request};
@@ -187,13 +189,6 @@ pub(crate) struct Member {
     pub(crate) checked_index: u64,
     /// Applied index at which the store was last hashed.
     pub(crate) hashed_index: u64,
-}
-
-/// The value and mod revision that a read returned.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Found {
-    pub(crate) value: Vec<u8>,
-    pub(crate) mod_revision: i64,
 }
 
 impl Member {
@@ -422,7 +417,7 @@ impl RunningMember {
     }
 
     /// Reads a key from the state that the member has published to readers. Returns that state's revision and the key-value.
-    pub(crate) fn read(&self, key: &[u8]) -> SimResult<(i64, Option<Found>)> {
+    pub(crate) fn read(&self, key: &[u8]) -> SimResult<(i64, Option<KeyValue>)> {
         let request = RangeRequest {
             key,
             ..RangeRequest::default()
@@ -431,10 +426,7 @@ impl RunningMember {
         let mut task = RangeTask::new(request);
         let RangeSummary { revision, .. } = self.run_to_end(|reader| {
             task.step(&reader.view(), &mut Budget::unlimited(), &mut |pair| {
-                found = Some(Found {
-                    value: pair.value.to_vec(),
-                    mod_revision: pair.mod_revision,
-                });
+                found = Some(to_key_value(&pair));
             })
         })?;
         Ok((revision, found))

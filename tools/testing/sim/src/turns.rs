@@ -3,8 +3,10 @@
 use super::options::{MICROSECOND, MILLISECOND};
 use super::world::{Event, Fetch, World};
 use super::{SimResult, finding};
-use reeve_node::{Turn, phrases};
+use reeve_node::{PublishedRoot, Turn, phrases};
 use reeve_raft::MemberId;
+use reeve_sim_checks::decode_event;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl World {
@@ -135,7 +137,7 @@ impl World {
     fn check_turn(&mut self, id: MemberId, turn: &mut Turn) -> SimResult {
         let published: Vec<_> = turn.published.drain(..).collect();
         for published in &published {
-            self.log.publish(id, published, self.now)?;
+            self.record_published(id, published)?;
             self.notify_watchers(id, published)?;
         }
         let Some(member) = self.members.get_mut(&id) else {
@@ -180,6 +182,32 @@ impl World {
                 self.maybe_depose(id);
             }
             self.schedule(0, Event::ProposeParked(id));
+        }
+        Ok(())
+    }
+
+    /// Records a member's published events. Checks that they have no gaps and match those of the other members.
+    fn record_published(&mut self, id: MemberId, published: &PublishedRoot) -> SimResult {
+        let Some(events) = &published.events else {
+            // The member installed a snapshot. Other members have published the skipped revisions.
+            return Ok(());
+        };
+        let mut batch: BTreeMap<i64, Vec<_>> = BTreeMap::new();
+        for event in events.iter() {
+            batch
+                .entry(event.revision.main)
+                .or_default()
+                .push(decode_event(&event)?);
+        }
+        let (after, last) = (published.after_revision, published.revision);
+        if !batch.keys().copied().eq(after + 1..=last) {
+            let revisions = batch.keys();
+            return Err(finding!(
+                "member {id} published revisions ({after}, {last}], but its events have revisions {revisions:?}"
+            ));
+        }
+        for (revision, events) in batch {
+            self.ledger.record_or_compare(revision, events, self.now)?;
         }
         Ok(())
     }

@@ -3,14 +3,16 @@
 //! As in the server, a watcher first catches up from the store in small steps, and then receives events as its member publishes
 //! them.
 
-use super::log::{Change, History};
 use super::options::{MILLISECOND, SECOND};
 use super::world::{Event, World};
 use super::{SimResult, finding};
+use reeve_api::etcdserverpb::WatchCreateRequest;
+use reeve_api::mvccpb::Event as WatchEvent;
 use reeve_engine::command::{Interval, Refusal};
-use reeve_engine::mvcc::{ChangeKind, Event as StoreEvent, Revision, Step, WatchScan};
+use reeve_engine::mvcc::{Event as StoreEvent, Step, WatchScan};
 use reeve_node::PublishedRoot;
 use reeve_raft::MemberId;
+use reeve_sim_checks::{Ledger, WatchCursor, decode_event};
 
 /// A watcher's state, with the member and incarnation that it is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,91 +27,52 @@ enum WatchState {
 /// One watcher.
 #[derive(Debug)]
 pub(crate) struct Watcher {
-    /// `None` watches all keys.
-    key: Option<Vec<u8>>,
     state: WatchState,
-    /// The first revision that the watcher has not received.
-    next: i64,
-    /// The events that the watcher has received, in order.
-    received: Vec<(Revision, Change)>,
-    /// The watcher's start revision.
-    from: i64,
-    /// Half-open ranges of revisions that were compacted before the watcher received them.
-    compacted_ranges: Vec<(i64, i64)>,
-}
-
-/// Converts a store event to a [`Change`].
-pub(crate) fn change_of(event: &StoreEvent<'_>) -> Change {
-    let pair = event.key_value();
-    Change {
-        key: event.key.to_vec(),
-        value: (event.kind != ChangeKind::Delete).then(|| pair.value.to_vec()),
-        lease: pair.lease,
-    }
+    cursor: WatchCursor,
 }
 
 impl Watcher {
-    pub(crate) fn new(key: Option<Vec<u8>>) -> Self {
+    /// A watcher of one key, or of all keys, from the first revision on.
+    fn new(key: Option<&'static str>) -> Self {
+        let (key, range_end) = key.map_or(("\0", "\0"), |key| (key, ""));
+        let request = WatchCreateRequest {
+            key: key.into(),
+            range_end: range_end.into(),
+            start_revision: 1,
+            ..WatchCreateRequest::default()
+        };
         Watcher {
-            key,
             state: WatchState::Disconnected,
-            next: 1,
-            received: Vec::new(),
-            from: 1,
-            compacted_ranges: Vec::new(),
+            cursor: WatchCursor { request },
         }
+    }
+
+    /// The first revision that the watcher has not received.
+    fn next(&self) -> i64 {
+        self.cursor.request.start_revision
     }
 
     fn wants(&self, event: &StoreEvent<'_>) -> bool {
-        let matches_key = self.key.as_ref().is_none_or(|key| *key == event.key);
-        matches_key && event.revision.main >= self.next
+        let request = &self.cursor.request;
+        (!request.range_end.is_empty() || request.key == event.key)
+            && event.revision.main >= self.next()
     }
 
-    fn receive(&mut self, revision: Revision, change: Change) -> SimResult {
-        if let Some((before, _)) = self.received.last()
-            && *before >= revision
-        {
-            return Err(finding!("a watcher received {revision:?} after {before:?}"));
+    /// Checks the events that a member delivers for the revisions up to `last`.
+    fn receive(&mut self, ledger: &Ledger, events: &[WatchEvent], last: i64) -> SimResult {
+        self.cursor.check_events(ledger, events, last, 0)?;
+        // The member may lag behind the one that the watcher used before.
+        if last >= self.next() {
+            self.cursor.check_progress(ledger, last)?;
         }
-        self.received.push((revision, change));
         Ok(())
-    }
-
-    /// Checks that the watcher received exactly the history's events, in order, except for compacted ones.
-    fn check(&self, log: &History) -> SimResult {
-        let mut received = self.received.iter();
-        for (revision, record) in log.iter() {
-            let is_missed = |(from, to): &(i64, i64)| (*from..*to).contains(&revision);
-            if revision < self.from || self.compacted_ranges.iter().any(is_missed) {
-                continue;
-            }
-            let changes = record.changes.iter();
-            for change in
-                changes.filter(|change| self.key.as_ref().is_none_or(|key| *key == change.key))
-            {
-                let (at, actual) = match received.next() {
-                    Some((at, actual)) => (at.main, Some(actual)),
-                    None => (0, None),
-                };
-                if at != revision || actual != Some(change) {
-                    return Err(finding!(
-                        "a watcher of {:?} received {actual:?} at {at} instead of {change:?} at {revision}",
-                        self.key
-                    ));
-                }
-            }
-        }
-        match received.next() {
-            Some(more) => Err(finding!("a watcher received the extra event {more:?}")),
-            None => Ok(()),
-        }
     }
 }
 
 impl World {
     pub(crate) fn add_watchers(&mut self) {
         for number in 0..self.options.traffic.watchers {
-            let key = (number % 2 == 1).then(|| b"second".to_vec());
+            let key = (number % 2 == 1).then_some("second");
             self.watchers.push(Watcher::new(key));
             self.schedule(SECOND, Event::Watch(number as usize));
         }
@@ -162,12 +125,12 @@ impl World {
         };
         let watcher = &self.watchers[number];
         let published = self.published.get(&id).copied().unwrap_or(0);
-        let mut scan = WatchScan::new(Interval::From(&[]), watcher.next, published, 20);
+        let mut scan = WatchScan::new(Interval::From(&[]), watcher.next(), published, 20);
         let mut events = Vec::new();
         let outcome = loop {
             let step = running.scan(&mut scan, self.options.traffic.scan, &mut |event| {
                 if watcher.wants(event) {
-                    events.push((event.revision, change_of(event)));
+                    events.push(decode_event(event));
                 }
             });
             match step {
@@ -183,18 +146,17 @@ impl World {
         let watcher = &mut self.watchers[number];
         match outcome {
             Step::Done(summary) => {
-                for (revision, change) in events {
-                    watcher.receive(revision, change)?;
-                }
-                watcher.next = watcher.next.max(summary.next);
-                if watcher.next > published {
+                let events: Vec<_> = events.into_iter().collect::<Result<_, _>>()?;
+                self.summary
+                    .count_many("events delivered", events.len() as u64);
+                watcher.receive(&self.ledger, &events, summary.next - 1)?;
+                if watcher.next() > published {
                     watcher.state = WatchState::Synced(id, incarnation);
                 }
             }
-            Step::Refused(Refusal::Compacted { compacted }) if watcher.next < compacted => {
+            Step::Refused(Refusal::Compacted { compacted }) if watcher.next() < compacted => {
                 self.summary.count("watches compacted");
-                watcher.compacted_ranges.push((watcher.next, compacted));
-                watcher.next = compacted;
+                watcher.cursor.request.start_revision = compacted;
             }
             other => return Err(finding!("a catch-up scan ended with {other:?}")),
         }
@@ -215,24 +177,23 @@ impl World {
                 watcher.state = WatchState::Unsynced(id, incarnation);
                 continue;
             };
-            for event in events.iter() {
-                if watcher.wants(&event) {
-                    watcher.receive(event.revision, change_of(&event))?;
-                    self.summary.count("events delivered live");
-                }
-            }
-            // Never move backwards: this member may lag behind the one that the watcher used before.
-            watcher.next = watcher.next.max(published.revision + 1);
+            let wanted = events.iter().filter(|event| watcher.wants(event));
+            let events: Vec<_> = wanted
+                .map(|event| decode_event(&event))
+                .collect::<Result<_, _>>()?;
+            self.summary
+                .count_many("events delivered live", events.len() as u64);
+            watcher.receive(&self.ledger, &events, published.revision)?;
         }
         Ok(())
     }
 
-    pub(crate) fn check_watchers(&mut self) -> SimResult {
-        for watcher in &self.watchers {
-            watcher.check(&self.log)?;
-            self.summary
-                .count_many("events delivered", watcher.received.len() as u64);
+    /// Checks that every watcher has received all its events.
+    pub(crate) fn check_watchers(&self) -> SimResult {
+        let is_behind = |watcher: &&Watcher| !watcher.cursor.has_caught_up(&self.ledger);
+        match self.watchers.iter().find(is_behind) {
+            Some(watcher) => Err(finding!("a watcher lacks events: {watcher:?}")),
+            None => Ok(()),
         }
-        Ok(())
     }
 }

@@ -1,22 +1,22 @@
 //! The simulation's event loop, which owns the members, the event queue and the virtual clock.
 
-use super::causes;
 use super::checks::Checks;
 use super::clients::Clients;
 use super::faults::Fault;
 use super::history;
 use super::holders::{FIRST_HOLDER, Holder};
-use super::lockers::{self, FIRST_LOCKER, Locker};
-use super::log::History;
+use super::lockers::{FIRST_LOCKER, Locker};
 use super::member::{CORRUPT_PAGE, Member};
 use super::network::Envelope;
 use super::options::{MILLISECOND, Options, RECOVERY_PHASE, SECOND, TICK};
 use super::random::Random;
+use super::responses;
 use super::summary::Summary;
 use super::watches::Watcher;
 use super::{Finding, SimResult, finding, users};
 use reeve_engine::pages::{PageFault, PageSpace};
 use reeve_raft::{ConfigurationState, MemberId};
+use reeve_sim_checks::Ledger;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -85,7 +85,7 @@ pub(crate) struct World {
     /// Whether the recovery phase has begun.
     pub(crate) faults_stopped: bool,
     pub(crate) checks: Checks,
-    pub(crate) log: History,
+    pub(crate) ledger: Ledger,
     pub(crate) watchers: Vec<Watcher>,
     /// The revision that each member has published.
     pub(crate) published: BTreeMap<MemberId, i64>,
@@ -110,7 +110,7 @@ impl World {
             summary: Summary::default(),
             faults_stopped: false,
             checks: Checks::default(),
-            log: History::default(),
+            ledger: Ledger::default(),
             watchers: Vec::new(),
             published: BTreeMap::new(),
             elected_at: BTreeMap::new(),
@@ -162,15 +162,13 @@ impl World {
         self.clients.stopped = true;
         self.run_until(end + RECOVERY_PHASE)?;
         self.check_recovery()?;
-        self.summary.count_many("revisions", self.log.len());
-        let requests = &self.clients.requests;
-        history::check(requests, &self.log)?;
-        users::check(requests)?;
-        let acquisitions = lockers::check(requests, &self.log)?;
-        self.summary.count_many("locks taken", acquisitions);
-        let expired = causes::check(requests, &self.log, self.options.skew_permille)?;
         self.summary
-            .count_many("keys deleted with their lease", expired);
+            .count_many("revisions", self.ledger.revision().unsigned_abs());
+        let requests = &self.clients.requests;
+        let causes = responses::check(requests, &mut self.ledger, self.options.skew_permille)?;
+        self.summary
+            .count_many("leases that expired with keys", causes.expiries);
+        users::check(requests)?;
         self.check_watchers()
     }
 

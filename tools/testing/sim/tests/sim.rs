@@ -33,7 +33,7 @@ const EXPECTED_EVENTS: [&str; 34] = [
     "events delivered live",
     "failing disks",
     "full disks",
-    "keys deleted with their lease",
+    "leases that expired with keys",
     "kills",
     "leader moves",
     "leaders that failed early",

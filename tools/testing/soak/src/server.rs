@@ -1,16 +1,13 @@
 //! Runs the server under test as an ordinary process with a low memory limit.
 
 use std::fs::{self, File};
-use std::io;
-use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus};
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use reeve_launch::{Member, Process, Signal, free_port};
 
 use super::SoakResult;
 use reeve_bench::client::Client;
@@ -24,7 +21,7 @@ const MEMBER: &str = "soak";
 
 /// A running server; killed when dropped.
 pub(super) struct Server {
-    process: Child,
+    process: Process,
     log: PathBuf,
     /// The server's endpoint.
     pub(super) target: Target,
@@ -43,24 +40,26 @@ impl Server {
         let hard = getrlimit(Resource::RLIMIT_RSS).map_or(memory_bytes, |(_, hard)| hard);
         setrlimit(Resource::RLIMIT_RSS, memory_bytes.min(hard), hard)
             .map_err(|error| local("limit on resident memory")(error.into()))?;
-        let [client, peer] = free_addresses().map_err(local("a free port"))?;
-        let [client, peer] = [client, peer].map(|address| format!("http://{address}"));
+        let url = || {
+            free_port()
+                .map(|port| format!("http://127.0.0.1:{port}"))
+                .map_err(local("a free port"))
+        };
+        let member = Member::alone(MEMBER, folder.join("data"), &url()?, &url()?);
         let log = folder.join("log");
         let lines = File::options().create(true).append(true).open(&log);
         let lines = lines.map_err(BenchError::local(log.display().to_string()))?;
-        let process = Command::new(program)
-            .args(["--name", MEMBER, "--data-dir"])
-            .arg(folder.join("data"))
-            .args(["--quota-backend-bytes", &quota_bytes.to_string()])
-            .args(["--listen-client-urls", &client])
-            .args(["--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer])
-            .args(["--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &format!("{MEMBER}={peer}")])
-            .stderr(lines)
-            .spawn()
+        let mut command = Command::new(program);
+        command
+            .args(member.flags())
+            .arg(format!("--quota-backend-bytes={quota_bytes}"));
+        let process = Process::logging_to(&mut command, lines)
             .map_err(BenchError::local(program.display().to_string()))?;
-        let target = Target::new(&[client], &TlsFiles::default(), START_STOP_TIMEOUT)?;
+        let target = Target::new(
+            &[member.client_urls],
+            &TlsFiles::default(),
+            START_STOP_TIMEOUT,
+        )?;
         let mut server = Self {
             process,
             log,
@@ -79,7 +78,7 @@ impl Server {
                 Ok(_) => return Ok(()),
                 Err(error) => error,
             };
-            let ended = self.process.try_wait().ok().flatten();
+            let ended = self.process.exit_status();
             if ended.is_some() || now() > deadline {
                 let log = self.log.display();
                 return Err(BenchError::Unreachable(format!(
@@ -92,23 +91,15 @@ impl Server {
 
     /// The server's process ID.
     pub(super) fn pid(&self) -> u32 {
-        self.process.id()
+        self.process.pid()
     }
 
     /// Stops the server gracefully.
     pub(super) fn stop(mut self) -> SoakResult {
-        let pid = Pid::from_raw(self.process.id().cast_signed());
-        kill(pid, Signal::SIGTERM)
-            .map_err(|error| BenchError::local("stopping the server")(error.into()))?;
-        let deadline = now() + nanos(START_STOP_TIMEOUT);
-        let status = loop {
-            match self.process.try_wait() {
-                Ok(None) if now() < deadline => std::thread::sleep(Duration::from_millis(20)),
-                other => break other.map_err(BenchError::local("the server"))?,
-            }
-        };
+        self.process.signal(Signal::TERM);
+        let status = self.process.wait(START_STOP_TIMEOUT);
         // Like etcd, the server re-raises the signal after a clean shutdown.
-        let is_clean_exit = |status: &ExitStatus| status.signal() == Some(Signal::SIGTERM as i32);
+        let is_clean_exit = |status: &ExitStatus| status.signal() == Some(Signal::TERM.as_raw());
         if status.as_ref().is_some_and(is_clean_exit) {
             return Ok(());
         }
@@ -135,21 +126,5 @@ impl Server {
             }
         }
         warnings
-    }
-}
-
-/// Two free addresses. Both sockets stay bound until both ports are known, so that the ports differ.
-fn free_addresses() -> io::Result<[SocketAddr; 2]> {
-    let listeners = [
-        TcpListener::bind("127.0.0.1:0")?,
-        TcpListener::bind("127.0.0.1:0")?,
-    ];
-    Ok([listeners[0].local_addr()?, listeners[1].local_addr()?])
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

@@ -1,10 +1,9 @@
 //! Runs Reeve's and etcd's programs.
 
+use reeve_launch::Member;
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::process::Command;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -56,33 +55,23 @@ pub(crate) fn programs(names: &[&str]) -> Vec<Program> {
     names.iter().filter_map(find).collect()
 }
 
-/// A free port below the ephemeral range, so that no outgoing connection takes it before the server does.
 pub(crate) fn free_port() -> u16 {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let step = std::process::id()
-            .wrapping_mul(97)
-            .wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        let port = u16::try_from(30_000 + step % 2_700).unwrap();
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
+    reeve_launch::free_port().unwrap()
 }
 
 /// The flags of a single-member cluster with the member `m0`. They end with `--initial-cluster`, so the caller can append more
 /// members.
 pub(crate) fn member_flags(client_urls: &str, peer_url: &str) -> String {
+    let flags = Member::alone("m0", "data", client_urls, peer_url).flags();
     format!(
-        "--name=m0 --data-dir=data --heartbeat-interval=50 --election-timeout=500 --listen-client-urls={client_urls} \
-         --advertise-client-urls={client_urls} --listen-peer-urls={peer_url} --initial-advertise-peer-urls={peer_url} \
-         --initial-cluster=m0={peer_url}"
+        "--heartbeat-interval=50 --election-timeout=500 {}",
+        flags.join(" ")
     )
 }
 
 /// A running program in a directory of its own. It is killed when dropped.
 pub(crate) struct Process {
-    child: Child,
+    child: reeve_launch::Process,
     pub(crate) directory: TempDir,
 }
 
@@ -105,12 +94,8 @@ impl Process {
     pub(crate) fn spawn(command: &mut Command) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let output = File::create(directory.path().join("output")).unwrap();
-        command.current_dir(&directory).stdin(Stdio::null());
-        let child = command
-            .stdout(output.try_clone().unwrap())
-            .stderr(output)
-            .spawn()
-            .unwrap();
+        command.current_dir(&directory);
+        let child = reeve_launch::Process::logging_to(command, output).unwrap();
         Process { child, directory }
     }
 
@@ -121,10 +106,7 @@ impl Process {
 
     /// Whether the program exited successfully; `None` while it is running.
     pub(crate) fn try_exit_success(&mut self) -> Option<bool> {
-        self.child
-            .try_wait()
-            .unwrap()
-            .map(|status| status.success())
+        self.child.exit_status().map(|status| status.success())
     }
 
     /// Polls until `condition` returns a value. Panics if the program exits first.
@@ -169,13 +151,6 @@ impl Process {
             .lines()
             .filter(|line| RUSTLS_ERRORS.iter().any(|text| line.contains(text)));
         failures.extend(raw.take(1).map(|line| format!("raw error text: {line}")));
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
     }
 }
 

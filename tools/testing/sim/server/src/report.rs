@@ -1,6 +1,7 @@
 //! The result of the run on this thread: event counts, the trace hash and the first failed check.
 
 use crate::scheduler::{self, MILLISECOND};
+use reeve_sim_checks::Violation;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -144,6 +145,17 @@ pub(crate) fn record(check: Check, text: String) {
     FINDING.with_borrow_mut(|first| {
         first.get_or_insert(finding);
     });
+}
+
+/// Records the failure of a shared check, or returns its result.
+pub(crate) fn unless_violated<T>(result: Result<T, Violation>) -> Option<T> {
+    match result {
+        Ok(value) => return Some(value),
+        Err(Violation::Linearizability(text)) => record(Check::Linearizability, text),
+        Err(Violation::Watch(text)) => record(Check::Watch, text),
+        Err(Violation::Lease(text)) => record(Check::Lease, text),
+    }
+    None
 }
 
 /// Calls [`record`] with a format string.

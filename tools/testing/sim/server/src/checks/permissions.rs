@@ -131,7 +131,7 @@ pub(super) fn needs_of(txn: &TxnRequest) -> Vec<RequiredPermission> {
             needs.extend(needs_of_range(start, end, permission));
         }
     };
-    let txns = super::model::with_nested(txn);
+    let txns = reeve_sim_checks::with_nested(txn);
     for compare in txns.iter().flat_map(|txn| &txn.compare) {
         add(&compare.key, &compare.range_end, READ, true);
     }

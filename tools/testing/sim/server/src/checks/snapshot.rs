@@ -1,11 +1,11 @@
 //! Checks that a snapshot file holds the state of one revision.
 
-use super::ledger::Ledger;
 use crate::report::{self, fail};
 use prost::Message;
 use reeve_api::mvccpb::KeyValue;
 use reeve_bbolt::Database;
 use reeve_bbolt::schema::{KEY, META, RevisionKey, SCHEDULED_COMPACTION};
+use reeve_sim_checks::Ledger;
 use std::collections::BTreeMap;
 use std::error::Error;
 

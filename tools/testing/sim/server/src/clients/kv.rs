@@ -84,7 +84,7 @@ impl Client {
                 if range.revision < self.world.history.borrow().compaction_requested {
                     expected.push("has been compacted");
                 }
-                if range.serializable || range.revision > invocation.revision {
+                if range.serializable || range.revision > invocation.state.revision {
                     expected.push("future revision");
                 }
             }

@@ -35,8 +35,8 @@ impl Client {
         let check_error =
             |failure: &Failure| _ = self.check_expected_error("a lease grant", failure, &[]);
         let response: pb::LeaseGrantResponse = outcome.inspect_err(check_error).ok()?;
-        let leases = &mut self.world.history.borrow_mut().leases;
-        leases.renewed(response.id, sent_at, response.ttl);
+        let history = &mut self.world.history.borrow_mut();
+        history.record_renewal(response.id, sent_at, response.ttl);
         Some(response.id)
     }
 
@@ -161,13 +161,13 @@ impl Holder {
                 );
                 break;
             };
-            let leases = &mut world.history.borrow_mut().leases;
+            let history = &mut world.history.borrow_mut();
             if response.ttl > 0 {
                 report::count("leases renewed");
-                leases.renewed(id, sent_at, response.ttl);
+                history.record_renewal(id, sent_at, response.ttl);
                 continue;
             }
-            leases.ended(id, now());
+            history.check_lease_end(id);
             if self.held_leases.borrow_mut().remove(&id) && world.options.is_fault_free() {
                 fail!(Lease, "lease {id} expired although it was renewed in time");
             }

@@ -2,7 +2,6 @@
 
 use super::disk::Drive;
 use super::network::Network;
-use crate::checks::Ledger;
 use crate::options::{Options, TOKEN_TTL};
 use crate::random;
 use crate::report::{self, fail};
@@ -12,6 +11,7 @@ use reeve_engine::disk::SimulatedDevice;
 use reeve_net::bootstrap::Bootstrap;
 use reeve_net::config::{Config, Url};
 use reeve_net::start::{Member, PoolUsage, STOP_REMOVED, SimulatedProcess};
+use reeve_sim_checks::Ledger;
 use reeve_sim_interpose::{live_bytes, outside, set_owner, set_time, take_allocator_calls};
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr};
@@ -354,7 +354,11 @@ impl Machine {
     /// Records the revisions that this member is the first to apply.
     fn update_ledger(&self) {
         let update_result = match self.reader.borrow().as_ref() {
-            Some(reader) => self.environment.ledger.borrow_mut().follow(reader),
+            Some(reader) => self
+                .environment
+                .ledger
+                .borrow_mut()
+                .follow(reader, crate::scheduler::now()),
             None => return,
         };
         match update_result {

@@ -1,6 +1,6 @@
 //! A model of etcd's KV API: the response and the events of a transaction, given the state before it.
 
-use super::ledger::{Ledger, contains};
+use crate::ledger::{Ledger, contains};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::compare::{CompareResult, TargetUnion};
 use reeve_api::etcdserverpb::range_request::SortOrder;
@@ -12,10 +12,10 @@ use reeve_api::mvccpb::{Event, KeyValue};
 use std::collections::BTreeMap;
 
 /// The expected outcome of a transaction. The responses have no headers.
-pub(super) struct Outcome {
-    pub(super) succeeded: bool,
-    pub(super) responses: Vec<Response>,
-    pub(super) events: Vec<Event>,
+pub(crate) struct Outcome {
+    pub(crate) succeeded: bool,
+    pub(crate) responses: Vec<Response>,
+    pub(crate) events: Vec<Event>,
 }
 
 /// A transaction in progress.
@@ -29,7 +29,7 @@ struct Transaction<'a> {
 }
 
 /// Runs `request` on the state at revision `base`.
-pub(super) fn evaluate(ledger: &Ledger, base: i64, request: &pb::TxnRequest) -> Outcome {
+pub(crate) fn evaluate(ledger: &Ledger, base: i64, request: &pb::TxnRequest) -> Outcome {
     let mut transaction = Transaction {
         ledger,
         base,
@@ -45,13 +45,14 @@ pub(super) fn evaluate(ledger: &Ledger, base: i64, request: &pb::TxnRequest) -> 
 }
 
 /// The operations of the branch that a transaction takes.
-pub(super) fn branch(request: &pb::TxnRequest, succeeded: bool) -> impl Iterator<Item = &Request> {
+pub(crate) fn branch(request: &pb::TxnRequest, succeeded: bool) -> impl Iterator<Item = &Request> {
     let operations = [&request.failure, &request.success][usize::from(succeeded)];
     operations.iter().flat_map(|operation| &operation.request)
 }
 
 /// The transaction itself, and the transactions that are nested in either branch.
-pub(super) fn with_nested(request: &pb::TxnRequest) -> Vec<&pb::TxnRequest> {
+#[must_use]
+pub fn with_nested(request: &pb::TxnRequest) -> Vec<&pb::TxnRequest> {
     let mut all = vec![request];
     for operation in branch(request, true).chain(branch(request, false)) {
         if let Request::RequestTxn(nested) = operation {
@@ -208,7 +209,7 @@ fn holds_for(compare: &pb::Compare, pair: &KeyValue) -> bool {
 }
 
 /// A short description of events, without their values.
-pub(super) fn describe<'a>(events: impl IntoIterator<Item = &'a Event>) -> String {
+pub(crate) fn describe<'a>(events: impl IntoIterator<Item = &'a Event>) -> String {
     let describe = |event: &Event| {
         let pair = event.kv.clone().unwrap_or_default();
         let previous = event.prev_kv.as_ref().map(|pair| pair.mod_revision);

@@ -1,6 +1,7 @@
 //! The history of the store: the events of every revision, and the versions of every key. It is never compacted.
 
-use crate::scheduler::now;
+use crate::Violation;
+use crate::model::describe;
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::mvccpb::event::EventType;
@@ -23,27 +24,38 @@ pub(crate) fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
     }
 }
 
-pub(super) struct Revision {
-    /// When the first member applied it.
-    pub(super) applied_at: u64,
-    /// Its events, with `prev_kv`.
-    pub(super) events: Vec<Event>,
-    /// Whether the revision has been matched to the request that caused it.
-    pub(super) is_explained: bool,
+/// Converts an event of the store. The result has no `prev_kv`.
+///
+/// # Errors
+/// If the event's message is malformed.
+pub fn decode_event(event: &reeve_engine::mvcc::Event<'_>) -> Result<Event, Violation> {
+    Event::decode(event.message).map_err(|error| Violation::Watch(error.to_string()))
 }
 
-#[derive(Default)]
-pub(crate) struct Ledger {
+#[derive(Debug)]
+pub(crate) struct Revision {
+    /// When the first member applied it.
+    pub(crate) applied_at: u64,
+    /// Its events, with `prev_kv`.
+    pub(crate) events: Vec<Event>,
+    /// Whether the revision has been matched to the request that caused it.
+    pub(crate) is_explained: bool,
+}
+
+/// The revisions that any member has applied.
+#[derive(Debug, Default)]
+pub struct Ledger {
     revisions: Vec<Revision>,
     /// Each key's versions with their revisions, oldest first. `None` is a deletion.
     keys: BTreeMap<Bytes, Vec<(i64, Option<KeyValue>)>>,
     /// While this is set, new revisions are not recorded.
-    pub(crate) is_frozen: bool,
+    pub is_frozen: bool,
 }
 
 impl Ledger {
     /// The highest revision that any member has applied.
-    pub(crate) fn revision(&self) -> i64 {
+    #[must_use]
+    pub fn revision(&self) -> i64 {
         FIRST_REVISION + self.revisions.len() as i64
     }
 
@@ -51,22 +63,26 @@ impl Ledger {
         usize::try_from(revision - FIRST_REVISION - 1).ok()
     }
 
-    pub(super) fn get(&self, revision: i64) -> Option<&Revision> {
+    pub(crate) fn get(&self, revision: i64) -> Option<&Revision> {
         self.revisions.get(Self::index(revision)?)
     }
 
-    pub(super) fn get_mut(&mut self, revision: i64) -> Option<&mut Revision> {
+    pub(crate) fn get_mut(&mut self, revision: i64) -> Option<&mut Revision> {
         self.revisions.get_mut(Self::index(revision)?)
     }
 
     /// The last moment before any member had applied `revision`. A change that was acknowledged by then precedes the revision.
-    pub(super) fn before(&self, revision: i64) -> u64 {
+    #[must_use]
+    pub fn before(&self, revision: i64) -> u64 {
         self.get(revision)
             .map_or(0, |revision| revision.applied_at - 1)
     }
 
     /// Records the revisions of a member's store that are new, and returns the store's revision.
-    pub(crate) fn follow(&mut self, reader: &Reader) -> Result<i64, String> {
+    ///
+    /// # Errors
+    /// If the store cannot be read.
+    pub fn follow(&mut self, reader: &Reader, now: u64) -> Result<i64, String> {
         let space = reader.space();
         let state = space.with_pages(|| State::load(&reader.view()));
         let last = state.map_err(|error| error.to_string())?.revision;
@@ -89,15 +105,46 @@ impl Ledger {
         }
         for (revision, message) in messages {
             let event = Event::decode(message).map_err(|error| error.to_string())?;
-            self.record(revision, event)?;
+            self.record(revision, event, now)?;
         }
         Ok(last)
     }
 
-    fn record(&mut self, revision: i64, mut event: Event) -> Result<(), String> {
+    /// Records the events that a member has published for a revision, or compares them with those that another member published.
+    ///
+    /// # Errors
+    /// If the members differ, or an earlier revision is missing.
+    pub fn record_or_compare(
+        &mut self,
+        revision: i64,
+        events: Vec<Event>,
+        now: u64,
+    ) -> Result<(), Violation> {
+        let Some(recorded) = self.get(revision) else {
+            let record = |event| self.record(revision, event, now);
+            return events
+                .into_iter()
+                .try_for_each(record)
+                .map_err(Violation::Linearizability);
+        };
+        let without_previous = |event: &Event| (event.r#type, event.kv.clone());
+        if events
+            .iter()
+            .map(without_previous)
+            .eq(recorded.events.iter().map(without_previous))
+        {
+            return Ok(());
+        }
+        let (got, known) = (describe(&events), describe(&recorded.events));
+        Err(Violation::Linearizability(format!(
+            "one member has {got} at revision {revision}, and another has {known}"
+        )))
+    }
+
+    fn record(&mut self, revision: i64, mut event: Event, now: u64) -> Result<(), String> {
         if revision == self.revision() + 1 {
             self.revisions.push(Revision {
-                applied_at: now(),
+                applied_at: now,
                 events: Vec::new(),
                 is_explained: false,
             });
@@ -114,7 +161,8 @@ impl Ledger {
     }
 
     /// The key-values of a range at `revision`, in key order.
-    pub(crate) fn range(&self, start: &[u8], end: &[u8], revision: i64) -> Vec<&KeyValue> {
+    #[must_use]
+    pub fn range(&self, start: &[u8], end: &[u8], revision: i64) -> Vec<&KeyValue> {
         let upper = match end {
             [] => Bound::Included(start),
             [0] => Bound::Unbounded,
@@ -136,7 +184,7 @@ impl Ledger {
     }
 
     /// Forgets the revisions after `revision`, as a restore from a backup does.
-    pub(crate) fn truncate(&mut self, revision: i64) {
+    pub fn truncate(&mut self, revision: i64) {
         self.revisions
             .truncate(Self::index(revision + 1).unwrap_or(0));
         for versions in self.keys.values_mut() {
