@@ -35,11 +35,15 @@ const GOOD_EXTENT_PAGES: u32 = 40;
 /// A claim prefers the end of the file to isolated free pages while those are at most the used pages divided by this.
 const SKIPPED_PAGES_DIVISOR: u64 = 32;
 
+/// With fewer pages at the end of the file, those are left for large values that have been admitted already.
+const MIN_END_PAGES_FOR_CLAIMS: u32 = 1024;
+
 /// The state of every page number.
 #[derive(Debug)]
 pub(crate) struct Allocator {
-    /// The free pages outside claimed extents, and those inside.
+    /// The free pages outside claimed extents.
     free: Bitmap,
+    /// The free pages in claimed extents.
     claimed_free: Bitmap,
     /// The numbers of the claimed extents.
     claims: Bitmap,
@@ -58,8 +62,9 @@ pub(crate) struct Allocator {
     fixed_past_end: u32,
     /// Upper bound on page numbers (exclusive).
     limit: u32,
-    /// Where the next search in `free` starts, and the next search in `claimed_free`.
+    /// Where the next search in `free` starts.
     cursor: u32,
+    /// Where the next search in `claimed_free` starts.
     claimed_cursor: u32,
     /// The extent at which the next search for a claim starts.
     next_extent: u32,
@@ -290,7 +295,7 @@ impl Allocator {
             }
         }
         let may_skip = self.free.count() <= self.used.count() / SKIPPED_PAGES_DIVISOR;
-        if may_skip && self.available_at_end() >= EXTENT_PAGES {
+        if may_skip && self.available_at_end() >= MIN_END_PAGES_FOR_CLAIMS {
             self.end / EXTENT_PAGES
         } else {
             best

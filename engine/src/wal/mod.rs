@@ -25,10 +25,12 @@
 //!
 //! Records are collected into a group, which is written and fsynced with one submission. The next group is written only after that
 //! fsync returns, and holds everything appended in the meantime. Batching thus adapts to the disk's latency without a timer
-//! (compare Helland et al., "Group Commit Timers and High Volume Transaction Systems", 1987).
+//! (compare Helland et al., "Group Commit Timers and High Volume Transaction Systems", 1987). Only on a volume at its IOPS limit
+//! does the caller delay commits.
 //!
-//! Groups are stored in segments: preallocated, recycled files of fixed length, so that a commit overwrites blocks and changes no
-//! file metadata. Each group starts at a block boundary, and no block of a segment is written twice, except during recovery. This
+//! Groups are stored in segments: preallocated, recycled files of fixed length, so that a commit usually overwrites blocks and
+//! changes no file metadata (see the module `zeros`).
+//! Each group starts at a block boundary, and no block of a segment is written twice, except during recovery. This
 //! wastes space until the segment is recycled (one 300-byte record takes 4 KiB), but a bad write can never corrupt an earlier,
 //! acknowledged group. The module `format` describes the layout, and the module `sizing` chooses the length of new segments.
 //!

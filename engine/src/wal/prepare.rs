@@ -133,7 +133,7 @@ impl Job {
 /// The state of the foreground writes, which paces the background work.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FlushState {
-    /// A group commit is in flight, and clients are waiting for it.
+    /// A group commit is in flight or delayed, and clients are waiting for it.
     pub(super) flushing: bool,
     /// That group is waiting for disk space.
     pub(super) needs_space: bool,

@@ -19,6 +19,12 @@ pub(crate) fn check(
 ) -> SimResult<Causes> {
     let mut in_doubt = Vec::new();
     for request in requests {
+        if matches!(request.response, Response::Done { revision } if revision < request.applied_before)
+        {
+            return Err(finding!(
+                "not linearizable: the response has a stale revision: {request:?}"
+            ));
+        }
         let Some(txn) = txn_of(request) else {
             continue;
         };

@@ -516,6 +516,7 @@ impl<D: Disk> Node<D> {
         Slice {
             bytes,
             sync_bytes: options.sync_bytes,
+            min_charge: 0,
             is_urgent,
         }
     }
@@ -574,7 +575,7 @@ impl<D: Disk> Node<D> {
             checkpoints.overwrite_space = OverwriteSpace::Retrying;
         }
         let before = job.charged_bytes();
-        job.charge_at_least(self.iops_limit.min_write_charge(now_ms));
+        job.charge_at_least(slice.min_charge);
         job.sync_after(slice.sync_bytes);
         if slice.is_urgent {
             job.raise_queue_depth();

@@ -4,8 +4,9 @@
 //! as often as possible therefore makes most writes wait for the next slice. A *cycle* is a series of fast commits and the stall that
 //! ends it. After a few cycles, the commits per cycle give the allowance, and an interval between commits keeps the WAL below it.
 //!
-//! While the interval applies, nothing shows whether the limit still exists, and a busy disk can resemble one. So the interval
-//! expires, at first quickly, and later each time that the stalls return at once.
+//! While the interval applies, nothing shows whether the limit still exists. So the interval expires, at first quickly, and later
+//! each time that the stalls return at once. A CPU quota or a busy disk can cause cycles too. The interval does not remove those, and
+//! is then abandoned.
 
 use super::{Node, Turn};
 use reeve_engine::disk::{BLOCK_BYTES, Disk};
@@ -32,6 +33,10 @@ const MIN_DURATION_MS: u64 = 2000;
 const MAX_DURATION_MS: u64 = 128_000;
 const DURATION_FACTOR: u64 = 4;
 
+/// The interval is abandoned after this many stalls, unless it has halved their frequency. Detection then pauses.
+const MIN_STALLS_TO_ABANDON: u64 = 10;
+const BACKOFF_MS: u64 = 16_000;
+
 /// The WAL's counters at one time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sample {
@@ -41,39 +46,61 @@ struct Sample {
     last_index: u64,
 }
 
+/// The interval between commits, and the period for which it applies.
+#[derive(Clone, Copy, Debug)]
+struct Spacing {
+    interval_ms: u64,
+    duration_ms: u64,
+    start: Sample,
+    /// The commits per stall before the period.
+    commits_per_cycle: u64,
+    /// The stalls during the period.
+    stalls: u64,
+}
+
+impl Spacing {
+    fn expiry_ms(&self) -> u64 {
+        self.start.now_ms + self.duration_ms
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct IopsLimit {
-    /// The start of the latest commit, and whether that commit is still in flight.
+    /// The start of the latest commit.
     commit_start: Sample,
     is_in_flight: bool,
     /// The latest commit held several entries. A single client would only be slowed down by an interval.
     has_concurrent_writers: bool,
-    /// The start of the current cycle, and of the consecutive cycles before it.
     cycle_start: Sample,
+    /// The start of the consecutive cycles that `cycles` counts.
     series_start: Sample,
     cycles: u32,
-    interval_ms: u64,
-    /// For how long the interval applies, and until when.
-    duration_ms: u64,
-    expiry_ms: u64,
+    spacing: Option<Spacing>,
+    /// No limit is detected before this time.
+    backoff_until_ms: u64,
 }
 
 impl IopsLimit {
-    /// Whether the volume is believed to be at its limit.
-    pub(super) fn is_detected(&self, now_ms: u64) -> bool {
-        now_ms < self.expiry_ms
+    /// The current spacing, or one that has just expired and may be renewed.
+    fn recent_spacing(&self, now_ms: u64) -> Option<Spacing> {
+        (self.spacing).filter(|spacing| now_ms < spacing.expiry_ms() + MIN_DURATION_MS)
     }
 
-    /// The bytes that a write to the page file counts as, however small it is.
-    pub(super) fn min_write_charge(&self, now_ms: u64) -> u64 {
-        u64::from(self.is_detected(now_ms)) * self.interval_ms * WRITE_CHARGE_PER_INTERVAL_MS
+    /// If the volume is believed to be at its limit, the bytes that even the smallest write to the page file counts as. This outlasts
+    /// the interval, because a burst of such writes would hide the cycles that renew it.
+    pub(super) fn min_write_charge(&self, now_ms: u64) -> Option<u64> {
+        Some(self.recent_spacing(now_ms)?.interval_ms * WRITE_CHARGE_PER_INTERVAL_MS)
     }
 
     /// Whether the next commit should wait.
     fn should_delay(&self, now_ms: u64) -> bool {
-        self.is_detected(now_ms)
-            && self.has_concurrent_writers
-            && now_ms < self.commit_start.now_ms + self.interval_ms
+        let is_early = |spacing: Spacing| {
+            now_ms
+                < spacing
+                    .expiry_ms()
+                    .min(self.commit_start.now_ms + spacing.interval_ms)
+        };
+        self.has_concurrent_writers && self.spacing.is_some_and(is_early)
     }
 
     fn observe_start(&mut self, now: Sample) {
@@ -93,40 +120,64 @@ impl IopsLimit {
         if took_ms < STALL_MS {
             return;
         }
+        if let Some(spacing) = self
+            .spacing
+            .as_mut()
+            .filter(|spacing| now.now_ms < spacing.expiry_ms())
+        {
+            spacing.stalls += 1;
+            let stalls_without_interval =
+                (now.commits - spacing.start.commits) / spacing.commits_per_cycle;
+            if spacing.stalls >= MIN_STALLS_TO_ABANDON.max(stalls_without_interval / 2) {
+                (self.spacing, self.backoff_until_ms) = (None, now.now_ms + BACKOFF_MS);
+            }
+        } else if now.now_ms >= self.backoff_until_ms {
+            self.end_cycle(now, took_ms);
+        }
+    }
+
+    fn end_cycle(&mut self, now: Sample, stall_ms: u64) {
         let start = std::mem::replace(&mut self.cycle_start, now);
-        let (cycle_ms, commits) = (
-            now.now_ms.saturating_sub(start.now_ms),
-            now.commits - start.commits,
-        );
-        let is_cycle = cycle_ms <= MAX_CYCLE_MS.min(3 * took_ms)
+        let commits = now.commits - start.commits;
+        let is_cycle = now.now_ms.saturating_sub(start.now_ms) <= MAX_CYCLE_MS.min(3 * stall_ms)
             && commits >= MIN_COMMITS_PER_CYCLE
             && now.bytes - start.bytes <= commits * MAX_MEAN_COMMIT_BYTES;
         self.cycles = if is_cycle { self.cycles + 1 } else { 0 };
         if self.cycles == CYCLES {
-            self.start_interval(now);
+            self.cycles = 0;
+            self.start_spacing(now);
         }
         if self.cycles == 0 {
             self.series_start = now;
         }
     }
 
-    fn start_interval(&mut self, now: Sample) {
-        self.cycles = 0;
+    fn start_spacing(&mut self, now: Sample) {
         let elapsed_ms = now.now_ms.saturating_sub(self.series_start.now_ms);
         let commits = now.commits - self.series_start.commits;
-        // Half of the allowance is left for the page file.
+        // The WAL gets half of the allowance.
         let estimate_ms = ((2 * elapsed_ms + commits / 2) / commits).clamp(1, MAX_INTERVAL_MS);
-        let is_repeated = self.duration_ms > 0 && now.now_ms < self.expiry_ms + MIN_DURATION_MS;
-        if !is_repeated {
-            (self.interval_ms, self.duration_ms) = (estimate_ms, MIN_DURATION_MS);
-        } else {
+        let (interval_ms, duration_ms) = match self.recent_spacing(now.now_ms) {
+            None => (estimate_ms, MIN_DURATION_MS),
             // Writes to the page file make the allowance look smaller than it is, so the interval grows only slowly.
-            self.interval_ms = estimate_ms.min(self.interval_ms + 1);
-            if !self.is_detected(now.now_ms) {
-                self.duration_ms = (self.duration_ms * DURATION_FACTOR).min(MAX_DURATION_MS);
-            }
-        }
-        self.expiry_ms = now.now_ms + self.duration_ms;
+            Some(previous) => (
+                estimate_ms.min(previous.interval_ms + 1),
+                (previous.duration_ms * DURATION_FACTOR).min(MAX_DURATION_MS),
+            ),
+        };
+        self.spacing = Some(Spacing {
+            interval_ms,
+            duration_ms,
+            start: now,
+            commits_per_cycle: commits / u64::from(CYCLES),
+            stalls: 0,
+        });
+    }
+
+    /// The interval, if the limit has been confirmed so often that the period has its maximum length.
+    fn confirmed_interval_ms(&self) -> Option<u64> {
+        let spacing = self.spacing?;
+        (spacing.duration_ms == MAX_DURATION_MS).then_some(spacing.interval_ms)
     }
 }
 
@@ -146,13 +197,12 @@ impl<D: Disk> Node<D> {
         if self.options.checkpoints.pace == 0 {
             return;
         }
-        let previous_duration_ms = self.iops_limit.duration_ms;
+        let was_confirmed = self.iops_limit.confirmed_interval_ms().is_some();
         self.iops_limit.observe_end(self.wal_sample(now_ms));
         let limit = &self.iops_limit;
-        if limit.duration_ms == MAX_DURATION_MS && previous_duration_ms < MAX_DURATION_MS {
+        if let Some(interval_ms) = limit.confirmed_interval_ms().filter(|_| !was_confirmed) {
             turn.warn(format!(
-                "WAL fsyncs stall periodically, as on a volume at its IOPS limit: starting a group commit at most every {} ms",
-                limit.interval_ms
+                "WAL fsyncs stall periodically, as on a volume at its IOPS limit: starting a group commit at most every {interval_ms} ms"
             ));
         }
         self.wal.delay_commits(limit.should_delay(now_ms));
@@ -233,15 +283,32 @@ mod tests {
         for disk in disks {
             let mut limit = IopsLimit::default();
             latencies(&mut limit, 0..60_000, disk);
-            assert_eq!(limit.expiry_ms, 0);
+            assert!(limit.spacing.is_none() && limit.backoff_until_ms == 0);
         }
+    }
+
+    #[test]
+    fn an_interval_that_removes_no_stalls_is_abandoned() {
+        // A CPU quota stops the process for half of each period, whatever it writes.
+        let cpu_quota = |now_ms: u64| {
+            if now_ms % 100 < 50 {
+                now_ms + 1
+            } else {
+                now_ms.next_multiple_of(100)
+            }
+        };
+        let mut limit = IopsLimit::default();
+        latencies(&mut limit, 0..1000, cpu_quota);
+        assert!(limit.spacing.is_some());
+        latencies(&mut limit, 1000..10_000, cpu_quota);
+        assert!(limit.spacing.is_none());
     }
 
     #[test]
     fn the_interval_ends_soon_after_a_short_limit() {
         let mut limit = IopsLimit::default();
         latencies(&mut limit, 0..1000, limited_disk(25));
-        assert!(limit.is_detected(1000));
+        assert!(limit.min_write_charge(1000).is_some());
         let later = latencies(&mut limit, 3000..4000, |now_ms| now_ms + 1);
         assert_eq!(later.last(), Some(&1));
     }

@@ -60,6 +60,8 @@ pub(super) struct Slice {
     pub(super) bytes: u64,
     /// Bytes between fsyncs.
     pub(super) sync_bytes: u64,
+    /// The bytes that even the smallest write counts as.
+    pub(super) min_charge: u64,
     /// Whether the checkpoint must finish soon to keep the replay after a crash short.
     pub(super) is_urgent: bool,
 }
@@ -106,8 +108,9 @@ impl<D: Disk> Node<D> {
         let options = self.options.checkpoints;
         let lowest_pace = options.pace.div_ceil(FEW_CLIENTS_PACE_DIVISOR);
         // On a volume at its IOPS limit, hurrying to meet a deadline would stall the clients.
-        let is_limited =
-            self.iops_limit.is_detected(now_ms) && self.wal_deadline().0 < options.log_limit;
+        let min_charge = (self.iops_limit.min_write_charge(now_ms))
+            .filter(|_| self.wal_deadline().0 < options.log_limit);
+        let is_limited = min_charge.is_some();
         let (pace, sync_bytes) = if is_limited {
             (lowest_pace, SYNC_BYTES)
         } else if self.may_use_lowest_rate() {
@@ -120,6 +123,7 @@ impl<D: Disk> Node<D> {
             return Slice {
                 bytes: options.slice_bytes.saturating_mul(CATCH_UP_SLICES),
                 sync_bytes: options.sync_bytes,
+                min_charge: 0,
                 is_urgent: true,
             };
         }
@@ -129,6 +133,7 @@ impl<D: Disk> Node<D> {
             Slice {
                 bytes: credit,
                 sync_bytes: options.sync_bytes.min(sync_bytes),
+                min_charge: min_charge.unwrap_or(0),
                 is_urgent: false,
             }
         } else {

@@ -12,7 +12,7 @@ struct Lease {
     is_revoked: bool,
 }
 
-/// What the clients know about their leases.
+/// The earliest permitted end of each lease.
 #[derive(Debug, Default)]
 pub struct Leases(BTreeMap<i64, Lease>);
 
