@@ -144,3 +144,41 @@ fn build_tree(
     node.nodes.sort_by(|left, right| left.key.cmp(&right.key));
     node
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::{Credentials, LocalFuture, MemberStatus, Responses};
+    use futures_lite::future::{block_on, poll_once};
+
+    /// A backend on which no memory is released, and on which any sleep has already ended.
+    struct Exhausted;
+
+    impl Backend for Exhausted {
+        fn sleep(&self, _: Duration) -> LocalFuture<()> {
+            Box::pin(async {})
+        }
+        fn reserve_for_listing(&self) -> LocalFuture<usize> {
+            Box::pin(std::future::pending())
+        }
+        fn call(&self, _: &'static str, _: Bytes, _: &Credentials) -> Responses {
+            unreachable!()
+        }
+        fn status(&self) -> MemberStatus {
+            unreachable!()
+        }
+        fn yield_if_needed(&self) -> LocalFuture<()> {
+            unreachable!()
+        }
+        fn offload(&self, _: Box<dyn FnOnce() -> Vec<u8> + Send>) -> LocalFuture<Vec<u8>> {
+            unreachable!()
+        }
+        fn warn(&self, _: &'static str, _: &str) {}
+    }
+
+    #[test]
+    fn a_listing_stops_waiting_for_memory_at_its_deadline() {
+        let outcome = block_on(poll_once(reserve_in_time(&Exhausted)));
+        assert!(matches!(outcome, Some(Err(_))), "{outcome:?}");
+    }
+}
