@@ -26,7 +26,7 @@ mod image;
 mod simulated_test;
 mod state;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -51,6 +51,12 @@ impl Default for SimulatedDevice {
     fn default() -> Self {
         Self::new()
     }
+}
+
+/// Keeps a file readable, as an mmap does. Unlike on a real disk, the removed file takes no space.
+pub(crate) struct Mapping {
+    inode: u64,
+    removed: Rc<OnceCell<image::Image>>,
 }
 
 impl SimulatedDevice {
@@ -230,6 +236,29 @@ impl SimulatedDevice {
         let state = self.state.borrow();
         let image = state.visible.images.get(&number)?;
         (!image.is_unreadable(offset, into.len())).then(|| image.read(offset, into))
+    }
+
+    /// Maps the file at `path`, if there is one.
+    pub(crate) fn map(&self, path: &Path) -> Option<Mapping> {
+        let (inode, removed) = (self.file_number(path)?, Rc::default());
+        self.state
+            .borrow_mut()
+            .mappings
+            .push((inode, Rc::downgrade(&removed)));
+        Some(Mapping { inode, removed })
+    }
+
+    /// Like [`SimulatedDevice::read_numbered`], but also after the file was removed and closed.
+    pub(crate) fn read_mapped(
+        &self,
+        mapping: &Mapping,
+        offset: u64,
+        into: &mut [u8],
+    ) -> Option<usize> {
+        match mapping.removed.get() {
+            Some(image) => Some(image.read(offset, into)),
+            None => self.read_numbered(mapping.inode, offset, into),
+        }
     }
 
     /// Durably creates or replaces a file, creating its parent directories.

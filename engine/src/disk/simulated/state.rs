@@ -2,10 +2,11 @@
 
 mod durability;
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::mem;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use super::contents::{Change, Contents, NameChange, Node};
 use super::crash::Unflushed;
@@ -65,6 +66,8 @@ pub(super) struct State {
     pub(super) supports_fallocate: bool,
     /// Writes overwrite in place. False simulates a copy-on-write file system.
     pub(super) overwrites: bool,
+    /// For each mapping, its inode and the place for the file's contents once nothing else refers to the file.
+    pub(super) mappings: Vec<(u64, Weak<OnceCell<Image>>)>,
     next_inode: u64,
 }
 
@@ -89,6 +92,7 @@ impl State {
             supports_direct: true,
             supports_fallocate: true,
             overwrites: true,
+            mappings: Vec::new(),
             next_inode,
         }
     }

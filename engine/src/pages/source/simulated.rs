@@ -3,6 +3,7 @@
 
 use super::PageSource;
 use crate::disk::SimulatedDevice;
+use crate::disk::simulated::Mapping;
 use crate::pages::fault::CorruptionKind;
 use crate::pages::identity::{PAGE_BYTES, PageNumber};
 use memmap2::{MmapOptions, MmapRaw};
@@ -14,13 +15,13 @@ use std::thread::ThreadId;
 const EVICTED: u8 = 0xE5;
 
 /// A memory range into which pages of a [`SimulatedDevice`] file are copied when they are loaded. Like an mmap, it follows the file
-/// across renames. Only the thread that created it may use it.
+/// across renames, and outlives its removal. Only the thread that created it may use it.
 pub struct SimulatedSource {
     memory: MmapRaw,
     device: SimulatedDevice,
     path: PathBuf,
-    /// The inode that `path` named at creation.
-    file: Option<u64>,
+    /// The file that `path` named at creation.
+    file: Option<Mapping>,
     pages: u32,
     thread: ThreadId,
 }
@@ -53,7 +54,7 @@ impl SimulatedSource {
             .map_anon()?
             .into();
         let device = device.clone();
-        let file = device.file_number(&path);
+        let file = device.map(&path);
         Ok(SimulatedSource {
             memory,
             device,
@@ -112,8 +113,8 @@ unsafe impl PageSource for SimulatedSource {
         self.assert_thread();
         // SAFETY: pages are populated only while they are not resident.
         let memory = unsafe { self.memory(first, count) };
-        let read = match self.file {
-            Some(file) => self.device.read_numbered(file, first.offset(), memory),
+        let read = match &self.file {
+            Some(file) => self.device.read_mapped(file, first.offset(), memory),
             None => self.device.read_at(&self.path, first.offset(), memory),
         };
         let Some(read) = read else {
@@ -140,5 +141,24 @@ unsafe impl PageSource for SimulatedSource {
 
     fn sees_writes(&self) -> bool {
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::Operation;
+    use crate::pages::blocking::perform;
+
+    #[test]
+    fn a_removed_file_stays_readable() {
+        let (device, path) = (SimulatedDevice::new(), PathBuf::from("/pages"));
+        device.write_file(&path, &[7; PAGE_BYTES]);
+        let source = SimulatedSource::new(&device, path.clone(), 1 << 20).unwrap();
+        let mut disk = device.attach();
+        perform(&mut disk, Operation::Remove { path }).unwrap();
+        perform(&mut disk, Operation::SyncDirectory { path: "/".into() }).unwrap();
+        assert_eq!(device.used(), 0);
+        source.populate(PageNumber(0), 1).unwrap();
     }
 }

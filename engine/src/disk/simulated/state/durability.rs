@@ -157,6 +157,17 @@ impl State {
                 .filter_map(|op| op.target.as_ref())
                 .map(|open| open.inode),
         );
+        self.mappings.retain(|(inode, contents)| {
+            let Some(contents) = contents.upgrade() else {
+                return false;
+            };
+            if !used.contains(inode)
+                && let Some(image) = self.visible.images.get(inode)
+            {
+                contents.get_or_init(|| image.clone());
+            }
+            true
+        });
         self.visible.images.retain(|inode, _| used.contains(inode));
         used.extend(named(&self.durable));
         used.extend(self.unflushed.iter().filter_map(|unit| match &unit.change {
