@@ -91,8 +91,16 @@ fn a_steady_load_recycles_its_files() {
 
 #[test]
 fn new_segments_are_filled_with_zeros_only_for_small_groups() {
-    for (groups, bytes, expects_zeros) in [(100, 3000, true), (10, 100_000, false)] {
-        let mut rig = elastic_rig();
+    let options = || options(4 * LONGEST);
+    for (groups, bytes, expects_zeros) in [(200, 3000, true), (10, 100_000, false)] {
+        let device = new_device();
+        let mut disk = device.attach();
+        let wal = Wal::open_elastic(&mut disk, &directory(), options(), SHORTEST)
+            .unwrap()
+            .wal;
+        let (history, appended) = Default::default();
+        let mut rig = Rig::from_recovered(device, disk, wal, State::new(), &history, appended);
+        write(&mut rig, 1, 100, 0);
         write(&mut rig, groups, bytes, 0);
         let (made, has_zeros) = (rig.wal.statistics().made, Rc::new(Cell::new(false)));
         let seen = Rc::clone(&has_zeros);
@@ -103,7 +111,7 @@ fn new_segments_are_filled_with_zeros_only_for_small_groups() {
         write(&mut rig, groups, bytes, 0);
         assert!(rig.wal.statistics().made > made);
         assert_eq!(has_zeros.get(), expects_zeros, "groups of {bytes} bytes");
-        rig.restarted(options(LONGEST));
+        rig.restarted(options());
     }
 }
 

@@ -258,12 +258,12 @@ fn finds_a_stale_read_index() {
 
 #[test]
 fn finds_two_configuration_changes_at_once() {
-    check_rare("two-configuration-changes", 19);
+    check_rare("two-configuration-changes", 10);
 }
 
 #[test]
 fn finds_a_torn_tail_that_is_accepted() {
-    check_rare("torn-tail-accepted", 15);
+    check_rare("torn-tail-accepted", 61);
 }
 
 #[test]
@@ -283,7 +283,7 @@ fn finds_a_watch_event_that_is_lost() {
 
 #[test]
 fn finds_a_snapshot_swapped_early() {
-    check_rare("snapshot-swapped-early", 56);
+    check_rare("snapshot-swapped-early", 9);
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn finds_a_read_before_its_index_is_applied() {
 
 #[test]
 fn finds_a_checkpoint_ahead_of_the_log() {
-    check_rare("checkpoint-ahead", 9);
+    check_rare("checkpoint-ahead", 50);
 }
 
 #[test]
