@@ -25,8 +25,6 @@ pub struct ConnectionPool {
     pub(super) token_since: Nanos,
     /// The token was rejected and a new one has been requested.
     pub(super) logging_in: bool,
-    /// At least one request has succeeded with this token.
-    pub(super) token_works: bool,
     /// A stream message reported that the token was rejected.
     pub(super) login_wanted: bool,
 }
@@ -48,7 +46,6 @@ impl ConnectionPool {
                 .map_or(0, |login| login.token().number),
             token_since: 0,
             logging_in: false,
-            token_works: false,
             login_wanted: false,
             target,
             failed: Vec::new(),

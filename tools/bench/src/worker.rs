@@ -30,7 +30,7 @@ const READ_BUFFER: usize = 256 << 10;
 const RETRY_DELAY: Nanos = 20_000_000;
 /// Interval between checks for dial timeouts and due reconnects.
 const HOUSEKEEPING_INTERVAL: Nanos = 20_000_000;
-/// Minimum delay before another login if the new token has never been accepted.
+/// Minimum delay between logins while the server rejects every new token.
 const LOGIN_PAUSE: Nanos = SECOND;
 
 /// A driver's decision at the end of a turn.
@@ -412,10 +412,12 @@ impl<D: Driver> Worker<D> {
                     .message(&mut self.pool, connection, tag, &payload, received);
             }
             Event::Ended { tag, status } => {
-                if status.is_ok() {
-                    self.pool.token_works = true;
-                } else if status.refuses_token() {
+                if status.refuses_token() {
                     self.log_in_again(received);
+                } else if status.is_ok()
+                    && let Some(login) = &self.pool.target.login
+                {
+                    login.record_accepted(self.pool.token_number);
                 }
                 self.driver
                     .ended(&mut self.pool, connection, tag, status, received);
@@ -469,18 +471,15 @@ impl<D: Driver> Worker<D> {
         }
     }
 
-    /// Requests a new token after the server rejected one, unless the current token was just issued and has never been accepted.
+    /// Requests a new token after the server rejected one. If it rejects every new token, requests fail until the next login is due.
     fn log_in_again(&mut self, at: Nanos) {
         let pool = &mut self.pool;
-        let token_since = pool.token_since;
-        let is_token_unproven =
-            token_since > 0 && at < token_since + LOGIN_PAUSE && !pool.token_works;
-        if let Some(login) = pool
-            .target
-            .login
-            .as_ref()
-            .filter(|_| !pool.logging_in && !is_token_unproven)
-        {
+        let Some(login) = &pool.target.login else {
+            return;
+        };
+        let is_paused =
+            login.are_tokens_useless(pool.token_number) && at < pool.token_since + LOGIN_PAUSE;
+        if !pool.logging_in && !is_paused {
             pool.logging_in = true;
             login.begin_renewal(&pool.target, pool.token_number);
         }
@@ -507,7 +506,7 @@ impl<D: Driver> Worker<D> {
                     connection.http2.set_token(Some(token.text.clone()));
                 }
                 (pool.token_number, pool.token_since) = (token.number, at);
-                (pool.logging_in, pool.token_works) = (false, false);
+                pool.logging_in = false;
                 for connection in 0..self.pool.len() {
                     self.driver.logged_in(&mut self.pool, connection, at);
                 }

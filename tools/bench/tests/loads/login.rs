@@ -72,6 +72,27 @@ fn an_expired_token_is_renewed_during_a_run() {
 }
 
 #[test]
+fn a_token_that_is_invalid_before_its_first_use_is_renewed() {
+    let server = Fake::start_with(Fault::InvalidatesNewTokens, Some(("root", "secret")), None);
+    let (output, result) = run_against(&server, &["put", "--total", "1000", "--clients", "20"]);
+    assert_success!(output.status.code(), "{}", errors(&output));
+    let result = result.unwrap();
+    let put = &result.operations[0];
+    assert_eq!((put.count, put.failures), (1000, 0), "{:?}", result.errors);
+}
+
+#[test]
+fn requests_fail_if_the_server_rejects_every_new_token() {
+    let server = Fake::start_with(Fault::RejectsNewTokens, Some(("root", "secret")), None);
+    let (output, result) = run_against(&server, &["put", "--total", "1000", "--clients", "20"]);
+    let result = result.unwrap_or_else(|| panic!("no result: {}", errors(&output)));
+    let put = &result.operations[0];
+    assert!(put.count < 400 && put.failures > 0, "{put:?}");
+    let text = format!("{:?}", result.errors);
+    assert!(text.contains("invalid auth token"), "{text}");
+}
+
+#[test]
 fn a_login_that_is_refused_later_ends_the_run() {
     let server = Fake::start_with(Fault::ChangesPassword, Some(("root", "secret")), None);
     let (output, result) = run_against(&server, &["put", "--duration", "30s", "--warm-up", "0s"]);

@@ -40,6 +40,10 @@ pub(crate) enum Fault {
     Unimplemented,
     /// A token expires after 300 requests.
     ExpiresTokens,
+    /// Like `ExpiresTokens`, and every second token is invalid before its first use, as if a user changed just after the login.
+    InvalidatesNewTokens,
+    /// Logins succeed, but no token is accepted after the first 300 requests.
+    RejectsNewTokens,
     /// After 300 requests, the token expires and the password changes.
     ChangesPassword,
 }
@@ -370,10 +374,17 @@ fn check_token(token: &str, shared: &Shared) -> Result<(), (u32, &'static str)> 
         return Err((3, "etcdserver: user name is empty"));
     }
     let newest = shared.logins.load(Ordering::Relaxed);
-    let expires_tokens = matches!(shared.fault, Fault::ExpiresTokens | Fault::ChangesPassword);
-    let token_uses = shared.since_login.fetch_add(1, Ordering::Relaxed);
+    let allowed_uses = match shared.fault {
+        Fault::InvalidatesNewTokens if newest.is_multiple_of(2) => 0,
+        Fault::RejectsNewTokens if newest > 1 => 0,
+        Fault::ExpiresTokens
+        | Fault::InvalidatesNewTokens
+        | Fault::RejectsNewTokens
+        | Fault::ChangesPassword => REQUESTS_PER_TOKEN,
+        _ => u64::MAX,
+    };
     if token != format!("let-me-in-{newest}")
-        || (expires_tokens && token_uses >= REQUESTS_PER_TOKEN)
+        || shared.since_login.fetch_add(1, Ordering::Relaxed) >= allowed_uses
     {
         return Err((16, "etcdserver: invalid auth token"));
     }
