@@ -196,7 +196,7 @@ impl Client {
             Some(tls) => {
                 tls.writer().write_all(out)?;
                 while tls.wants_write() {
-                    tls.write_tls(&mut self.socket)?;
+                    uninterrupted(|| tls.write_tls(&mut self.socket))?;
                 }
             }
         }
@@ -207,9 +207,9 @@ impl Client {
     fn read(&mut self) -> io::Result<()> {
         let mut chunk = [0; 16 << 10];
         let count = match &mut self.tls {
-            None => self.socket.read(&mut chunk)?,
+            None => uninterrupted(|| self.socket.read(&mut chunk))?,
             Some(tls) => {
-                if tls.read_tls(&mut self.socket)? == 0 {
+                if uninterrupted(|| tls.read_tls(&mut self.socket))? == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
                 crate::tls::process_packets(tls, &mut self.socket)?;
@@ -275,5 +275,15 @@ pub fn describe(error: &io::Error) -> String {
             "timed out waiting for a response".into()
         }
         _ => reeve_tls::describe_io(error),
+    }
+}
+
+/// Repeats an interrupted call. Linux interrupts a call on a socket with a timeout when the process is suspended and resumed.
+fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
     }
 }

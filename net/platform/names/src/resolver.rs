@@ -267,7 +267,10 @@ impl Resolver {
         let mut buffer = vec![0; MAX_DATAGRAM];
         loop {
             socket.set_read_timeout(Some(time_left(deadline)?))?;
-            let length = socket.recv(&mut buffer)?;
+            let length = match socket.recv(&mut buffer) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                received => received?,
+            };
             // Skip datagrams that are spoofed or that respond to an earlier query.
             if let Some(answer) = buffer
                 .get(..length)
@@ -328,9 +331,11 @@ fn read_with_deadline(
         let Some(rest) = into.get_mut(filled..) else {
             break;
         };
-        match stream.read(rest)? {
-            0 => return Err(Failure::Misbehaving),
-            count => filled += count,
+        match stream.read(rest) {
+            Ok(0) => return Err(Failure::Misbehaving),
+            Ok(count) => filled += count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(())

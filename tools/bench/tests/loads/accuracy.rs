@@ -107,6 +107,29 @@ fn requests_due_during_a_suspension_are_still_sent() {
 }
 
 #[test]
+fn a_suspension_does_not_fail_the_requests_before_a_run() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let generator = Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
+        .args(["put", "--dial-timeout", "60s", "--endpoints"])
+        .arg(listener.local_addr().unwrap().to_string())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let (connection, _) = listener.accept().unwrap();
+    connection.peek(&mut [0]).unwrap();
+    let id = Pid::from_raw(generator.id().try_into().unwrap());
+    // The generator is waiting for a response that never comes.
+    for signal in [Signal::SIGSTOP, Signal::SIGCONT].repeat(5) {
+        std::thread::sleep(Duration::from_millis(50));
+        kill(id, signal).unwrap();
+    }
+    drop((connection, listener));
+    let output = generator.wait_with_output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(!errors.contains("Interrupted"), "{errors}");
+}
+
+#[test]
 fn requests_past_the_deadline_are_reported() {
     // Responses are recorded for 10 s after the end of the run, and read for another 2 s.
     let runs = [13, 15]
