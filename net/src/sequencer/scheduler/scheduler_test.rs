@@ -351,3 +351,23 @@ fn a_slow_round_at_the_start_of_a_probe_does_not_raise_the_target() {
     run_round(&mut window, before, 20);
     assert_eq!(window.limit(), before / 2);
 }
+
+#[test]
+fn a_short_stall_does_not_raise_the_target_but_a_slower_disk_does() {
+    for (slow_rounds, is_raised) in [(20, false), (100, true)] {
+        let (mut window, mut now) = (Window::new(), Instant::now());
+        let mut run_round = |window: &mut Window, in_flight, milliseconds| {
+            window.record_admission(in_flight, SMALL.into(), now);
+            window.record_backlog();
+            now += Duration::from_millis(milliseconds);
+            window.end_round(window::Goal::Latency, now);
+        };
+        (0..2000).for_each(|_| run_round(&mut window, 0, 1));
+        (0..slow_rounds).for_each(|_| run_round(&mut window, 0, 20));
+        // The first round leaves the window below its maximum, so that the second can change it in either direction.
+        run_round(&mut window, 1 << 20, 1000);
+        let before = window.limit();
+        run_round(&mut window, before, 20);
+        assert_eq!(window.limit() > before, is_raised, "{slow_rounds} rounds");
+    }
+}

@@ -18,6 +18,10 @@ const MAX_WINDOW: u64 = 64 << 20;
 /// unreachable target on a disk with jitter.
 const BASE_SAMPLES: usize = 5;
 
+/// Outside probes, samples are at least this far apart. A stall shrinks the window to its minimum, so its slow rounds would otherwise
+/// replace all samples, and the log would stay long for several probes.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+
 /// A probe's sample is the shortest of this many rounds. The first ones are slow, because the clients of the drained window all send
 /// their next writes at once.
 const PROBE_ROUNDS: u32 = 3;
@@ -85,6 +89,7 @@ pub(super) struct Window {
     round: Option<Round>,
     /// Recent samples of the base latency, newest first.
     samples: [Option<Duration>; BASE_SAMPLES],
+    sampled_at: Option<Instant>,
     base_latency: Duration,
     probe: Option<Probe>,
     last_unix_ms: u64,
@@ -96,6 +101,7 @@ impl Window {
             size: Goal::Throughput.min_window(),
             round: None,
             samples: [None; BASE_SAMPLES],
+            sampled_at: None,
             base_latency: Duration::ZERO,
             // The target is unknown until the base latency has been measured.
             probe: Some(NEW_PROBE),
@@ -181,7 +187,9 @@ impl Window {
             }
             return;
         }
-        if !round.is_loaded {
+        let is_sample_due = self.sampled_at.is_none_or(|at| now >= at + SAMPLE_INTERVAL);
+        if !round.is_loaded && is_sample_due {
+            self.sampled_at = Some(now);
             self.add_sample(took);
         }
         let target = goal.target(self.base_latency);
