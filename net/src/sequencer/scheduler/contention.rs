@@ -34,6 +34,10 @@ pub(super) struct Contention {
     own_cost: u64,
     foreign_cost: u64,
     has_foreign_writes: bool,
+    /// The highest pending cost and `own_cost` at the end of the previous period. Clients are compared with these, because in a flood's
+    /// first period some of its own connections still look light.
+    earlier_peak: u32,
+    earlier_own_cost: u64,
     short_log_until: Instant,
 }
 
@@ -47,6 +51,8 @@ impl Contention {
             own_cost: 0,
             foreign_cost: 0,
             has_foreign_writes: false,
+            earlier_peak: 0,
+            earlier_own_cost: 0,
             short_log_until: now,
         }
     }
@@ -74,6 +80,8 @@ impl Contention {
             if self.has_light_client() {
                 self.short_log_until = now + HOLD;
             }
+            let peaks = self.connections.values().map(|demand| demand.peak);
+            (self.earlier_peak, self.earlier_own_cost) = (peaks.max().unwrap_or(0), self.own_cost);
             self.connections.retain(|_, demand| {
                 demand.peak -= demand.peak / 4;
                 demand.has_written = false;
@@ -95,12 +103,12 @@ impl Contention {
     }
 
     fn has_light_client(&self) -> bool {
-        let demands = || self.connections.values();
-        let heaviest = demands().map(|demand| demand.peak).max().unwrap_or(0);
-        let light = heaviest / LIGHT_CONNECTION_RATIO;
+        let light = self.earlier_peak / LIGHT_CONNECTION_RATIO;
+        let is_light = |demand: &Demand| demand.has_written && demand.peak <= light;
+        let light_members = self.earlier_own_cost / LIGHT_MEMBERS_RATIO;
         // A user can spread a flood over any number of connections, so users always count as competing.
         self.has_several_users
-            || demands().any(|demand| demand.has_written && demand.peak <= light)
-            || (self.has_foreign_writes && self.foreign_cost <= self.own_cost / LIGHT_MEMBERS_RATIO)
+            || self.connections.values().any(is_light)
+            || (self.has_foreign_writes && self.foreign_cost <= light_members)
     }
 }

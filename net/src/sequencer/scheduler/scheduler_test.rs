@@ -329,6 +329,7 @@ fn another_members_light_client_shortens_the_log_and_its_flood_does_not() {
     ] {
         let now = Instant::now();
         let mut scheduler = congested(now);
+        scheduler.begin_batch(now + LOSS_TIMEOUT / 2, 0);
         scheduler.record_foreign_entries(foreign_entries);
         scheduler.begin_batch(now + LOSS_TIMEOUT, 0);
         assert_eq!(scheduler.contention.goal(now + LOSS_TIMEOUT), goal);
@@ -370,4 +371,30 @@ fn a_short_stall_does_not_raise_the_target_but_a_slower_disk_does() {
         run_round(&mut window, before, 20);
         assert_eq!(window.limit() > before, is_raised, "{slow_rounds} rounds");
     }
+}
+
+#[test]
+fn the_start_of_a_flood_does_not_shorten_the_log_but_a_light_client_during_it_does() {
+    use super::window::Goal;
+    let origin = |connection, depth: u32| Origin {
+        connection,
+        cost: SMALL,
+        pending_cost: depth * SMALL,
+        ..Origin::default()
+    };
+    let mut now = Instant::now();
+    let mut contention = Contention::new(now);
+    let mut run_period = |depths: [u32; 2], foreign_cost| {
+        for (connection, depth) in (0..).zip(depths) {
+            (1..=depth).for_each(|depth| contention.record_write(origin(connection, depth)));
+        }
+        contention.record_foreign(foreign_cost);
+        now += Duration::from_millis(100);
+        contention.advance(now);
+        contention.goal(now)
+    };
+    // The second connection has only begun, and the entry of another member may precede the flood.
+    assert_eq!(run_period([200, 1], SMALL.into()), Goal::Throughput);
+    assert_eq!(run_period([200, 200], 0), Goal::Throughput);
+    assert_eq!(run_period([200, 200], SMALL.into()), Goal::Latency);
 }

@@ -187,7 +187,9 @@ impl Window {
             }
             return;
         }
-        let is_sample_due = self.sampled_at.is_none_or(|at| now >= at + SAMPLE_INTERVAL);
+        // Selecting by the end of the round would favor long rounds, which are more likely to span the due time.
+        let is_due = |sampled_at| round.started_at >= sampled_at + SAMPLE_INTERVAL;
+        let is_sample_due = self.sampled_at.is_none_or(is_due);
         if !round.is_loaded && is_sample_due {
             self.sampled_at = Some(now);
             self.add_sample(took);
