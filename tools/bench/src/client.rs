@@ -2,6 +2,8 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use super::error::{BenchError, BenchResult};
@@ -10,6 +12,9 @@ use super::messages::requests;
 use super::messages::responses::{self, ServerStatus};
 use super::method::Method;
 use super::target::{Endpoint, Target};
+
+/// Set by SIGINT and SIGTERM, which must end a blocking call.
+pub(crate) static STOP_REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
 /// A connection that makes one call at a time.
 pub struct Client {
@@ -282,7 +287,9 @@ pub fn describe(error: &io::Error) -> String {
 fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error)
+                if error.kind() == io::ErrorKind::Interrupted
+                    && !STOP_REQUESTED.load(Ordering::Relaxed) => {}
             result => return result,
         }
     }

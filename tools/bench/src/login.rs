@@ -15,9 +15,6 @@ use super::target::Target;
 const RENEWAL_TIMEOUT: Nanos = 5 * SECOND;
 /// Delay between login attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// After this many consecutive tokens that no request succeeded with, a further login is unlikely to help. A single one proves
-/// nothing: a user may have changed just after the login, or the token may have expired during a stall.
-const MAX_UNACCEPTED_TOKENS: u64 = 3;
 
 /// An auth token and its generation number, which increases with each authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,8 +32,6 @@ pub struct Login {
     state: Mutex<State>,
     /// The generation number of the newest token, which can be read without taking the lock.
     newest: AtomicU64,
-    /// The generation number of the newest token with which a request of any worker has succeeded.
-    accepted: AtomicU64,
     /// Held during a login, so that only one thread logs in at a time.
     renewal: Mutex<()>,
 }
@@ -82,7 +77,6 @@ impl Login {
                 refused: None,
             }),
             newest: AtomicU64::new(1),
-            accepted: AtomicU64::new(0),
             renewal: Mutex::new(()),
         })
     }
@@ -114,19 +108,6 @@ impl Login {
     #[must_use]
     pub fn newest(&self) -> u64 {
         self.newest.load(Ordering::Acquire)
-    }
-
-    /// Records that a request with token number `number` succeeded.
-    pub(crate) fn record_accepted(&self, number: u64) {
-        // Every response comes here, so avoid a write to the shared cache line.
-        if self.accepted.load(Ordering::Relaxed) < number {
-            self.accepted.fetch_max(number, Ordering::Relaxed);
-        }
-    }
-
-    /// Whether no request has succeeded with token number `number` or with the tokens just before it.
-    pub(crate) fn are_tokens_useless(&self, number: u64) -> bool {
-        number >= self.accepted.load(Ordering::Relaxed) + MAX_UNACCEPTED_TOKENS
     }
 
     /// Logs in again at one of `target`'s servers, unless another thread has already replaced token number `seen`.

@@ -400,6 +400,10 @@ impl<S: Session> Driver for OperationDriver<S> {
         self.resume(pool, connection, now);
     }
 
+    fn sent_at(&self, tag: u32) -> Option<Nanos> {
+        self.clients.get(tag as usize).map(|client| client.sent)
+    }
+
     fn message(
         &mut self,
         pool: &mut ConnectionPool,

@@ -25,6 +25,8 @@ pub struct ConnectionPool {
     pub(super) token_since: Nanos,
     /// The token was rejected and a new one has been requested.
     pub(super) logging_in: bool,
+    /// The number of tokens that the server has rejected since the last successful request.
+    pub(super) rejected_tokens: u32,
     /// A stream message reported that the token was rejected.
     pub(super) login_wanted: bool,
 }
@@ -46,6 +48,7 @@ impl ConnectionPool {
                 .map_or(0, |login| login.token().number),
             token_since: 0,
             logging_in: false,
+            rejected_tokens: 0,
             login_wanted: false,
             target,
             failed: Vec::new(),

@@ -31,7 +31,7 @@ pub fn main() -> ExitCode {
             return ExitCode::from(bad);
         }
     };
-    let stop = Arc::new(AtomicBool::new(false));
+    let stop = Arc::clone(&crate::client::STOP_REQUESTED);
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
         // A second signal terminates the process immediately.
         let _ = signal_hook::flag::register_conditional_default(signal, Arc::clone(&stop));

@@ -32,6 +32,9 @@ const RETRY_DELAY: Nanos = 20_000_000;
 const HOUSEKEEPING_INTERVAL: Nanos = 20_000_000;
 /// Minimum delay between logins while the server rejects every new token.
 const LOGIN_PAUSE: Nanos = SECOND;
+/// Logins are paused after this many tokens in a row were rejected. A single one proves nothing: a user may have changed just after
+/// the login, or the token may have expired during a stall.
+const MAX_REJECTED_TOKENS: u32 = 3;
 
 /// A driver's decision at the end of a turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,6 +82,12 @@ pub trait Driver: Send {
 
     /// The connection has a new auth token.
     fn logged_in(&mut self, _pool: &mut ConnectionPool, _connection: ConnectionId, _now: Nanos) {}
+
+    /// When call `tag` was sent, if the driver knows and will repeat the call with a newer auth token.
+    #[doc(hidden)]
+    fn sent_at(&self, _tag: u32) -> Option<Nanos> {
+        None
+    }
 
     /// Whether the setup required before the measurement is complete.
     fn prepared(&self, pool: &ConnectionPool) -> bool {
@@ -149,6 +158,9 @@ impl Driver for Box<dyn Driver> {
     }
     fn logged_in(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, now: Nanos) {
         (**self).logged_in(pool, connection, now);
+    }
+    fn sent_at(&self, tag: u32) -> Option<Nanos> {
+        (**self).sent_at(tag)
     }
     fn prepared(&self, pool: &ConnectionPool) -> bool {
         (**self).prepared(pool)
@@ -412,12 +424,10 @@ impl<D: Driver> Worker<D> {
                     .message(&mut self.pool, connection, tag, &payload, received);
             }
             Event::Ended { tag, status } => {
-                if status.refuses_token() {
+                if status.is_ok() {
+                    self.pool.rejected_tokens = 0;
+                } else if status.refuses_token() && !self.had_older_token(tag) {
                     self.log_in_again(received);
-                } else if status.is_ok()
-                    && let Some(login) = &self.pool.target.login
-                {
-                    login.record_accepted(self.pool.token_number);
                 }
                 self.driver
                     .ended(&mut self.pool, connection, tag, status, received);
@@ -471,6 +481,12 @@ impl<D: Driver> Worker<D> {
         }
     }
 
+    /// Whether call `tag` was sent before the current token was adopted, so that its rejection says nothing about that token.
+    fn had_older_token(&self, tag: u32) -> bool {
+        let sent_at = self.driver.sent_at(tag);
+        sent_at.is_some_and(|sent_at| sent_at < self.pool.token_since)
+    }
+
     /// Requests a new token after the server rejected one. If it rejects every new token, requests fail until the next login is due.
     fn log_in_again(&mut self, at: Nanos) {
         let pool = &mut self.pool;
@@ -478,9 +494,10 @@ impl<D: Driver> Worker<D> {
             return;
         };
         let is_paused =
-            login.are_tokens_useless(pool.token_number) && at < pool.token_since + LOGIN_PAUSE;
+            pool.rejected_tokens >= MAX_REJECTED_TOKENS && at < pool.token_since + LOGIN_PAUSE;
         if !pool.logging_in && !is_paused {
             pool.logging_in = true;
+            pool.rejected_tokens += 1;
             login.begin_renewal(&pool.target, pool.token_number);
         }
     }

@@ -47,14 +47,13 @@ fn an_expired_token_is_renewed_during_a_run() {
     let put = &result.operations[0];
     assert_eq!((put.count, put.failures), (2000, 0), "{:?}", result.errors);
     let retries = result.counters[RETRY_COUNTER];
-    // Expect about seven times the number of requests in flight. The bound is loose, because on a busy machine concurrent logins
-    // can invalidate each other's tokens.
     assert!(
         (1..2000).contains(&retries),
         "unexpected retry count: {retries}"
     );
     let open = [
         "put",
+        "--conns=1",
         "--rate",
         "500",
         "--duration",
@@ -74,7 +73,10 @@ fn an_expired_token_is_renewed_during_a_run() {
 #[test]
 fn a_token_that_is_invalid_before_its_first_use_is_renewed() {
     let server = Fake::start_with(Fault::InvalidatesNewTokens, Some(("root", "secret")), None);
-    let (output, result) = run_against(&server, &["put", "--total", "1000", "--clients", "20"]);
+    let (output, result) = run_against(
+        &server,
+        &["put", "--total=1000", "--clients=20", "--conns=1"],
+    );
     assert_success!(output.status.code(), "{}", errors(&output));
     let result = result.unwrap();
     let put = &result.operations[0];
@@ -84,10 +86,13 @@ fn a_token_that_is_invalid_before_its_first_use_is_renewed() {
 #[test]
 fn requests_fail_if_the_server_rejects_every_new_token() {
     let server = Fake::start_with(Fault::RejectsNewTokens, Some(("root", "secret")), None);
-    let (output, result) = run_against(&server, &["put", "--total", "1000", "--clients", "20"]);
+    let (output, result) = run_against(
+        &server,
+        &["put", "--total=1000", "--clients=20", "--conns=1"],
+    );
     let result = result.unwrap_or_else(|| panic!("no result: {}", errors(&output)));
     let put = &result.operations[0];
-    assert!(put.count < 400 && put.failures > 0, "{put:?}");
+    assert!(put.count == 300 && put.failures > 0, "{put:?}");
     let text = format!("{:?}", result.errors);
     assert!(text.contains("invalid auth token"), "{text}");
 }

@@ -6,6 +6,7 @@
 mod forward;
 mod store;
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -38,7 +39,7 @@ pub(crate) enum Fault {
     Slow,
     /// Every method returns `Unimplemented`.
     Unimplemented,
-    /// A token expires after 300 requests.
+    /// A token expires after 300 requests on one connection.
     ExpiresTokens,
     /// Like `ExpiresTokens`, and every second token is invalid before its first use, as if a user changed just after the login.
     InvalidatesNewTokens,
@@ -70,9 +71,8 @@ struct Shared {
     requests: AtomicU64,
     reads: AtomicU64,
     puts: AtomicU64,
-    /// The number of logins, and of requests since the last login.
+    /// The number of logins.
     logins: AtomicU64,
-    since_login: AtomicU64,
     sockets: Mutex<Vec<TcpStream>>,
     stopped: AtomicBool,
     port: u16,
@@ -130,7 +130,6 @@ impl Fake {
             reads: AtomicU64::new(0),
             puts: AtomicU64::new(0),
             logins: AtomicU64::new(0),
-            since_login: AtomicU64::new(0),
             sockets: Mutex::new(Vec::new()),
             stopped: AtomicBool::new(false),
             port,
@@ -373,20 +372,27 @@ fn check_token(token: &str, shared: &Shared) -> Result<(), (u32, &'static str)> 
     if token.is_empty() {
         return Err((3, "etcdserver: user name is empty"));
     }
-    let newest = shared.logins.load(Ordering::Relaxed);
+    thread_local! {
+        /// The last token of this thread's connection, and its uses. A shared count would let one client use up another's token.
+        static USES: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
+    }
+    let invalid = (16, "etcdserver: invalid auth token");
+    let number = token.strip_prefix("let-me-in-");
+    let number: u64 = number.and_then(|text| text.parse().ok()).ok_or(invalid)?;
     let allowed_uses = match shared.fault {
-        Fault::InvalidatesNewTokens if newest.is_multiple_of(2) => 0,
-        Fault::RejectsNewTokens if newest > 1 => 0,
+        Fault::InvalidatesNewTokens if number.is_multiple_of(2) => 0,
+        Fault::RejectsNewTokens if number > 1 => 0,
         Fault::ExpiresTokens
         | Fault::InvalidatesNewTokens
         | Fault::RejectsNewTokens
         | Fault::ChangesPassword => REQUESTS_PER_TOKEN,
         _ => u64::MAX,
     };
-    if token != format!("let-me-in-{newest}")
-        || shared.since_login.fetch_add(1, Ordering::Relaxed) >= allowed_uses
-    {
-        return Err((16, "etcdserver: invalid auth token"));
+    let (last_number, uses) = USES.get();
+    let uses = if number == last_number { uses + 1 } else { 1 };
+    USES.set((number, uses));
+    if uses > allowed_uses {
+        return Err(invalid);
     }
     Ok(())
 }
@@ -407,7 +413,6 @@ fn authenticate(body: &[u8], shared: &Shared) -> Result<Vec<u8>, (u32, &'static 
     }
     let mut response = store::header(1);
     let number = shared.logins.fetch_add(1, Ordering::Relaxed) + 1;
-    shared.since_login.store(0, Ordering::Relaxed);
     messages::bytes(&mut response, 2, format!("let-me-in-{number}").as_bytes());
     Ok(response)
 }
