@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"testing"
 
@@ -23,13 +22,13 @@ import (
 
 // persistedRequests returns the requests in the Raft log of a stopped cluster. It converts each member's WAL to etcd's format, and
 // the framework merges them. The merge fails if an index is missing from all members, or if the members disagree.
-func persistedRequests(t *testing.T, logger *zap.Logger, cluster *e2e.EtcdProcessCluster) []model.EtcdRequest {
+func persistedRequests(t *testing.T, logger *zap.Logger, cluster *e2e.EtcdProcessCluster, copies *segmentCopies) []model.EtcdRequest {
 	var directories []string
 	for _, member := range cluster.Procs {
 		directory := t.TempDir()
 		converted, err := wal.Create(logger, datadir.ToWALDir(directory), nil)
 		require.NoError(t, err)
-		require.NoError(t, converted.Save(&raftpb.HardState{}, walEntries(t, member.Config().DataDirPath)))
+		require.NoError(t, converted.Save(&raftpb.HardState{}, walEntries(t, copies.of(t, member.Config().DataDirPath))))
 		require.NoError(t, converted.Close())
 		directories = append(directories, directory)
 	}
@@ -39,10 +38,8 @@ func persistedRequests(t *testing.T, logger *zap.Logger, cluster *e2e.EtcdProces
 	return requests
 }
 
-// walEntries reads the WAL in a Reeve data directory with the program in WAL_TO_ETCD_BIN (tools/utl/examples/wal_to_etcd.rs).
-func walEntries(t *testing.T, dataDirectory string) []*raftpb.Entry {
-	segments, err := filepath.Glob(filepath.Join(dataDirectory, "member/wal/*.wal"))
-	require.NoError(t, err)
+// walEntries reads a member's WAL segments with the program in WAL_TO_ETCD_BIN (tools/utl/examples/wal_to_etcd.rs).
+func walEntries(t *testing.T, segments []string) []*raftpb.Entry {
 	command := exec.Command(os.Getenv("WAL_TO_ETCD_BIN"), segments...)
 	command.Stderr = t.Output()
 	output, err := command.Output()
@@ -53,7 +50,7 @@ func walEntries(t *testing.T, dataDirectory string) []*raftpb.Entry {
 		require.NoError(t, protodelim.UnmarshalFrom(messages, entry))
 		entries = append(entries, entry)
 	}
-	require.NotEmpty(t, entries, "no WAL entries in %s", dataDirectory)
+	require.NotEmpty(t, entries, "no WAL entries in %s", segments)
 	return entries
 }
 

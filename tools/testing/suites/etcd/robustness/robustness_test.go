@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/etcd/tests/v3/robustness/client"
 	"go.etcd.io/etcd/tests/v3/robustness/failpoint"
 	"go.etcd.io/etcd/tests/v3/robustness/identity"
+	"go.etcd.io/etcd/tests/v3/robustness/model"
 	"go.etcd.io/etcd/tests/v3/robustness/report"
 	"go.etcd.io/etcd/tests/v3/robustness/scenarios"
 	"go.etcd.io/etcd/tests/v3/robustness/traffic"
@@ -98,13 +99,14 @@ func runScenario(t *testing.T, scenario scenarios.TestScenario) {
 		}()
 		require.NoError(t, failpoint.Validate(cluster, scenario.Failpoint, scenario.Profile))
 
+		copies := copySegments(t, cluster)
 		clients = record(t, logger, scenario, cluster)
 		assert.NoError(t, client.CheckEndOfTestHashKV(t.Context(), cluster))
 		for _, member := range cluster.Procs {
 			assert.True(t, member.IsRunning(), "%s has exited", member.Config().Name)
 		}
 		killAll(t, cluster)
-		checkHistory(t, logger, scenario, cluster, clients)
+		checkHistory(t, logger, scenario, persistedRequests(t, logger, cluster, copies), clients)
 	})
 }
 
@@ -154,8 +156,7 @@ func record(t *testing.T, logger *zap.Logger, scenario scenarios.TestScenario, c
 }
 
 // checkHistory runs the framework's validators. The framework counts a skipped validator as passed, so this function does not.
-func checkHistory(t *testing.T, logger *zap.Logger, scenario scenarios.TestScenario, cluster *e2e.EtcdProcessCluster, clients []report.ClientReport) {
-	persisted := persistedRequests(t, logger, cluster)
+func checkHistory(t *testing.T, logger *zap.Logger, scenario scenarios.TestScenario, persisted []model.EtcdRequest, clients []report.ClientReport) {
 	config := validate.Config{ExpectRevisionUnique: scenario.Traffic.ExpectUniqueRevision()}
 	result := validate.ValidateAndReturnVisualize(logger, config, withoutLostWrites(clients, persisted), persisted, linearizationTimeout)
 	require.NoError(t, result.Error())
