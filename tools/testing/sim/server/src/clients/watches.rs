@@ -182,7 +182,13 @@ pub(crate) async fn run(client: Client) {
             Ok(false) => {}
             Err(failure) => {
                 // A member ends a stream with this error even without faults, if permissions change while it creates a watcher.
-                let expected = ["has not applied the latest auth changes"];
+                let mut expected = vec!["has not applied the latest auth changes"];
+                // In the middle of a message that is sent in pieces, that error or a compaction resets the stream instead. etcd's
+                // client resumes the watch.
+                let world = &watching.client.world;
+                if world.needs_login.get() || world.history.borrow().compaction_requested > 0 {
+                    expected.push("RST_STREAM with code 2");
+                }
                 watching
                     .client
                     .check_expected_error("a watch", &failure, &expected);
