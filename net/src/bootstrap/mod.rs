@@ -2,10 +2,11 @@
 //!
 //! [`Bootstrap`] holds the member's identity and initial peers, and `record` stores it next to the WAL. Founders without a member
 //! list find each other through `discovery`, and a new member of an existing cluster queries its peers (`joining`). `rebuild`
-//! replaces a corrupt member, and `wiped` one whose data was deleted. Before serving, a member may check with its peers again
-//! (`initial_check`, `force_new_cluster`), and it then publishes its attributes (`publication`).
+//! replaces a corrupt member, and `wiped` one whose data was deleted. `copied` detects a copy of the data directory. Before serving,
+//! a member may check with its peers again (`initial_check`, `force_new_cluster`), and it then publishes its attributes (`publication`).
 
 mod command_format;
+mod copied;
 mod difference;
 mod discovery;
 pub(crate) mod force_new_cluster;
@@ -22,6 +23,7 @@ pub use rebuild::{ClientOptions, rebuild, rebuild_with};
 pub use record::RecordError;
 
 pub(crate) use command_format::command_format;
+pub(crate) use copied::is_first_start_here;
 pub(crate) use discovery::find_by_srv;
 pub(crate) use publication::{publish, request_promotion};
 pub(crate) use rebuild::{

@@ -4,6 +4,7 @@
 //! <data-dir>/member/          mode 0700, as in etcd
 //!     reeve.lock              held while a server runs, and until its last write has completed
 //!     reeve.entrance          the bootstrap record: how the member entered its cluster
+//!     reeve.origin            its own birth time, which reveals a copy of the directory
 //!     reeve.fenced            present if the member diverged from its peers and must not serve
 //!     reeve.duplicate         present if self-repair found another process serving as this member
 //!     snap/db                 the page file

@@ -2,7 +2,7 @@
 
 use super::warm_up::warm_up;
 use super::{Member, Shared, random};
-use crate::bootstrap::command_format;
+use crate::bootstrap::{command_format, is_first_start_here};
 use crate::log::DisplayValue;
 use crate::metrics::TimedDisk;
 use crate::sequencer::Pager;
@@ -56,16 +56,14 @@ impl Member {
             cluster_id: self.identity.cluster,
             member_id: self.identity.member,
         };
-        let cache_bytes = self.log_cache_bytes();
-        let storage = open_storage(
+        let mut storage = open_storage(
             &self.config,
             &self.pages,
             &self.write_ahead_log,
             &self.locks,
             identity,
-            cache_bytes,
-        );
-        let mut storage = storage?;
+            self.log_cache_bytes(),
+        )?;
         // From here on the member may vote and acknowledge entries, so its ID must never be reused without this WAL.
         match self.bootstrap.mark_wal_created(self.directory()) {
             Err(error) if storage.log.created => return Err(text(&error).into()),
@@ -81,8 +79,8 @@ impl Member {
         self.decide_force_new_cluster(&mut storage)?;
         let store = &storage.store.store;
         let stored = self.hash_stored(&storage.store)?;
-        let space = Arc::clone(store.space());
-        let pager = Pager::start(&space, PAGE_LOADER_THREADS).map_err(|error| text(&error))?;
+        let pager =
+            Pager::start(store.space(), PAGE_LOADER_THREADS).map_err(|error| text(&error))?;
         let reader = |_| Some((store.reader(), pager.clone()));
         let readers = self.to_reactors.iter().map(reader).collect();
         let options = NodeOptions {
@@ -106,6 +104,7 @@ impl Member {
             error => FatalError::of_node(&error, &self.pages),
         })?;
         self.allow_downgrade(&started)?;
+        self.detect_copy(&mut started.node);
         let journal = &self.published.journal;
         journal.open_file(self.layout.member(), &started.node);
         let response_limit = crate::budget::budget().write_response_limit();
@@ -122,16 +121,26 @@ impl Member {
         Ok((started, Shared { readers }))
     }
 
+    fn has_peers(&self, node: &Node<TimedDisk>) -> bool {
+        match node.member_records().members.len() {
+            // There has been no checkpoint yet.
+            0 => self.bootstrap.founders.len() != 1,
+            members => members > 1,
+        }
+    }
+
+    /// A copy of a single member is a whole cluster, whose backups must not pass for those of the original.
+    fn detect_copy(&self, node: &mut Node<TimedDisk>) {
+        if is_first_start_here(self.layout.member()) && !self.has_peers(node) {
+            node.renew_cluster_identity();
+        }
+    }
+
     fn allow_downgrade(&self, started: &Started<TimedDisk>) -> Result<(), FatalError> {
         let node = &started.node;
-        let began_alone = self.bootstrap.founders.len() == 1;
         let cluster = ClusterHistory {
-            has_peers: match node.member_records().members.len() {
-                // There has been no checkpoint yet.
-                0 => !began_alone,
-                members => members > 1,
-            },
-            began_alone,
+            has_peers: self.has_peers(node),
+            began_alone: self.bootstrap.founders.len() == 1,
             agreed_format: node.agreed_format(),
             later_commands: &started.commands_to_apply,
         };

@@ -23,10 +23,18 @@ fn archive_once(server: &Server, archive: &Archive) {
     archiver.stop();
 }
 
-fn copy_data_dir(server: &Server, copy: &Path) {
+pub fn copy_data_dir(server: &Server, copy: &Path) {
     let mut command = Command::new("cp");
     command.arg("-a").args([server.data_dir(), copy]);
     succeeds(command);
+}
+
+/// Copies the data directory as a block-level clone does, which preserves birth times.
+fn clone_disk(server: &Server, copy: &Path) {
+    copy_data_dir(server, copy);
+    let origin = "member/reeve.origin";
+    fs::remove_file(copy.join(origin)).unwrap();
+    fs::hard_link(server.data_dir().join(origin), copy.join(origin)).unwrap();
 }
 
 fn restore_in_place(server: &mut Server, archive: &Archive, flags: &[&str]) {
@@ -76,7 +84,36 @@ fn after_a_wipe_a_restore_asks_for_the_history() {
 }
 
 #[test]
-fn an_older_copy_of_the_data_directory_is_another_cluster() {
+fn a_copy_of_a_single_member_is_another_cluster_even_if_the_original_has_no_archiver() {
+    if !has_programs() {
+        return;
+    }
+    let (place, copies) = (directory(), directory());
+    let (archive, copy) = (Archive::at(place.path()), copies.path().join("data"));
+    let (mut server, store, archiver) = archived_server(&archive, &[]);
+    store.put("key", "original");
+    archiver.stop();
+    server.terminate();
+    copy_data_dir(&server, &copy);
+    let mut staging = launch().data_dir(&copy).start();
+    Store::new(&staging).put("key", "staging");
+    archive_once(&staging, &archive);
+    assert_contains(&archive.refusal(&[]), &["select one with --history"]);
+    let ids = history_ids(&archive);
+    let (restored, _) = archive.restore(&["--history", &ids[0]]);
+    assert_eq!(Store::new(&restored).contents(), ["key=original"]);
+
+    staging.terminate();
+    staging.restart();
+    server.restart();
+    for (server, id) in [(&server, &ids[0]), (&staging, &ids[1])] {
+        let archiver = Archiver::start([server], &archive, &[]);
+        archiver.wait_for_output(&format!("Continuing history {id}"));
+    }
+}
+
+#[test]
+fn an_older_clone_of_the_disk_is_another_cluster() {
     if !has_programs() {
         return;
     }
@@ -84,7 +121,7 @@ fn an_older_copy_of_the_data_directory_is_another_cluster() {
     let (archive, copy) = (Archive::at(place.path()), copies.path().join("data"));
     let (mut server, _, archiver) = archived_server(&archive, &[]);
     server.terminate();
-    copy_data_dir(&server, &copy);
+    clone_disk(&server, &copy);
     server.restart();
     Store::new(&server).put("key", "original");
     archiver.stop();
@@ -116,7 +153,7 @@ fn original_and_clone(archive: &Archive, copy: &Path) -> (Server, Archiver, Serv
     archive.wait_for(store.put("key", "shared"));
     server.terminate();
     archiver.signal(Signal::STOP);
-    copy_data_dir(&server, copy);
+    clone_disk(&server, copy);
     server.restart();
     (server, archiver, launch().data_dir(copy).start())
 }
@@ -130,7 +167,7 @@ fn a_clone_does_not_displace_the_idle_original() {
     let (archive, copy) = (Archive::at(place.path()), copies.path().join("data"));
     let (server, store, _archiver) = archived_server(&archive, &[]);
     archive.wait_for(store.put("key", "original"));
-    copy_data_dir(&server, &copy);
+    clone_disk(&server, &copy);
     let clone = launch().data_dir(&copy).start();
     Store::new(&clone).put("key", "clone");
     let _other = Archiver::start([&clone], &archive, &[]);

@@ -48,6 +48,11 @@ impl<D: Disk> Node<D> {
         self.pipeline.applier().identity()
     }
 
+    /// Gives the cluster a new identity once this member leads it, as `--force-new-cluster` does.
+    pub fn renew_cluster_identity(&mut self) {
+        self.version_proposals.has_left_cluster = true;
+    }
+
     /// Proposes the cluster version if the format can be raised, the cluster needs an identity, or the clock has stepped.
     pub(super) fn propose_version_if_due(&mut self) {
         if !self.raft.is_leader() {

@@ -2,9 +2,12 @@
 
 use super::site::Site;
 use crate::cluster::{Store, launch};
+use crate::identity::copy_data_dir;
+use crate::tools::directory;
 use age::secrecy::ExposeSecret as _;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request};
 use reeve_testing::process::signal;
+use reeve_testing::server::Server;
 use rustix::process::Signal;
 use std::fs;
 use std::thread::sleep;
@@ -36,6 +39,8 @@ pub enum Incident {
     Wipe,
     /// Another cluster with the same cluster ID archives to the same place for a moment.
     Drill,
+    /// The same with a copy of a single member's data directory, while the original has no archiver.
+    Copy,
     /// The cluster is replaced by a restore of an earlier point.
     Restore,
     DamagedFile,
@@ -48,7 +53,7 @@ const STEPS: [i64; 6] = [2, -2, 3600, -3600, 30 * 86_400, -86_400];
 const IDLE: Duration = Duration::from_secs(11);
 
 impl Incident {
-    pub const ALL: [Incident; 17] = [
+    pub const ALL: [Incident; 18] = [
         Incident::Idle,
         Incident::GracefulRestart,
         Incident::ArchiverRestart,
@@ -64,6 +69,7 @@ impl Incident {
         Incident::ClockStepWhileDown,
         Incident::Wipe,
         Incident::Drill,
+        Incident::Copy,
         Incident::Restore,
         Incident::DamagedFile,
     ];
@@ -108,7 +114,8 @@ impl Incident {
                 step_all(site, seconds);
             }
             Incident::Wipe => wipe(site),
-            Incident::Drill => drill(site),
+            Incident::Copy if site.members.len() == 1 => copy(site),
+            Incident::Drill | Incident::Copy => drill(site),
             Incident::Restore => restore(site),
             Incident::DamagedFile => damage(site),
         }
@@ -248,8 +255,24 @@ fn drill(site: &mut Site) {
     let mut membership = site.members[0].launch().cluster_config();
     membership.initial_cluster = format!("{}={}", membership.name, membership.peer_url);
     let server = site.on_host(0, launch().membership(membership)).start();
-    let archiver = site.archiver_of(std::slice::from_ref(&server));
-    let (store, drill) = (Store::new(&server), site.model.new_drill());
+    archive_other_cluster(site, &server);
+}
+
+fn copy(site: &mut Site) {
+    let folder = directory();
+    let copy = folder.path().join("data");
+    site.archiver.take().unwrap().stop();
+    site.members[0].terminate();
+    copy_data_dir(&site.members[0], &copy);
+    site.start_members();
+    let server = site.on_host(0, launch().data_dir(&copy)).start();
+    archive_other_cluster(site, &server);
+    site.start_archiver();
+}
+
+fn archive_other_cluster(site: &mut Site, server: &Server) {
+    let archiver = site.archiver_of(std::slice::from_ref(server));
+    let (store, drill) = (Store::new(server), site.model.new_drill());
     let writes = site.random.between(1, 40);
     let revision = (0..writes).map(|_| store.put("drill", "")).max().unwrap();
     site.await_archived(drill, revision);
