@@ -146,6 +146,21 @@ async fn overlapping_files_are_read_once_even_while_they_are_merged() {
 }
 
 #[tokio::test]
+async fn an_idle_period_that_was_overestimated_hides_no_change() {
+    let directory = tempfile::tempdir().unwrap();
+    let (writer, archive) = (writer(directory.path()).await, open(directory.path()).await);
+    let idle = Position {
+        time_ms: 60_000,
+        ..position(2)
+    };
+    store(&writer, position(1), idle, vec![change(2)]).await;
+    store(&writer, idle, position(5), (3..=5).map(change).collect()).await;
+    let catalog = archive.catalog().await.unwrap();
+    let reader = archive.changes_since(&catalog.histories[0], 0, Target::Time(4500));
+    assert_eq!(indexes(reader.unwrap()).await.unwrap(), [2, 3, 4]);
+}
+
+#[tokio::test]
 async fn a_change_that_differs_from_the_clusters_hash_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let (writer, archive) = (writer(directory.path()).await, open(directory.path()).await);

@@ -10,7 +10,6 @@ use super::snapshot::Snapshot;
 use super::storage::Storage;
 use crate::{Identities, print_stderr};
 use prost::Message as _;
-use reeve_api::clock::TOLERANCE_MS;
 use reeve_api::journalpb::entry::Effect;
 use std::fs::File;
 use std::path::PathBuf;
@@ -282,6 +281,12 @@ impl<'a> ChangeReader<'a> {
                 }
             }
         }
+        // Only a later change ends the reading, because the end of a block has the time that a follower estimated.
+        if let Target::Time(time_ms) = self.point.target
+            && !self.point.includes(&self.position)
+        {
+            (self.position.time_ms, self.is_done) = (time_ms, true);
+        }
         self.unknown_times.take().map_or(Ok(None), Err)
     }
 
@@ -367,17 +372,6 @@ impl<'a> ChangeReader<'a> {
             )));
         }
         self.position = end;
-        // Further changes of leases or users can have the target's revision, but none has its time. The end of a block can have the
-        // time of a follower's clock, so the next change decides unless the difference is clear.
-        if let Target::Time(time_ms) = self.point.target
-            && !self.point.period.includes(
-                time_ms.saturating_add(TOLERANCE_MS),
-                end.index,
-                end.time_ms,
-            )
-        {
-            (self.position.time_ms, self.is_done) = (time_ms, true);
-        }
         Ok(changes)
     }
 }
