@@ -294,14 +294,11 @@ impl Journal {
         let journal = self.lock();
         let mut response = RevisionAtResponse {
             oldest_time_ms: journal.timeline.oldest_time_ms(),
+            now_ms: journal.clock.now_ms(local_time()),
             ..RevisionAtResponse::default()
         };
         // A time that the cluster's clock has not reached must not select the latest revision.
-        let has_come = time_ms
-            <= journal
-                .clock
-                .now_ms(local_time())
-                .saturating_add(TOLERANCE_MS);
+        let has_come = time_ms <= response.now_ms.saturating_add(TOLERANCE_MS);
         let mut moments = journal.timeline.at(time_ms);
         moments.retain(|(_, next)| has_come || next.is_some());
         moments.dedup_by_key(|(sample, _)| sample.revision);

@@ -130,7 +130,10 @@ fn a_restart_with_the_clock_behind_keeps_earlier_times() {
     site.clock.set_offset(-86_400);
     site.server.restart();
     site.archive.wait_for(site.put("behind"));
-    site.assert_revision_at(&time, good);
+    let restored = succeeds(dry_run(&site.archive, &time));
+    assert_contains(&restored, &[&format!("would restore revision {good} ")]);
+    let choice = format!("Select --to-revision={good} by the cluster's clock");
+    assert_contains(&fails(undo(&site.server, &time, &[])), &[&choice]);
     assert_eq!(site.archive.histories().len(), 1);
 }
 
@@ -189,13 +192,13 @@ fn assert_undo_leaves_out_the_mistake(good: i64, switch: impl FnOnce() -> Server
     std::thread::sleep(std::time::Duration::from_secs(4));
     let time = now();
     let leader = switch();
-    let mistake = Store::new(&leader).put("key", "mistake");
+    Store::new(&leader).put("key", "mistake");
     wait_until("the time to repeat", || shifted(&now(), -3000) > time);
     let output = undo(&leader, &time, &[]).output().unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     // On a slow machine, the mistake is later than the time by both clocks.
     let answers = [
-        format!("--to-revision={good} or --to-revision={mistake}"),
+        format!("--to-revision={good}"),
         format!("Comparing revision {good} "),
     ];
     assert!(answers.iter().any(|answer| text.contains(answer)), "{text}");
@@ -209,6 +212,20 @@ fn undo_notices_a_restart_with_the_clock_behind_on_an_idle_cluster() {
     assert_undo_leaves_out_the_mistake(site.put("good"), || {
         std::thread::sleep(std::time::Duration::from_millis(300));
         site.server.terminate();
+        site.clock.set_offset(-3);
+        site.server.restart();
+        site.server
+    });
+}
+
+#[test]
+fn undo_notices_a_crash_with_the_clock_behind_on_an_idle_cluster() {
+    let Some(mut site) = Site::start() else {
+        return;
+    };
+    assert_undo_leaves_out_the_mistake(site.put("good"), || {
+        std::thread::sleep(std::time::Duration::from_millis(300));
+        site.server.kill();
         site.clock.set_offset(-3);
         site.server.restart();
         site.server

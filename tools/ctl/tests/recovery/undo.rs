@@ -239,24 +239,22 @@ fn audit_separates_the_changes_of_two_clusters() {
 }
 
 #[test]
-fn a_cluster_whose_clock_is_ahead_causes_a_warning() {
+fn a_time_is_refused_if_the_two_clocks_select_different_revisions() {
     if library().is_none() || !has_programs() {
         return;
     }
     let mut clock = Clock::new();
-    let variables = clock.environment().into_iter();
-    let server = variables
-        .fold(launch(), |launch, (name, value)| {
-            launch.environment(name, &value)
-        })
-        .start();
-    let store = Store::new(&server);
-    store.put("key", "old");
-    let time = now();
     clock.set_offset(3600);
+    let server = clock.attach(launch()).start();
+    let store = Store::new(&server);
+    let old = store.put("key", "old");
+    std::thread::sleep(std::time::Duration::from_millis(100));
+    let time = now();
+    std::thread::sleep(std::time::Duration::from_millis(100));
     store.put("key", "new");
     let undo = reevectl([&server], &["undo", "key", "--dry-run", "--to-time", &time]);
-    assert_contains(&succeeds(undo), &["ahead of this host's"]);
+    let choice = format!("Select --to-revision={old} by this host's clock");
+    assert_contains(&fails(undo), &["3600s ahead of this host's", &choice]);
 }
 
 #[test]

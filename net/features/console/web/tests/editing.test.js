@@ -257,4 +257,12 @@ test('undo reverts the change that the history shows, and explains what it canno
   await ui.page.route('**/revision-at', (route) => route.fulfill({ json: { revision: bad, may_be_stale: true } }));
   await ui.field('Go back to this time').fill('2001-01-01T00:00');
   await ui.sees('may have missed later writes', 'dialog');
+
+  const hourAhead = (route) => ({
+    revision: String(route.request().postDataJSON().time_ms),
+    now_ms: String(Date.now() + 3_600_000),
+  });
+  await ui.page.route('**/revision-at', (route) => route.fulfill({ json: hourAhead(route) }));
+  await ui.field('Go back to this time').fill('2001-01-01T00:01');
+  await ui.sees('differs from yours by 3600 s', 'dialog');
 });

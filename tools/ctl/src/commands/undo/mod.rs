@@ -11,6 +11,7 @@ mod preview;
 mod replay;
 mod scope;
 mod step;
+mod time;
 mod verify;
 
 use super::Context;

@@ -2,29 +2,20 @@
 
 use super::kubernetes::{Deletion, Namespace, is_terminating};
 use super::scope::Scope;
+use super::time::{USE_ARCHIVE, revision_at, warn_if_clock_is_ahead};
 use super::{current_header, current_revision};
 use crate::client::Client;
 use crate::commands::continuous::cluster_identity;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::options::{Time, Undo};
-use crate::output::print_stderr;
 use bytes::Bytes;
-use reeve_api::clock::TOLERANCE_MS;
-use reeve_api::journalpb::{
-    RevisionAtRequest, RevisionAtResponse, RevisionTimesRequest, RevisionTimesResponse,
-    journal_methods,
-};
 use reeve_api::mvccpb::KeyValue;
-use reeve_backup::archive::{Archive, ArchiveError, HistoryId, Target, format_time};
-use reeve_cli::join_all;
+use reeve_backup::archive::{Archive, ArchiveError, HistoryId, Target};
 use std::collections::BTreeMap;
-use tonic::{Code, Status};
 
 /// The selected keys and values are held in memory, up to this size.
 const MAX_BYTES: usize = 2 << 30;
-
-const USE_ARCHIVE: &str = "use --from with a continuous backup";
 
 /// The selected keys at an earlier revision.
 #[derive(Default)]
@@ -52,7 +43,7 @@ impl Past {
             Scope::Namespace(namespace) if options.to_revision.is_none() => Some(namespace),
             _ => None,
         };
-        if options.to_time.is_some() {
+        if options.to_time.is_some() && options.from.is_some() {
             warn_if_clock_is_ahead(client, current_revision(client, scope).await?).await;
         }
         let past = match &options.from {
@@ -239,90 +230,5 @@ fn no_intact_version(namespace: &Namespace, options: &Undo) -> Failure {
         None => {
             format!("found {what} in the uncompacted history: if it was compacted, {USE_ARCHIVE}")
         }
-    })
-}
-
-/// A time such as `10m` is read from this host's clock, and looked up by the cluster's. A server that records no times is not checked.
-async fn warn_if_clock_is_ahead(client: &Client, revision: i64) {
-    let request = RevisionTimesRequest {
-        revisions: vec![revision],
-    };
-    let call = client
-        .inner()
-        .call_decoded(journal_methods::REVISION_TIMES, &request);
-    let response: RevisionTimesResponse = call.await.unwrap_or_default();
-    let written_ms = response.times_ms.first().copied().unwrap_or(0);
-    let ahead_ms = written_ms.saturating_sub(now_ms());
-    if ahead_ms > TOLERANCE_MS {
-        print_stderr(&format!(
-            "Warning: the cluster's clock was at least {}s ahead of this host's at the last write. --to-time refers to the cluster's clock, so it may select too early a revision",
-            ahead_ms / 1000
-        ));
-    }
-}
-
-fn now_ms() -> i64 {
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    i64::try_from(now.as_millis()).unwrap_or(i64::MAX)
-}
-
-/// Asks every endpoint. Members agree on times, but one that has installed a snapshot knows fewer. Under a leader of release 0.2.0, a
-/// member that was lagging reports too low a revision, so the highest one is right.
-async fn revision_at(context: &Context, time_ms: i64) -> Result<i64, Failure> {
-    if time_ms > now_ms() {
-        return Err(Failure::arguments("--to-time is in the future"));
-    }
-    let mut clients = Vec::new();
-    for endpoint in &context.globals.endpoints {
-        clients.push(Client::unconnected(
-            &context.globals,
-            std::slice::from_ref(endpoint),
-            None,
-        )?);
-    }
-    let request = RevisionAtRequest { time_ms };
-    let calls = clients
-        .iter()
-        .map(|client| client.call_decoded(journal_methods::REVISION_AT, &request));
-    let results: Vec<Result<RevisionAtResponse, Status>> = join_all(calls).await;
-    let responses = || results.iter().flatten();
-    if let Some(response) = responses().find(|response| !response.candidates.is_empty()) {
-        let flags = response
-            .candidates
-            .iter()
-            .map(|revision| format!("--to-revision={revision}"));
-        return Err(Failure::error(format!(
-            "{} is ambiguous: the cluster's clock was set back, and showed this time more than once. Select {}",
-            format_time(time_ms),
-            flags.collect::<Vec<_>>().join(" or ")
-        )));
-    }
-    let known = responses().filter(|response| response.revision > 0);
-    if let Some(best) = known.max_by_key(|response| (response.revision, !response.may_be_stale)) {
-        if best.may_be_stale {
-            print_stderr(
-                "Warning: the leader was of an earlier release at that time, so a lagging member may report too low a revision. Check the preview, or list all members in --endpoints",
-            );
-        }
-        return Ok(best.revision);
-    }
-    if let Some(oldest_ms) = responses().map(|response| response.oldest_time_ms).min() {
-        let (time, oldest) = (format_time(time_ms), format_time(oldest_ms));
-        let reason = if time_ms < oldest_ms {
-            format!("the members know the revisions only since {oldest}")
-        } else {
-            format!(
-                "the cluster's clock skipped {time} or has not reached it, or the members were down or lagging then"
-            )
-        };
-        return Err(Failure::error(format!(
-            "{reason}: use --to-revision, or {USE_ARCHIVE}"
-        )));
-    }
-    Err(match results.into_iter().find_map(Result::err) {
-        Some(status) if status.code() != Code::Unimplemented => status.into(),
-        _ => Failure::error(
-            "the server does not record times: it is etcd, a proxy or an earlier release of Reeve. Use --to-revision",
-        ),
     })
 }

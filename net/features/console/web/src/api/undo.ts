@@ -36,14 +36,31 @@ export interface Plan {
 /** An expected reason why there is no plan. Its message is for the user. */
 export class UndoError extends Error {}
 
+/** Clocks that differ by at most this much count as equal. */
+const CLOCK_TOLERANCE_MS = 1000;
+
 export async function revisionAt(time: number): Promise<number> {
-  type Response = { revision?: string; may_be_stale?: boolean; candidates?: string[] };
-  const { revision, may_be_stale, candidates } = await call<Response>('v3/journal/revision-at', { time_ms: time });
+  type Response = { revision?: string; may_be_stale?: boolean; candidates?: string[]; now_ms?: string };
+  const lookUp = (time_ms: number) => call<Response>('v3/journal/revision-at', { time_ms });
+  const sent = Date.now();
+  const { revision, may_be_stale, candidates, now_ms } = await lookUp(time);
+  // The member read its clock at some moment during the request.
+  const clusterNow = Number(now_ms ?? sent);
+  const offset = clusterNow - Math.max(sent, Math.min(clusterNow, Date.now()));
   if (candidates?.length) {
     const revisions = candidates.join(', ');
     throw new UndoError(t('The clock showed this time more than once. Enter one of these revisions: {revisions}', { revisions }));
   }
   if (!revision) throw new UndoError(t('This member does not know the revision at that time.'));
+  if (Math.abs(offset) > CLOCK_TOLERANCE_MS && (await lookUp(time + offset)).revision !== revision) {
+    const values = { revision, seconds: Math.round(Math.abs(offset) / 1000) };
+    throw new UndoError(
+      t(
+        "The cluster's clock differs from yours by {seconds} s, and showed this time at revision {revision}. Enter a revision.",
+        values,
+      ),
+    );
+  }
   if (may_be_stale) {
     throw new UndoError(
       t('This member was at revision {revision} at that time, but may have missed later writes. Enter a revision.', { revision }),

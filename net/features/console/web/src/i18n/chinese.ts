@@ -222,6 +222,8 @@ export const chinese = {
   Text: '文本',
   'The clock showed this time more than once. Enter one of these revisions: {revisions}':
     '时钟曾多次显示该时间。请输入以下修订版本之一：{revisions}',
+  "The cluster's clock differs from yours by {seconds} s, and showed this time at revision {revision}. Enter a revision.":
+    '集群的时钟与您的时钟相差 {seconds} 秒，它在修订版本 {revision} 时显示该时间。请输入修订版本。',
   'The current revision is {revision}.': '当前修订版本为 {revision}。',
   'The data of this Secret is masked.': '此 Secret 的数据已隐藏。',
   'The data of this Secret is visible.': '此 Secret 的数据当前可见。',
