@@ -10,7 +10,7 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{Reader, Store, StoreOptions};
 use reeve_engine::command::{Body, Command, Encoder, Header, Put, RangeRequest};
-use reeve_engine::mvcc::{Budget, Events, RangeSummary, RangeTask, ResponseMode, Step};
+use reeve_engine::mvcc::{Budget, Events, RangeSummary, RangeTask, ResponseMode, Step, warm_cache};
 use std::hint::black_box;
 
 const VALUE: [u8; 256] = [b'v'; 256];
@@ -139,7 +139,14 @@ fn puts(criterion: &mut Criterion, loaded: &mut LoadedStore) {
             || commands(&mut loaded.borrow_mut()),
             |commands| {
                 let mut loaded = loaded.borrow_mut();
-                commands.iter().for_each(|command| loaded.apply(command));
+                let mut rest = &commands[..];
+                while !rest.is_empty() {
+                    let count = warm_cache(&loaded.store, rest.iter().map(|command| &command[..]));
+                    rest[..count]
+                        .iter()
+                        .for_each(|command| loaded.apply(command));
+                    rest = &rest[count..];
+                }
                 loaded.publish();
             },
             BatchSize::PerIteration,

@@ -19,7 +19,9 @@ pub(crate) fn open<'a>(
     tree: u8,
     level: u8,
 ) -> Outcome<Node<'a>> {
-    checked_node(pages.page(reference)?, reference, tree, level)
+    let page = pages.page(reference)?;
+    prefetch_slots(page);
+    checked_node(page, reference, tree, level)
 }
 
 #[inline]
@@ -29,17 +31,23 @@ fn checked_node<'a>(
     tree: u8,
     level: u8,
 ) -> Outcome<Node<'a>> {
-    prefetch_slots(page);
+    matching_node(page, reference, tree, level).ok_or_else(|| {
+        Corruption::malformed(reference.page, "the page does not match its reference").into()
+    })
+}
+
+/// Returns `None` unless `page` is the one that `reference` points to, belongs to this tree and level, and has cells.
+#[inline]
+pub(crate) fn matching_node<'a>(
+    page: &'a PageBytes,
+    reference: &Reference,
+    tree: u8,
+    level: u8,
+) -> Option<Node<'a>> {
     let fits = header::number(page) == reference.page
         && header::kind(page) == level
         && header::tree(page) == tree;
-    let node = if fits { Node::new(page) } else { None };
-    match node {
-        Some(node) if node.count() > 0 => Ok(node),
-        _ => Err(
-            Corruption::malformed(reference.page, "the page does not match its reference").into(),
-        ),
-    }
+    Node::new(page).filter(|node| fits && node.count() > 0)
 }
 
 /// The reference in cell `index` of an inner page.
@@ -59,17 +67,31 @@ pub(crate) fn leaf<'a>(
     tree: u8,
     key: &[u8],
 ) -> Outcome<Option<Node<'a>>> {
+    leaf_with(pages, root, tree, key, |_, _| {})
+}
+
+/// Like [`leaf`], and passes the level of each inner page and the index of the chosen cell to `visit`.
+#[inline]
+pub(crate) fn leaf_with<'a>(
+    pages: &Pages<'a>,
+    root: &TreeRoot,
+    tree: u8,
+    key: &[u8],
+    mut visit: impl FnMut(u8, usize),
+) -> Outcome<Option<Node<'a>>> {
     if root.is_empty() {
         return Ok(None);
     }
     let mut node = open(pages, &root.reference, tree, root.level)?;
     for level in (0..root.level).rev() {
         let index = child_index(&node, key, pages)?;
+        visit(level + 1, index);
         let reference = child(&node, index)?;
         let page = pages.page(&reference)?;
         if level == 0 && tree == TreeId::Revisions as u8 {
             prefetch_lines(expected_cell(&node, index, key, page).unwrap_or_default());
         }
+        prefetch_slots(page);
         node = checked_node(page, &reference, tree, level)?;
     }
     Ok(Some(node))
@@ -145,30 +167,19 @@ pub(crate) fn find_path(
         ..TreePath::default()
     };
     let mut reference = root.reference;
-    let appends = TreeId::is_append_only(tree);
     for level in (0..=root.level).rev() {
         workspace.stage(&reference)?;
         let node = open_staged(workspace, &reference, tree, level)?;
+        prefetch_slots(node.page());
         let step = &mut path.steps[usize::from(level)];
         step.page = reference.page;
         if level > 0 {
-            step.index = if appends && is_in_last_child(&node, key) {
-                node.count() - 1
-            } else {
-                child_index(&node, key, &workspace.pages())?
-            };
+            step.index = child_index(&node, key, &workspace.pages())?;
             path.is_rightmost &= step.index + 1 == node.count();
             reference = child(&node, step.index)?;
         }
     }
     Ok(path)
-}
-
-/// A quick check of whether `key` belongs to the last child of an inner page. It may return false negatives.
-#[inline]
-fn is_in_last_child(node: &Node<'_>, key: &[u8]) -> bool {
-    let last = node.short_key(node.count() - 1);
-    last.is_some_and(|last| key >= last)
 }
 
 /// Like [`open`], for a page that is staged or is already held in a writer's buffer.

@@ -3,6 +3,7 @@
 //! A *run* is a sequence of contiguous overflow pages that holds one long key or large blob. A *cell* is one entry of a page.
 
 use super::descent::TreePath;
+use super::hints::Hints;
 use super::root::TreeRoot;
 use super::run::{self, RunOwner};
 use crate::pages::cell::{CellKey, LONG_KEY_STORED_BYTES, PREFIX_LIMIT, RunShape};
@@ -41,6 +42,7 @@ pub(crate) struct Editor<'a> {
     pub(crate) is_dense: bool,
     pub(crate) scratch: &'a mut Scratch,
     pub(crate) last_insert: &'a mut LastInsert,
+    pub(crate) hints: &'a Hints,
     /// Whether an operation that grows the tree may use the reserve of free pages that is kept for deletes and compaction.
     pub(crate) from_reserve: bool,
 }
@@ -48,17 +50,17 @@ pub(crate) struct Editor<'a> {
 impl Editor<'_> {
     /// Copies each page on `path` that readers can see. Afterwards all its pages can be modified in place.
     pub(crate) fn make_writable(&mut self, path: &mut TreePath) {
-        for level in (0..=path.top).rev() {
-            let old = path.steps[level].page;
-            let page = self.workspace.writable(old);
-            if page != old {
-                path.steps[level].page = page;
-                self.change_reference(path, level, |reference| {
-                    reference.page = page;
-                    reference.generation = Generation::NONE;
-                    reference.checksum = 0;
-                });
-            }
+        // The ancestors of a writable page are writable, because they were changed to refer to it.
+        let steps = path.steps[..=path.top].iter();
+        let shared = steps.take_while(|step| !self.workspace.is_writable(step.page));
+        for level in (0..shared.count()).rev() {
+            let page = self.workspace.writable(path.steps[level].page);
+            path.steps[level].page = page;
+            self.change_reference(path, level, |reference| {
+                reference.page = page;
+                reference.generation = Generation::NONE;
+                reference.checksum = 0;
+            });
         }
     }
 

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use super::{Reader, Store, StoreOptions, TreeId};
 use crate::disk::{SimulatedDevice, SimulatedDisk};
-use crate::pages::{PageAccessError, SimulatedSource, WritePlan, blocking, create_page_file};
+use crate::pages::{
+    PAGE_BYTES, PageAccessError, SimulatedSource, WritePlan, blocking, create_page_file,
+};
 
 /// Whether memory that is retired now would be reclaimed, which requires that no thread stays in the current epoch.
 fn is_reclaimed(store: &Store) -> bool {
@@ -65,4 +67,20 @@ fn an_idle_writer_does_not_block_reclamation() {
         drop(view);
         assert!(is_reclaimed(&store), "blocked after a write-out");
     }
+}
+
+#[test]
+fn replaced_pages_are_reclaimed_at_once_unless_a_reader_is_active() {
+    let mut store = Store::in_memory(StoreOptions::default());
+    let reader = store.reader();
+    let mut kept_after_write = || {
+        store.insert(TreeId::Keys, b"key", &[], None, true).unwrap();
+        store.publish();
+        store.kept_bytes() / PAGE_BYTES as u64
+    };
+    assert_eq!([(); 3].map(|()| kept_after_write()), [0; 3]);
+    let view = reader.view();
+    assert_eq!([(); 3].map(|()| kept_after_write()), [1, 2, 3]);
+    drop(view);
+    assert_eq!(kept_after_write(), 0);
 }

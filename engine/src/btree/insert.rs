@@ -4,6 +4,7 @@
 
 use super::descent::{Step, TreePath, find_path, staged_leaf};
 use super::editor::{Editor, LastInsert};
+use super::hints::Hint;
 use super::search::{find, malformed};
 use super::split::{VirtualLeaf, plan_split};
 use super::{DENSE_KEY_INLINE_LIMIT, KEY_INLINE_LIMIT, RECORD_INLINE_LIMIT};
@@ -13,7 +14,7 @@ use crate::pages::cell::{
 };
 use crate::pages::key_prefix::MovedCell;
 use crate::pages::node::Node;
-use crate::pages::{Outcome, Reference};
+use crate::pages::{Outcome, Reference, TreeId};
 
 /// A record to be inserted.
 #[derive(Clone, Copy, Debug)]
@@ -118,17 +119,11 @@ enum Planned {
     SplitFirst(usize),
 }
 
-/// A quick check of whether `key` sorts after all keys of a leaf. It may return false negatives.
-fn is_after_last_key(leaf: &Node<'_>, key: &[u8]) -> bool {
-    let last = leaf.short_key(leaf.count() - 1);
-    leaf.key_prefix().is_empty() && last.is_some_and(|last| key > last)
-}
-
 impl Editor<'_> {
-    /// Inserts `record`, or replaces the one with its key. Returns the writable path to its leaf, unless a leaf was created or
-    /// rebuilt.
+    /// Inserts `record`, or replaces the one with its key. Returns true, with the writable path to its leaf in `path`, unless a
+    /// leaf was created or rebuilt.
     #[inline]
-    pub(crate) fn insert(&mut self, record: &NewRecord<'_>) -> Outcome<Option<TreePath>> {
+    pub(crate) fn insert(&mut self, record: &NewRecord<'_>, path: &mut TreePath) -> Outcome<bool> {
         assert!(
             record.inline.len() <= RECORD_INLINE_LIMIT,
             "the inline part exceeds RECORD_INLINE_LIMIT"
@@ -144,22 +139,45 @@ impl Editor<'_> {
             let runs = self.runs(record, None, 0);
             self.workspace
                 .check_space_with_runs(1, runs, self.from_reserve)?;
-            return self.insert_first(record).map(|()| None);
+            return self.insert_first(record).map(|()| false);
         }
         // Making space changes no record, so a later failure still leaves the contents unchanged.
         let mut may_balance = self.is_dense;
-        let (mut path, plan) = loop {
-            let mut path = find_path(self.workspace, self.root, self.tree, record.key)?;
-            match self.plan(&path, record, may_balance)? {
-                Planned::Insertion(plan) => break (path, plan),
-                Planned::Full(bytes) => self.balance(&mut path, bytes),
-                Planned::SplitFirst(index) => self.split_at(&mut path, index)?,
+        let plan = loop {
+            let found = self.locate(record.key, path)?;
+            match self.plan(path, found, record, may_balance)? {
+                Planned::Insertion(plan) => break plan,
+                Planned::Full(bytes) => self.balance(path, bytes),
+                Planned::SplitFirst(index) => self.split_at(path, index)?,
             }
             may_balance = false;
         };
         let keeps_leaf = plan.left_count.is_none();
-        self.apply(&mut path, record, plan);
-        Ok(keeps_leaf.then_some(path))
+        self.apply(path, record, plan);
+        Ok(keeps_leaf)
+    }
+
+    /// Sets `path` to the staged path to `key`, and returns the key's position in the leaf, as [`find`] does.
+    #[inline]
+    fn locate(&mut self, key: &[u8], path: &mut TreePath) -> Outcome<Result<usize, usize>> {
+        let hint = if TreeId::is_append_only(self.tree) {
+            Some(Hint::END)
+        } else {
+            self.hints.get(self.tree, key)
+        };
+        // A hint is followed only through dirty pages, which need no staging.
+        let tree = (&self.workspace.pages(), &*self.root, self.tree);
+        let page_of = |reference: &Reference| tree.0.image(reference.page);
+        let visit = |level, step| path.steps[usize::from(level)] = step;
+        if let Some((position, is_rightmost)) =
+            hint.and_then(|hint| hint.follow(tree, key, page_of, visit))
+        {
+            (path.top, path.is_rightmost) = (self.root.level.into(), is_rightmost);
+            return Ok(position.found);
+        }
+        *path = find_path(self.workspace, self.root, self.tree, key)?;
+        let leaf = staged_leaf(self.workspace, path, self.tree)?;
+        find(&leaf, key, &self.workspace.pages())
     }
 
     /// The lengths of the runs needed for the key, the blob and the separator of a split. `key_run` is that of the replaced record.
@@ -200,16 +218,12 @@ impl Editor<'_> {
     fn plan(
         &mut self,
         path: &TreePath,
+        found: Result<usize, usize>,
         record: &NewCell<'_>,
         may_balance: bool,
     ) -> Outcome<Planned> {
         let pages = self.workspace.pages();
         let leaf = staged_leaf(self.workspace, path, self.tree)?;
-        let found = if path.is_rightmost && is_after_last_key(&leaf, record.key) {
-            Err(leaf.count())
-        } else {
-            find(&leaf, record.key, &pages)?
-        };
         let index = found.unwrap_or_else(|index| index);
         let replaced = if found.is_ok() {
             Some(ReplacedRecord::of(&leaf, index)?)

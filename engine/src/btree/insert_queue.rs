@@ -8,7 +8,7 @@ use super::editor::Editor;
 use super::insert::NewRecord;
 use super::{KEY_INLINE_LIMIT, RECORD_INLINE_LIMIT};
 use crate::pages::Outcome;
-use crate::pages::cell::{CellBlob, CellKey, LeafCell, SLOT_BYTES};
+use crate::pages::cell::{CELL_LIMIT, CellBlob, CellKey, LEAF_KEY, LeafCell, SLOT_BYTES};
 use crate::pages::node::Node;
 use crate::pages::node_edit::NodeEdit;
 use std::collections::VecDeque;
@@ -82,9 +82,10 @@ impl Editor<'_> {
         let Some(first) = queue.front() else {
             return Ok(());
         };
-        let path = self.insert(&first)?;
+        let mut path = TreePath::default();
+        let keeps_leaf = self.insert(&first, &mut path)?;
         queue.records.pop_front();
-        if let Some(path) = path {
+        if keeps_leaf {
             self.fill_leaf(&path, queue);
         }
         Ok(())
@@ -119,19 +120,22 @@ impl Editor<'_> {
 
 /// Encodes a record into `cell`, and returns its key without the leaf's key prefix. Returns `None` if the key lacks that prefix, or
 /// if the record may need overflow pages.
-fn encode_short<'r>(
+#[inline]
+pub(super) fn encode_short<'r>(
     leaf: &Node<'_>,
     record: &NewRecord<'r>,
     cell: &mut Vec<u8>,
 ) -> Option<&'r [u8]> {
-    if record.blob.is_some() || record.key.len() > KEY_INLINE_LIMIT {
+    let (key, inline) = (record.key.len(), record.inline.len());
+    let bytes = LEAF_KEY + key + inline + record.blob.map_or(0, <[u8]>::len);
+    if key > KEY_INLINE_LIMIT || inline > RECORD_INLINE_LIMIT || bytes > CELL_LIMIT {
         return None;
     }
     let stored = record.key.strip_prefix(leaf.key_prefix())?;
     let new = LeafCell {
         key: CellKey { stored, run: None },
         inline: record.inline,
-        blob: CellBlob::None,
+        blob: record.blob.map_or(CellBlob::None, CellBlob::InCell),
     };
     cell.clear();
     new.encode(cell);
@@ -153,7 +157,8 @@ fn replaceable_after(
 }
 
 /// Whether `key` sorts after all keys of the leaf, and a cell of `length` bytes fits.
-fn can_append(leaf: &Node<'_>, key: &[u8], length: usize) -> bool {
+#[inline]
+pub(super) fn can_append(leaf: &Node<'_>, key: &[u8], length: usize) -> bool {
     let last = leaf.short_key(leaf.count() - 1);
     last.is_some_and(|last| key > last) && SLOT_BYTES + length <= leaf.free_bytes()
 }

@@ -7,6 +7,7 @@
 //! [`Reader`]s on any thread see the last published root, or pin a root to keep reading it. Every operation either completes, or
 //! fails with [`PageAccessError`](crate::pages::PageAccessError) and changes nothing.
 
+mod append;
 mod balance;
 mod count;
 mod cursor;
@@ -19,11 +20,15 @@ mod editor;
 mod epoch_test;
 #[cfg(test)]
 mod fill_up_test;
+mod hints;
+#[cfg(test)]
+mod hints_test;
 mod insert;
 mod insert_queue;
 #[cfg(test)]
 mod insert_queue_test;
 mod inspect;
+mod interleaved;
 #[cfg(test)]
 mod key_prefix_test;
 mod omitted_keys;
@@ -67,6 +72,7 @@ pub use crate::deprecated::btree::{Census, patiently};
 pub use range_tombstone::RangeTombstone;
 
 pub(crate) use crate::pages::key_prefix::KEY_PREFIX_LIMIT;
+pub(crate) use interleaved::INTERLEAVED_KEYS;
 pub(crate) use omitted_keys::omitted_key_bytes;
 pub(crate) use run::{RUN_LIMIT, blob_pages};
 pub(crate) use tree_end::TreeEnd;

@@ -104,12 +104,13 @@ impl Editor<'_> {
         let (key, record) = (entry.key()?.into_owned(), entry.record());
         let (inline, live) = (record.inline().to_vec(), record.live());
         let blob = record.blob()?.map(<[u8]>::to_vec);
-        self.insert(&NewRecord {
+        let record = NewRecord {
             key: &key,
             inline: &inline,
             blob: blob.as_deref(),
             live,
-        })?;
+        };
+        self.insert(&record, &mut TreePath::default())?;
         Ok(true)
     }
 

@@ -3,14 +3,19 @@
 //! The store modifies its *working root*, which is a private state of all trees. [`Store::publish`] makes that state visible to
 //! readers.
 
+use super::append::EndPath;
+use super::descent::TreePath;
 use super::editor::{Editor, LastInsert, Scratch};
+use super::hints::Hints;
 use super::insert::NewRecord;
 use super::insert_queue::InsertQueue;
+use super::interleaved::prepare_writes;
 use super::reader::{Reader, Shared};
+use super::record::Record;
 use super::root::{Root, TreeRoot};
 use super::value_arena::ValueArena;
-use super::view::View;
 use super::view::sealed::Rooted;
+use super::view::{View, found_record};
 use crate::disk::{Disk, FileHandle};
 use crate::pages::{
     Allocator, CheckpointSummary, EmptyFile, EpochCell, MetaError, OpenError, Outcome, PAGE_BYTES,
@@ -66,6 +71,9 @@ pub struct Store {
     pub(super) root: Root,
     scratch: Scratch,
     last_inserts: [LastInsert; TreeId::COUNT],
+    pub(super) hints: Hints,
+    /// The path to the last leaf of `revisions`, while it is known.
+    revisions_end: Option<EndPath>,
     use_reserve: bool,
     shared: Arc<Shared>,
     lent: ValueArena,
@@ -142,6 +150,8 @@ impl Store {
             root,
             scratch: Scratch::default(),
             last_inserts: [LastInsert::default(); TreeId::COUNT],
+            hints: Hints::default(),
+            revisions_end: None,
             use_reserve: false,
             lent: ValueArena::default(),
         }
@@ -196,6 +206,9 @@ impl Store {
 
     pub(super) fn editor(&mut self, tree: TreeId) -> Editor<'_> {
         self.workspace.begin_operation();
+        if tree == TreeId::Revisions {
+            self.revisions_end = None;
+        }
         self.root.has_key_prefixes |=
             self.root.has_packed_values || !self.root.tree(TreeId::Facts).is_empty();
         Editor {
@@ -206,6 +219,7 @@ impl Store {
             tree: tree as u8,
             scratch: &mut self.scratch,
             last_insert: &mut self.last_inserts[tree as usize],
+            hints: &self.hints,
             from_reserve: self.use_reserve,
         }
     }
@@ -227,13 +241,26 @@ impl Store {
         blob: Option<&[u8]>,
         live: bool,
     ) -> Outcome<()> {
-        self.editor(tree).insert(&NewRecord {
+        let record = NewRecord {
             key,
             inline,
             blob,
             live,
-        })?;
+        };
+        if tree == TreeId::Revisions {
+            let end = self.revisions_end.take();
+            self.revisions_end = self.editor(tree).append(&record, end)?;
+        } else {
+            self.editor(tree)
+                .insert(&record, &mut TreePath::default())?;
+        }
         Ok(())
+    }
+
+    /// Makes the next reads and writes of these keys faster, and has no other effect. See [`prepare_writes`].
+    pub(crate) fn prepare_keys(&self, tree: TreeId, keys: &[&[u8]]) {
+        let root = self.root.tree(tree);
+        prepare_writes((&self.workspace, root, tree as u8), keys, &self.hints);
     }
 
     /// See [`Writer::insert_queued`](crate::rows::Writer::insert_queued).
@@ -321,4 +348,15 @@ impl Rooted for Store {
     }
 }
 
-impl View for Store {}
+impl View for Store {
+    fn get(&self, tree: TreeId, key: &[u8]) -> Outcome<Option<Record<'_>>> {
+        let pages = self.pages();
+        match self
+            .hints
+            .find((&pages, self.root.tree(tree), tree as u8), key)?
+        {
+            Some(position) => found_record(&pages, &position.leaf, position.found),
+            None => Ok(None),
+        }
+    }
+}

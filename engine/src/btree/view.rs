@@ -6,6 +6,7 @@ use super::descent::leaf;
 use super::record::Record;
 use super::root::TreeRoot;
 use super::search::{find, malformed};
+use crate::pages::node::Node;
 use crate::pages::{Outcome, Pages, TreeId};
 
 /// The internals of a view. The module is private, so that only this crate can implement [`View`].
@@ -51,13 +52,7 @@ pub trait View: sealed::Rooted {
         let Some(leaf) = leaf(&pages, &self.tree_root(tree), tree as u8, key)? else {
             return Ok(None);
         };
-        let Ok(index) = find(&leaf, key, &pages)? else {
-            return Ok(None);
-        };
-        let record = Record::of(&pages, &leaf, index);
-        Ok(Some(
-            record.ok_or_else(|| malformed(&leaf, "a cell is malformed"))?,
-        ))
+        found_record(&pages, &leaf, find(&leaf, key, &pages)?)
     }
 
     /// Creates a cursor that is not positioned yet.
@@ -89,4 +84,20 @@ pub trait View: sealed::Rooted {
         let (pages, root) = (self.pages(), self.tree_root(tree));
         count::count_leaves(&pages, &root, tree as u8, from, to, limit)
     }
+}
+
+/// The record that a search of `leaf` has found, if any.
+#[inline]
+pub(super) fn found_record<'a>(
+    pages: &Pages<'a>,
+    leaf: &Node<'a>,
+    found: Result<usize, usize>,
+) -> Outcome<Option<Record<'a>>> {
+    let Ok(index) = found else {
+        return Ok(None);
+    };
+    let record = Record::of(pages, leaf, index);
+    Ok(Some(
+        record.ok_or_else(|| malformed(leaf, "a cell is malformed"))?,
+    ))
 }

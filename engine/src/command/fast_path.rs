@@ -5,7 +5,9 @@
 //! tables. Anything irregular falls back to the verifier, which reports the error if there is one.
 
 use super::parse::{read_put, read_txn};
-use super::schema::{Fields, IDENTIFIER, MIN_BYTES, MIN_BYTES_PER_TABLE, command};
+use super::schema::{
+    Fields, IDENTIFIER, MIN_BYTES, MIN_BYTES_PER_TABLE, command, compare, put, txn,
+};
 use super::{Body, Command};
 use std::cell::Cell;
 
@@ -184,6 +186,18 @@ pub(super) fn must_understand(buffer: &[u8]) -> Option<u64> {
     (!input.has_failed.get()).then_some(bits)
 }
 
+/// The key of a put, or of a transaction's first compare. The rest of the command is not checked.
+pub(crate) fn first_key(buffer: &[u8]) -> Option<&[u8]> {
+    let input = Input::new(buffer);
+    let root = input.root();
+    let body = root.node(command::BODY)?;
+    match root.byte(command::BODY_TYPE) {
+        command::PUT => Some(body.bytes(put::KEY)),
+        command::TXN => Some(body.nodes(txn::COMPARES).next()?.bytes(compare::KEY)),
+        _ => None,
+    }
+}
+
 /// Parses the command if it is a valid put or transaction, as the encoder writes them.
 #[inline]
 pub(super) fn read(buffer: &[u8]) -> Option<Command<'_>> {
@@ -291,7 +305,14 @@ mod tests {
 
     /// The fast path may leave a command to the verifier, but must never accept one that the verifier rejects or reads differently.
     fn compare(buffer: &[u8]) {
+        let key = first_key(buffer);
         if let Some(command) = read(buffer) {
+            let expected = match &command.body {
+                Body::Put(put) => Some(put.key),
+                Body::Txn(txn) => txn.compares.first().map(|compare| compare.key),
+                _ => None,
+            };
+            assert_eq!(key, expected, "{buffer:?}");
             assert_eq!(Ok(command), Command::verify_and_read(buffer), "{buffer:?}");
         }
     }

@@ -38,6 +38,7 @@ pub use mark::{IDENTITY_FORMAT, TimeMark};
 pub use parse::{CommandError, has_packed_values};
 pub use permission::{Access, Permission, Secret};
 
+pub(crate) use fast_path::first_key;
 pub(crate) use lengths::visit_lengths;
 
 /// The maximum nesting depth of transactions.

@@ -1,10 +1,13 @@
 //! Page prefetching: predicts the rows that an operation will read, and finds the pages that are *missing*, that is, not in memory.
+//! [`warm_cache`] does the same for the CPU's cache.
 
 use super::key_metadata;
-use crate::btree::{Cursor, Entry, TreeId, View};
-use crate::command::{Body, Command, CommandError, LeaseGrant, LeaseRevoke, Operation, Put, Txn};
+use crate::btree::{Cursor, Entry, INTERLEAVED_KEYS, Store, TreeId, View};
+use crate::command::{
+    Body, Command, CommandError, LeaseGrant, LeaseRevoke, Operation, Put, Txn, first_key,
+};
 use crate::lease;
-use crate::pages::{Outcome, PageAccessError, PageFault};
+use crate::pages::{Outcome, PageAccessError, PageFault, prefetch_lines};
 
 /// After a page fault, a scan checks this many of the following rows for further missing pages.
 pub(crate) const PREFETCH_ROWS: u32 = 64;
@@ -40,6 +43,18 @@ pub fn prefetch_keys(
         | Body::Downgrade(_) => {}
     }
     Ok(())
+}
+
+/// Searches for the keys of the first few `commands` together, which is faster than one by one, and loads their rows into the CPU's
+/// cache. Returns the number of commands that it took. Call it again once those are applied. It affects only speed.
+#[doc(hidden)]
+pub fn warm_cache<'c>(store: &Store, commands: impl Iterator<Item = &'c [u8]>) -> usize {
+    let group: Vec<_> = commands.take(INTERLEAVED_KEYS).collect();
+    group.iter().copied().for_each(prefetch_lines);
+    let mut keys = Vec::with_capacity(group.len());
+    keys.extend(group.iter().copied().filter_map(first_key));
+    store.prepare_keys(TreeId::Keys, &keys);
+    group.len()
 }
 
 /// Appends the missing pages of the rows that a command will read first.

@@ -52,19 +52,29 @@ impl Bitmap {
     /// Adds `page`. Returns whether it was absent.
     #[inline]
     pub(crate) fn insert(&mut self, page: u32) -> bool {
-        let index = page as usize / 64;
-        let old = self.word(index);
-        self.set_word(index, old | 1 << (page % 64));
-        old >> (page % 64) & 1 == 0
+        let (index, bit) = (page as usize / 64, 1 << (page % 64));
+        match self.words.get_mut(index) {
+            Some(word) if *word & bit != 0 => return false,
+            Some(word) => {
+                *word |= bit;
+                self.groups[index / GROUP_WORDS] += 1;
+                self.count += 1;
+            }
+            None => self.set_word(index, bit),
+        }
+        true
     }
 
     /// Removes `page`. Returns whether it was present.
     #[inline]
     pub(crate) fn remove(&mut self, page: u32) -> bool {
-        let index = page as usize / 64;
-        let old = self.word(index);
-        self.set_word(index, old & !(1 << (page % 64)));
-        old >> (page % 64) & 1 == 1
+        let (index, is_present) = (page as usize / 64, self.contains(page));
+        if is_present {
+            self.words[index] &= !(1 << (page % 64));
+            self.groups[index / GROUP_WORDS] -= 1;
+            self.count -= 1;
+        }
+        is_present
     }
 
     /// Removes all pages in `others`.

@@ -32,17 +32,23 @@ impl Lines {
         Lines(u128::MAX << first & u128::MAX >> (u128::BITS as usize - 1 - last))
     }
 
+    /// The offset of each line in its page.
+    pub(super) fn offsets(self) -> impl Iterator<Item = usize> {
+        let mut left = self.0;
+        std::iter::from_fn(move || {
+            let line = (left != 0).then(|| left.trailing_zeros() as usize)?;
+            left &= left - 1;
+            Some(line * LINE_BYTES)
+        })
+    }
+
     /// Copies only these lines.
     pub(super) fn copy(self, from: &PageBytes, to: &mut PageBytes) {
         if self == Lines::ALL {
             return to.copy_from_slice(from);
         }
-        let (from, to) = (from.as_chunks::<LINE_BYTES>().0, to.as_chunks_mut().0);
-        let mut left = self.0;
-        while left != 0 {
-            let line = left.trailing_zeros() as usize;
-            to[line] = from[line];
-            left &= left - 1;
+        for at in self.offsets() {
+            to[at..at + LINE_BYTES].copy_from_slice(&from[at..at + LINE_BYTES]);
         }
     }
 }

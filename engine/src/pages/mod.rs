@@ -71,7 +71,7 @@ pub(crate) use fill::run_references;
 pub(crate) use meta::Meta;
 pub(crate) use page_file::{EmptyFile, open_page_file};
 pub(crate) use pins::Pins;
-pub(crate) use prefetch::{prefetch_lines, prefetch_slots};
+pub(crate) use prefetch::{prefetch_ends, prefetch_lines, prefetch_slots};
 pub(crate) use relocate::RunSearchCache;
 pub(crate) use space::{Pages, lock};
 pub(crate) use validate::validate_tree_page;

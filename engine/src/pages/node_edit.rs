@@ -107,21 +107,17 @@ impl<'a> NodeEdit<'a> {
     /// Packs all cells at the end of the page.
     fn compact(&mut self) {
         let old = *self.page;
-        let mut start = self.cells_end();
-        for index in 0..self.count() {
-            let slot = self.slot(index);
+        let (count, mut start) = (self.count(), self.cells_end());
+        let page = self.page.bytes(0..PAGE_BYTES);
+        let (slots, _) = old[HEADER_BYTES..Self::slot_at(count)].as_chunks();
+        for (index, slot) in slots.iter().copied().map(Slot::from_bytes).enumerate() {
             let (from, length) = (slot.offset(), slot.length());
             start -= length;
-            self.page
-                .bytes(start..start + length)
-                .copy_from_slice(&old[from..from + length]);
-            self.set_slot(
-                index,
-                Slot::new(slot.head(), start as u16, length as u16, slot.is_live()),
-            );
+            page[start..start + length].copy_from_slice(&old[from..from + length]);
+            let moved = Slot::new(slot.head(), start as u16, length as u16, slot.is_live());
+            page[Self::slot_at(index)..][..SLOT_BYTES].copy_from_slice(&moved.bytes());
         }
-        let gap = Self::slot_at(self.count())..start;
-        self.page.bytes(gap).fill(0);
+        page[Self::slot_at(count)..start].fill(0);
         header::set_cells_start(self.page.header(), start as u16);
         header::set_garbage(self.page.header(), 0);
     }

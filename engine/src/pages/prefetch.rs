@@ -17,6 +17,13 @@ pub(crate) fn prefetch_slots(page: &PageBytes) {
     prefetch(page[page.len() - LINE_BYTES..].as_ptr());
 }
 
+/// Prefetches only the header and the key prefix of a tree page.
+#[inline]
+pub(crate) fn prefetch_ends(page: &PageBytes) {
+    prefetch(page.as_ptr());
+    prefetch(page[page.len() - LINE_BYTES..].as_ptr());
+}
+
 /// Prefetches the first cache lines of `bytes`.
 #[inline]
 pub(crate) fn prefetch_lines(bytes: &[u8]) {

@@ -7,6 +7,7 @@
 use super::identity::{PAGE_BYTES, PageBytes, PageNumber};
 use super::image::{ImagePool, PageImage};
 use super::lines::Lines;
+use super::prefetch::prefetch_lines;
 
 /// Maximum number of chains, each with one spare (32 MiB). A chain ends when its page is written.
 const MAX_CHAINS: usize = if cfg!(test) { 16 } else { 4096 };
@@ -21,6 +22,9 @@ const INDEX_SLOTS: usize = MAX_CHAINS * 16;
 
 /// Number of recent versions per chain whose modified lines are recorded.
 const HISTORY_LENGTH: usize = 8;
+
+/// The limit on the modified lines that are prefetched. A few writes modify fewer, and the CPU prefetches long runs by itself.
+const PREFETCHED_LINES: usize = 8;
 
 /// Identifies one version in one chain.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -93,6 +97,28 @@ impl BufferRecycler {
     pub(super) fn changes_of(&mut self, page: PageNumber) -> Option<&mut Lines> {
         let number = self.find(page)?;
         Some(self.chains[number].newest_changes())
+    }
+
+    /// Prefetches the lines that [`BufferRecycler::copy`] would copy for `page`, and the spare's lines at the `edited` offsets.
+    pub(super) fn prefetch(&self, (page, bytes): (PageNumber, &PageBytes), edited: [usize; 3]) {
+        let Some(chain) = self.find(page).map(|number| &self.chains[number]) else {
+            return;
+        };
+        let Some((spare, version)) = &chain.spare else {
+            return;
+        };
+        let prefetch = |page: &PageBytes, at| prefetch_lines(page.get(at..=at).unwrap_or_default());
+        for at in chain
+            .changed_since(*version)
+            .offsets()
+            .take(PREFETCHED_LINES)
+        {
+            prefetch(bytes, at);
+            prefetch(spare.page(), at);
+        }
+        for at in edited {
+            prefetch(spare.page(), at);
+        }
     }
 
     /// Copies the `bytes` of `page` into a buffer for its next version, which has the page number `copy`. Returns that buffer and

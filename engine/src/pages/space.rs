@@ -174,6 +174,14 @@ impl<'a> Pages<'a> {
         Err(self.fault(reference, 1))
     }
 
+    /// The page's image, if it has one that this root can see.
+    #[inline]
+    pub(crate) fn image(&self, page: PageNumber) -> Option<&'a PageBytes> {
+        let found = self.space.table.get(page, self.guard)?;
+        // SAFETY: as in `page`.
+        (found.created_stamp() <= self.stamp).then(|| unsafe { found.page() })
+    }
+
     /// Whether the page has an image, which means that this process created or verified it.
     pub(crate) fn has_image(&self, page: PageNumber) -> bool {
         self.space.table.get(page, self.guard).is_some()

@@ -130,15 +130,22 @@ impl PageTable {
         })
     }
 
-    /// Mutable access to the image of `page`.
+    /// Mutable access to the image of `page`, if it was created at `stamp`.
     ///
     /// # Safety
-    /// The caller must be the only writer and hold no other reference to this image. The image's creation stamp must be later than
-    /// every published or sealed stamp, so that no reader can reach it.
+    /// The caller must be the only writer and hold no other reference to this image. `stamp` must be later than every published or
+    /// sealed stamp, so that no reader can reach the image.
     #[inline]
     #[allow(clippy::mut_from_ref)]
-    pub(crate) unsafe fn edit(&self, page: PageNumber, guard: &Guard) -> Option<&mut PageBytes> {
-        let found = self.get(page, guard)?;
+    pub(crate) unsafe fn edit(
+        &self,
+        page: PageNumber,
+        stamp: u64,
+        guard: &Guard,
+    ) -> Option<&mut PageBytes> {
+        let found = self
+            .get(page, guard)
+            .filter(|found| found.created_stamp() == stamp)?;
         // SAFETY: exclusive by the caller's contract.
         Some(unsafe { found.bytes.cast::<PageBytes>().as_mut() })
     }

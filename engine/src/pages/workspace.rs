@@ -7,6 +7,7 @@
 
 use super::allocator::Allocator;
 use super::bitmap::Bitmap;
+use super::cell::SLOT_BYTES;
 use super::epoch::Participant;
 use super::fault::{NoSpace, Outcome};
 use super::header;
@@ -14,6 +15,7 @@ use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 use super::image::{ImagePool, PageImage};
 use super::limbo::{FreedRun, Limbo};
 use super::lines::{Lines, TrackedPage};
+use super::node::Node;
 use super::pins::Pins;
 use super::recycle::{BufferRecycler, ChainVersion};
 use super::residency::Presence;
@@ -318,11 +320,17 @@ impl Workspace {
         page
     }
 
+    /// Whether the page was created at the current stamp, so that it can be modified in place.
+    #[inline]
+    pub(crate) fn is_writable(&self, page: PageNumber) -> bool {
+        let found = self.space.table.get(page, self.participant.hold());
+        found.is_some_and(|found| found.created_stamp() == self.stamp)
+    }
+
     /// Copy-on-write: returns `page` if it was created at the current stamp, and otherwise the number of a new copy. The page must
     /// have an image or be staged.
     pub(crate) fn writable(&mut self, page: PageNumber) -> PageNumber {
-        let found = self.space.table.get(page, self.participant.hold());
-        if found.is_some_and(|found| found.created_stamp() == self.stamp) {
+        if self.is_writable(page) {
             return page;
         }
         let copy = self.take(self.staged(page).is_some_and(header::is_settled));
@@ -334,6 +342,17 @@ impl Workspace {
         self.install(copy, image);
         self.retire(page, 1, created_stamp, chain_version);
         copy
+    }
+
+    /// Prefetches the cache lines that the next copy of `leaf` needs, and those that replacing its cell `index` then modifies.
+    pub(crate) fn prefetch_copy(&self, leaf: &Node<'_>, index: usize) {
+        let (page, bytes) = (header::number(leaf.page()), leaf.page());
+        if !self.is_writable(page) {
+            let slot = header::HEADER_BYTES + index * SLOT_BYTES;
+            let cell = leaf.slot(index).map_or(0, |slot| slot.offset());
+            let gap_end = usize::from(header::cells_start(bytes)).saturating_sub(1);
+            self.recycler.prefetch((page, bytes), [slot, cell, gap_end]);
+        }
     }
 
     /// Builds the image for `copy`, the successor of `page`.
@@ -385,20 +404,11 @@ impl Workspace {
     #[inline]
     fn bytes_and_changes(&mut self, page: PageNumber) -> (&mut PageBytes, Option<&mut Lines>) {
         let guard = self.participant.hold();
-        let created_stamp = self
-            .space
-            .table
-            .get(page, guard)
-            .map(|found| found.created_stamp());
-        assert!(
-            created_stamp == Some(self.stamp),
-            "page {page} may not be changed in place"
-        );
-        // SAFETY: this is an exclusive borrow of the only writer. The page's creation stamp is neither published nor sealed, so
-        // readers reject it.
-        let bytes = unsafe { self.space.table.edit(page, guard) };
+        // SAFETY: this is an exclusive borrow of the only writer. The current stamp is neither published nor sealed, so readers
+        // reject its pages.
+        let bytes = unsafe { self.space.table.edit(page, self.stamp, guard) };
         let Some(bytes) = bytes else {
-            unreachable!("the image is missing from the page table")
+            unreachable!("page {page} may not be changed in place")
         };
         (bytes, self.recycler.changes_of(page))
     }
@@ -485,6 +495,9 @@ impl Workspace {
         if !freed.is_empty() {
             self.limbo.wait_for_epoch(self.ticket, freed);
         }
+        // Unless a reader is active, the second call ends the grace period. The next batch can then recycle the replaced buffers,
+        // instead of copying whole pages.
+        self.participant.start_grace_period(self.ticket);
         self.participant.start_grace_period(self.ticket);
         self.collect();
     }
@@ -559,7 +572,7 @@ impl Workspace {
     }
 
     /// Like [`Workspace::collect`], but also reclaims pages that were freed just now, unless a reader holds them. Without this
-    /// call, they would be reclaimed only after several more publications.
+    /// call, they may be reclaimed only after further publications.
     pub(crate) fn catch_up(&mut self) {
         self.participant.release();
         for _ in 0..EPOCHS_TO_PASS {

@@ -160,6 +160,9 @@ impl Member {
         if self.index >= self.dense_from {
             self.store.allow_format(crate::btree::DENSE_LAYOUT_FORMAT);
         }
+        if self.index.is_multiple_of(2) {
+            crate::mvcc::warm_cache(&self.store, [&command[..]].into_iter());
+        }
         let mut task = ApplyTask::new(self.index, 1, command, response).unwrap();
         let (applier, events) = (&mut self.applier, &mut self.events);
         let applied = Self::write(
