@@ -15,7 +15,7 @@ use reeve_engine::auth::TokenChange;
 use reeve_engine::btree::Store;
 use reeve_engine::command::{Refusal, RequestId};
 use reeve_engine::members::{MemberRecord, MemberTable};
-use reeve_engine::mvcc::{Budget, Digest, Events, ResponseMode, SpaceEstimate, Step};
+use reeve_engine::mvcc::{Budget, Digest, Events, ResponseMode, SpaceEstimate, Step, warm_cache};
 use reeve_engine::pages::{PageAccessError, PageFault};
 use reeve_raft::{Entry, EntryKind};
 use std::collections::VecDeque;
@@ -321,6 +321,7 @@ impl Pipeline {
     ) -> Result<Pause, NodeError> {
         // Consecutive lease expiries are batched only within one turn. Otherwise they could delay publication without bound.
         self.follows_short_expiry = false;
+        let mut warm_entries = 0;
         loop {
             if self.current.is_none() {
                 let has_yielded = std::mem::take(&mut self.has_yielded);
@@ -333,6 +334,11 @@ impl Pipeline {
                     return Ok(Pause::FreePages(pages));
                 }
                 limits.entries = limits.entries.saturating_sub(1);
+                if warm_entries == 0 && self.entries.len() > 1 {
+                    let commands = self.entries.iter().map(|entry| &entry.data[..]);
+                    warm_entries = warm_cache(store, commands);
+                }
+                warm_entries = warm_entries.saturating_sub(1);
                 let Some(entry) = self.entries.pop_front() else {
                     return Ok(Pause::Idle);
                 };
