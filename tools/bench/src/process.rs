@@ -3,9 +3,11 @@
 use std::collections::HashSet;
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use nix::sys::resource::{UsageWho, getrusage};
-use nix::unistd::{SysconfVar, sysconf};
+use nix::time::clock_getcpuclockid;
+use nix::unistd::{Pid, SysconfVar, sysconf};
 
 /// How a thread spent a period of time.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -40,7 +42,7 @@ pub fn own_cpu_seconds() -> f64 {
 /// A sample of a process's resource usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct ProcessSample {
-    /// User and system CPU time, in seconds (the kernel counts in ticks of 10 ms).
+    /// User and system CPU time, in seconds.
     pub cpu_seconds: f64,
     /// Resident set in bytes.
     pub rss_bytes: u64,
@@ -70,7 +72,7 @@ impl ProcessSample {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
         Some(Self {
-            cpu_seconds: (ticks(11)? + ticks(12)?) / per_second,
+            cpu_seconds: cpu_clock_seconds(pid).unwrap_or((ticks(11)? + ticks(12)?) / per_second),
             rss_bytes: number_after_label(&status, "VmRSS:") * 1024,
             anonymous_bytes: number_after_label(&status, "RssAnon:") * 1024,
             rss_peak_bytes: number_after_label(&status, "VmHWM:") * 1024,
@@ -78,6 +80,12 @@ impl ProcessSample {
             read_bytes: number_after_label(&io, "read_bytes:"),
         })
     }
+}
+
+/// The CPU clock of process `pid`. `/proc` counts in ticks of 10 ms, which is more than a short run uses.
+fn cpu_clock_seconds(pid: u32) -> Option<f64> {
+    let clock = clock_getcpuclockid(Pid::from_raw(pid.try_into().ok()?)).ok()?;
+    Some(Duration::from(clock.now().ok()?).as_secs_f64())
 }
 
 fn number_after_label(text: &str, label: &str) -> u64 {

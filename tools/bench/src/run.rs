@@ -93,7 +93,7 @@ pub fn run(
     let pool = WorkerPool::connect(plan, servers, stop)?;
     let schedule = schedule(run);
     let mut progress = Progress::new(plan, run, schedule, servers);
-    pool.start(schedule);
+    pool.start(&mut progress, schedule);
     let mut live = LiveLine::new(&plan.name, run.output.quiet);
     let compacted = compact_during(servers, run.compact_every, || {
         pool.supervise(&mut progress, schedule, &mut live);
@@ -269,6 +269,14 @@ impl Progress {
         }
     }
 
+    /// Begins the measurement period. Later calls have no effect.
+    fn begin(&mut self) {
+        if self.own_cpu_before.is_none() {
+            self.own_cpu_before = Some(own_cpu_seconds());
+            self.servers.sample();
+        }
+    }
+
     /// Ends the measurement period. Later calls have no effect.
     fn end(&mut self, at: Nanos) {
         if self.own_cpu_after.is_none() {
@@ -371,7 +379,11 @@ impl WorkerPool {
         Ok(pool)
     }
 
-    fn start(&self, schedule: Schedule) {
+    fn start(&self, progress: &mut Progress, schedule: Schedule) {
+        // Without a warm-up, every request is counted, so the first sample must precede them all.
+        if schedule.measure == schedule.start {
+            progress.begin();
+        }
         for start in &self.starts {
             // A worker that has exited has already reported the reason.
             let _ = start.send(schedule);
@@ -391,9 +403,8 @@ impl WorkerPool {
             }
             let at = now();
             let writers_done = finished >= workers - self.watcher_threads;
-            if progress.own_cpu_before.is_none() && at >= schedule.measure {
-                progress.own_cpu_before = Some(own_cpu_seconds());
-                progress.servers.sample();
+            if at >= schedule.measure {
+                progress.begin();
             }
             if at >= schedule.end || writers_done {
                 progress.end(at);

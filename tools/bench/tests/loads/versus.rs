@@ -91,6 +91,8 @@ fn both_servers_are_started_measured_and_profiled() {
         for (run, command) in runs.iter().zip(["etcd.distrib", "reeve"]) {
             assert_eq!((run.operations[0].count, run.servers.len()), (50, 3));
             assert_eq!(run.servers[0].command, command);
+            // Some of these runs are shorter than a tick of the kernel's CPU accounting.
+            assert!(run.server_cpu_us().unwrap() > 0.0, "{text}");
             if run.workload == "range" {
                 assert_eq!(run.counters["keys read by ranges"], 50);
             }
