@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::fs;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -108,7 +109,20 @@ pub fn command(pid: u32) -> String {
 /// The local process that listens on TCP `port`, if we have permission to inspect it.
 #[must_use]
 pub fn listener_on(port: u16) -> Option<u32> {
-    let sockets = listening_sockets(port);
+    owner(&listening_sockets(port, |_| true))
+}
+
+/// Like [`listener_on`], for the process that accepts connections to `address`. Several can use a port, each on its own address.
+pub(crate) fn listener_at(address: SocketAddr) -> Option<u32> {
+    let mut sockets = listening_sockets(address.port(), |ip| ip == address.ip());
+    if sockets.is_empty() {
+        sockets = listening_sockets(address.port(), |ip| ip.is_unspecified());
+    }
+    owner(&sockets)
+}
+
+/// The first process that has one of these socket inodes open.
+fn owner(sockets: &HashSet<String>) -> Option<u32> {
     if sockets.is_empty() {
         return None;
     }
@@ -132,8 +146,8 @@ pub fn listener_on(port: u16) -> Option<u32> {
     })
 }
 
-/// Inodes of the sockets that listen on `port`.
-fn listening_sockets(port: u16) -> HashSet<String> {
+/// Inodes of the sockets that listen on `port` of an address that `is_wanted`.
+fn listening_sockets(port: u16, is_wanted: impl Fn(IpAddr) -> bool) -> HashSet<String> {
     const LISTEN: &str = "0A";
     let suffix = format!(":{port:04X}");
     let mut inodes = HashSet::new();
@@ -146,11 +160,58 @@ fn listening_sockets(port: u16) -> HashSet<String> {
             let fields: Vec<&str> = line.split_ascii_whitespace().collect();
             if let (Some(local), Some(&LISTEN), Some(inode)) =
                 (fields.get(1), fields.get(3), fields.get(9))
-                && local.ends_with(&suffix)
+                && local
+                    .strip_suffix(&suffix)
+                    .and_then(parse_ip)
+                    .is_some_and(&is_wanted)
             {
                 inodes.insert((*inode).to_owned());
             }
         }
     }
     inodes
+}
+
+/// Parses an address of `/proc/net/tcp` or `tcp6`, which print it as 32-bit words in the host's byte order.
+fn parse_ip(hex: &str) -> Option<IpAddr> {
+    let mut bytes = Vec::new();
+    for start in (0..hex.len()).step_by(8) {
+        let word = u32::from_str_radix(hex.get(start..start + 8)?, 16).ok()?;
+        bytes.extend(word.to_ne_bytes());
+    }
+    match <[u8; 4]>::try_from(&*bytes) {
+        Ok(v4) => Some(v4.into()),
+        Err(_) => Some(IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_listener_is_found_only_at_its_own_address() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut address = listener.local_addr().unwrap();
+        assert_eq!(listener_at(address), Some(std::process::id()));
+        address.set_ip([127, 0, 0, 2].into());
+        assert_eq!(listener_at(address), None);
+
+        let wildcard = TcpListener::bind("0.0.0.0:0").unwrap();
+        address.set_port(wildcard.local_addr().unwrap().port());
+        assert_eq!(listener_at(address), Some(std::process::id()));
+    }
+
+    #[test]
+    #[cfg(target_endian = "little")]
+    fn ipv6_addresses_are_parsed() {
+        for (hex, ip) in [
+            ("00000000000000000000000001000000", "::1"),
+            ("0000000000000000FFFF00000200007F", "127.0.0.2"),
+        ] {
+            assert_eq!(parse_ip(hex), ip.parse().ok());
+        }
+    }
 }

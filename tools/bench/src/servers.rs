@@ -12,7 +12,7 @@ use super::messages::{Fields, requests};
 use super::method::Method;
 use super::metrics::{self, Metrics};
 use super::options::TargetOptions;
-use super::process::{command, listener_on};
+use super::process::{command, listener_at};
 use super::target::{Endpoint, Target, TlsFiles};
 
 /// The validated servers of a run.
@@ -67,7 +67,7 @@ impl Servers {
                 .iter()
                 .filter(|end| end.address.ip().is_loopback());
             pids = local
-                .filter_map(|endpoint| listener_on(endpoint.address.port()))
+                .filter_map(|endpoint| listener_at(endpoint.address))
                 .collect();
             pids.sort_unstable();
             pids.dedup();
