@@ -11,11 +11,13 @@ use super::cleanup::Cleanup;
 use super::error::{BenchError, BenchResult};
 use super::files::{check_writable, to_json, write};
 use super::options::{CompareOptions, Workload};
+use super::plan::Plan;
 use super::report::number::{number, spread};
 use super::report::table::figures;
 use super::report::{compare_html, printer};
 use super::result::{Comparison, Figure, RunResult, counted_rounds};
 use super::servers::Servers;
+use super::sessions::mix::{MISSED_DELETIONS, MISSED_GETS};
 
 const NAMES: [&str; 2] = ["A", "B"];
 
@@ -52,12 +54,10 @@ pub(crate) fn compare_with(
     for path in json.into_iter().chain(html) {
         check_writable(path)?;
     }
-    let sides = [
-        Side::prepare(&a, cleanup, stop)?,
-        Side::prepare(&b, cleanup, stop)?,
-    ];
+    let sides = [Side::prepare(&a, cleanup)?, Side::prepare(&b, cleanup)?];
     let comparison = run_rounds(options.rounds, NAMES, |side| sides[side].run(stop))?;
     printer::line(table(options, &comparison));
+    missed_keys(&comparison).for_each(printer::line);
     let failures = comparison.failed_rounds(NAMES);
     for failure in &failures {
         printer::line(format!("NOT COUNTED: {failure}"));
@@ -75,27 +75,25 @@ pub(crate) fn compare_with(
 /// One of the two servers. Dropping it removes the keys that the comparison has created.
 struct Side<'a> {
     workload: &'a Workload,
+    plan: Plan,
     servers: Servers,
     cleanup: Option<Cleanup>,
 }
 
 impl<'a> Side<'a> {
-    fn prepare(
-        workload: &'a Workload,
-        options: &CleanupOptions,
-        stop: &Arc<AtomicBool>,
-    ) -> BenchResult<Self> {
+    fn prepare(workload: &'a Workload, options: &CleanupOptions) -> BenchResult<Self> {
         let (servers, plan) = connect(workload)?;
-        let side = Self {
+        Ok(Self {
             cleanup: (!options.keep_data).then(|| Cleanup::plan(workload, &servers)),
             workload,
+            plan,
             servers,
-        };
-        load_keys(workload, &plan, &side.servers, stop)?;
-        Ok(side)
+        })
     }
 
     fn run(&self, stop: &Arc<AtomicBool>) -> BenchResult<RunResult> {
+        // The previous run may have deleted keys.
+        load_keys(self.workload, &self.plan, &self.servers, stop)?;
         let result = once(self.workload, &self.servers, stop)?.result;
         if result.ended_early.is_none() {
             self.clean_up(Cleanup::after_run);
@@ -271,6 +269,18 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
     values
         .get(middle.wrapping_sub(1))
         .map(|lower| lower.midpoint(upper))
+}
+
+/// Notes on the requests that found no key. They are cheaper than the others, and the faster server runs out of keys sooner.
+fn missed_keys(comparison: &Comparison) -> impl Iterator<Item = String> {
+    let counters = [MISSED_GETS, MISSED_DELETIONS].into_iter();
+    counters.filter_map(|name| {
+        let count = |result: &RunResult| result.counters.get(name).copied().unwrap_or(0);
+        let rounds = || counted_rounds(&comparison.rounds).map(|(_, round)| round);
+        let a: u64 = rounds().map(|(a, _)| count(a)).sum();
+        let b: u64 = rounds().map(|(_, b)| count(b)).sum();
+        (a + b > 0).then(|| format!("NOTE: the figures include {name}: A {a}, B {b}"))
+    })
 }
 
 fn table(options: &CompareOptions, comparison: &Comparison) -> String {

@@ -13,6 +13,10 @@ use crate::method::Method;
 use crate::session::{Caller, Next, Session};
 use crate::sizes::Values;
 
+/// The names of the counters for requests whose key did not exist.
+pub(crate) const MISSED_GETS: &str = "gets that found no key";
+pub(crate) const MISSED_DELETIONS: &str = "deletions that found no key";
+
 /// What an operation does.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
@@ -405,8 +409,8 @@ impl Session for MixSession {
     fn counters(&self) -> Vec<(String, u64)> {
         let counters = [
             ("keys read by ranges", self.keys_read),
-            ("gets that found no key", self.missing),
-            ("deletions that found no key", self.empty_deletes),
+            (MISSED_GETS, self.missing),
+            (MISSED_DELETIONS, self.empty_deletes),
             ("transactions that lost the race", self.conflicts),
         ];
         let nonzero_counters = counters.into_iter().filter(|(_, count)| *count > 0);

@@ -14,6 +14,16 @@ use crate::etcd::Etcd;
 use crate::fake::{Fake, Fault};
 use crate::run::{bench, errors};
 
+/// Runs a comparison that must succeed, and returns its output.
+fn compare(arguments: &str) -> String {
+    let output = bench(&Vec::from_iter(
+        ["compare"].into_iter().chain(arguments.split(' ')),
+    ));
+    assert_success!(output.status.code(), "{}", errors(&output));
+    assert!(!errors(&output).contains("failed"), "{}", errors(&output));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
 /// The number of keys, and whether the store still has the revision before the current one.
 fn keys_and_history(etcd: &Etcd) -> (i64, bool) {
     reeve_testing::run(async {
@@ -152,4 +162,15 @@ fn a_round_without_a_response_is_not_counted() {
     for expected in ["0 of 1 rounds", "no request completed"] {
         assert!(text.contains(expected), "{expected} in {text}");
     }
+}
+
+#[test]
+fn every_round_starts_with_its_keys_and_misses_are_reported() {
+    let Some(etcd) = Etcd::start("every_round_starts_with_its_keys_and_misses_are_reported") else {
+        return;
+    };
+    let endpoint = &etcd.endpoint;
+    let delete = "delete --key-space-size=10 --sequential-keys --total=11";
+    let text = compare(&format!("{endpoint} {endpoint} --rounds=2 {delete}"));
+    assert!(text.contains("found no key: A 2, B 2\n"), "{text}");
 }
