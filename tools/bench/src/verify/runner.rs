@@ -146,6 +146,23 @@ impl Shared<'_> {
     }
 }
 
+fn key(options: &VerifyOptions, index: usize) -> String {
+    format!("{}{index}", options.key_prefix)
+}
+
+/// Deletes the keys that the run uses, and no others under their prefix. Returns the resulting revision.
+fn delete_keys(options: &VerifyOptions, servers: &Servers) -> BenchResult<i64> {
+    let mut client = servers.client()?;
+    let mut revision = 0;
+    for index in 0..options.keys {
+        let deleted = client.call(Method::DeleteRange, |out| {
+            requests::delete(out, key(options, index).as_bytes(), &[]);
+        })?;
+        revision = responses::revision(&deleted);
+    }
+    Ok(revision)
+}
+
 /// Reads and writes for the configured duration, then reads every key once more.
 ///
 /// # Errors
@@ -155,12 +172,7 @@ pub(super) fn record(
     servers: &Servers,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<History> {
-    let prefix = options.key_prefix.as_bytes();
-    let end = prefix_end(prefix);
-    let cleared = servers.client()?.call(Method::DeleteRange, |out| {
-        requests::delete(out, prefix, &end)
-    })?;
-    let start = responses::revision(&cleared) + 1;
+    let start = delete_keys(options, servers)? + 1;
     let shared = Shared {
         options,
         target: &servers.target,
@@ -228,7 +240,7 @@ impl<'a> Recorder<'a> {
     }
 
     fn key(&self, index: usize) -> String {
-        format!("{}{index}", self.shared.options.key_prefix)
+        key(self.shared.options, index)
     }
 
     fn draw_call(&mut self, key: &str) -> Call {

@@ -2,6 +2,7 @@
 //! operation.
 
 use reeve_testing::assert_success;
+use reeve_testing::grpc::Client;
 use std::process::{Command, Output};
 
 use crate::etcd::Etcd;
@@ -161,4 +162,23 @@ fn faulty_proxies_in_front_of_etcd_are_detected() {
     if let Some(etcd) = Etcd::start("faulty_proxies_in_front_of_etcd_are_detected") {
         assert_faulty_proxies_are_detected(&etcd.endpoint);
     }
+}
+
+#[test]
+fn other_keys_under_the_prefix_are_kept() {
+    let Some(etcd) = Etcd::start("other_keys_under_the_prefix_are_kept") else {
+        return;
+    };
+    let endpoints = format!("--endpoints={}", etcd.endpoint);
+    // The first key is left over from an earlier run.
+    for key in ["verify/2", "verify/setting"] {
+        etcd.control(&[&endpoints, "put", key, "1"]);
+    }
+    let (output, text) = verify_for("100ms", "3", &etcd.endpoint);
+    assert_success!(output.status.code(), "{text}");
+    let kept = reeve_testing::run(async {
+        let mut client = Client::connect(&etcd.endpoint).await;
+        client.count(b"verify/setting", b"").await.unwrap()
+    });
+    assert_eq!(kept, 1);
 }
