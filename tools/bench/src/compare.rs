@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use clap::Args;
+use reeve_client::escape_controls;
 
 use super::arguments;
 use super::campaign::{connect, load_keys, once};
@@ -305,10 +306,25 @@ fn table(options: &CompareOptions, comparison: &Comparison) -> String {
         counted_rounds(&comparison.rounds).count(),
         comparison.rounds.len(),
     );
+    let first = comparison.rounds.first();
     format!(
-        "A: {}\nB: {}\n{counted} of {all} rounds counted\n{table}",
-        options.a, options.b
+        "A: {}{}\nB: {}{}\n{counted} of {all} rounds counted\n{table}",
+        options.a,
+        first.map(|(a, _)| processes(a)).unwrap_or_default(),
+        options.b,
+        first.map(|(_, b)| processes(b)).unwrap_or_default(),
     )
+}
+
+/// Names the measured processes. They may be proxies, such as a container's port forwarder, or only some of the members.
+fn processes(result: &RunResult) -> String {
+    let servers = result.servers.iter();
+    let names =
+        Vec::from_iter(servers.map(|server| format!("{} ({})", server.command, server.pid)));
+    if names.is_empty() {
+        return String::new();
+    }
+    format!("; CPU and RSS of {}", escape_controls(&names.join(", ")))
 }
 
 #[cfg(test)]

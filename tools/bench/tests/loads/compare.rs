@@ -174,3 +174,16 @@ fn every_round_starts_with_its_keys_and_misses_are_reported() {
     let text = compare(&format!("{endpoint} {endpoint} --rounds=2 {delete}"));
     assert!(text.contains("found no key: A 2, B 2\n"), "{text}");
 }
+
+#[test]
+fn the_measured_processes_are_named() {
+    let server = Fake::start(Fault::None);
+    let endpoint = server.endpoint();
+    let text = compare(&format!(
+        "{endpoint} {endpoint} --rounds=1 --keep-data put --total=1"
+    ));
+    let pid = std::process::id();
+    let command = reeve_bench::process::command(pid);
+    let expected = format!("B: {endpoint}; CPU and RSS of {command} ({pid})\n");
+    assert!(text.contains(&expected), "{text}");
+}
