@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 
 use super::arguments::KEY_PREFIX;
 use super::client::Client;
-use super::error::{BenchError, BenchResult};
+use super::compactions::{compact_to, is_compacted};
+use super::error::BenchResult;
 use super::keys::prefix_end;
 use super::messages::requests;
 use super::messages::responses::{self, KeyValue};
@@ -67,7 +68,7 @@ impl Cleanup {
             note_foreign_data(servers);
             return Ok(());
         };
-        compact_to(&mut client, revision)
+        compact_to(&mut client, revision, true)
     }
 
     /// Deletes the keys that the comparison has created, and compacts as [`Cleanup::after_run`] does.
@@ -191,26 +192,4 @@ fn oldest_revision(client: &mut Client, current: i64) -> BenchResult<i64> {
         }
     }
     Ok(low)
-}
-
-fn is_compacted(error: &BenchError) -> bool {
-    matches!(error, BenchError::Refused { status, .. } if status.message.contains("compacted"))
-}
-
-/// Compacts to the current revision.
-pub(crate) fn compact(servers: &Servers) -> BenchResult<()> {
-    let mut client = servers.client()?;
-    let (_, revision) = client.count(b"\0", b"")?;
-    compact_to(&mut client, revision)
-}
-
-/// Waits until the space is free, so that the work does not fall into the next run.
-fn compact_to(client: &mut Client, revision: i64) -> BenchResult<()> {
-    match client.call(Method::Compact, |out| {
-        requests::compact(out, revision, true);
-    }) {
-        // Nothing was written since the last compaction.
-        Err(error) if is_compacted(&error) => Ok(()),
-        outcome => outcome.map(drop),
-    }
 }

@@ -1,9 +1,10 @@
-//! Periodic compaction during a workload (`--compact-every`).
+//! Compaction between runs, and periodically during a workload (`--compact-every`).
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use super::error::BenchResult;
+use super::client::Client;
+use super::error::{BenchError, BenchResult};
 use super::messages::requests;
 use super::method::Method;
 use super::servers::Servers;
@@ -46,7 +47,8 @@ fn compact_until(servers: &Servers, interval: Duration, end: &Receiver<()>) -> C
         if end.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
             return compacted;
         }
-        match compact(servers) {
+        // Clients that compact periodically do not wait for the space.
+        match compact(servers, false) {
             Ok(()) => compacted.done += 1,
             Err(error) => compacted.failures.push(format!("compaction: {error}")),
         }
@@ -54,12 +56,23 @@ fn compact_until(servers: &Servers, interval: Duration, end: &Receiver<()>) -> C
     }
 }
 
-/// Requests a non-physical compaction at the current revision, as clients that compact periodically do.
-fn compact(servers: &Servers) -> BenchResult<()> {
+/// Compacts to the current revision, which discards the history of every key. A `physical` compaction waits until the space is free.
+pub(crate) fn compact(servers: &Servers, physical: bool) -> BenchResult<()> {
     let mut client = servers.client()?;
     let (_, revision) = client.count(b"\0", b"")?;
-    client.call(Method::Compact, |out| {
-        requests::compact(out, revision, false)
-    })?;
-    Ok(())
+    compact_to(&mut client, revision, physical)
+}
+
+pub(crate) fn compact_to(client: &mut Client, revision: i64, physical: bool) -> BenchResult<()> {
+    match client.call(Method::Compact, |out| {
+        requests::compact(out, revision, physical);
+    }) {
+        // Nothing was written since the last compaction.
+        Err(error) if is_compacted(&error) => Ok(()),
+        outcome => outcome.map(drop),
+    }
+}
+
+pub(crate) fn is_compacted(error: &BenchError) -> bool {
+    matches!(error, BenchError::Refused { status, .. } if status.message.contains("compacted"))
 }

@@ -16,7 +16,7 @@ use self::binaries::Binary;
 use self::cluster::{Cluster, reserve_ports};
 use self::summary::{BenchmarkResult, Summary};
 use crate::campaign::once;
-use crate::cleanup::compact;
+use crate::compactions::compact;
 use crate::compare::run_rounds;
 use crate::environment::Environment;
 use crate::error::{BenchError, BenchResult};
@@ -179,7 +179,7 @@ fn measure(
         let (workload, servers) = clusters[side].connect(&command)?;
         let put_key = |out: &mut Vec<u8>| requests::put(out, b"YOUR_KEY", &[b'v'; 256], 0);
         servers.client()?.call(Method::Put, put_key)?;
-        compact(&servers)?;
+        compact(&servers, true)?;
         Ok(once(&workload, &servers, stop)?.result)
     };
     let names = [&*clusters[0].name, &*clusters[1].name];

@@ -5,6 +5,7 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::etcd::Etcd;
 use crate::fake::{Fake, Fault, PUT_DURATION};
 use reeve_bench::result::RunResult;
 use reeve_testing::assert_success;
@@ -544,5 +545,22 @@ fn two_servers_are_compared() {
             .figures
             .iter()
             .all(|figure| figure.ratio.1 <= figure.ratio.2)
+    );
+}
+
+#[test]
+fn a_compaction_without_new_revisions_is_not_a_failure() {
+    let Some(etcd) = Etcd::start("a_compaction_without_new_revisions_is_not_a_failure") else {
+        return;
+    };
+    let endpoints = format!("--endpoints={}", etcd.endpoint);
+    etcd.control(&[&endpoints, "put", "key", "1"]);
+    etcd.control(&[&endpoints, "compaction", "2"]);
+    let line = format!("{endpoints} range key --total=10 --rate=10 --compact-every=10ms");
+    let output = bench(&Vec::from_iter(line.split(' ')));
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        text.contains("compactions") && !text.contains("that failed"),
+        "{text}"
     );
 }
