@@ -26,6 +26,9 @@ pub(super) fn variables(cluster: &Cluster, ca_file: Option<&Path>) -> String {
     if let Some(path) = ca_file {
         let quoted = path.display().to_string().replace('\'', r"'\''");
         text += &format!("export ETCDCTL_CACERT='{quoted}'\n");
+    } else {
+        // The shell may still name the deleted CA of an earlier cluster.
+        text += "unset ETCDCTL_CACERT\n";
     }
     text
 }

@@ -130,6 +130,18 @@ fn etcdctl_uses_a_tls_cluster_through_a_failover() {
 }
 
 #[test]
+fn the_variables_replace_those_of_an_earlier_cluster() {
+    let local = Local::start(&["--members=1"]);
+    let output = Command::new("sh")
+        .args(["-c", ". ./*/env && echo ${ETCDCTL_CACERT-unset}"])
+        .current_dir(local.parent.path())
+        .env("ETCDCTL_CACERT", "deleted.crt")
+        .output()
+        .unwrap();
+    assert_eq!(output.stdout, b"unset\n");
+}
+
+#[test]
 fn mistyped_commands_change_nothing() {
     let mut local = Local::start(&["--members=1"]);
     local.enter("stop m2", "There is no member \"m2\"");
