@@ -47,8 +47,8 @@ class Registration:
 
 
 def show(instances: dict[bytes, bytes]) -> None:
-    pairs = (f"{key.removeprefix(PREFIX).decode()}={value.decode()}" for key, value in sorted(instances.items()))
-    print("instances:", *pairs, flush=True)
+    pairs = (key.removeprefix(PREFIX) + b"=" + value for key, value in sorted(instances.items()))
+    print("instances:", *(pair.decode(errors="replace") for pair in pairs), flush=True)
 
 
 async def list_and_watch(client: aetcd.Client) -> None:

@@ -455,3 +455,28 @@ fn a_list_may_exceed_the_default_message_size() {
         scenario.wait(word, |scenario| scenario.programs[0].count(word) > 0);
     }
 }
+
+#[test]
+fn a_key_need_not_be_text() {
+    for (language, recipe, arguments, prefix, word) in [
+        (
+            "python",
+            "discovery",
+            &["a", "host:1"][..],
+            "/services/web/",
+            "=binary",
+        ),
+        ("rust", "queue", &["work"], "/queue/jobs/", "finished"),
+    ] {
+        let Some(mut scenario) = Scenario::start(recipe, &[language], arguments) else {
+            return;
+        };
+        let request = pb::PutRequest {
+            key: [prefix.as_bytes(), b"\xff"].concat().into(),
+            value: "binary".into(),
+            ..Default::default()
+        };
+        scenario.call::<pb::PutResponse>("KV/Put", &request);
+        scenario.wait(word, |scenario| scenario.programs[0].count(word) > 0);
+    }
+}

@@ -62,8 +62,10 @@ async fn work(mut client: Client, lease: i64) -> Result<()> {
 }
 
 async fn try_job(client: &mut Client, lease: i64, job: &KeyValue) -> Result<()> {
-    let id = &job.key_str()?[JOBS.len()..];
-    let claim_key = format!("{CLAIMS}{id}");
+    // Keys are bytes. Rejecting an ID that is not UTF-8 would block all jobs behind it.
+    let id = &job.key()[JOBS.len()..];
+    let [claim_key, result_key] = [CLAIMS, RESULTS].map(|prefix| [prefix.as_bytes(), id].concat());
+    let id = id.escape_ascii();
     // The claim disappears with this worker's lease, and the job is then available again.
     let claim = Txn::new()
         .when([
@@ -88,7 +90,7 @@ async fn try_job(client: &mut Client, lease: i64, job: &KeyValue) -> Result<()> 
     let finish = Txn::new()
         .when([created_at(&*claim_key, revision(claim.header())?)])
         .and_then([
-            TxnOp::put(format!("{RESULTS}{id}"), result, None),
+            TxnOp::put(result_key, result, None),
             TxnOp::delete(job.key(), None),
             TxnOp::delete(claim_key, None),
         ]);
