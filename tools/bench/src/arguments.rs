@@ -10,7 +10,7 @@ use super::keys::KeySpace;
 use super::options::{Cli, Command, Workload};
 
 /// The default of `--key-prefix`.
-pub(crate) const KEY_PREFIX: &str = "bench/";
+const KEY_PREFIX: &str = "bench/";
 
 /// Moves the flags that precede the subcommand behind it. `arguments` begins with the program's name.
 pub(crate) fn subcommand_first(

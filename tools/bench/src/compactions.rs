@@ -3,7 +3,6 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use super::client::Client;
 use super::error::{BenchError, BenchResult};
 use super::messages::requests;
 use super::method::Method;
@@ -60,19 +59,11 @@ fn compact_until(servers: &Servers, interval: Duration, end: &Receiver<()>) -> C
 pub(crate) fn compact(servers: &Servers, physical: bool) -> BenchResult<()> {
     let mut client = servers.client()?;
     let (_, revision) = client.count(b"\0", b"")?;
-    compact_to(&mut client, revision, physical)
-}
-
-pub(crate) fn compact_to(client: &mut Client, revision: i64, physical: bool) -> BenchResult<()> {
     match client.call(Method::Compact, |out| {
         requests::compact(out, revision, physical);
     }) {
         // Nothing was written since the last compaction.
-        Err(error) if is_compacted(&error) => Ok(()),
+        Err(BenchError::Refused { status, .. }) if status.message.contains("compacted") => Ok(()),
         outcome => outcome.map(drop),
     }
-}
-
-pub(crate) fn is_compacted(error: &BenchError) -> bool {
-    matches!(error, BenchError::Refused { status, .. } if status.message.contains("compacted"))
 }

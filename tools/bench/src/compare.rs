@@ -8,7 +8,8 @@ use reeve_client::escape_controls;
 
 use super::arguments;
 use super::campaign::{connect, load_keys, once};
-use super::cleanup::Cleanup;
+use super::cleanup::GeneratedKeys;
+use super::compactions::compact;
 use super::error::{BenchError, BenchResult};
 use super::files::{check_writable, to_json, write};
 use super::options::{CompareOptions, Workload};
@@ -25,7 +26,10 @@ const NAMES: [&str; 2] = ["A", "B"];
 /// The options of `compare` that [`CompareOptions`] lacks.
 #[derive(Debug, Default, Args)]
 pub(crate) struct CleanupOptions {
-    /// Do not compact between the rounds, and do not delete the keys at the end
+    /// Compact after each run; this discards the history of all keys, including those of other clients
+    #[arg(long)]
+    compact: bool,
+    /// Do not delete the generated keys at the end
     #[arg(long)]
     keep_data: bool,
 }
@@ -55,6 +59,7 @@ pub(crate) fn compare_with(
     for path in json.into_iter().chain(html) {
         check_writable(path)?;
     }
+    check_compaction(&a, cleanup)?;
     let sides = [Side::prepare(&a, cleanup)?, Side::prepare(&b, cleanup)?];
     let comparison = run_rounds(options.rounds, NAMES, |side| sides[side].run(stop))?;
     printer::line(table(options, &comparison));
@@ -73,19 +78,43 @@ pub(crate) fn compare_with(
     problem.map_or(Ok(()), |why| Err(BenchError::Partial(why)))
 }
 
+/// Compaction is never a default, because a client cannot tell whether a store has other users: a proxy may hide their keys behind a
+/// namespace.
+fn check_compaction(workload: &Workload, options: &CleanupOptions) -> BenchResult<()> {
+    let reads_history = match workload {
+        Workload::Pages { revision_lag, .. } => *revision_lag > 0,
+        Workload::Range { range, .. } => range.revision_lag > 0,
+        _ => false,
+    };
+    if options.compact && reads_history {
+        let text = "--compact would discard the history that --revision-lag reads";
+        return Err(BenchError::Options(text.into()));
+    }
+    let run = workload.run_options();
+    if !options.compact && run.compact_every.is_none() && run.total.is_none() {
+        printer::error_line(
+            "NOTE: writes can fill the quota, because nothing is compacted; limit them with --total, or pass --compact before the workload",
+        );
+    }
+    Ok(())
+}
+
 /// One of the two servers. Dropping it removes the keys that the comparison has created.
 struct Side<'a> {
     workload: &'a Workload,
     plan: Plan,
     servers: Servers,
-    cleanup: Option<Cleanup>,
+    keys_to_delete: Option<GeneratedKeys>,
+    compacts: bool,
 }
 
 impl<'a> Side<'a> {
     fn prepare(workload: &'a Workload, options: &CleanupOptions) -> BenchResult<Self> {
         let (servers, plan) = connect(workload)?;
+        let unused_keys = || GeneratedKeys::if_unused(&workload.run_options().data, &servers);
         Ok(Self {
-            cleanup: (!options.keep_data).then(|| Cleanup::plan(workload, &servers)),
+            keys_to_delete: (!options.keep_data).then(unused_keys).flatten(),
+            compacts: options.compact,
             workload,
             plan,
             servers,
@@ -97,23 +126,33 @@ impl<'a> Side<'a> {
         load_keys(self.workload, &self.plan, &self.servers, stop)?;
         let result = once(self.workload, &self.servers, stop)?.result;
         if result.ended_early.is_none() {
-            self.clean_up(Cleanup::after_run);
+            self.compact()?;
         }
         Ok(result)
     }
 
-    fn clean_up(&self, step: fn(&Cleanup, &Servers) -> BenchResult<()>) {
-        if let Some(cleanup) = &self.cleanup
-            && let Err(error) = step(cleanup, &self.servers)
-        {
-            printer::error_line(format!("NOTE: cleanup failed: {error}"));
+    /// The compaction is physical, so that its work does not fall into the next run.
+    fn compact(&self) -> BenchResult<()> {
+        if self.compacts {
+            compact(&self.servers, true)?;
         }
+        Ok(())
+    }
+
+    fn delete_keys(&self) -> BenchResult<()> {
+        let Some(keys) = &self.keys_to_delete else {
+            return Ok(());
+        };
+        keys.delete(&mut self.servers.client()?)?;
+        self.compact()
     }
 }
 
 impl Drop for Side<'_> {
     fn drop(&mut self) {
-        self.clean_up(Cleanup::finish);
+        if let Err(error) = self.delete_keys() {
+            printer::error_line(format!("NOTE: cleanup failed: {error}"));
+        }
     }
 }
 

@@ -41,35 +41,36 @@ fn keys_and_history(etcd: &Etcd) -> (i64, bool) {
 }
 
 #[test]
-fn a_comparison_removes_only_its_own_keys_and_history() {
-    let test = "a_comparison_removes_only_its_own_keys_and_history";
+fn a_comparison_deletes_its_keys_and_compacts_only_on_request() {
+    let test = "a_comparison_deletes_its_keys_and_compacts_only_on_request";
     let (Some(empty), Some(used)) = (Etcd::start(test), Etcd::start(test)) else {
         return;
     };
     let endpoints = format!("--endpoints={}", used.endpoint);
     used.control(&[&endpoints, "put", "app/setting", "1"]);
-    let compare = |flags: &str| {
-        let line = format!(
-            "compare {} {} --rounds=2 {flags} --key-space-size=10 --sequential-keys --total=10",
-            empty.endpoint, used.endpoint
-        );
-        let output = bench(&Vec::from_iter(line.split(' ')));
-        assert_success!(output.status.code(), "{}", errors(&output));
-        assert!(!errors(&output).contains("failed"), "{}", errors(&output));
+    let both = format!("{} {}", empty.endpoint, used.endpoint);
+    let run = |flags: &str| {
+        compare(&format!(
+            "{both} --rounds=2 {flags} --key-space-size=10 --sequential-keys --total=10"
+        ));
         [keys_and_history(&empty), keys_and_history(&used)]
     };
-    assert_eq!(compare("put"), [(0, false), (1, true)]);
-    assert_eq!(compare("get"), [(0, false), (1, true)]);
+    // Behind a namespace proxy, a store with other tenants looks just like the empty one.
+    assert_eq!(run("put"), [(0, true), (1, true)]);
+    assert_eq!(run("--compact get"), [(0, false), (1, false)]);
     // This prefix covers every key of the second store, but they are not the load generator's.
-    assert_eq!(compare("put --key-prefix=app/"), [(0, false), (11, true)]);
-    assert_eq!(compare("--keep-data put"), [(10, true), (21, true)]);
-    assert_eq!(compare("put"), [(10, false), (21, true)]);
+    assert_eq!(run("put --key-prefix=app/"), [(0, true), (11, true)]);
+    assert_eq!(run("--keep-data put"), [(10, true), (21, true)]);
+    assert_eq!(run("--compact put"), [(10, false), (21, false)]);
+
+    let line = format!("compare {both} --compact pages --revision-lag=1");
+    let output = bench(&Vec::from_iter(line.split(' ')));
+    assert!(errors(&output).contains("--compact would discard"));
 }
 
 #[test]
-fn the_history_and_the_keys_of_other_clients_are_kept() {
-    let test = "the_history_and_the_keys_of_other_clients_are_kept";
-    let Some(etcd) = Etcd::start(test) else {
+fn keys_that_another_client_creates_meanwhile_are_kept() {
+    let Some(etcd) = Etcd::start("keys_that_another_client_creates_meanwhile_are_kept") else {
         return;
     };
     let endpoint = &etcd.endpoint;
@@ -77,28 +78,6 @@ fn the_history_and_the_keys_of_other_clients_are_kept() {
         let line = format!("--endpoints={endpoint} {line}");
         etcd.control(&Vec::from_iter(line.split(' ')));
     };
-    let put = "put --key-space-size=10 --sequential-keys --total=10";
-    let compare = || {
-        let line = format!("compare {endpoint} {endpoint} --rounds=1 {put}");
-        let output = bench(&Vec::from_iter(line.split(' ')));
-        assert_success!(output.status.code(), "{}", errors(&output));
-        let (keys, has_history) = keys_and_history(&etcd);
-        assert_eq!(errors(&output).contains("is not compacted"), has_history);
-        (keys, has_history)
-    };
-    // Earlier puts of the load generator do not prevent a compaction, whether they precede the last one or not.
-    for _ in 0..2 {
-        let line = format!("--endpoints={endpoint} {put}");
-        assert!(bench(&Vec::from_iter(line.split(' '))).status.success());
-        assert_eq!(compare(), (10, false));
-    }
-    // A deleted key can be recovered only from the history.
-    control("put app/setting 1");
-    control("del app/setting");
-    assert_eq!(compare(), (10, true));
-    control("del bench/ --prefix");
-    assert_eq!(compare(), (0, true));
-
     // This workload writes only before the first round, so no put is in flight when it is interrupted.
     let get = "get --key-space-size=10 --total=10 --key-prefix=app/";
     let line = format!("compare {endpoint} {endpoint} --rounds=1000000 {get}");
