@@ -164,15 +164,23 @@ impl Meter {
         record(slot, now.saturating_sub(from));
     }
 
-    /// Records a failure at `now` with its error message.
+    /// Records a failure at `now` with its error message. During the warm-up, only the message is recorded.
     pub fn failed(&mut self, operation: usize, text: &str, now: Nanos) {
-        if now < self.schedule.measure || now >= self.schedule.accept_until {
+        if now < self.schedule.measure {
+            return self.count_error(&format!("during the warm-up: {text}"));
+        }
+        if now >= self.schedule.accept_until {
             return;
         }
         if now >= self.interval_end {
             self.advance(now);
         }
         self.current.failures[operation] += 1;
+        self.count_error(text);
+    }
+
+    /// Records an error that is not the failure of a measured request.
+    pub(crate) fn count_error(&mut self, text: &str) {
         let has_own_counter =
             self.errors.contains_key(text) || self.errors.len() < MAX_DISTINCT_ERRORS;
         *self
@@ -264,5 +272,21 @@ mod tests {
         };
         // The third operation belongs to another worker.
         assert_eq!((seen.stall, seen.silences), (340, vec![590, 450, 0]));
+    }
+
+    #[test]
+    fn a_failure_during_the_warm_up_is_an_error_but_not_a_measured_request() {
+        let schedule = Schedule {
+            start: 0,
+            measure: 100,
+            end: 1_000,
+            accept_until: 1_000,
+            interval: 10_000,
+        };
+        let (sender, reports) = channel();
+        let mut meter = Meter::new(schedule, 1, sender);
+        meter.failed(0, "no leader", 50);
+        assert_eq!(meter.finish(1_000)["during the warm-up: no leader"], 1);
+        assert!(matches!(reports.recv(), Ok(Report::Interval(seen)) if seen.failures == [0]));
     }
 }

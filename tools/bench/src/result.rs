@@ -43,7 +43,7 @@ pub struct RunResult {
     pub generator: GeneratorCost,
     /// Resource usage of the local server processes.
     pub servers: Vec<ServerCost>,
-    /// Failure counts by error message.
+    /// Error counts by message. They include failures during the warm-up, failed compactions and canceled watchers.
     pub errors: BTreeMap<String, u64>,
     /// Workload-specific counters.
     pub counters: BTreeMap<String, u64>,
@@ -291,17 +291,16 @@ pub struct MetricChange {
 impl RunResult {
     /// Why this run is not a valid measurement, if it is not. A server rejects requests faster than it serves them.
     pub(crate) fn failure(&self) -> Option<String> {
-        let failed: u64 = self.operations.iter().map(|one| one.failures).sum();
         if self.ended_early.is_some() {
             return self.ended_early.clone();
         }
-        if failed == 0 {
+        if self.errors.is_empty() {
             // No request fails if the server hangs for less than the request timeout, which is longer than a default run.
             let is_empty = self.operations.iter().all(|one| one.count == 0);
             return is_empty.then(|| "no request completed during the measurement".to_owned());
         }
-        let errors: Vec<&str> = self.errors.keys().map(String::as_str).collect();
-        Some(format!("{failed} requests failed: {}", errors.join("; ")))
+        let errors = self.errors.iter();
+        Some(Vec::from_iter(errors.map(|(text, count)| format!("{count} x {text}"))).join("; "))
     }
 
     /// Completions of all operations per second.

@@ -147,6 +147,9 @@ impl Driver for WatchDriver {
         }
         self.created[connection] += usize::from(head.created && !head.canceled);
         self.cancelled += u64::from(head.canceled);
+        if let Some(meter) = self.meter.as_mut().filter(|_| head.canceled) {
+            meter.count_error("the server canceled a watcher");
+        }
         for (deletion, key_value) in responses::watch_events(payload) {
             self.last_event = now;
             if self.plan.expiries && deletion {

@@ -166,3 +166,27 @@ fn the_measured_processes_are_named() {
     let expected = format!("B: {endpoint}; CPU and RSS of {command} ({pid})\n");
     assert!(text.contains(&expected), "{text}");
 }
+
+#[test]
+fn a_round_with_a_failed_compaction_or_a_canceled_watcher_is_not_counted() {
+    for (fault, workload, expected) in [
+        (
+            Fault::RefusesCompactions,
+            "put --compact-every=10ms",
+            "permission denied",
+        ),
+        (Fault::CancelsWatcher, "watch-latency", "canceled a watcher"),
+    ] {
+        let (a, b) = (Fake::start(Fault::None), Fake::start(fault));
+        let (a, b) = (a.endpoint(), b.endpoint());
+        let line =
+            format!("compare {a} {b} --rounds=1 --keep-data {workload} --total=10 --rate=10");
+        let output = bench(&Vec::from_iter(line.split(' ')));
+        assert_eq!(output.status.code(), Some(3), "{}", errors(&output));
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            text.contains("0 of 1 rounds") && text.contains(expected),
+            "{text}"
+        );
+    }
+}

@@ -35,6 +35,10 @@ pub(crate) enum Fault {
     Dies,
     /// Every write is rejected.
     Refuses,
+    /// Every compaction is rejected.
+    RefusesCompactions,
+    /// Every put cancels all watchers.
+    CancelsWatcher,
     /// Puts are serialized and each takes [`PUT_DURATION`].
     Slow,
     /// Every method returns `Unimplemented`.
@@ -319,9 +323,14 @@ fn respond(stream: u32, request: &Request, out: &SharedWriter, shared: &Arc<Shar
         "Put" | "DeleteRange" | "Txn" if shared.fault == Fault::Refuses => {
             Err((8, "etcdserver: mvcc: database space exceeded"))
         }
+        "Put" if shared.fault == Fault::CancelsWatcher => {
+            store::cancel_watchers(shared);
+            Ok(store::put(body, shared))
+        }
         "Put" => Ok(store::put(body, shared)),
         "DeleteRange" => Ok(store::delete(body, &mut shared.store.lock().unwrap())),
         "Txn" => Ok(store::txn(body, shared)),
+        "Compact" if shared.fault == Fault::RefusesCompactions => Err((7, "permission denied")),
         "Compact" => Ok(store::compact(body, shared)),
         "Watch" => {
             store::watch(stream, body, out, shared);

@@ -298,3 +298,14 @@ pub(super) fn watch(stream: u32, body: &[u8], out: &SharedWriter, shared: &Share
         end: bytes_of(create, 2).to_vec(),
     });
 }
+
+pub(super) fn cancel_watchers(shared: &Shared) {
+    let mut store = shared.store.lock().unwrap();
+    let mut message = header(store.revision);
+    messages::boolean(&mut message, 4, true);
+    for watcher in store.watchers.drain(..) {
+        let mut bytes = Vec::new();
+        write_message(&mut bytes, watcher.stream, &message);
+        let _ = watcher.connection.lock().unwrap().write_all(&bytes);
+    }
+}
