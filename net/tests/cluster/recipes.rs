@@ -21,6 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 const GO_AND_RUST: [&str; 2] = ["go", "rust"];
 
+const SMALL_REQUESTS: [&str; 1] = ["--max-request-bytes=4096"];
+
 /// The command that runs a recipe, if `net/tests/clients/build` has built it.
 fn command(language: &str, recipe: &str) -> Option<Command> {
     let built = |path: &str| fetched(&format!("clients/{path}"));
@@ -83,10 +85,21 @@ struct Scenario {
 impl Scenario {
     /// `LANGUAGE` in `arguments` stands for the program's language.
     fn start(recipe: &str, languages: &[&str], arguments: &[&str]) -> Option<Self> {
+        Self::start_with(&[], recipe, languages, arguments)
+    }
+
+    /// Like [`Scenario::start`], with additional `flags` for the members.
+    fn start_with(
+        flags: &[&str],
+        recipe: &str,
+        languages: &[&str],
+        arguments: &[&str],
+    ) -> Option<Self> {
         let commands = languages.iter().map(|language| command(language, recipe));
         let commands: Vec<Command> = commands.collect::<Option<_>>()?;
         let _permit = scheduler::shared();
-        let cluster = Plan::new(3).without_proxies().start();
+        let plan = Plan::new(3).without_proxies();
+        let cluster = plan.start_with(|_, launch| launch.arguments(flags));
         let programs = commands
             .into_iter()
             .zip(languages)
@@ -478,5 +491,20 @@ fn a_key_need_not_be_text() {
         };
         scenario.call::<pb::PutResponse>("KV/Put", &request);
         scenario.wait(word, |scenario| scenario.programs[0].count(word) > 0);
+    }
+}
+
+#[test]
+fn a_rejected_job_is_not_retried() {
+    let arguments = ["add", "1", &"x".repeat(8192)];
+    let Some(mut scenario) =
+        Scenario::start_with(&SMALL_REQUESTS, "queue", &GO_AND_RUST, &arguments)
+    else {
+        return;
+    };
+    for program in &mut scenario.programs {
+        let status = program.process.wait(TIMEOUT).expect("timed out: queue add");
+        assert_eq!(status.code(), Some(1));
+        assert!(program.stderr.finished().contains("request is too large"));
     }
 }

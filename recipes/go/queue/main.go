@@ -10,8 +10,11 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"reeve.invalid/recipes/recipe"
 )
@@ -49,9 +52,25 @@ func add(client *clientv3.Client, id, payload string) {
 		if err == nil {
 			return
 		}
+		if isRejection(err) {
+			log.Fatal(err)
+		}
 		log.Printf("retrying: %v", err)
 		time.Sleep(recipe.RetryDelay)
 	}
+}
+
+// isRejection reports whether the server has refused the request itself, for example because it is too large or the store is full.
+func isRejection(err error) bool {
+	code := status.Code(err)
+	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+		code = known.Code()
+	}
+	switch code {
+	case codes.InvalidArgument, codes.PermissionDenied, codes.Unauthenticated, codes.ResourceExhausted, codes.Unimplemented:
+		return true
+	}
+	return false
 }
 
 func work(ctx context.Context, session *concurrency.Session) error {

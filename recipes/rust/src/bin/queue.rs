@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use etcd_client::{
-    Client, GetOptions, KeyValue, PutOptions, SortOrder, SortTarget, Txn, TxnOp, WatchOptions,
+    Client, Error, GetOptions, KeyValue, PutOptions, SortOrder, SortTarget, Txn, TxnOp,
+    WatchOptions,
 };
 use recipes::{RETRY_DELAY, Result, created_at, members, reader, revision, with_session};
 use tokio::time::sleep;
+use tonic::Code;
 
 const QUEUE: &str = "/queue/";
 const JOBS: &str = "/queue/jobs/";
@@ -33,10 +35,25 @@ async fn add(id: &str, payload: &str) -> Result<()> {
         .and_then([TxnOp::put(job, payload, None)]);
     let mut next_member = members().await?;
     while let Err(error) = next_member().txn(add.clone()).await {
+        if is_rejection(&error) {
+            return Err(error.into());
+        }
         eprintln!("retrying: {error}");
         sleep(RETRY_DELAY).await;
     }
     Ok(())
+}
+
+/// Whether the server has refused the request itself, for example because it is too large or the store is full.
+fn is_rejection(error: &Error) -> bool {
+    let codes = [
+        Code::InvalidArgument,
+        Code::PermissionDenied,
+        Code::Unauthenticated,
+        Code::ResourceExhausted,
+        Code::Unimplemented,
+    ];
+    matches!(error, Error::GRpcStatus(status) if codes.contains(&status.code()))
 }
 
 async fn work(mut client: Client, lease: i64) -> Result<()> {
