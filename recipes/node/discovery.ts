@@ -1,7 +1,7 @@
 // Registers this instance of a service, and prints all instances whenever they change.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Etcd3 } from 'etcd3';
+import { Etcd3, type Lease } from 'etcd3';
 
 const PREFIX = '/services/web/';
 // The key of a crashed process disappears after this time. It must be longer than a leader election.
@@ -25,6 +25,18 @@ async function forever(work: () => Promise<void>): Promise<never> {
   }
 }
 
+/** Returns once the lease is gone. Until then, a put that has failed may still be applied and tie the key to it. */
+async function revoke(lease: Lease): Promise<void> {
+  for (;;) {
+    try {
+      return await lease.revoke();
+    } catch (error) {
+      console.error(`revoking the lease again: ${String(error)}`);
+      await sleep(RETRY_MS);
+    }
+  }
+}
+
 /** Keeps the key alive until its lease is lost. The client renews the lease, through another member if necessary. */
 async function register(client: Etcd3, name: string, address: string): Promise<void> {
   const lease = client.lease(TTL_SECONDS);
@@ -34,7 +46,7 @@ async function register(client: Etcd3, name: string, address: string): Promise<v
     await lease.put(PREFIX + name).value(address);
     throw await lost;
   } finally {
-    lease.release();
+    await revoke(lease);
   }
 }
 

@@ -35,14 +35,17 @@ class Registration:
         self.key = PREFIX + name.encode()
         self.address = address.encode()
         self.lease: int | None = None
+        self.is_registered = False
 
     async def keep_alive(self, client: aetcd.Client) -> None:
         while True:
             if self.lease is None or (await client.refresh_lease(self.lease)).TTL <= 0:
                 # The key disappears with the lease, so each new lease needs a new put.
-                lease = await client.lease(TTL_SECONDS)
-                await client.put(self.key, self.address, lease=lease.id)
-                self.lease = lease.id
+                self.lease, self.is_registered = (await client.lease(TTL_SECONDS)).id, False
+            if not self.is_registered:
+                # A put that has failed may still be applied later. That is harmless because the retry uses the same lease.
+                await client.put(self.key, self.address, lease=self.lease)
+                self.is_registered = True
             await asyncio.sleep(TTL_SECONDS / 3)
 
 

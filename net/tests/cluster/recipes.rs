@@ -508,3 +508,35 @@ fn a_rejected_job_is_not_retried() {
         assert!(program.stderr.finished().contains("request is too large"));
     }
 }
+
+/// A put that has timed out can be applied after a later one. With another lease that still exists, it would take the key over.
+#[test]
+fn a_failed_put_leaves_no_second_lease() {
+    let languages = ["go", "node", "python", "rust"];
+    let arguments = ["LANGUAGE", &"x".repeat(8192)];
+    let Some(mut scenario) =
+        Scenario::start_with(&SMALL_REQUESTS, "discovery", &languages, &arguments)
+    else {
+        return;
+    };
+    // Some revocations then fail too.
+    let follower = scenario.cluster.follower();
+    scenario.cluster.kill(follower);
+    let has_retried = |program: &Program| {
+        let lines = program.stderr.lines_so_far();
+        lines
+            .iter()
+            .filter(|line| line.contains("too large"))
+            .count()
+            >= 5
+    };
+    scenario.wait("five failed puts", |scenario| {
+        scenario.programs.iter().all(has_retried)
+    });
+    // A grant whose response was lost leaves an unused lease, until it expires.
+    scenario.wait("one lease for each program", |scenario| {
+        let request = pb::LeaseLeasesRequest::default();
+        let listed: pb::LeaseLeasesResponse = scenario.call("Lease/LeaseLeases", &request);
+        listed.leases.len() <= languages.len()
+    });
+}

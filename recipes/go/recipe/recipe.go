@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
@@ -93,9 +94,20 @@ func runSession(client *clientv3.Client, work func(context.Context, *concurrency
 	if err != nil {
 		return err
 	}
-	// A request that failed may still have been applied. Revoking the lease removes any key that it created.
-	defer session.Close()
+	defer revoke(session)
 	return work(clientv3.WithRequireLeader(session.Ctx()), session)
+}
+
+// revoke returns once the session's lease is gone. Until then, a request that has failed may still be applied and tie a key to it.
+func revoke(session *concurrency.Session) {
+	for {
+		err := session.Close()
+		if err == nil || errors.Is(err, rpctypes.ErrLeaseNotFound) {
+			return
+		}
+		log.Printf("revoking the lease again: %v", err)
+		time.Sleep(RetryDelay)
+	}
 }
 
 // Print prints values on one line, sorted by name.

@@ -8,6 +8,7 @@ use etcd_client::{
     WatchOptions,
 };
 use tokio::time::{Instant, sleep, timeout};
+use tonic::Code;
 
 /// The keys of a crashed process disappear after this time. It must be longer than a leader election.
 const TTL: Duration = Duration::from_secs(5);
@@ -104,15 +105,28 @@ pub async fn with_session(work: impl AsyncFn(Client, i64) -> Result<()>) -> Resu
                 outcome = work(client.clone(), lease) => outcome,
                 error = keep_alive(next_member.clone(), lease) => Err(error),
             };
-            // A request that failed may still have been applied. Revoking the lease removes any key that it created. If the
-            // revocation fails too, the lease expires.
-            let _ = timeout(TTL, next_member.clone()().lease_revoke(lease)).await;
+            revoke(next_member.clone(), lease).await;
             outcome
         };
         if let Err(error) = outcome.await {
             eprintln!("starting a new session: {error}");
         }
         client = next_member();
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Returns once the lease is gone. Until then, a request that has failed may still be applied and tie a key to it.
+async fn revoke(mut next_member: impl FnMut() -> Client, lease: i64) {
+    loop {
+        match timeout(TTL, next_member().lease_revoke(lease)).await {
+            Ok(Ok(_)) => return,
+            Ok(Err(etcd_client::Error::GRpcStatus(status))) if status.code() == Code::NotFound => {
+                return;
+            }
+            Ok(Err(error)) => eprintln!("revoking the lease again: {error}"),
+            Err(error) => eprintln!("revoking the lease again: {error}"),
+        }
         sleep(RETRY_DELAY).await;
     }
 }
