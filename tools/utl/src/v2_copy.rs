@@ -2,10 +2,11 @@
 //! store, so the keys arrive as v3 keys and are written again through the v2 API.
 
 use crate::failure::Failure;
-use reeve_api::etcdserverpb::{self as pb, kv_methods};
+use reeve_api::etcdserverpb::{self as pb, auth_methods, kv_methods};
 use reeve_cli::client::{Client, Connection, describe_status};
-use reeve_v2::client::{self, ClientError, encode_key};
+use reeve_v2::client::{self, ClientError, Reply, encode_key};
 use reeve_v2::export::{Creation, Exporter};
+use serde_json::Value;
 use std::time::Duration;
 
 const KEYS_PER_PAGE: i64 = 100;
@@ -58,13 +59,8 @@ async fn copy_pages(
     api: &V2Api<'_>,
 ) -> Result<(u64, u64), String> {
     let v3 = Client::new(connection, endpoints).map_err(|error| error.to_string())?;
-    if api.client.login.is_some()
-        && !api
-            .has_authentication()
-            .await
-            .map_err(|error| error.to_string())?
-    {
-        return Err("any client could read and change the v2 keys. Enable v2 authentication first, with the same password for this user".to_owned());
+    if api.client.login.is_some() || has_v3_authentication(&v3).await? {
+        api.check_protected().await?;
     }
     let (mut exporter, mut created, mut existing) = (Exporter::default(), 0, 0);
     let mut request = pb::RangeRequest {
@@ -94,31 +90,72 @@ async fn copy_pages(
     }
 }
 
+/// A client certificate can authenticate this tool without `--user`. etcd 3.4 has no `AuthStatus`, so this tries a login.
+async fn has_v3_authentication(client: &Client) -> Result<bool, String> {
+    let request = pb::AuthenticateRequest::default();
+    match client.call(auth_methods::AUTHENTICATE, &request).await {
+        Err(status) if status.message().contains("authentication is not enabled") => Ok(false),
+        Err(status) if !status.message().contains("authentication failed") => {
+            Err(describe_status(&status))
+        }
+        _ => Ok(true),
+    }
+}
+
 struct V2Api<'a> {
     url: &'a str,
     client: client::Client,
 }
 
 impl V2Api<'_> {
-    async fn has_authentication(&self) -> Result<bool, ClientError> {
-        Ok(self.send("GET", "auth/enable", &[]).await?["enabled"] == true)
+    /// Fails if the v2 API serves clients without credentials.
+    async fn check_protected(&self) -> Result<(), String> {
+        let enabled = self.request("GET", "auth/enable", &[]).await;
+        let enabled = enabled.and_then(|reply| reply.decode::<Value>());
+        if enabled.map_err(|error| error.to_string())?["enabled"] != true {
+            return Err("any client could read and change the v2 keys. Enable v2 authentication first, with the same name and password for this user".to_owned());
+        }
+        self.check_guest_role().await
+    }
+
+    /// etcd gives this role access to all keys when v2 authentication is enabled.
+    async fn check_guest_role(&self) -> Result<(), String> {
+        let reply = self.request("GET", "auth/roles/guest", &[]).await;
+        let reply = reply.map_err(|error| error.to_string())?;
+        if reply.status == 404 {
+            return Ok(());
+        }
+        let role: Value = reply.decode().map_err(|_| {
+            format!(
+                "cannot read the v2 role guest (status {}): use a v2 user with the role root",
+                reply.status
+            )
+        })?;
+        let is_granted = |kind| {
+            role["permissions"]["kv"][kind]
+                .as_array()
+                .is_some_and(|paths| !paths.is_empty())
+        };
+        if is_granted("read") || is_granted("write") {
+            return Err("the v2 role guest gives clients without credentials access to keys. Run `ETCDCTL_API=2 etcdctl role remove guest` first".to_owned());
+        }
+        Ok(())
     }
 
     async fn create(&self, node: &Creation) -> Result<(), ClientError> {
         let path = format!("keys{}", encode_key(&node.key));
-        self.send("PUT", &path, &node.fields).await.map(drop)
+        let reply = self.request("PUT", &path, &node.fields).await?;
+        reply.decode::<Value>().map(drop)
     }
 
-    async fn send(
+    async fn request(
         &self,
         method: &str,
         path: &str,
         fields: &[(&str, Vec<u8>)],
-    ) -> Result<serde_json::Value, ClientError> {
+    ) -> Result<Reply, ClientError> {
         let url = format!("{}/v2/{path}", self.url);
         let reply = tokio::time::timeout(TIMEOUT, self.client.send(method, &url, fields)).await;
-        reply
-            .map_err(|error| ClientError::Transport(error.to_string()))??
-            .decode()
+        reply.map_err(|error| ClientError::Transport(error.to_string()))?
     }
 }

@@ -8,10 +8,11 @@ use super::old_etcd::old_etcd;
 use super::rolling::{FORWARDING, await_serving, etcd_cluster, replace};
 use super::split_brain::await_success;
 use super::{as_reeve, await_log, await_true, ctl, data_flag, oracle, tool, try_ctl};
+use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::http1::Http;
 use reeve_testing::programs::Oracle;
 use reeve_testing::server::Launch;
-use reeve_testing::{programs, scheduler};
+use reeve_testing::{ports, programs, scheduler};
 
 /// A program of etcd 3.`minor`. `.ci/run build_oracle` builds these releases together.
 pub(super) fn etcd_program(minor: u64, name: &str) -> PathBuf {
@@ -175,4 +176,79 @@ fn v2_keys_are_copied_back_into_the_v2_store() {
         let body = request("GET", path, "").body;
         assert!(body.contains(expected), "{body}");
     }
+}
+
+#[test]
+fn protected_keys_are_not_copied_into_a_public_v2_store() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(program), Some(reeveutl)) =
+        (oracle("switch::v2_public"), old_etcd(), reeveutl())
+    else {
+        return;
+    };
+    let (folder, authority) = (
+        tempfile::tempdir().expect("a directory"),
+        CertificateAuthority::new("ca"),
+    );
+    let subject = Subject {
+        name: "root",
+        ..Subject::LOCAL
+    };
+    let (ca, files) = (
+        authority.write(folder.path()),
+        authority.issue(folder.path(), "root", subject),
+    );
+    let (ca, certificate, key) = (
+        ca.display(),
+        files.certificate.display(),
+        files.key.display(),
+    );
+    let (port, secure) = (
+        ports::free(),
+        format!("https://127.0.0.1:{}", ports::free()),
+    );
+    let flags = format!(
+        "--listen-client-urls=http://127.0.0.1:{port},{secure} --cert-file={certificate} --key-file={key} --trusted-ca-file={ca} \
+         --client-cert-auth --enable-v2 --bcrypt-cost=4"
+    );
+    let launch = Launch::program(program).client_port(port);
+    let etcd = launch
+        .arguments(&flags.split(' ').collect::<Vec<_>>())
+        .start();
+    for command in [
+        "put /_etcd/v2/secret/ 1",
+        "user add root:x",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        ctl(&oracle, &etcd, command);
+    }
+    let copy = format!(
+        "rollback --copy-v2-keys --from={secure} --cacert={ca} --cert={certificate} --key={key}"
+    );
+    let assert_copy = |succeeds: bool, expected: &str| {
+        let (succeeded, printed) = tool(&reeveutl, &copy.split(' ').collect::<Vec<_>>());
+        assert!(
+            succeeded == succeeds && printed.contains(expected),
+            "{printed}"
+        );
+        assert_ne!(
+            v2(&etcd.endpoint(), "", "GET", "keys/secret", "").status,
+            200
+        );
+    };
+    let status = |login, method, path, body| v2(&etcd.endpoint(), login, method, path, body).status;
+    await_true("the v2 auth API", || {
+        status(
+            "",
+            "PUT",
+            "auth/users/root",
+            r#"{"user":"root","password":"x"}"#,
+        ) < 300
+    });
+    assert_copy(false, "Enable v2 authentication");
+    assert_eq!(status("", "PUT", "auth/enable", ""), 200);
+    assert_copy(false, "role remove guest");
+    assert_eq!(status("root:x", "DELETE", "auth/roles/guest", ""), 200);
+    assert_copy(true, ": 1 created");
 }
