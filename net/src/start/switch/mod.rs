@@ -190,7 +190,7 @@ fn elect(
                 preflight::check_data(config, switch, standby)?;
                 is_checked = true;
             } else {
-                preflight::check_access(config, switch, Vec::new())?;
+                preflight::check_joining(config, switch)?;
             }
         }
         obstacles.observe(switch.status(), &survey);

@@ -49,8 +49,18 @@ pub(super) fn check_data(
     Ok(v2)
 }
 
+/// Like [`check_data`], for a member that discards its data. Its v2 API may be the only one that etcd's v2 users protected.
+pub(super) fn check_joining(config: &Config, switch: &mut Switch) -> Result<(), Failure> {
+    let loses_users = config.enable_v2
+        && switch
+            .check_v2_store()
+            .is_ok_and(|v2| v2.has_authentication);
+    let found = loses_users.then_some(WiderAccess::V2Auth);
+    check_access(config, switch, found.into_iter().collect())
+}
+
 /// Checks that the settings grant nothing that etcd refused with them. `found` are the widenings that the data causes.
-pub(super) fn check_access(
+fn check_access(
     config: &Config,
     switch: &Switch,
     mut found: Vec<WiderAccess>,

@@ -9,9 +9,11 @@ use super::check::{BLOCKED, assert_check, reeveutl};
 use super::going_back::etcd_program;
 use super::old_etcd::old_etcd;
 use super::refusals::assert_unfenced;
+use super::rolling::{await_serving, replace};
 use super::{as_reeve, assert_exits, await_true, ctl, data_flag, oracle, status_of, try_ctl};
+use crate::members::Plan;
 use reeve_testing::http1::{Http, HttpResponse};
-use reeve_testing::programs::Oracle;
+use reeve_testing::programs::{self, Oracle};
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::{ports, scheduler};
 
@@ -183,4 +185,25 @@ fn a_variable_that_etcd_ignores_takes_effect_only_if_it_is_accepted() {
         let reeve = as_reeve(&etcd).environment("ETCD_ACCEPT_WIDER_ACCESS", name);
         assert_eq!(status_of(&reeve.start().endpoint(), path), 200);
     }
+}
+
+#[test]
+fn the_last_member_does_not_open_a_protected_v2_api() {
+    let _permit = scheduler::shared();
+    let (Some(_), Some(program)) = (oracle("switch::last_v2"), old_etcd()) else {
+        return;
+    };
+    let plan = Plan::new(3).program(program).without_proxies();
+    let mut cluster =
+        plan.start_with(|member, launch| launch.argument(format!("--enable-v2={}", member == 2)));
+    enable_v2_auth(&cluster.members[2].endpoint());
+    for member in 0..2 {
+        replace(&mut cluster, member, &programs::under_test());
+    }
+    await_serving(&mut cluster, &[0, 1]);
+    cluster.kill(2);
+    assert_exits(
+        as_reeve(&cluster.members[2]),
+        "--accept-wider-access=v2-auth ",
+    );
 }
