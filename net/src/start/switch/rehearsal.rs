@@ -4,7 +4,7 @@
 use super::obstacles::Obstacles;
 use super::standby::Standby;
 use super::survey::Survey;
-use super::{preflight, probe};
+use super::{check_may_force, preflight, probe};
 use crate::config::{self, Config, RootPassword, Url, is_unset};
 use crate::log::Level;
 use crate::peer::http::PeerClient;
@@ -147,7 +147,7 @@ fn try_start(
     preflight::configure(&mut switch, config);
     outcome.database_bytes = switch.database_bytes();
     let v2 = preflight::check_data(config, &mut switch, &standby);
-    check_peers(&switch, &client, &standby, is_running, outcome);
+    check_peers(config, &switch, &client, &standby, is_running, outcome);
     let v2 = v2?;
     if config.enable_v2 && switch.has_authentication() {
         let what = "v3 authentication is enabled, so v2 clients will need the password of a v3 user with permissions below \
@@ -168,6 +168,7 @@ fn try_start(
 
 /// Reports what would keep this member in standby, or cost etcd its quorum before Reeve has one.
 fn check_peers(
+    config: &Config,
     switch: &Switch,
     client: &PeerClient,
     standby: &Standby,
@@ -213,6 +214,11 @@ fn check_peers(
         }
     }
     survey.etcd.retain(|(id, _)| *id != own);
+    if config.force_new_cluster
+        && let Err(error) = check_may_force(switch.report(), &survey)
+    {
+        outcome.blockers.push(error.to_string());
+    }
     if survey.etcd_has_quorum() {
         let unserved = standby.forward_to(&survey.etcd_client_urls()).unserved;
         let warn = |reason| {

@@ -78,6 +78,27 @@ fn the_size_and_v2_keys_are_reported_for_a_running_and_a_stopped_member() {
 }
 
 #[test]
+fn a_leftover_force_new_cluster_is_a_blocker() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::check_force"), reeveutl()) else {
+        return;
+    };
+    let cluster = etcd_cluster(&oracle, 3);
+    let server = &cluster.members[0];
+    let file = server.data_dir().with_file_name("etcd.env");
+    let text = format!(
+        "ETCD_DATA_DIR={}\nETCD_FORCE_NEW_CLUSTER=true\n",
+        server.data_dir().display()
+    );
+    std::fs::write(&file, text).expect("a file");
+    let flags = [
+        &format!("--env-file={}", file.display())[..],
+        &from_flag(server),
+    ];
+    assert_check(&reeveutl, &flags, BLOCKED, &["Start without the flag"]);
+}
+
+#[test]
 fn the_check_does_not_fill_the_volume_of_etcd() {
     let test = "switch::check_space";
     let _permit = scheduler::shared();
