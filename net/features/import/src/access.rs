@@ -27,7 +27,8 @@ pub enum WiderAccess {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "Reeve would accept requests that etcd refuses: {}. To continue anyway, set --accept-wider-access={} (for the server, on every \
-     member; etcd tolerates the variable ETCD_ACCEPT_WIDER_ACCESS, but not the flag)",
+     member; etcd tolerates the variable ETCD_ACCEPT_WIDER_ACCESS, but not the flag, and a configuration file needs the key \
+     accept-wider-access)",
     .0.iter().map(|access| access.explanation()).collect::<Vec<_>>().join("; "),
     .0.iter().map(|access| access.name()).collect::<Vec<_>>().join(",")
 )]

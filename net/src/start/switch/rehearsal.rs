@@ -8,6 +8,7 @@ use super::{check_may_force, preflight, probe};
 use crate::config::{self, Config, RootPassword, Url, is_unset};
 use crate::log::Level;
 use crate::peer::http::PeerClient;
+use reeve_import::access::WiderAccess;
 use reeve_import::failure::Failure;
 use reeve_import::layout::{Kind, Layout};
 use reeve_import::switch::Switch;
@@ -40,7 +41,7 @@ fn run(
     if let Some(user) = &request.user {
         become_user(user).map_err(|error| format!("cannot run as user {}: {error}", user.uid))?;
     }
-    let loaded = match config::load(flags, environment) {
+    let mut loaded = match config::load(flags, environment) {
         Ok(config::Outcome::Run(loaded)) => loaded,
         Ok(config::Outcome::Print { .. }) => return Err("these flags start no server".to_owned()),
         Err(error) => {
@@ -58,6 +59,7 @@ fn run(
             outcome.warnings.push(warning);
         }
     }
+    override_settings(&request, &mut loaded.config, outcome)?;
     let config = &loaded.config;
     outcome.member = Some(paths(config));
     outcome.quota_bytes = config.quota_bytes();
@@ -72,6 +74,34 @@ fn run(
         result => outcome
             .blockers
             .extend(result.err().map(|error| error.to_string())),
+    }
+    Ok(())
+}
+
+/// Applies the check's own flags, and warns if the member would start with other values.
+fn override_settings(
+    request: &Request,
+    config: &mut Config,
+    outcome: &mut Outcome,
+) -> Result<(), String> {
+    let mut warn = |flag: &str, value: &dyn std::fmt::Display| {
+        let what = format!(
+            "the check assumed --{flag}={value}: add it to the member's settings before you migrate"
+        );
+        outcome.warnings.push(what);
+    };
+    if let Some(bytes) = request.quota_backend_bytes
+        && bytes != config.quota_backend_bytes
+    {
+        config.quota_backend_bytes = bytes;
+        warn("quota-backend-bytes", &bytes);
+    }
+    if let Some(names) = &request.accept_wider_access {
+        let accepted = WiderAccess::parse_list(names)?;
+        if accepted != config.feature_gates.accepted_access {
+            config.feature_gates.accepted_access = accepted;
+            warn("accept-wider-access", names);
+        }
     }
     Ok(())
 }

@@ -15,8 +15,12 @@ use reeve_testing::{programs, scheduler};
 
 pub(super) const BLOCKED: i32 = 3;
 
+/// The check runs the server next to the tool, so this prefers the tool next to the server under test.
 pub(super) fn reeveutl() -> Option<PathBuf> {
-    programs::built_program("reeveutl")
+    let sibling = programs::under_test().with_file_name("reeveutl");
+    Some(sibling)
+        .filter(|path| path.is_file())
+        .or_else(|| programs::built_program("reeveutl"))
 }
 
 /// Runs the check, and asserts its exit code, that it prints each of `expected`, and that it leaves no temporary files.
@@ -75,6 +79,46 @@ fn the_size_and_v2_keys_are_reported_for_a_running_and_a_stopped_member() {
     assert_check(&reeveutl, &[&data, SMALL_QUOTA], BLOCKED, &findings);
     assert_check(&reeveutl, &[&data, "-w=json"], 0, &[r#""blockers":[]"#]);
     assert_eq!(fingerprint(etcd.data_dir()), before);
+}
+
+#[test]
+fn the_checks_flags_override_a_configuration_file() {
+    let _permit = scheduler::shared();
+    let (Some(program), Some(reeveutl)) = (oracle("switch::file").and(old_etcd()), reeveutl())
+    else {
+        return;
+    };
+    let (_etcd, flag) = stopped_with_file(program, "");
+    assert_check(
+        &reeveutl,
+        &[&flag],
+        BLOCKED,
+        &["the key accept-wider-access"],
+    );
+    let accept = "--accept-wider-access=grpc-gateway";
+    assert_check(
+        &reeveutl,
+        &[&flag, accept],
+        0,
+        &["assumed --accept-wider-access=grpc-gateway"],
+    );
+    let flags = [&flag, accept, "--quota-backend-bytes=1000"];
+    assert_check(
+        &reeveutl,
+        &flags,
+        BLOCKED,
+        &["the quota is 1000", "assumed --quota"],
+    );
+}
+
+/// A stopped member, and the flag for a configuration file that has its data directory and `keys`.
+fn stopped_with_file(program: PathBuf, keys: &str) -> (Server, String) {
+    let mut etcd = Launch::program(program).start();
+    etcd.terminate();
+    let file = etcd.data_dir().with_file_name("etcd.yaml");
+    let text = format!("data-dir: {}\n{keys}", etcd.data_dir().display());
+    std::fs::write(&file, text).expect("a file");
+    (etcd, format!("--config-file={}", file.display()))
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod trial;
 use crate::failure::Failure;
 use crate::options::{Format, Migrate};
 use reeve_cli::{escape_controls, human_bytes};
+use reeve_import::access::WiderAccess;
 use reeve_import::switch::rehearsal::Outcome;
 use reeve_import::switch::size::{check_quota, is_near_quota};
 
@@ -42,6 +43,8 @@ pub(crate) fn check(options: &Migrate) -> Result<Findings, Failure> {
         let what = "--check and --cut-over cannot be used together";
         return Err(Failure::Arguments(what.to_owned()));
     }
+    let accepted = options.accept_wider_access.as_deref().unwrap_or_default();
+    WiderAccess::parse_list(accepted).map_err(Failure::Arguments)?;
     let mut findings = Findings::default();
     if let Some(settings) = rehearsal::find(options, &mut findings)? {
         rehearsal::rehearse(options, &settings, &mut findings)?;

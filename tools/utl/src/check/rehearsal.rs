@@ -24,7 +24,7 @@ pub(super) fn find(
         Some(from) if options.endpoints().is_none() => (Some(from), &options.from_wal_dir),
         _ => (options.data_dir.as_ref(), &options.wal_dir),
     };
-    let mut settings = if let Some(pid) = source.pid {
+    let settings = if let Some(pid) = source.pid {
         Settings::of_process(pid)?
     } else if let Some(path) = &source.manifest {
         Settings::of_manifest(path)?
@@ -46,17 +46,6 @@ pub(super) fn find(
             None => Ok(None),
         };
     };
-    let quota = options.quota_backend_bytes.map(|bytes| bytes.to_string());
-    for (flag, value) in [
-        ("quota-backend-bytes", &quota),
-        ("accept-wider-access", &options.accept_wider_access),
-    ] {
-        if let Some(value) = value {
-            let variable = format!("ETCD_{}", flag.to_uppercase().replace('-', "_"));
-            settings.environment.remove(&variable);
-            settings.flags.push(format!("--{flag}={value}"));
-        }
-    }
     Ok(Some(settings))
 }
 
@@ -130,6 +119,8 @@ pub(super) fn rehearse(
     let request = Request {
         user: Some(user).filter(|user| own_id.is_root() && user.uid != 0),
         scratch: Some(scratch),
+        quota_backend_bytes: options.quota_backend_bytes,
+        accept_wider_access: options.accept_wider_access.clone(),
     };
     findings.add(run_server(settings, &request)?);
     Ok(())

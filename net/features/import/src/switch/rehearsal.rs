@@ -37,6 +37,10 @@ pub struct Request {
     pub user: Option<User>,
     /// `None` only loads the settings.
     pub scratch: Option<Scratch>,
+    /// Replaces the member's `--quota-backend-bytes`. A flag could not, because a configuration file overrides all flags.
+    pub quota_backend_bytes: Option<i64>,
+    /// Replaces the member's `--accept-wider-access`.
+    pub accept_wider_access: Option<String>,
 }
 
 /// The output of `reeve rehearse`, as JSON.
