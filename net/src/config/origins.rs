@@ -4,6 +4,7 @@
 //! setting that has had no effect for years could therefore take effect at a migration.
 
 use super::defaults::Config;
+use super::file_keys::NESTED_KEYS;
 use super::flags::parse_bool;
 use super::url::Url;
 use crate::log::Level;
@@ -22,9 +23,13 @@ pub(super) enum Source {
 
 const ALL_VERSIONS: &[u32] = &[4, 5, 6, 7];
 
-/// For each kind of access that a setting asks for, the minor versions of etcd that grant it with the same settings.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Origins(BTreeMap<WiderAccess, BTreeSet<u32>>);
+pub(super) struct Origins {
+    /// For each kind of access that a setting asks for, the minor versions of etcd that grant it with the same settings.
+    versions: BTreeMap<WiderAccess, BTreeSet<u32>>,
+    /// The TLS keys that are set at the top level of the file, where etcd does not look for them.
+    top_level_tls_keys: Vec<String>,
+}
 
 /// Two configurations with the same values are equal, wherever the values were written.
 impl PartialEq for Origins {
@@ -39,6 +44,13 @@ impl Origins {
     /// Records a setting that was applied.
     pub(super) fn record(&mut self, source: Source, name: &str, value: &str) {
         use WiderAccess::{ClientCertAuth, EnableV2, PeerSan, Pprof};
+        let is_nested =
+            |(key, flag): &(&str, &str)| *flag == name && key.contains("-transport-security.");
+        let is_tls = name.ends_with("-crl-file") || NESTED_KEYS.iter().any(is_nested);
+        let is_set = !value.is_empty() && parse_bool(value) != Ok(false);
+        if source == Source::Key && !name.contains('.') && is_tls && is_set {
+            self.top_level_tls_keys.push(name.to_owned());
+        }
         if name == "log-level" && value.parse() == Ok(Level::Debug) {
             return self.add(Pprof, &[5, 6, 7]);
         }
@@ -76,11 +88,16 @@ impl Origins {
     }
 
     fn add(&mut self, access: WiderAccess, versions: &[u32]) {
-        self.0.entry(access).or_default().extend(versions);
+        self.versions.entry(access).or_default().extend(versions);
     }
 }
 
 impl Config {
+    /// The TLS keys of the configuration file that have an effect only in Reeve.
+    pub(crate) fn tls_keys_that_etcd_ignores(&self) -> &[String] {
+        &self.feature_gates.origins.top_level_tls_keys
+    }
+
     /// The access that these settings grant in Reeve, but not in etcd `release`. `has_users` is whether authentication is enabled.
     pub(crate) fn access_beyond(&self, release: Version, has_users: bool) -> Vec<WiderAccess> {
         let peers = &self.peer_transport_security;
@@ -95,7 +112,7 @@ impl Config {
             }
             _ => true,
         };
-        let requested = self.feature_gates.origins.0.iter();
+        let requested = self.feature_gates.origins.versions.iter();
         let ignored = requested.filter(|(_, versions)| !versions.contains(&release.minor()));
         ignored
             .map(|(access, _)| *access)

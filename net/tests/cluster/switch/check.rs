@@ -122,6 +122,22 @@ fn stopped_with_file(program: PathBuf, keys: &str) -> (Server, String) {
 }
 
 #[test]
+fn tls_keys_that_only_reeve_reads_are_reported() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::tls_keys"), reeveutl()) else {
+        return;
+    };
+    let keys = "client-cert-auth: false\npeer-auto-tls: true\nclient-transport-security:\n  auto-tls: true\n";
+    let (_etcd, flag) = stopped_with_file(oracle.etcd(), keys);
+    assert_check(
+        &reeveutl,
+        &[&flag],
+        0,
+        &["applies them and may refuse other connections: peer-auto-tls. "],
+    );
+}
+
+#[test]
 fn a_leftover_force_new_cluster_is_a_blocker() {
     let _permit = scheduler::shared();
     let (Some(oracle), Some(reeveutl)) = (oracle("switch::check_force"), reeveutl()) else {
