@@ -16,6 +16,7 @@ use reeve_cli::client::{Client, Connection, describe_status, save_snapshot};
 use reeve_import::Version;
 use reeve_import::export::write_for_version;
 use reeve_import::rollback::FREEZE_MEMBER_ID;
+use reeve_import::switch::size::is_near_quota;
 use std::fmt::Write as _;
 use std::path::Path;
 use tonic::{Code, Status};
@@ -51,6 +52,7 @@ pub(crate) fn save(
         let client = find_reeve_member(connection, endpoints).await?;
         let members = members(&client).await.map_err(failed)?;
         let has_v2_keys = count_v2_keys(&client).await?.count > 0;
+        let quota = quota(&client).await?;
         let was_raised = is_frozen(&client).await?;
         let saved = async {
             alarm(&client, AlarmAction::Activate).await?;
@@ -72,6 +74,13 @@ pub(crate) fn save(
              The cluster now rejects all writes with a NOSPACE alarm. To stay on Reeve, run `etcdctl alarm disarm`.\n",
             output.display()
         );
+        let bytes = output.metadata().map_or(0, |found| found.len());
+        if is_near_quota(bytes, quota) {
+            let _ = writeln!(
+                text,
+                "warning: the data takes {bytes} bytes in etcd's format, and the quota is {quota}: raise etcd's --quota-backend-bytes"
+            );
+        }
         if has_v2_keys {
             text += "warning: etcd's v2 API will be empty until you run `reeveutl rollback --copy-v2-keys`, which needs etcd 3.4 or 3.5\n";
         }
@@ -118,6 +127,14 @@ async fn members(client: &Client) -> Result<pb::MemberListResponse, Status> {
     client
         .call_decoded(cluster_methods::MEMBER_LIST, &request)
         .await
+}
+
+/// The member's quota; 0 for none.
+async fn quota(client: &Client) -> Result<u64, Failure> {
+    let request = pb::StatusRequest::default();
+    let status = client.call_decoded(maintenance_methods::STATUS, &request);
+    let status: pb::StatusResponse = status.await.map_err(failed)?;
+    Ok(u64::try_from(status.db_size_quota).unwrap_or(0))
 }
 
 async fn alarm(client: &Client, action: AlarmAction) -> Result<pb::AlarmResponse, Failure> {

@@ -63,8 +63,9 @@ pub fn roll_back(
             let revision = exported?;
             files::rename(&draft, &layout.member.join(ROLLBACK))?;
             let installed = install(&layout)?;
+            let bytes = layout.database().metadata().map_or(0, |found| found.len());
             Ok(format!(
-                "wrote revision {revision} for etcd {version}\n{installed}"
+                "wrote revision {revision} for etcd {version}, whose --quota-backend-bytes must be more than {bytes}\n{installed}"
             ))
         }
     }

@@ -252,3 +252,51 @@ fn protected_keys_are_not_copied_into_a_public_v2_store() {
     assert_eq!(status("root:x", "DELETE", "auth/roles/guest", ""), 200);
     assert_copy(true, ": 1 created");
 }
+
+#[test]
+fn data_that_exceeds_the_quota_in_etcds_format_is_reported() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::back_quota"), reeveutl()) else {
+        return;
+    };
+    let mut reeve = Launch::under_test()
+        .argument("--quota-backend-bytes=1000000")
+        .start();
+    let value = "dnZ2".repeat(30_000);
+    for _ in 0..15 {
+        let put = format!(r#"{{"key":"YQ==","value":"{value}"}}"#);
+        assert_eq!(
+            Http::connect(&reeve.endpoint())
+                .request("POST", "/v3/kv/put", &[], &put)
+                .status,
+            200
+        );
+    }
+    let output = format!(
+        "--output-snapshot={}",
+        reeve.data_dir().with_file_name("back.db").display()
+    );
+    let from = format!("--from={}", reeve.client_url());
+    let (succeeded, printed) = tool(
+        &reeveutl,
+        &["rollback", &from, "--target-version=3.5", &output],
+    );
+    assert!(
+        succeeded && printed.contains("raise etcd's --quota-backend-bytes"),
+        "{printed}"
+    );
+    ctl(&oracle, &reeve, "alarm disarm");
+    reeve.terminate();
+    let (succeeded, printed) = tool(&reeveutl, &["rollback", &data_flag(reeve.data_dir())]);
+    let bytes = reeve
+        .data_dir()
+        .join("member/snap/db")
+        .metadata()
+        .expect("a database")
+        .len();
+    assert!(bytes > 1_000_000);
+    assert!(
+        succeeded && printed.contains(&format!("more than {bytes}")),
+        "{printed}"
+    );
+}
