@@ -1,6 +1,7 @@
 //! Forwards the clients that cannot use another member's TLS port directly: those without TLS, and those that dial a name which
-//! only this member's certificate has. This member authenticates the client as it would when serving, and connects to etcd with its
-//! own certificate. That is allowed only while authentication is disabled, because etcd may derive a user from that certificate.
+//! only this member's certificate has. This member checks the client's certificate as it would when serving, and connects to etcd
+//! without one. etcd would take this member's certificate as the client's user as soon as authentication is enabled, which can
+//! happen at any time, also on an open connection.
 
 use super::forward::{self, OpenSockets, TlsSupport, Upstream};
 use crate::config::{Config, Url};
@@ -9,9 +10,11 @@ use crate::tls::{ClientSession, Credentials};
 use crate::transport::{Arrival, Stream, TlsStream, TransportStream};
 use futures_lite::FutureExt as _;
 use reeve_tls::Reason;
+use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, ClientConnection, SignatureScheme, StreamOwned};
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -29,64 +32,102 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Finds out which clients a TLS upstream can serve.
 pub(super) struct Inspector {
-    credentials: Arc<Credentials>,
     /// The hosts in this member's advertised TLS URLs.
     own_names: Vec<ServerName<'static>>,
-    pub(super) may_bridge: bool,
-    results: BTreeMap<SocketAddr, (TlsSupport, Instant)>,
+    /// The credentials of the client port, if this member may bridge its clients.
+    pub(super) bridge_credentials: Option<Arc<Credentials>>,
+    results: BTreeMap<SocketAddr, (Inspection, Instant)>,
+}
+
+#[derive(Default)]
+struct Inspection {
+    support: TlsSupport,
+    /// Whether the upstream serves clients without a certificate.
+    is_open: bool,
 }
 
 impl Inspector {
-    pub(super) fn new(config: &Config, credentials: Arc<Credentials>) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         let urls = config.advertise_client_urls.iter();
         let names = urls.filter(|url| url.is_secure());
         Inspector {
-            credentials,
             own_names: names.flat_map(|url| url.host.clone().try_into()).collect(),
-            may_bridge: false,
+            bridge_credentials: None,
             results: BTreeMap::new(),
         }
     }
 
     /// Blocks, unless the result is known.
     pub(super) fn inspect(&mut self, url: &Url, address: SocketAddr) -> TlsSupport {
-        if let Some((support, when)) = self.results.get(&address)
-            && (support.bridge.is_some()
-                || (support.has_own_names && !self.may_bridge)
-                || when.elapsed() < RETRY_INTERVAL)
-        {
-            return support.clone();
+        let bridge_credentials = |found: &Inspection| {
+            let credentials = self.bridge_credentials.as_ref();
+            credentials.filter(|_| found.is_open)
+        };
+        if let Some((found, when)) = self.results.get(&address) {
+            let support = &found.support;
+            let is_direct = support.has_own_names || support.has_localhost;
+            if support.bridge.is_some()
+                || (is_direct && bridge_credentials(found).is_none())
+                || when.elapsed() < RETRY_INTERVAL
+            {
+                return support.clone();
+            }
         }
-        let mut support = self.check_names(url, address).unwrap_or_default();
-        if self.may_bridge
-            && let Ok((config, name)) = self.credentials.client_config(url, &Reason::default())
-            && connect(address, &config, &name).is_ok_and(responds)
+        let mut found = self.probe(url, address).unwrap_or_default();
+        if let Some(credentials) = bridge_credentials(&found)
+            && let Ok((config, name)) = credentials.client_config(url, &Reason::default())
         {
-            support.bridge = Some((config, name));
+            let config = without_certificate(config);
+            if connect(address, &config, &name).is_ok_and(|stream| responds(stream) == Some(true)) {
+                found.support.bridge = Some((config, name));
+            }
         }
-        let result = (support.clone(), Instant::now());
-        self.results.insert(address, result);
+        let support = found.support.clone();
+        self.results.insert(address, (found, Instant::now()));
         support
     }
 
-    fn check_names(&self, url: &Url, address: SocketAddr) -> Option<TlsSupport> {
+    fn probe(&self, url: &Url, address: SocketAddr) -> Option<Inspection> {
         let config = Arc::new(reeve_client::insecure_tls_config(None).ok()?);
         let mut stream = connect(address, &config, &url.host.clone().try_into().ok()?).ok()?;
         // etcd may end the handshake for lack of a client certificate, but only after it has sent its own.
         let _ = stream.conn.complete_io(&mut stream.sock);
-        let certificate = stream.conn.peer_certificates()?.first()?;
+        let certificate = stream.conn.peer_certificates()?.first()?.clone();
+        let is_open = responds(stream)?;
         // This parser rejects some certificates that Go's clients accept.
-        let parsed = ParsedCertificate::try_from(certificate).ok();
+        let parsed = ParsedCertificate::try_from(&certificate).ok();
         let is_valid_for = |name: &ServerName<'_>| {
             let verify = |parsed| rustls::client::verify_server_name(parsed, name).is_ok();
             parsed.as_ref().is_none_or(verify)
         };
-        Some(TlsSupport {
+        let support = TlsSupport {
             has_own_names: self.own_names.iter().all(is_valid_for),
             has_localhost: is_valid_for(&Ipv4Addr::LOCALHOST.into()),
             bridge: None,
-        })
+        };
+        Some(Inspection { support, is_open })
     }
+}
+
+#[derive(Debug)]
+struct NoCertificate;
+
+impl ResolvesClientCert for NoCertificate {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        None
+    }
+
+    fn has_certs(&self) -> bool {
+        false
+    }
+}
+
+fn without_certificate(config: Arc<ClientConfig>) -> Arc<ClientConfig> {
+    let mut config = Arc::unwrap_or_clone(config);
+    config.client_auth_cert_resolver = Arc::new(NoCertificate);
+    // A resumed session has the certificate of the original one.
+    config.resumption = Resumption::disabled();
+    Arc::new(config)
 }
 
 type BlockingTls = StreamOwned<ClientConnection, TcpStream>;
@@ -105,10 +146,13 @@ fn connect(
     ))
 }
 
-/// With TLS 1.3, only a response shows that the server has accepted the client certificate.
-fn responds(mut stream: BlockingTls) -> bool {
+/// With TLS 1.3, only a response shows that the server has accepted the client. `None` after a timeout.
+fn responds(mut stream: BlockingTls) -> Option<bool> {
     let sent = stream.write_all(b"GET /version HTTP/1.0\r\n\r\n");
-    sent.and_then(|()| stream.read_exact(&mut [0])).is_ok()
+    match sent.and_then(|()| stream.read_exact(&mut [0])) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => None,
+        result => Some(result.is_ok()),
+    }
 }
 
 /// Copies data between the client and the first upstream that accepts a connection, until the connections close.

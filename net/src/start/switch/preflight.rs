@@ -43,9 +43,9 @@ pub(super) fn check_data(
         WiderAccess::of_v2_store(&v2, config.enable_v2),
     )?;
     let has_users = switch.has_authentication() || v2.has_authentication;
-    // An etcd with `--client-cert-auth` would take this member's certificate as the user, and the other members' flags are unknown.
-    // etcd does not apply the host whitelist to TLS connections.
-    standby.allow_bridge(!has_users && config.host_whitelist.contains("*"));
+    // A bridged client would lose the user in its certificate, and etcd does not apply the host whitelist to TLS connections.
+    let has_certificate_users = has_users && config.client_transport_security.client_cert_auth;
+    standby.allow_bridge(!has_certificate_users && config.host_whitelist.contains("*"));
     Ok(v2)
 }
 

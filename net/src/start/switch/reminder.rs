@@ -55,7 +55,7 @@ pub(super) fn explain_unserved(listener: Entrance) -> String {
             "the other members have no TLS port with a certificate for this member's address"
         }
         (_, false) => {
-            "the other members advertise only TLS, and this member cannot use its certificate for clients"
+            "the other members advertise only TLS, and this member cannot connect to them on behalf of clients"
         }
     };
     let address = listener.address.map(|address| address.to_string());

@@ -87,6 +87,7 @@ pub(super) struct Standby {
     own_addresses: Vec<SocketAddr>,
     /// The client listeners.
     entrances: Vec<Entrance>,
+    credentials: Arc<Credentials>,
     inspector: RefCell<Inspector>,
     reactors: Option<Reactors>,
 }
@@ -153,7 +154,8 @@ impl Standby {
             shared,
             own_addresses,
             entrances,
-            inspector: RefCell::new(Inspector::new(config, credentials)),
+            credentials,
+            inspector: RefCell::new(Inspector::new(config)),
             reactors: Some(reactors.map_err(|error| error.to_string())?),
         })
     }
@@ -170,9 +172,10 @@ impl Standby {
         }
     }
 
-    /// Sets whether this member may connect to etcd with its own certificate on behalf of clients.
+    /// Sets whether this member may connect to etcd on behalf of clients.
     pub(super) fn allow_bridge(&self, is_allowed: bool) {
-        self.inspector.borrow_mut().may_bridge = is_allowed;
+        self.inspector.borrow_mut().bridge_credentials =
+            is_allowed.then(|| Arc::clone(&self.credentials));
     }
 
     /// Sets the etcd URLs to which new client connections are forwarded. Blocks.
@@ -324,7 +327,14 @@ impl ClientRoutes {
         while arrival.is_secure && is_undecided() {
             reactor::sleep(POLL_INTERVAL).await;
         }
-        self.forward_or_serve(arrival);
+        // It also uses them after a closed connection, and they serve it if etcd has a quorum.
+        let is_served_elsewhere = || {
+            let upstreams = &self.shared.get().upstreams;
+            !upstreams.is_empty() && Entrance::of(&arrival).route(upstreams, 0).is_none()
+        };
+        if !(arrival.is_secure && is_served_elsewhere()) {
+            self.forward_or_serve(arrival);
+        }
     }
 }
 

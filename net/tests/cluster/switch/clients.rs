@@ -54,14 +54,15 @@ struct OwnAddresses {
 }
 
 impl OwnAddresses {
-    fn start(etcd: &Path) -> Self {
+    /// The first `strict` members require client certificates. All certificates are also valid for `shared_hosts`.
+    fn start(etcd: &Path, strict: usize, shared_hosts: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a directory");
         let authority = CertificateAuthority::new("ca");
         std::fs::rename(authority.write(folder.path()), folder.path().join("ca")).expect("a file");
         let issue = |name: &str, host: &str| {
             let subject = Subject {
                 name,
-                hosts: &[host],
+                hosts: &[&[host], shared_hosts].concat(),
                 ..Subject::LOCAL
             };
             let files = authority.issue(folder.path(), name, subject);
@@ -84,12 +85,14 @@ impl OwnAddresses {
         let spawn = |(n, (client, peer)): (usize, &(u16, u16))| {
             let (name, host) = (format!("m{n}"), format!("127.0.0.{}", n + 2));
             issue(&name, &host);
-            let flags = format!(
+            let mut flags = format!(
                 "--listen-client-urls=https://{host}:{client},http://{} --advertise-client-urls=https://{host}:{client} \
-                 --cert-file={directory}/{name}-cert --key-file={directory}/{name}-key --trusted-ca-file={directory}/ca \
-                 --client-cert-auth --bcrypt-cost=4",
+                 --cert-file={directory}/{name}-cert --key-file={directory}/{name}-key --bcrypt-cost=4",
                 plaintext[n]
             );
+            if n < strict {
+                flags += &format!(" --trusted-ca-file={directory}/ca --client-cert-auth");
+            }
             let launch =
                 reeve_testing::server::Launch::program(etcd.to_owned()).client_port(*client);
             let launch = launch.member(&name, &format!("http://127.0.0.1:{peer}"), &peers);
@@ -130,7 +133,7 @@ fn a_ready_member_serves_on_every_listener() {
     let (Some(oracle), Some(reeveutl)) = (oracle("switch::listeners"), reeveutl()) else {
         return;
     };
-    let mut cluster = OwnAddresses::start(&oracle.etcd());
+    let mut cluster = OwnAddresses::start(&oracle.etcd(), 1, &[]);
     cluster.replace_first(&[]);
     await_true("readiness", || {
         status_of(&cluster.plaintext[0], "/readyz") == 200
@@ -148,13 +151,7 @@ fn a_ready_member_serves_on_every_listener() {
     let without_certificate = cluster.ctl(&oracle.etcdctl(), None, "get a --command-timeout=1s");
     assert!(!without_certificate.0, "{without_certificate:?}");
 
-    // The check uses the member's own certificate, and does not call the forwarding member down.
-    assert_check(
-        &reeveutl,
-        &[&data_flag(cluster.members[1].data_dir())],
-        0,
-        &[],
-    );
+    // The check does not call the forwarding member down.
     let mut check = std::process::Command::new(reeveutl);
     let from = format!(
         "--from=https://127.0.0.3:{}",
@@ -171,36 +168,58 @@ fn a_ready_member_serves_on_every_listener() {
     assert!(output.status.success() && is_reported, "{output:?}");
 }
 
-/// etcd would take every forwarded client for the user in the member's certificate.
+/// etcd would take a client for the user in the member's certificate, also if authentication is enabled after the member has started.
 #[test]
-fn a_member_is_not_ready_if_it_cannot_forward_a_listener() {
+fn no_client_acts_as_the_user_in_the_members_certificate() {
     let _permit = scheduler::shared();
-    let Some(oracle) = oracle("switch::unserved") else {
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::unserved"), reeveutl()) else {
         return;
     };
-    let mut cluster = OwnAddresses::start(&oracle.etcd());
+    let mut cluster = OwnAddresses::start(&oracle.etcd(), 3, &[]);
+    // The check itself uses the member's certificate.
+    let data = data_flag(cluster.members[0].data_dir());
+    assert_check(&reeveutl, &[&data], 0, &["will not be ready"]);
+    cluster.replace_first(&[]);
+    // A client that also knows another member sees no error.
+    let other = format!(
+        "--endpoints=https://127.0.0.3:{}",
+        cluster.members[1].client_port()
+    );
+    let as_root = |cluster: &OwnAddresses, command: &str| {
+        cluster.ctl(
+            &oracle.etcdctl(),
+            Some("root"),
+            &format!("{other} {command}"),
+        )
+    };
+    await_true("a leader", || as_root(&cluster, "put a 1").0);
     let users = "user add root:x,user grant-role root root,user add m0:x,user grant-role m0 root,auth enable";
     for command in users.split(',') {
-        await_true(command, || {
-            cluster.ctl(&oracle.etcdctl(), Some("root"), command).0
-        });
+        let (succeeded, printed) = as_root(&cluster, &format!("{command} --command-timeout=60s"));
+        assert!(succeeded && !printed.contains("switching"), "{printed}");
     }
-    // The flag of the other members decides, and this member cannot see it.
-    for flag in ["--client-cert-auth=true", "--client-cert-auth=false"] {
-        cluster.replace_first(&[flag]);
-        let ready = Http::connect(&cluster.plaintext[0]).request("GET", "/readyz", &[], "");
+    let assert_unserved = |cluster: &OwnAddresses| {
+        let request = |method, path, body| {
+            Http::connect(&cluster.plaintext[0]).request(method, path, &[], body)
+        };
+        let put = format!(
+            "--endpoints=http://{} put a 2 --command-timeout=1s",
+            cluster.plaintext[0]
+        );
+        let (succeeded, printed) = tool(&oracle.etcdctl(), &put.split(' ').collect::<Vec<_>>());
+        assert!(!succeeded, "{printed}");
+        assert_eq!(
+            request("POST", "/v3/kv/put", r#"{"key":"YQ=="}"#).status,
+            503
+        );
+        let ready = request("GET", "/readyz", "");
         assert!(
             ready.status == 503 && ready.body.contains("Replace the next member"),
             "{ready:?}"
         );
-        let put = Http::connect(&cluster.plaintext[0]).request(
-            "POST",
-            "/v3/kv/put",
-            &[],
-            r#"{"key":"YQ=="}"#,
-        );
-        assert_eq!(put.status, 503);
-        let (_, printed) = cluster.ctl(&oracle.etcdctl(), Some("root"), "put a 1");
-        assert!(printed.contains("switching from etcd"), "{printed}");
-    }
+    };
+    assert_unserved(&cluster);
+    // The flag of the other members decides.
+    cluster.replace_first(&["--client-cert-auth=false"]);
+    assert_unserved(&cluster);
 }

@@ -1,9 +1,13 @@
 //! A member in standby whose client port serves both TLS and plaintext.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use rustls::{ClientConnection, StreamOwned};
+
 use super::rolling::{FORWARDING, etcd_cluster};
-use super::{as_reeve, await_log, oracle, try_ctl};
+use super::{TIMEOUT, as_reeve, await_log, oracle, try_ctl};
 use reeve_testing::assert_success;
-use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::scheduler;
 
 #[test]
@@ -21,30 +25,27 @@ fn the_first_byte_decides_where_a_connection_is_served() {
         .argument("--auto-tls")
         .spawn();
     await_log(&standby, FORWARDING);
-    let _silent = std::net::TcpStream::connect(&address).expect("failed to connect");
+    let _silent = TcpStream::connect(&address).expect("failed to connect");
     let forwarded = try_ctl(&oracle, &standby, "get key --consistency=s");
     assert_success!(
         forwarded.code,
         "{}",
         String::from_utf8_lossy(&forwarded.stderr)
     );
-    // No etcd member serves TLS, so the standby server rejects this request itself.
-    let secure = Etcdctl {
-        program: oracle.etcdctl(),
-        endpoint: format!("https://{address}"),
-    };
-    let rejected = secure.run(
-        &[
-            "put",
-            "a",
-            "1",
-            "--insecure-skip-tls-verify",
-            "--command-timeout=30s",
-            "--dial-timeout=30s",
-        ]
-        .map(str::to_owned),
-        "",
-    );
-    let error = String::from_utf8_lossy(&rejected.stderr);
-    assert!(error.contains("switching from etcd"), "{error}");
+    // No etcd member serves TLS, so the standby server responds to this request itself.
+    let mut config = reeve_client::insecure_tls_config(None).expect("TLS settings");
+    config.alpn_protocols.clear();
+    let name = "localhost".try_into().expect("a name");
+    let session = ClientConnection::new(config.into(), name).expect("a session");
+    let socket = TcpStream::connect(&address).expect("failed to connect");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    let mut stream = StreamOwned::new(session, socket);
+    let sent =
+        stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    sent.expect("a request");
+    let mut response = Vec::new();
+    // The server may close the connection without a TLS alert.
+    let _ = stream.read_to_end(&mut response);
+    let response = String::from_utf8_lossy(&response);
+    assert!(response.contains("switching from etcd"), "{response}");
 }
