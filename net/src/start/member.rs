@@ -166,7 +166,7 @@ impl Member {
             locks: directory.locks(),
             identity,
             bootstrap,
-            joining: JoiningMember::find(directory.member()),
+            joining: JoiningMember::find(directory.member(), &config),
             peer_listeners: Mutex::new(peer_listeners),
             credentials,
             authentication,

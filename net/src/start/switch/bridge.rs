@@ -34,6 +34,8 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) struct Inspector {
     /// The hosts in this member's advertised TLS URLs.
     own_names: Vec<ServerName<'static>>,
+    /// Whether this member's TLS ports refuse clients without a certificate.
+    requires_certificates: bool,
     /// The credentials of the client port, if this member may bridge its clients.
     pub(super) bridge_credentials: Option<Arc<Credentials>>,
     results: BTreeMap<SocketAddr, (Inspection, Instant)>,
@@ -52,6 +54,7 @@ impl Inspector {
         let names = urls.filter(|url| url.is_secure());
         Inspector {
             own_names: names.flat_map(|url| url.host.clone().try_into()).collect(),
+            requires_certificates: config.client_transport_security.asks_for_certificates(),
             bridge_credentials: None,
             results: BTreeMap::new(),
         }
@@ -94,6 +97,8 @@ impl Inspector {
         let _ = stream.conn.complete_io(&mut stream.sock);
         let certificate = stream.conn.peer_certificates()?.first()?.clone();
         let is_open = responds(stream)?;
+        // Passing connections through would admit the clients that this member refuses.
+        let is_as_strict = !(self.requires_certificates && is_open);
         // This parser rejects some certificates that Go's clients accept.
         let parsed = ParsedCertificate::try_from(&certificate).ok();
         let is_valid_for = |name: &ServerName<'_>| {
@@ -101,8 +106,8 @@ impl Inspector {
             parsed.as_ref().is_none_or(verify)
         };
         let support = TlsSupport {
-            has_own_names: self.own_names.iter().all(is_valid_for),
-            has_localhost: is_valid_for(&Ipv4Addr::LOCALHOST.into()),
+            has_own_names: is_as_strict && self.own_names.iter().all(is_valid_for),
+            has_localhost: is_as_strict && is_valid_for(&Ipv4Addr::LOCALHOST.into()),
             bridge: None,
         };
         Some(Inspection { support, is_open })

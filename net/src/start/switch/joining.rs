@@ -2,10 +2,12 @@
 //! again once it has caught up. It forwards its clients to the voters while it waits.
 
 use super::arrivals::Arrivals;
-use super::forward::{self, Entrance, MAX_CLIENTS, OpenSockets, Route, TlsSupport};
+use super::bridge::Inspector;
+use super::forward::{self, Entrance, MAX_CLIENTS, OpenSockets, Route};
 use super::survey::Survey;
 use super::{PEER_TIMEOUT, STANDBY_INTERVAL};
 use crate::bootstrap::Bootstrap;
+use crate::config::Config;
 use crate::log::RepeatedLines;
 use crate::peer::http::PeerClient;
 use crate::reactor;
@@ -31,15 +33,17 @@ pub(in crate::start) struct JoiningMember {
     marker: PathBuf,
     /// Duplicates of the client listeners.
     listeners: Mutex<Vec<UrlListener>>,
+    inspector: Arc<Mutex<Inspector>>,
 }
 
 impl JoiningMember {
     /// Returns `None` unless the directory `member` records a pending promotion.
-    pub(in crate::start) fn find(member: &Path) -> Option<Self> {
+    pub(in crate::start) fn find(member: &Path, config: &Config) -> Option<Self> {
         let marker = member.join(PENDING_PROMOTION);
         marker.exists().then(|| JoiningMember {
             marker,
             listeners: Mutex::default(),
+            inspector: Arc::new(Mutex::new(Inspector::new(config))),
         })
     }
 
@@ -73,7 +77,8 @@ impl JoiningMember {
             credentials: Arc::clone(credentials),
         };
         let open = Rc::new(OpenSockets::default());
-        let forwarding = async { forward_clients(listeners, bootstrap, client, &open).await };
+        let forwarding =
+            async { forward_clients(listeners, bootstrap, client, &self.inspector, &open).await };
         let outcome = joined.or(forwarding).await;
         open.close_all();
         outcome
@@ -109,6 +114,7 @@ async fn forward_clients(
     listeners: Vec<UrlListener>,
     bootstrap: &Bootstrap,
     client: PeerClient,
+    inspector: &Arc<Mutex<Inspector>>,
     open: &Rc<OpenSockets>,
 ) -> ! {
     reactor::sleep(FORWARDING_DELAY).await;
@@ -116,16 +122,15 @@ async fn forward_clients(
     let own_addresses = forward::addresses(&listeners);
     let find_voters = || {
         let (mut members, client) = (bootstrap.peers.clone(), client.clone());
-        let own_addresses = own_addresses.clone();
+        let (own_addresses, inspector) = (own_addresses.clone(), Arc::clone(inspector));
         reactor::spawn_blocking(move || {
             let survey = Survey::take(cluster, own, &mut members, &client);
-            // A client that rejects the voter's certificate tries another member, as it would after a closed connection.
-            forward::resolve(&survey.reeve_client_urls(own), &own_addresses, |_, _| {
-                TlsSupport {
-                    has_own_names: true,
-                    ..TlsSupport::default()
-                }
-            })
+            let mut inspector = inspector.lock().unwrap_or_else(PoisonError::into_inner);
+            forward::resolve(
+                &survey.reeve_client_urls(own),
+                &own_addresses,
+                |url, address| inspector.inspect(url, address),
+            )
         })
     };
     let upstreams = RefCell::new(find_voters().await);

@@ -52,7 +52,7 @@ pub(super) fn explain_unserved(listener: Entrance) -> String {
     let cause = match (listener.traffic, listener.is_secure) {
         (Traffic::Http, _) => "etcd does not advertise its HTTP-only ports",
         (_, true) => {
-            "the other members have no TLS port with a certificate for this member's address"
+            "the other members have no TLS port with a certificate for this member's address and the same client authentication"
         }
         (_, false) => {
             "the other members advertise only TLS, and this member cannot connect to them on behalf of clients"

@@ -223,3 +223,18 @@ fn no_client_acts_as_the_user_in_the_members_certificate() {
     cluster.replace_first(&["--client-cert-auth=false"]);
     assert_unserved(&cluster);
 }
+
+#[test]
+fn a_member_that_requires_certificates_passes_no_client_through_without_one() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle("switch::stricter") else {
+        return;
+    };
+    let mut cluster = OwnAddresses::start(&oracle.etcd(), 1, &["127.0.0.2"]);
+    cluster.replace_first(&[]);
+    await_true("a put", || {
+        cluster.ctl(&oracle.etcdctl(), Some("root"), "put a 1").0
+    });
+    let without_certificate = cluster.ctl(&oracle.etcdctl(), None, "get a --command-timeout=2s");
+    assert!(!without_certificate.0, "{without_certificate:?}");
+}
