@@ -3,10 +3,13 @@
 //! `reeve_import` has the file operations, in its module `conversion`. A member can be downgraded until its cluster agrees on a command
 //! format that the earlier release does not know, so the directory stays compatible with that release for the same time.
 
+use super::durable::sync_parent;
 use super::fatal_error::FatalError;
 use bytes::Bytes;
 use reeve_engine::command::{Body, Command};
+use reeve_import::failure::Failure;
 use reeve_import::layout::Layout;
+use std::fs::File;
 use std::time::Duration;
 
 /// The highest command format of the releases that refuse a directory with `member/snap/db`.
@@ -15,6 +18,10 @@ const LAST_FORMAT_WITHOUT_MARKERS: u64 = 4;
 /// The highest command format of the releases that look for `member/reeve.pages` and `member/reeve-wal`.
 const LAST_FORMAT_WITH_OLD_LAYOUT: u64 = 5;
 
+/// The file in `member` that records that the directory has never had markers. Without it, a directory whose cluster has a later
+/// format cannot be told from one whose markers were deleted.
+const NEVER_MARKED: &str = "reeve.unmarked";
+
 /// How often the downgrade links are checked.
 const LINK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -22,7 +29,10 @@ const LINK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) fn convert(layout: &Layout) {
     match layout.convert() {
         Ok(false) => {}
-        Ok(true) => crate::info!("moved the data to member/snap/db and the WAL directory"),
+        Ok(true) => {
+            forget_never_marked(layout);
+            crate::info!("moved the data to member/snap/db and the WAL directory");
+        }
         Err(error) => crate::warn!(
             "failed to update the layout of the data directory; copies of member/snap and member/wal may lack data",
             "error" => error.to_string(),
@@ -30,12 +40,15 @@ pub(super) fn convert(layout: &Layout) {
     }
 }
 
+fn forget_never_marked(layout: &Layout) {
+    // The file may not exist, and one that remains only keeps a later deletion from being detected.
+    let _ = std::fs::remove_file(layout.member().join(NEVER_MARKED));
+}
+
 /// The member's cluster as of its last checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClusterHistory<'a> {
     pub(crate) has_peers: bool,
-    /// The cluster was bootstrapped with this member alone.
-    pub(crate) began_alone: bool,
     pub(crate) agreed_format: u64,
     /// The commands in the WAL after that checkpoint.
     pub(crate) later_commands: &'a [Bytes],
@@ -55,27 +68,30 @@ impl ClusterHistory<'_> {
 /// command format, or `None` once the member has stopped.
 ///
 /// # Errors
-/// The operator has deleted `member/snap` and `member/wal`, but the data was elsewhere.
+/// The operator may have deleted `member/snap` and `member/wal`, but the data was elsewhere.
 pub(crate) fn allow_downgrade(
     layout: &Layout,
     cluster: ClusterHistory<'_>,
     current_format: impl Fn() -> Option<u64> + Send + 'static,
 ) -> Result<(), FatalError> {
     let is_upgraded = cluster.agreed_format > LAST_FORMAT_WITHOUT_MARKERS;
+    let never_marked = layout.member().join(NEVER_MARKED);
     let result = if layout.lacks_markers() {
-        let is_single = cluster.began_alone && !cluster.has_peers;
-        if is_single && (is_upgraded || cluster.is_upgraded_in_wal()) {
-            // A single member has had markers since its first start with such a format.
+        if (is_upgraded || cluster.is_upgraded_in_wal()) && !never_marked.exists() {
             let failure = layout.deleted_marker("snap/db");
             return Err(FatalError::NeedsRepair(failure.to_string()));
         }
         if cluster.has_peers && !is_upgraded {
-            return Ok(());
+            let recorded = File::create(&never_marked).and_then(|_| sync_parent(&never_marked));
+            recorded.map_err(|error| Failure::at(&never_marked, error))
+        } else {
+            crate::warn!(
+                "the data moves to member/snap and member/wal when this member is next restarted"
+            );
+            layout
+                .request_conversion()
+                .inspect(|()| forget_never_marked(layout))
         }
-        crate::warn!(
-            "the data moves to member/snap and member/wal when this member is next restarted"
-        );
-        layout.request_conversion()
     } else if !cluster.has_peers {
         layout.remove_downgrade_links()
     } else if layout.has_downgrade_links() {

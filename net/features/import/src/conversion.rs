@@ -146,7 +146,9 @@ impl Layout {
     #[doc(hidden)]
     pub fn request_conversion(&self) -> Result<(), Failure> {
         files::replace(&self.request(), b"")?;
-        write_markers(&self.member)
+        write_markers(&self.member)?;
+        // The markers suffice for the conversion, and the request would hide their deletion.
+        files::remove(&self.request())
     }
 
     /// Converts the directory if it has the old layout, and otherwise writes the guard. Resumes an interrupted conversion. Returns

@@ -140,7 +140,6 @@ impl Member {
         let node = &started.node;
         let cluster = ClusterHistory {
             has_peers: self.has_peers(node),
-            began_alone: self.bootstrap.founders.len() == 1,
             agreed_format: node.agreed_format(),
             later_commands: &started.commands_to_apply,
         };

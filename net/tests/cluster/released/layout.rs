@@ -36,6 +36,44 @@ fn a_wipe_before_the_upgrade_is_refused() {
 }
 
 #[test]
+fn a_wipe_of_a_member_with_peers_is_refused() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("released::wipe_with_peers") {
+        return;
+    }
+    let mut cluster = Plan::new(3).without_proxies().start();
+    let server = &mut cluster.members[0];
+    put(server, "key");
+    server.terminate();
+    // The old layout after `rm -r member/snap member/wal`.
+    shell(
+        &server.data_dir().join("member"),
+        "mv snap/db reeve.pages; rm -r snap reeve-wal; mv wal reeve-wal",
+    );
+    assert_refused(server.launch(), "was deleted");
+    shell(server.data_dir(), "touch member/reeve.convert");
+    server.restart();
+    assert_eq!(count(server), 1);
+    shell(server.data_dir(), IS_CONVERTED);
+}
+
+#[test]
+fn a_wipe_between_the_two_starts_of_a_conversion_is_refused() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("released::wipe_between") {
+        return;
+    }
+    let folder = unpack("c491ea5", "stopped");
+    let data = folder.path().join(name(0));
+    let launch = Launch::under_test().data_dir(&data);
+    let mut server = launch.clone().start();
+    put(&server, "key");
+    server.terminate();
+    shell(&data, "rm -r member/snap member/wal");
+    assert_refused(launch, "was deleted");
+}
+
+#[test]
 fn a_wipe_of_a_member_killed_before_its_first_checkpoint_is_refused() {
     let _permit = scheduler::shared();
     if !programs::only_for_reeve("released::wipe_killed") {
