@@ -148,7 +148,7 @@ fn only_a_permitted_write_compacts_the_store() {
     let mut anonymous = Client::new(&server);
     anonymous.ok("PUT", "/key", "value=x");
     let value = base64(&"v".repeat(200_000));
-    for _ in 0..16 {
+    for _ in 0..18 {
         anonymous.v3("kv/put", json!({"key": base64("large"), "value": value}));
     }
     add_user(&mut anonymous, "root", "READ", "unused", "");

@@ -151,3 +151,24 @@ fn old_values_never_fill_the_quota() {
     assert_eq!(event["node"]["value"], "last");
     assert_eq!(client.error("GET", "/key?wait=true&waitIndex=2", ""), 401);
 }
+
+#[test]
+fn history_that_fits_is_kept_next_to_much_current_data() {
+    let flags = ["--quota-backend-bytes=16000000", "--compress-values=false"];
+    let mut server = servers::reeve().arguments(&flags).start();
+    let mut client = Client::new(&server);
+    let first = client.ok("PUT", "/key", "value=first")["node"]["modifiedIndex"].take();
+    let value = format!("value={}", "v".repeat(200_000));
+    for number in 0..66 {
+        client.ok("PUT", &format!("/large{number}"), &value);
+    }
+    let assert_kept = |mut client: Client| {
+        client.ok("PUT", "/key", "value=later");
+        let event = client.ok("GET", &format!("/key?wait=true&waitIndex={first}"), "");
+        assert_eq!(event["node"]["value"], "first");
+    };
+    assert_kept(client);
+    server.terminate();
+    server.restart();
+    assert_kept(Client::new(&server));
+}

@@ -73,7 +73,7 @@ impl Keys {
         write: &Write,
         omit_nodes: bool,
     ) -> Result<(u16, u64, Body), Error> {
-        self.history.make_space(session, &write.path).await;
+        self.history.make_space(session, write).await;
         let result = store::write(session, &self.locks, write).await;
         let kind = RequestKind::from(&write.operation);
         self.counters.count(kind, result.is_ok());
