@@ -112,6 +112,28 @@ pub(super) fn put_long_keys(server: &Server, test: &str) {
 }
 
 #[test]
+fn a_linked_database_is_refused_only_on_another_file_system() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle("switch::linked_db") else {
+        return;
+    };
+    let mut etcd = Launch::program(oracle.etcd()).start();
+    ctl(&oracle, &etcd, "put a 1");
+    etcd.terminate();
+    let memory = tempfile::tempdir_in("/dev/shm").expect("a directory");
+    let (snap, distant) = (
+        etcd.data_dir().join("member/snap"),
+        memory.path().join("db"),
+    );
+    let link = format!("cp db {0}; mv db ../../db; ln -s {0} db", distant.display());
+    crate::data_directory::shell(&snap, &link);
+    assert_exits(as_reeve(&etcd), "link to another file system");
+    assert_unfenced(&etcd);
+    crate::data_directory::shell(&snap, "ln -sf ../../db db");
+    assert_eq!(ctl(&oracle, &as_reeve(&etcd).start(), "get a"), "a\n1\n");
+}
+
+#[test]
 fn data_that_grows_beyond_the_quota_is_refused() {
     let test = "switch::quota";
     let _permit = scheduler::shared();

@@ -15,6 +15,11 @@ use std::path::{Path, PathBuf};
 const ORIGINALS: &str = "etcd-original";
 
 impl Layout {
+    /// The file that `member/snap/db` is or links to. A hard link to a relative symbolic link would dangle.
+    pub(super) fn real_database(&self) -> Result<PathBuf, Failure> {
+        self.database().canonicalize().map_err(at(&self.database()))
+    }
+
     /// Checks that an in-place migration can move etcd's files and create Reeve's, as the current user. Modifies nothing.
     fn check_renames(&self) -> Result<(), Failure> {
         let (snap, wal) = (self.snap(), self.etcd_wal());
@@ -34,9 +39,10 @@ impl Layout {
                         there as a whole, or copy the data with `reeveutl migrate --from`";
             return Err(Failure::at(&snap, what));
         }
-        if self.database().is_symlink() {
-            let what = "this is a symbolic link, and Reeve's data would not be stored at its target: move the file here, or copy \
-                        the data with `reeveutl migrate --from`";
+        let database = self.real_database()?;
+        if !files::can_rename_between(database.parent().unwrap_or(&snap), &self.member) {
+            let what = "this is a symbolic link to another file system, and Reeve's data would not be stored there: move the file \
+                        here, or copy the data with `reeveutl migrate --from`";
             return Err(Failure::at(&self.database(), what));
         }
         let needed = 2 * Volume::of(&wal).segment_bytes(DEFAULT_REQUEST_BYTES);
@@ -59,7 +65,7 @@ impl Layout {
         self.check_renames()?;
         let link = self.member.join("reeve.trial");
         files::remove(&link)?;
-        std::fs::hard_link(self.database(), &link).map_err(|error| {
+        std::fs::hard_link(self.real_database()?, &link).map_err(|error| {
             let what = format!("the import must create a hard link to this file: {error}");
             Failure::at(&self.database(), what)
         })?;

@@ -248,7 +248,7 @@ impl Switch {
             let kept = self.kept_database();
             files::create_directory(&self.staging())?;
             files::create_directory(&self.staging().join("snap"))?;
-            std::fs::hard_link(self.layout.database(), &kept).map_err(at(&kept))?;
+            std::fs::hard_link(self.layout.real_database()?, &kept).map_err(at(&kept))?;
             files::sync_parent(&kept)?;
         }
         self.status.report.stage = stage;
