@@ -5,6 +5,7 @@ mod access;
 mod bad_input;
 mod check;
 mod clients;
+mod combinations;
 mod going_back;
 mod importing;
 mod old_etcd;

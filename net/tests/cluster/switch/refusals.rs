@@ -94,11 +94,14 @@ pub(super) const SMALL_QUOTA: &str = "--quota-backend-bytes=2500000";
 
 /// Puts 1.35 MB of long keys without values. Reeve stores each key twice, which exceeds [`SMALL_QUOTA`].
 pub(super) fn put_long_keys(server: &Server, test: &str) {
-    let mut random = Random::with_logged_seed(test);
+    put_random_long_keys(server, &mut Random::with_logged_seed(test));
+}
+
+pub(super) fn put_random_long_keys(server: &Server, random: &mut Random) {
     let mut put = || {
-        let key: String = (0..400)
-            .map(|_| char::from(b'a' + random.below(26) as u8))
-            .collect();
+        let key = [(); 25]
+            .map(|()| format!("{:016x}", random.next()))
+            .concat();
         format!(r#"{{"request_put":{{"key":"{key}"}}}}"#)
     };
     let mut http = Http::connect(&server.endpoint());

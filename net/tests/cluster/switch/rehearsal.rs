@@ -1,230 +1,29 @@
-//! On random histories, settings and directory layouts: if the check passes, the migration completes, and if the migration cannot
-//! complete, etcd still serves.
+//! On random histories, settings and directory layouts: the migration completes if and only if the check passes, every blocker has
+//! a cause, and if the migration cannot complete, etcd still serves.
 //!
-//! `REEVE_REHEARSALS` sets the number of combinations.
+//! `REEVE_REHEARSALS` sets the number of combinations. They have consecutive seeds, starting with `REEVE_SEED`.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::panic::catch_unwind;
 use std::path::Path;
+use std::sync::Mutex;
+use std::thread;
 
-use super::access::{enable_v2_auth, v2};
 use super::check::reeveutl;
-use super::going_back::etcd_program;
+use super::combinations::Combination;
 use super::old_etcd::old_etcd;
-use super::refusals::{SMALL_QUOTA, assert_unfenced, put_long_keys};
+use super::refusals::assert_unfenced;
 use super::rolling::{FORWARDING, await_serving};
 use super::split_brain::await_success;
-use super::{
-    NO_COMMIT_FLAGS, READY, as_reeve, await_log, await_true, ctl, data_flag, has_logged, oracle,
-    tool,
-};
-use crate::members::{Cluster, Plan, new_member, url};
-use reeve_testing::programs::Oracle;
+use super::{READY, TIMEOUT, as_reeve, await_log, ctl, data_flag, has_logged, oracle, tool};
+use crate::members::{Plan, new_member, url};
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{notice, ports, scheduler};
+use reeve_testing::{env_number, notice, ports, scheduler};
 
-/// A part of each blocker that the combinations can cause.
-const REASONS: [&str; 5] = [
-    "exceeds the space quota",
-    "v2-auth",
-    "v2-keys",
-    "path components",
-    "symbolic link",
-];
-
-const HISTORIES: [&str; 9] = [
-    "lease",
-    "compaction",
-    "auth",
-    "long keys",
-    "v2 keys",
-    "v2 auth",
-    "large v2",
-    "deep v2",
-    "learner",
-];
-const LAYOUTS: [&str; 7] = [
-    "plain",
-    "plain",
-    "plain",
-    "wal-dir",
-    "linked wal",
-    "linked member",
-    "linked db",
-];
-
-#[derive(Debug)]
-struct Combination {
-    minor: u64,
-    members: usize,
-    history: Vec<&'static str>,
-    flags: Vec<&'static str>,
-    layout: &'static str,
-    /// Where the check finds the settings.
-    source: &'static str,
-    keeps_v2_api: bool,
-    is_killed: bool,
-}
-
-impl Combination {
-    fn draw(random: &mut Random) -> Self {
-        let minor = 4 + random.below(4);
-        let mut history = HISTORIES.to_vec();
-        history.retain(|step| random.chance(22) && (minor < 6 || !step.contains("v2")));
-        let corrupt_check = if minor < 6 {
-            "--experimental-initial-corrupt-check"
-        } else {
-            "--feature-gates=InitialCorruptCheck=true"
-        };
-        let mut flags = vec![
-            SMALL_QUOTA,
-            "--snapshot-count=5",
-            NO_COMMIT_FLAGS[0],
-            "--enable-grpc-gateway",
-            corrupt_check,
-        ];
-        flags.retain(|_| random.chance(35));
-        flags.extend((minor < 6).then_some("--enable-v2"));
-        Combination {
-            minor,
-            members: *random.pick(&[1, 1, 1, 3]),
-            history,
-            flags,
-            layout: random.pick::<&str>(&LAYOUTS),
-            source: random.pick::<&str>(&["data-dir", "pid", "env-file", "manifest"]),
-            keeps_v2_api: minor >= 6 || random.chance(80),
-            is_killed: random.chance(50),
-        }
-    }
-
-    fn start(&self) -> Cluster {
-        let plan = Plan::new(self.members).program(etcd_program(self.minor, "etcd"));
-        plan.without_proxies().start_with(|_, launch| {
-            let wal = format!(
-                "--wal-dir={}",
-                launch.folder().with_file_name("wal").display()
-            );
-            let launch = launch.arguments(&self.flags);
-            let launch = launch.arguments(&["--bcrypt-cost=4", "--strict-reconfig-check=false"]);
-            if self.layout == "wal-dir" {
-                launch.argument(wal)
-            } else {
-                launch
-            }
-        })
-    }
-
-    fn write_history(&self, oracle: &Oracle, cluster: &mut Cluster) {
-        let has = |step| self.history.contains(&step);
-        let (server, endpoint) = (&cluster.members[0], cluster.members[0].endpoint());
-        let run = |command: &str| ctl(oracle, server, command);
-        let set = |key: &str, value: &str| {
-            let response = v2(
-                &endpoint,
-                "",
-                "PUT",
-                &format!("keys{key}"),
-                &format!("value={value}"),
-            );
-            assert_eq!(response.status, 201, "{response:?}");
-        };
-        run("put kept old");
-        run("put kept 1");
-        for step in &self.history {
-            match *step {
-                "lease" => drop(run(&format!(
-                    "put leased 1 --lease={}",
-                    run("lease grant 900").split(' ').nth(1).expect("an ID")
-                ))),
-                "compaction" => drop(run("compact 3")),
-                "v2 keys" => set("/a/b", "1"),
-                "large v2" => {
-                    (0..6).for_each(|number| set(&format!("/large{number}"), &"x".repeat(500_000)))
-                }
-                "deep v2" => set(&"/d".repeat(71), "1"),
-                _ => {}
-            }
-        }
-        if has("long keys") {
-            put_long_keys(server, "switch::rehearsal");
-        }
-        if has("v2 auth") {
-            enable_v2_auth(&endpoint);
-        }
-        if has("learner") {
-            let add = format!(
-                "member add learner --learner --peer-urls={}",
-                url(ports::free())
-            );
-            await_success(oracle, server, &add);
-        }
-        if has("auth") {
-            for command in [
-                "user add root:x",
-                "user grant-role root root",
-                "auth enable",
-            ] {
-                run(command);
-            }
-        }
-    }
-
-    /// Restarts the first member with its final layout, and all members with their final flags.
-    fn rearrange(&self, cluster: &mut Cluster) {
-        for member in 0..self.members {
-            let server = &mut cluster.members[member];
-            let linked = match self.layout {
-                "linked wal" => Some("member/wal"),
-                "linked member" => Some("member"),
-                "linked db" => Some("member/snap/db"),
-                _ => None,
-            };
-            let linked = linked.filter(|_| member == 0);
-            if linked.is_none() && self.keeps_v2_api {
-                continue;
-            }
-            server.terminate();
-            if let Some(path) = linked.map(|name| server.data_dir().join(name)) {
-                let target = server.data_dir().with_file_name("elsewhere");
-                fs::rename(&path, &target)
-                    .and_then(|()| symlink(&target, &path))
-                    .expect("a link");
-            }
-            let flags = ["--enable-v2=false"];
-            *server = server
-                .launch()
-                .arguments(&flags[..usize::from(!self.keeps_v2_api)])
-                .start_serving();
-        }
-    }
-
-    /// The flag that gives the check this member's settings.
-    fn source_flag(&self, server: &Server) -> String {
-        let line =
-            fs::read_to_string(format!("/proc/{}/cmdline", server.pid())).expect("a process");
-        let flags = line.split_terminator('\0').skip(1);
-        let text = match self.source {
-            "data-dir" => return data_flag(server.data_dir()),
-            "pid" => return format!("--pid={}", server.pid()),
-            "manifest" => {
-                let container =
-                    serde_json::json!({"command": ["etcd"], "args": flags.collect::<Vec<_>>()});
-                serde_json::json!({"spec": {"containers": [container]}}).to_string()
-            }
-            _ => flags.map(variable).collect(),
-        };
-        let path = server.data_dir().with_file_name("settings");
-        fs::write(&path, text).expect("a file");
-        format!("--{}={}", self.source, path.display())
-    }
-}
-
-fn variable(flag: &str) -> String {
-    let (name, value) = flag[2..].split_once('=').unwrap_or((&flag[2..], "true"));
-    format!("ETCD_{}={value}\n", name.to_uppercase().replace('-', "_"))
-}
+/// A combination mostly waits for elections.
+const THREADS_PER_CPU: u64 = 4;
 
 fn blockers(reeveutl: &Path, flags: &[&str]) -> Vec<String> {
     let (_, printed) = tool(
@@ -237,84 +36,122 @@ fn blockers(reeveutl: &Path, flags: &[&str]) -> Vec<String> {
 }
 
 /// Replaces a member. Returns `false` if Reeve refuses.
-fn replace(server: &mut Server, is_killed: bool) -> bool {
+fn replace(server: &mut Server, is_killed: bool, flag: &str) -> bool {
     if is_killed {
         server.kill();
     } else {
         server.terminate();
     }
-    *server = as_reeve(server).spawn();
-    let has_any =
-        |server: &Server, lines: &[&str]| lines.iter().any(|line| has_logged(server, line));
-    let refusals = ["cannot serve", "refusing to switch"];
-    await_true("an outcome", || {
-        has_any(server, &[READY, FORWARDING]) || has_any(server, &refusals)
-    });
-    !has_any(server, &refusals)
+    *server = as_reeve(server).argument(flag).spawn();
+    let outcomes = [READY, FORWARDING, "cannot serve", "refusing to switch"];
+    let is_outcome = |line: &String| outcomes.iter().any(|outcome| line.contains(outcome));
+    let has_outcome = server
+        .stderr
+        .wait(TIMEOUT, |lines| lines.iter().any(is_outcome));
+    assert!(
+        has_outcome,
+        "timed out: no outcome in:\n{}",
+        server.printed()
+    );
+    !outcomes[2..]
+        .iter()
+        .any(|refusal| has_logged(server, refusal))
 }
 
-/// Returns the check's blockers.
-fn try_combination(combination: &Combination, oracle: &Oracle, reeveutl: &Path) -> Vec<String> {
-    let mut cluster = combination.start();
-    combination.write_history(oracle, &mut cluster);
-    combination.rearrange(&mut cluster);
+/// Returns "migrated", or the reason why the check and the member refused.
+fn try_combination(seed: u64, reeveutl: &Path) -> &'static str {
+    let mut random = Random::new(seed);
+    let combination = Combination::draw(&mut random);
+    eprintln!("seed {seed}: {combination:?}");
+    let memory = tempfile::tempdir_in("/dev/shm").expect("a directory");
+    let mut cluster = combination.build(&mut random, &memory);
+    let accept = format!("--accept-wider-access={}", combination.accepted);
     let check = |server| {
         blockers(
             reeveutl,
-            &[&combination.source_flag(server), "--user=root:x"],
+            &[&combination.source_flag(server), &accept, "--user=root:x"],
         )
     };
     let found: Vec<String> = cluster.members.iter().flat_map(check).collect();
-    let etcd: Vec<Launch> = cluster.members.iter().map(Server::launch).collect();
-    let user = if combination.history.contains(&"auth") {
-        "--user=root:x "
-    } else {
-        ""
+    let reason = |blocker: &String| {
+        let mut possible = combination.possible_blockers().into_iter();
+        possible
+            .find(|text| blocker.contains(text))
+            .unwrap_or_else(|| panic!("a blocker without a cause: {blocker}"))
     };
+    let reasons: Vec<&str> = found.iter().map(reason).collect();
+    let etcd: Vec<Launch> = cluster.members.iter().map(Server::launch).collect();
     // The migration is tried in spite of any blockers.
     let mut members = cluster.members.iter_mut();
-    if let Some(refused) = members.position(|server| !replace(server, combination.is_killed)) {
-        assert!(
-            !found.is_empty(),
-            "the check passed:\n{}",
-            cluster.printed()
-        );
+    let refused = members.position(|server| !replace(server, combination.is_killed, &accept));
+    assert_eq!(
+        refused.is_some(),
+        !found.is_empty(),
+        "the check found {found:?}:\n{}",
+        cluster.printed()
+    );
+    if let Some(refused) = refused {
         for (member, launch) in etcd.into_iter().enumerate().take(refused + 1) {
             cluster.kill(member);
             assert_unfenced(&cluster.members[member]);
-            cluster.members[member] = launch.spawn();
+            cluster.members[member] = launch.start_serving();
         }
     } else {
         await_serving(&mut cluster, &(0..combination.members).collect::<Vec<_>>());
     }
     for server in &cluster.members {
-        await_success(oracle, server, &format!("{user}put written 1"));
-        assert_eq!(ctl(oracle, server, &format!("{user}get kept")), "kept\n1\n");
+        combination.assert_serves(server, refused.is_none());
     }
-    found
+    reasons.first().unwrap_or(&"migrated")
 }
 
 #[test]
 fn a_check_that_passes_predicts_a_complete_migration() {
     let test = "switch::rehearsal";
     let _permit = scheduler::shared();
-    let (Some(oracle), Some(_), Some(reeveutl)) = (oracle(test), old_etcd(), reeveutl()) else {
+    let (Some(_), Some(_), Some(reeveutl)) = (oracle(test), old_etcd(), reeveutl()) else {
         return;
     };
-    let count =
-        std::env::var("REEVE_REHEARSALS").map_or(4, |count| count.parse().expect("a number"));
-    let (mut random, mut tally) = (Random::with_logged_seed(test), BTreeMap::<_, usize>::new());
-    for _ in 0..count {
-        let combination = Combination::draw(&mut random);
-        eprintln!("{combination:?}");
-        let found = try_combination(&combination, &oracle, &reeveutl);
-        let reason = found.first().map_or("passed", |blocker| {
-            let reason = REASONS.into_iter().find(|reason| blocker.contains(reason));
-            reason.unwrap_or_else(|| panic!("an unexpected blocker: {blocker}"))
-        });
-        *tally.entry(reason).or_default() += 1;
-    }
+    let count = env_number("REEVE_REHEARSALS", 4);
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let first = env_number("REEVE_SEED", now.as_secs());
+    notice(&format!("{test}: first seed {first}"));
+    let seeds = Mutex::new((0..count).map(|offset| first.wrapping_add(offset)));
+    let next_seed = || seeds.lock().expect("a lock").next();
+    let outcomes = Mutex::new(BTreeMap::<&str, Vec<u64>>::new());
+    let work = || {
+        while let Some(seed) = next_seed() {
+            let outcome = catch_unwind(|| try_combination(seed, &reeveutl)).unwrap_or_else(|_| {
+                notice(&format!("{test}: seed {seed} failed"));
+                "failed"
+            });
+            outcomes
+                .lock()
+                .expect("a lock")
+                .entry(outcome)
+                .or_default()
+                .push(seed);
+        }
+    };
+    let cpus = thread::available_parallelism().map_or(1, |cpus| cpus.get() as u64);
+    // A short run shares the machine with other tests.
+    let threads = (count / 4).clamp(1, THREADS_PER_CPU * cpus);
+    thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(work);
+        }
+    });
+    let outcomes = outcomes.into_inner().expect("a lock");
+    let tally: BTreeMap<_, _> = outcomes
+        .iter()
+        .map(|(outcome, seeds)| (outcome, seeds.len()))
+        .collect();
     notice(&format!("{test}: {count} combinations: {tally:?}"));
+    let failed = outcomes.get("failed");
+    assert!(
+        failed.is_none(),
+        "failed seeds: {failed:?}; repeat one with REEVE_SEED=N REEVE_REHEARSALS=1"
+    );
 }
 
 /// Before etcd 3.7, `member update` makes etcd list a learner as a voter.
