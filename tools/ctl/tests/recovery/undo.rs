@@ -4,9 +4,10 @@ use crate::archive::archived_server;
 use crate::cluster::{LONG_TTL, Store, launch};
 use crate::fake_clock::{Clock, library};
 use crate::tools::{
-    Archive, TIMEOUT, assert_contains, directory, fails, has_programs, now, reevectl, succeeds,
-    wait_until,
+    Archive, Archiver, TIMEOUT, assert_contains, directory, fails, has_programs, now, reevectl,
+    succeeds, wait_until,
 };
+use reeve_testing::programs::built_program;
 use reeve_testing::server::{Log, Server};
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -203,6 +204,52 @@ fn a_key_that_cannot_be_written_does_not_stop_the_others() {
         &["request is too large", "left 1 key unchanged"],
     );
     assert_eq!(store.contents(), ["app/a=1", "app/c=1"]);
+}
+
+#[test]
+fn a_proxy_does_not_hide_that_a_backup_is_of_another_cluster() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (_staging, store, archiver) = archived_server(&archive, &[]);
+    store.put("key", "staging");
+    archiver.stop();
+    // This cluster has the same cluster ID.
+    let (production, _) = archive.restore(&[]);
+    let store = Store::new(&production);
+    store.put("key", "production");
+    let address = format!("127.0.0.1:{}", reeve_testing::ports::free());
+    let mut proxy = Command::new(built_program("reeve").unwrap());
+    proxy.args(["grpc-proxy", "start", "--listen-addr", &address]);
+    proxy.args(["--endpoints", &production.endpoint()]);
+    let _proxy = Archiver::spawn(proxy);
+    let through_proxy = |args: &[&str]| reevectl([], &[&["--endpoints", &address], args].concat());
+    wait_until("the proxy", || {
+        through_proxy(&["get", "key"])
+            .output()
+            .unwrap()
+            .status
+            .success()
+    });
+    let undo = [
+        "undo",
+        "key",
+        "--yes",
+        "--to-revision=2",
+        "--from",
+        &archive.place,
+    ];
+    let refusal = fails(through_proxy(&undo));
+    assert_contains(
+        &refusal,
+        &["cannot check that the backup is of this cluster"],
+    );
+    assert_eq!(store.contents(), ["key=production"]);
+    let history = refusal.split_whitespace().last().unwrap();
+    succeeds(through_proxy(&[&undo[..], &[history]].concat()));
+    assert_eq!(store.contents(), ["key=staging"]);
 }
 
 #[test]

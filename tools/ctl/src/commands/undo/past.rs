@@ -150,6 +150,13 @@ impl Past {
                 history.id
             )));
         }
+        // Cluster IDs repeat, and a namespace proxy shows other keys than the archive has under the same names.
+        if identity == 0 && history.identity != 0 && options.read.history.is_none() {
+            return Err(Failure::error(format!(
+                "cannot check that the backup is of this cluster, because the endpoint does not report the cluster's identity. If it is a proxy, connect to a member. To use the backup anyway, pass --history={}",
+                history.id
+            )));
+        }
         if let Some(namespace) = namespace
             && let Some(mut reader) = archive.changes_since(&history, 0, target)
         {
