@@ -7,7 +7,7 @@ use reeve_bbolt::schema::{KEY, RevisionKey};
 use reeve_bbolt::{Database, HASH_BYTES, Source};
 use ring::digest::{Context, SHA256};
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
@@ -38,9 +38,11 @@ impl Source for FileSource {
     }
 }
 
-pub(crate) fn check(path: &Path) -> Result<Summary, BackupError> {
+/// `path` is for error messages.
+pub(crate) fn check(file: &File, path: &Path) -> Result<Summary, BackupError> {
     let with_path = |error| BackupError::file(path, error);
-    let mut file = File::open(path).map_err(with_path)?;
+    let mut file = file.try_clone().map_err(with_path)?;
+    file.rewind().map_err(with_path)?;
     let length = file.metadata().map_err(with_path)?.len();
     if !hash_matches(&mut file, length).map_err(with_path)? {
         return Err(corrupt("SHA-256 mismatch"));

@@ -1,7 +1,7 @@
 //! Encryption in the age format. The backup process holds only public keys.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader, Read, Seek as _, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ impl Recipients {
         Ok(recipients)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -82,14 +82,17 @@ impl Recipients {
         writer.finish()?.flush()
     }
 
-    /// Replaces a staging file with its encryption, if there are recipients.
-    pub(crate) fn encrypt_in_place(&self, path: &Path) -> io::Result<()> {
+    /// If there are recipients, replaces the staging file at `path` with the encryption of `plain`, which may be that file.
+    pub(crate) fn encrypt_to_path(&self, mut plain: File, path: &Path) -> io::Result<()> {
         use std::os::unix::fs::OpenOptionsExt as _;
         if self.is_empty() {
             return Ok(());
         }
-        let plain = File::open(path)?;
-        fs::remove_file(path)?;
+        plain.rewind()?;
+        match fs::remove_file(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
         let output = File::options()
             .write(true)
             .create_new(true)

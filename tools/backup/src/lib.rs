@@ -45,7 +45,7 @@ pub struct Options {
     /// Region of the bucket; defaults to AWS_REGION, then AWS_DEFAULT_REGION, then us-east-1
     #[arg(long, default_value = "", hide_default_value = true)]
     pub s3_region: String,
-    /// Staging directory for S3 uploads; needs space for one snapshot [default: a private temporary directory]
+    /// Staging directory for S3 uploads and for encryption; needs space for one snapshot [default: the destination, or for S3 a private temporary directory]
     #[arg(long)]
     pub work_dir: Option<PathBuf>,
 }
@@ -70,7 +70,14 @@ pub async fn run_encrypted(
     fetch: impl AsyncFn(&Path) -> Result<(), String>,
 ) -> Result<(), BackupError> {
     let cluster = ClusterLabel::default();
-    let fetch = async |path: &Path| fetch(path).await.map(|()| cluster);
+    let fetch = async |path: &Path| {
+        fetch(path).await?;
+        let file = std::fs::File::open(path);
+        Ok((
+            cluster,
+            file.map_err(|error| format!("{}: {error}", path.display()))?,
+        ))
+    };
     scheduled::run(options, recipients, async || Some(cluster), fetch).await
 }
 

@@ -25,13 +25,14 @@ const LOCK: &str = ".reeve-backup.lock";
 /// The timeout for fetching a snapshot.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 
-/// Takes one backup, or runs the schedule. `fetch` writes a snapshot to the given path and returns the label of its cluster. A
-/// schedule calls `identify` once, to find the cluster's latest backup.
+/// Takes one backup, or runs the schedule. `fetch` writes a snapshot to the given path, and returns the label of its cluster and
+/// the open file. If there are `recipients`, it may return a file without a name instead. A schedule calls `identify` once, to find
+/// the cluster's latest backup.
 pub async fn run(
     options: Options,
     recipients: &Recipients,
     identify: impl AsyncFnOnce() -> Option<ClusterLabel>,
-    fetch: impl AsyncFn(&Path) -> Result<ClusterLabel, String>,
+    fetch: impl AsyncFn(&Path) -> Result<(ClusterLabel, File), String>,
 ) -> Result<(), BackupError> {
     let destination = Destination::open(&options).await?;
     let backup = async || destination.take_backup(recipients, &fetch).await;
@@ -104,7 +105,7 @@ impl Destination {
     async fn take_backup(
         &self,
         recipients: &Recipients,
-        fetch: &impl AsyncFn(&Path) -> Result<ClusterLabel, String>,
+        fetch: &impl AsyncFn(&Path) -> Result<(ClusterLabel, File), String>,
     ) -> Result<(), BackupError> {
         let _lock = lock(&self.staging_directory)?;
         let path = self.staging_directory.join(STAGING_FILE);
@@ -114,9 +115,9 @@ impl Destination {
         let now = OffsetDateTime::now_utc();
         let fetched = tokio::time::timeout(FETCH_TIMEOUT, fetch(&path)).await;
         let fetched = fetched.unwrap_or_else(|_| Err("the download timed out".to_owned()));
-        let cluster = fetched.map_err(BackupError::Snapshot)?;
-        let found = check(&path)?;
-        recipients.encrypt_in_place(&path).map_err(local)?;
+        let (cluster, plain) = fetched.map_err(BackupError::Snapshot)?;
+        let found = check(&plain, &path)?;
+        recipients.encrypt_to_path(plain, &path).map_err(local)?;
 
         let mut name = Name {
             // Names have a precision of one second.

@@ -125,7 +125,7 @@ async fn back_up(options: Options, cluster: u64, revision: i64) -> Result<(), Ba
     let cluster = ClusterLabel::of_identity(cluster);
     let fetch = async |path: &Path| {
         std::fs::write(path, snapshot(revision)).unwrap();
-        Ok(cluster)
+        Ok((cluster, std::fs::File::open(path).unwrap()))
     };
     run_for_cluster(
         options,

@@ -38,6 +38,8 @@ pub struct Writer {
     storage: Storage,
     recipients: Recipients,
     staging_directory: PathBuf,
+    /// Where a snapshot is kept until it is compressed and encrypted.
+    download_directory: PathBuf,
     queue: RefCell<VecDeque<Block>>,
     queued_bytes: Cell<usize>,
     has_blocks: Notify,
@@ -55,16 +57,21 @@ impl Writer {
         .await?;
         let staging_directory = storage.directory().or(options.work_dir.as_deref());
         let staging_directory = staging_directory.map_or_else(std::env::temp_dir, PathBuf::from);
-        let created = DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&staging_directory);
-        let is_writable = created.and_then(|()| storage::partial_file(&staging_directory));
-        is_writable.map_err(|error| BackupError::file(&staging_directory, error))?;
+        let download_directory = options.work_dir.clone().filter(|_| !recipients.is_empty());
+        let download_directory = download_directory.unwrap_or_else(|| staging_directory.clone());
+        for directory in [&staging_directory, &download_directory] {
+            let created = DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(directory);
+            let is_writable = created.and_then(|()| storage::partial_file(directory));
+            is_writable.map_err(|error| BackupError::file(directory, error))?;
+        }
         Ok(Writer {
             storage,
             recipients,
             staging_directory,
+            download_directory,
             queue: RefCell::default(),
             queued_bytes: Cell::new(0),
             has_blocks: Notify::new(),
@@ -223,8 +230,8 @@ impl Writer {
 
     /// A file without a name for downloading a snapshot, so that unencrypted data never outlives the process.
     pub fn staging_file(&self) -> Result<File, ArchiveError> {
-        let file = tempfile::tempfile_in(&self.staging_directory);
-        Ok(file.map_err(|error| BackupError::file(&self.staging_directory, error))?)
+        let file = tempfile::tempfile_in(&self.download_directory);
+        Ok(file.map_err(|error| BackupError::file(&self.download_directory, error))?)
     }
 
     /// Checks a downloaded snapshot, and returns it with its Raft index and revision.

@@ -1,12 +1,17 @@
 //! `snapshot save`. The file appears only when it is complete and durable.
 
 use super::Context;
-use crate::client::UNLIMITED;
+use crate::client::{Client, UNLIMITED};
 use crate::failure::Failure;
 use crate::options::SnapshotCommand;
 use crate::output::print;
 use crate::progress::{Progress, Unit};
+use bytes::Bytes;
+use prost::Message as _;
+use reeve_api::etcdserverpb::{SnapshotResponse, maintenance_methods};
 use reeve_cli::client::save_snapshot;
+use std::fs::File;
+use std::io::Write as _;
 use std::path::Path;
 
 pub(super) async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
@@ -37,6 +42,24 @@ pub(super) async fn run(context: &Context, command: SnapshotCommand) -> Result<(
     print(format!("Snapshot saved at {path}"));
     if !version.is_empty() {
         print(format!("Server version {version}"));
+    }
+    Ok(())
+}
+
+/// Writes a snapshot to a staging file, without a timeout. The caller checks that it is complete.
+pub(super) async fn download_snapshot(client: &Client, file: &mut File) -> Result<(), Failure> {
+    let client = client.inner().clone().without_timeout();
+    let requests = tokio_stream::once(Bytes::new());
+    let mut chunks = client
+        .stream(maintenance_methods::SNAPSHOT, requests)
+        .await?;
+    while let Some(chunk) = chunks.message().await? {
+        let chunk =
+            SnapshotResponse::decode(chunk).map_err(|error| Failure::error(error.to_string()))?;
+        let written = file.write_all(&chunk.blob);
+        written.map_err(|error| {
+            Failure::file(format!("failed to write to the staging directory: {error}"))
+        })?;
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use age::secrecy::ExposeSecret as _;
 use reeve_testing::{etcdctl, process};
 use rustix::process::Signal;
 use std::fs;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 
 /// The `--encrypt-to` and `--identity` flags of a new key.
@@ -55,6 +56,34 @@ fn a_new_key_takes_a_snapshot_and_restores_alone() {
     }
     let unencrypted = reevectl([&server], &["backup", "--continuous", &archive.place]);
     assert_contains(&fails(unencrypted), &["pass --encrypt-to"]);
+}
+
+#[test]
+fn a_killed_snapshot_backup_leaves_no_plaintext() {
+    if !has_programs() {
+        return;
+    }
+    let (place, keys, server) = (directory(), directory(), launch().start());
+    let (recipient, _) = key_flags(&keys.path().join("key"));
+    let place_text = place.path().to_str().unwrap();
+    fs::write(
+        place.path().join(".reeve-backup.part"),
+        "an earlier attempt",
+    )
+    .unwrap();
+    let backup = reevectl([&server], &["backup", &recipient, place_text]);
+    // The limit on the size of files ends the process during the download.
+    let mut limited = std::process::Command::new("sh");
+    limited.args(["-c", r#"ulimit -c 0; ulimit -f 8; exec "$0" "$@""#]);
+    let status = limited
+        .arg(backup.get_program())
+        .args(backup.get_args())
+        .status()
+        .unwrap();
+    assert_eq!(status.signal(), Some(Signal::XFSZ.as_raw()));
+    for entry in fs::read_dir(place.path()).unwrap().flatten() {
+        assert_eq!(entry.metadata().unwrap().len(), 0, "{entry:?}");
+    }
 }
 
 #[test]

@@ -2,16 +2,12 @@
 
 use super::members::Source;
 use super::{Archiver, FailureLog, RETRY_DELAY};
+use crate::commands::snapshot::download_snapshot;
 use crate::failure::Failure;
 use crate::output::print;
-use bytes::Bytes;
-use prost::Message as _;
-use reeve_api::etcdserverpb::{SnapshotResponse, maintenance_methods};
 use reeve_api::journalpb::JournalRequest;
 use reeve_backup::archive::{Catalog, HistoryId, Position, Tail, Writer};
 use std::convert::Infallible;
-use std::fs::File;
-use std::io::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -136,7 +132,7 @@ impl Archiver {
             }
         };
         tokio::select! {
-            downloaded = self.download(source, &mut file) => downloaded?,
+            downloaded = download_snapshot(self.members.client(source.endpoint), &mut file) => downloaded?,
             () = abandoned => return Err(Failure::error("the member stopped responding")),
         }
         let (snapshot, position) = Writer::check_snapshot(file).await?;
@@ -172,30 +168,6 @@ impl Archiver {
             .await?;
         self.restorable.set(Some(history));
         print(format!("Snapshot stored: {position}"));
-        Ok(())
-    }
-
-    async fn download(&self, source: Source, file: &mut File) -> Result<(), Failure> {
-        let client = self
-            .members
-            .client(source.endpoint)
-            .inner()
-            .clone()
-            .without_timeout();
-        let mut chunks = client
-            .stream(
-                maintenance_methods::SNAPSHOT,
-                tokio_stream::once(Bytes::new()),
-            )
-            .await?;
-        while let Some(chunk) = chunks.message().await? {
-            let chunk = SnapshotResponse::decode(chunk)
-                .map_err(|error| Failure::error(error.to_string()))?;
-            let written = file.write_all(&chunk.blob);
-            written.map_err(|error| {
-                Failure::file(format!("failed to write to the staging directory: {error}"))
-            })?;
-        }
         Ok(())
     }
 }
