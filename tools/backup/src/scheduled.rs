@@ -143,13 +143,23 @@ impl Destination {
         // A closed pipe is not an error.
         let _ = std::io::stdout().write_all(text.as_bytes());
 
-        // The backup succeeded, so the remaining steps must not trigger a retry.
+        // The backup is stored, so the remaining steps trigger a retry only if they find it corrupt.
         let marker = self.storage.write(name.marker(&cluster), Vec::new().into());
         if let Err(error) = marker.await {
             print_stderr(&format!(
                 "Warning: failed to record the backup's cluster, so --keep will not delete it: {error}"
             ));
         } else if let Err(error) = self.prune(&cluster, &name, original).await {
+            if matches!(error, BackupError::Damaged(_)) {
+                // It would otherwise count toward --keep, and as a recent backup.
+                let names = [name.to_string(), name.marker(&cluster)];
+                if let Err(error) = self.storage.remove_all(&names).await {
+                    print_stderr(&format!(
+                        "Warning: failed to delete the corrupt backup: {error}"
+                    ));
+                }
+                return Err(error);
+            }
             print_stderr(&format!("Warning: failed to delete old backups: {error}"));
         }
         Ok(())

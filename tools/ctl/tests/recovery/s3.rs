@@ -3,7 +3,7 @@
 use crate::archive::archived_server;
 use crate::cluster::{Store, launch};
 use crate::tools::{
-    Archive, assert_contains, directory, has_programs, reevectl, succeeds, wait_until,
+    Archive, assert_contains, directory, fails, has_programs, reevectl, succeeds, wait_until,
 };
 use reeve_s3_mock::{Mock, error};
 use reeve_testing::http1::Http;
@@ -63,15 +63,16 @@ fn keep_deletes_only_after_reading_back_the_new_backup() {
     }
     let (mock, server, work) = (Mock::start(), launch().start(), directory());
     let (archive, store) = (archive_in(&mock), Store::new(&server));
-    let back_up = || {
+    let backup_command = || {
         store.put("key", "value");
         let mut command = reevectl([&server], &["backup", "--keep=1", &archive.place]);
         command
             .args(&archive.flags)
             .arg("--work-dir")
             .arg(work.path());
-        succeeds(command)
+        command
     };
+    let back_up = || succeeds(backup_command());
     let backups = || {
         mock.state()
             .objects
@@ -84,7 +85,8 @@ fn keep_deletes_only_after_reading_back_the_new_backup() {
         request.body.reverse();
         None
     });
-    assert_contains(&back_up(), &["differs from what was stored"]);
+    assert_contains(&fails(backup_command()), &["differs from what was stored"]);
+    assert_eq!(backups(), 1);
     mock.inject(|request| {
         error(403, "AccessDenied").filter(|_| request.headers.contains_key("range"))
     });
@@ -92,7 +94,7 @@ fn keep_deletes_only_after_reading_back_the_new_backup() {
         &back_up(),
         &["failed to delete old backups", "AccessDenied"],
     );
-    assert_eq!(backups(), 3);
+    assert_eq!(backups(), 2);
     mock.inject(|_| None);
     mock.state().is_versioned = true;
     assert_contains(&back_up(), &["versioning enabled"]);
