@@ -54,6 +54,10 @@ fn change(index: u64) -> Change {
 }
 
 async fn writer(directory: &Path) -> Writer {
+    writer_with_keys(directory, Recipients::default()).await
+}
+
+async fn writer_with_keys(directory: &Path, recipients: Recipients) -> Writer {
     let options = Options {
         place: directory.to_str().unwrap().to_owned(),
         every: None,
@@ -62,7 +66,7 @@ async fn writer(directory: &Path) -> Writer {
         s3_region: String::new(),
         work_dir: None,
     };
-    Writer::open(&options, Recipients::default()).await.unwrap()
+    Writer::open(&options, recipients).await.unwrap()
 }
 
 async fn store(writer: &Writer, start: Position, end: Position, changes: Vec<Change>) {
@@ -200,6 +204,40 @@ async fn merging_leaves_a_corrupt_file_in_place_and_asks_for_a_snapshot() {
         .collect();
     assert_eq!(ranges, [(1, 3), (3, 4), (4, 6)]);
     assert!(writer.is_broken(&catalog, HISTORY));
+}
+
+#[tokio::test]
+#[allow(deprecated, reason = "age-keygen generates X25519 keys by default")]
+async fn a_snapshot_is_due_once_after_an_archiver_with_other_keys_has_stopped() {
+    let directory = tempfile::tempdir().unwrap();
+    let with_new_key = async || {
+        let key = age::x25519::Identity::generate().to_public().to_string();
+        writer_with_keys(directory.path(), Recipients::parse(&[key]).unwrap()).await
+    };
+    let (old, new) = (with_new_key().await, with_new_key().await);
+    let is_due_after_merging = async || {
+        merge(&new, &new.catalog().await.unwrap()).await;
+        new.take_end_of_other_keys(std::time::Instant::now() + Duration::from_secs(60))
+    };
+    store_range(&old, 1, 2).await;
+    store_range(&new, 2, 3).await;
+    assert!(
+        !is_due_after_merging().await,
+        "the blocks from before its start"
+    );
+    let start = std::time::Instant::now();
+    store_range(&old, 3, 4).await;
+    merge(&new, &new.catalog().await.unwrap()).await;
+    assert!(
+        !new.take_end_of_other_keys(start),
+        "the other archiver may still run"
+    );
+    assert!(is_due_after_merging().await);
+    store_range(&new, 4, 5).await;
+    assert!(
+        !is_due_after_merging().await,
+        "the same blocks, merged again"
+    );
 }
 
 /// The names of a history with a snapshot at each of these indexes, and changes between them. `shift` is added to its seconds.

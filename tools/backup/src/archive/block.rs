@@ -43,7 +43,7 @@ pub(super) struct Header {
     #[prost(message, required, tag = "4")]
     pub(super) end: Position,
     #[prost(uint64, tag = "5")]
-    content_bytes: u64,
+    pub(super) content_bytes: u64,
     #[prost(bool, tag = "6")]
     pub(super) is_encrypted: bool,
     /// The size of the whole snapshot.

@@ -1,9 +1,10 @@
 //! Deletes the files of an archive that have expired or were merged. It touches only the archiver's own cluster, and deletes a file
 //! only after reading back the one that replaces it.
 
-use super::block::BlockReader;
+use super::block::{BlockReader, Header};
 use super::catalog::{Catalog, History};
 use super::error::{ArchiveError, FileProblem};
+use super::keys::OtherKeys;
 use super::merge;
 use super::name::{ArchiveFile, Kind};
 use super::retention::{self, Now, Retention};
@@ -53,6 +54,7 @@ pub(super) struct Cleanup {
     expiry_backoff: Backoff,
     merge_backoff: Backoff,
     backlog_warning: Backoff,
+    pub(super) other_keys: OtherKeys,
 }
 
 impl Cleanup {
@@ -227,9 +229,10 @@ impl Cleanup {
         if !self.merged.borrow().is_empty() && !self.merge_backoff.is_due(now.instant) {
             return Ok(());
         }
+        let observe = |header: &Header| self.other_keys.observe_merged(header, now.instant);
         for group in groups.iter().take(MERGES_PER_CALL) {
             if self
-                .unless_unreadable(merge::merge(storage, group).await)?
+                .unless_unreadable(merge::merge(storage, group, observe).await)?
                 .is_none()
             {
                 continue;

@@ -1,6 +1,6 @@
 //! Merges small files of changes. Blocks are copied as they are, so merging needs no private key.
 
-use super::block::{Block, BlockReader};
+use super::block::{Block, BlockReader, Header};
 use super::change::Position;
 use super::error::{ArchiveError, FileProblem};
 use super::name::{ArchiveFile, Kind};
@@ -66,8 +66,13 @@ async fn read_blocks(storage: &Storage, file: ArchiveFile) -> Result<Vec<Block>,
     Ok(blocks)
 }
 
-/// Stores one file with the contents of a group, and reads it back. The caller may then delete the group.
-pub(super) async fn merge(storage: &Storage, group: &[ArchiveFile]) -> Result<(), ArchiveError> {
+/// Stores one file with the contents of a group, and reads it back. The caller may then delete the group. `observe` gets the
+/// header of every block, including those that are left out.
+pub(super) async fn merge(
+    storage: &Storage,
+    group: &[ArchiveFile],
+    observe: impl Fn(&Header),
+) -> Result<(), ArchiveError> {
     let Some(first) = group.first() else {
         return Ok(());
     };
@@ -78,6 +83,7 @@ pub(super) async fn merge(storage: &Storage, group: &[ArchiveFile]) -> Result<()
     let mut files = std::pin::pin!(reads.buffered(PARALLEL_FILES));
     while let Some(blocks) = files.try_next().await? {
         for block in blocks {
+            observe(&block.header);
             let (index, time_ms) =
                 end.map_or((first.after_index, i64::MIN), |end: Position| end.order());
             if block.header.end.order() <= (index, time_ms) {

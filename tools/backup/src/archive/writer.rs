@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// The archiver stops reading from the cluster while this many compressed bytes wait for the destination.
@@ -121,6 +121,11 @@ impl Writer {
         }
     }
 
+    /// True once after another archiver has stopped writing with other keys. This writer's keys then need a snapshot.
+    pub fn take_end_of_other_keys(&self, now: Instant) -> bool {
+        self.cleanup.other_keys.take_end(now)
+    }
+
     /// Verifies the checksums of a history's newest snapshot, for [`Writer::is_broken`].
     pub async fn check_last_snapshot(
         &self,
@@ -166,6 +171,7 @@ impl Writer {
         let block = block.map_err(|error| BackupError::file(&self.staging_directory, error))?;
         self.queued_bytes
             .set(self.queued_bytes.get() + block.bytes.len());
+        self.cleanup.other_keys.observe_written(&block.header);
         self.queue.borrow_mut().push_back(block);
         self.has_blocks.notify_one();
         Ok(())

@@ -32,7 +32,7 @@ impl Archiver {
             let (Some(tail), Some(source)) = (self.tail.get(), self.source.get()) else {
                 continue;
             };
-            if self.wants_snapshot.swap(false, Ordering::Relaxed) {
+            if self.take_snapshot_request() {
                 (is_snapshot_forced, due, snapshot_due) = (true, Instant::now(), Instant::now());
             }
             if last_history.replace(tail.history) == Some(tail.history) && Instant::now() < due {
@@ -88,6 +88,13 @@ impl Archiver {
                 log.report(&format!("failed to merge or delete files: {error}"));
             }
         }
+    }
+
+    fn take_snapshot_request(&self) -> bool {
+        self.wants_snapshot.swap(false, Ordering::Relaxed)
+            || self
+                .writer
+                .take_end_of_other_keys(Instant::now().into_std())
     }
 
     /// Whether the history is known to hold only this cluster's files.
