@@ -42,6 +42,14 @@ pub enum ArchiveError {
         history: HistoryId,
         available: String,
     },
+    #[error(
+        "the continuous backup ends with {end}, and {file} is newer. Restore that file, or pass --history={history}"
+    )]
+    NewerBackup {
+        history: HistoryId,
+        end: Position,
+        file: String,
+    },
     #[error("{target} is not in the archive. {available}")]
     OutOfRange { target: String, available: String },
     #[error("{target} is in more than one history: select one with --history. {available}")]

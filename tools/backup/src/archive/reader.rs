@@ -8,6 +8,7 @@ use super::name::HistoryId;
 use super::selection::Point;
 use super::snapshot::Snapshot;
 use super::storage::Storage;
+use crate::name::Name;
 use crate::{Identities, print_stderr};
 use prost::Message as _;
 use reeve_api::journalpb::entry::Effect;
@@ -63,6 +64,26 @@ impl Archive {
         Ok(catalog)
     }
 
+    /// Fails if a snapshot backup in the same destination is newer than the history, unless `--history` has selected that.
+    pub(super) async fn check_is_latest(&self, history: &History) -> Result<(), ArchiveError> {
+        if self.wanted_history.is_some() {
+            return Ok(());
+        }
+        let (listing, end) = (self.storage.list().await?, history.end);
+        let backups = listing.iter().filter_map(|(name, _)| Name::read(name));
+        let is_newer = |name: &Name| {
+            name.revision > end.revision && name.time.unix_timestamp() * 1000 > end.time_ms
+        };
+        match backups.filter(is_newer).max() {
+            Some(name) => Err(ArchiveError::NewerBackup {
+                history: history.id,
+                end,
+                file: self.storage.path(name),
+            }),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the history that contains `target`, and restricts later reads to it.
     pub async fn select_history(&mut self, target: Target) -> Result<History, ArchiveError> {
         let catalog = self.catalog().await?;
@@ -109,6 +130,9 @@ impl Archive {
     ) -> Result<(Snapshot, ChangeReader<'_>), ArchiveError> {
         let catalog = self.catalog().await?;
         let (history, point) = self.locate(&catalog, target).await?;
+        if target == Target::Latest {
+            self.check_is_latest(history).await?;
+        }
         let mut snapshots = history
             .snapshots
             .iter()

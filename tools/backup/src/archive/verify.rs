@@ -49,7 +49,11 @@ impl Archive {
             catalog => catalog?,
         };
         let histories = catalog.matching(self.wanted_history.as_deref())?;
-        if let Err(error) = catalog.select(Target::Latest, self.wanted_history.as_deref()) {
+        let latest = match catalog.select(Target::Latest, self.wanted_history.as_deref()) {
+            Ok(history) => self.check_is_latest(history).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = latest {
             report(Err(error));
         }
         let copy = temporary_file(work_directory)?;

@@ -203,6 +203,38 @@ fn a_bad_file_is_named_with_the_last_point_that_can_be_restored() {
     );
 }
 
+#[test]
+fn an_archive_is_not_the_latest_state_if_a_snapshot_backup_is_newer() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (server, store, archiver) = archived_server(&archive, &[]);
+    archiver.stop();
+    let back_up = || succeeds(reevectl([&server], &["backup", &archive.place]));
+    let dry_run = |args: &[&str]| {
+        reeveutl(&[&["snapshot", "restore", "--dry-run", &archive.place], args].concat())
+    };
+    // The names of backups have whole seconds.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    back_up();
+    succeeds(dry_run(&[]));
+    store.put("key", "value");
+    back_up();
+    let refusal = fails(dry_run(&[]));
+    assert_contains(&refusal, &["-r2.db is newer"]);
+    assert_contains(
+        &fails(archive.ctl(&["backup", "verify"], &[])),
+        &["-r2.db is newer"],
+    );
+    let history = refusal.split_whitespace().last().unwrap();
+    assert_contains(
+        &succeeds(dry_run(&[history])),
+        &["would restore revision 1 "],
+    );
+}
+
 /// An archive in format 1, which every later release must read.
 fn sample() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recovery/format-1")
