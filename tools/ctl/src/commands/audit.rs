@@ -16,6 +16,9 @@ use reeve_backup::archive::{
 };
 use serde_json::{Map, Value};
 
+/// A running archiver keeps the end of the archive more recent than this.
+const MAX_AGE_MS: i64 = 60_000;
+
 /// One line of output.
 struct Row {
     action: String,
@@ -54,7 +57,7 @@ pub(super) async fn run(context: &Context, options: &Audit) -> Result<(), Failur
         print(table_line("TIME", "REVISION", "USER", "ACTION", "OBJECT"));
     }
     let mut covered_until = options.since.map(|time| time.0);
-    for history in histories {
+    for &history in &histories {
         let Some(mut reader) = archive.changes_since(history, since, Target::Time(until)) else {
             continue;
         };
@@ -89,8 +92,20 @@ pub(super) async fn run(context: &Context, options: &Audit) -> Result<(), Failur
     }
     if options.until.is_some() {
         warn_of_gap(covered_until, until);
+    } else if let Some(end_ms) = histories.iter().map(|history| history.end.time_ms).max() {
+        warn_if_stale(end_ms);
     }
     Ok(())
+}
+
+fn warn_if_stale(end_ms: i64) {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    if now.as_millis() as i64 > end_ms.saturating_add(MAX_AGE_MS) {
+        let end = format_time(end_ms);
+        print_stderr(&format!(
+            "Warning: the archive ends at {end}, so later changes are not listed"
+        ));
+    }
 }
 
 /// Ends the output with a warning if changes before `--until` may have later times.

@@ -275,6 +275,15 @@ fn format_1_stays_readable() {
 }
 
 #[test]
+fn audit_reports_that_the_archive_has_stopped() {
+    let archive = Archive::at(&sample());
+    for args in [&[][..], &["--since=10s"]] {
+        let output = succeeds(archive.ctl(&["audit"], args));
+        assert_contains(&output, &["the archive ends at 2026-12-30T04:04:12.674Z"]);
+    }
+}
+
+#[test]
 fn the_audit_trail_has_times_and_users_but_no_secrets() {
     let archive = Archive::at(&sample());
     let lines = |args: &[&str]| -> Vec<serde_json::Value> {
