@@ -27,7 +27,7 @@ use crate::peer::http::PeerClient;
 use crate::storage::DataDirectory;
 use crate::tls::Credentials;
 use cluster_client::ClusterClient;
-use in_use::InUse;
+use in_use::{DISCONNECT_TIMEOUT, InUse, Obstacle};
 use previous_identity::PreviousIdentity;
 use quarantine::Quarantine;
 use reeve_node::MemberRecord;
@@ -70,6 +70,13 @@ pub(crate) enum RebuildError {
 }
 
 impl RebuildError {
+    fn of_obstacle(member: u64, obstacle: Obstacle) -> Self {
+        match obstacle {
+            Obstacle::InUse(evidence) => RebuildError::InUse(member, evidence),
+            Obstacle::Unconfirmed { .. } => RebuildError::Other(obstacle.to_string()),
+        }
+    }
+
     /// A copy of a running member must not wait, or it would remove the original during that member's next restart.
     pub(crate) fn is_retryable(&self) -> bool {
         !matches!(self, RebuildError::InUse(..))
@@ -131,8 +138,8 @@ fn rebuild_for(
         return Ok(summary.already_rebuilt_message(learner.id));
     }
     if let Some(old) = old {
-        in_use::check(&peer_client, remote.id, old, &members)
-            .map_err(|evidence| RebuildError::InUse(old.id, evidence))?;
+        in_use::check(&peer_client, remote.id, old, &members, DISCONNECT_TIMEOUT)
+            .map_err(|obstacle| RebuildError::of_obstacle(old.id, obstacle))?;
     }
     if unstarted_learner.is_none() {
         check_learner_limit(&members, old, max_learners)?;
