@@ -3,7 +3,7 @@
 use crate::BackupError;
 use prost::Message as _;
 use reeve_api::mvccpb::KeyValue;
-use reeve_bbolt::schema::{KEY, RevisionKey};
+use reeve_bbolt::schema::{KEY, META, RevisionKey, SCHEDULED_COMPACTION};
 use reeve_bbolt::{Database, HASH_BYTES, Source};
 use ring::digest::{Context, SHA256};
 use std::fs::File;
@@ -48,6 +48,7 @@ pub(crate) fn check(file: &File, path: &Path) -> Result<Summary, BackupError> {
         return Err(corrupt("SHA-256 mismatch"));
     }
     let mut summary = Summary {
+        revision: 1,
         bytes: length,
         ..Summary::default()
     };
@@ -56,6 +57,7 @@ pub(crate) fn check(file: &File, path: &Path) -> Result<Summary, BackupError> {
     let mut has_history = false;
     while let Some(bucket) = buckets.next().map_err(corrupt)? {
         let is_history = bucket.key == KEY.as_bytes();
+        let is_meta = bucket.key == META.as_bytes();
         has_history |= is_history;
         let records = bucket
             .bucket()
@@ -69,6 +71,11 @@ pub(crate) fn check(file: &File, path: &Path) -> Result<Summary, BackupError> {
                     .map_err(|_| corrupt("a key-value cannot be read"))?;
                 summary.revision = summary.revision.max(revision.main);
                 summary.changes += 1;
+            } else if is_meta && record.key == SCHEDULED_COMPACTION {
+                // A compaction can remove the last revision if that is a delete.
+                let compacted =
+                    RevisionKey::decode(record.value).map_or(0, |revision| revision.main);
+                summary.revision = summary.revision.max(compacted);
             }
         }
     }

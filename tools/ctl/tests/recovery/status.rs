@@ -75,7 +75,7 @@ fn keep_spares_another_cluster_with_the_same_id() {
     let status = succeeds(archive.ctl(&["backup", "status"], &["--max-age=1h"]));
     assert_contains(
         &status,
-        &["-r0.db", "-r3.db", "-r4.db", "are of 2 clusters"],
+        &["-r1.db", "-r3.db", "-r4.db", "are of 2 clusters"],
     );
     assert_eq!(archive.files("db").len(), 3);
 }
