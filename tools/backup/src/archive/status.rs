@@ -132,7 +132,8 @@ impl Archive {
             times.clone().rfind(|time_ms| *time_ms <= now_ms),
             times.max(),
         );
-        let end_ms = past.or(newest);
+        // Snapshot backups belong to no history.
+        let end_ms = past.or(newest).filter(|_| self.wanted_history.is_none());
         let end_ms =
             end_ms.ok_or_else(|| ArchiveError::Empty(self.storage.location().to_owned()))?;
         if let Some(limit) = max_age {

@@ -60,6 +60,16 @@ fn status_fails_if_a_snapshot_backup_is_empty() {
 }
 
 #[test]
+fn a_snapshot_backup_does_not_count_as_a_history() {
+    let place = directory();
+    fs::write(place.path().join("backup-20261220T020000Z-r1234.db"), "-").unwrap();
+    for command in ["status", "verify"] {
+        let check = Archive::at(place.path()).ctl(&["backup", command], &["--history=any"]);
+        assert_contains(&fails(check), &["contains no continuous backup"]);
+    }
+}
+
+#[test]
 fn keep_spares_another_cluster_with_the_same_id() {
     if !has_programs() {
         return;
