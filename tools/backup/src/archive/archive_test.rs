@@ -165,6 +165,33 @@ async fn an_idle_period_that_was_overestimated_hides_no_change() {
 }
 
 #[tokio::test]
+async fn a_corrupt_file_matters_only_if_no_other_has_its_changes() {
+    let directory = tempfile::tempdir().unwrap();
+    let (writer, archive) = (writer(directory.path()).await, open(directory.path()).await);
+    for (after, last) in [(1, 3), (3, 9), (2, 6), (6, 9)] {
+        store_range(&writer, after, last).await;
+    }
+    let history = archive.catalog().await.unwrap().histories.remove(0);
+    let reader = || archive.changes_since(&history, 0, Target::Latest).unwrap();
+    let corrupt = |after_index| {
+        let file = history
+            .changes
+            .iter()
+            .find(|file| file.after_index == after_index)
+            .unwrap();
+        std::fs::write(directory.path().join(file.to_string()), "corrupt").unwrap();
+    };
+    corrupt(3);
+    assert_eq!(indexes(reader()).await.unwrap(), Vec::from_iter(2..=9));
+    let mut strict = reader();
+    strict.is_strict = true;
+    indexes(strict).await.unwrap_err();
+    corrupt(6);
+    let error = indexes(reader()).await.unwrap_err().to_string();
+    assert!(error.ends_with("(--to-revision=6)"), "{error}");
+}
+
+#[tokio::test]
 async fn a_change_that_differs_from_the_clusters_hash_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let (writer, archive) = (writer(directory.path()).await, open(directory.path()).await);

@@ -217,6 +217,8 @@ pub struct ChangeReader<'a> {
     position: Position,
     file: Option<BlockReader<'a>>,
     is_done: bool,
+    /// Whether a corrupt file is an error even if another file has its changes.
+    pub(super) is_strict: bool,
     /// Set if the next change may have been made before the target time, although its recorded time is later.
     unknown_times: Option<ArchiveError>,
 }
@@ -240,6 +242,7 @@ impl<'a> ChangeReader<'a> {
             position: start,
             file: None,
             is_done: false,
+            is_strict: false,
             unknown_times: None,
         }
     }
@@ -289,6 +292,11 @@ impl<'a> ChangeReader<'a> {
                 Err(error @ ArchiveError::Storage(_)) => {
                     return Err(error);
                 }
+                Err(error) if self.avoid_corrupt_file(&error) => {
+                    print_stderr(&format!(
+                        "Warning: {error}. Reading another copy of its changes"
+                    ));
+                }
                 Err(error) if self.point.is_reached_at(&self.position) => {
                     print_stderr(&format!(
                         "Warning: {error}. Stopping at {}, which is not affected",
@@ -312,6 +320,22 @@ impl<'a> ChangeReader<'a> {
             (self.position.time_ms, self.is_done) = (time_ms, true);
         }
         self.unknown_times.take().map_or(Ok(None), Err)
+    }
+
+    /// Forgets the file that `error` reports as corrupt. Returns whether another file, such as a second archiver's, continues here.
+    fn avoid_corrupt_file(&mut self, error: &ArchiveError) -> bool {
+        let ArchiveError::File {
+            file: path,
+            problem: FileProblem::Truncated | FileProblem::Corrupt(_),
+        } = error
+        else {
+            return false;
+        };
+        let storage = &self.archive.storage;
+        self.history
+            .changes
+            .retain(|file| storage.path(file) != *path);
+        !self.is_strict && self.history.file_after(&self.position).is_some()
     }
 
     async fn next_block(&mut self) -> Result<Vec<Change>, ArchiveError> {

@@ -94,7 +94,7 @@ impl Archive {
             )));
         }
         let mut reader = ChangeReader::new(self, history, file.end, Target::Latest);
-        reader.end = end;
+        (reader.end, reader.is_strict) = (end, true);
         let mut count = 0;
         while let Some(changes) = reader.next().await? {
             if let Some(Change { entry, .. }) = changes.iter().find(|change| !state.apply(change)) {
