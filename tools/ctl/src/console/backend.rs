@@ -8,10 +8,13 @@ use crate::failure::{Failure, describe_status};
 use crate::options::Globals;
 use bytes::Bytes;
 use prost::Message as _;
+use reeve_api::clientspb::clients_methods;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
-use reeve_cli::client;
+use reeve_api::schema::Message;
+use reeve_cli::{client, join_all};
 use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES};
 use reeve_doctor::{ClusterState, Member, certificates};
+use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::path::Path;
@@ -132,7 +135,8 @@ impl Caller {
         }
     }
 
-    async fn query(self, listed: pb::Member) -> Member {
+    /// Finds the endpoint at which a member responds, and its status.
+    async fn locate(&self, listed: pb::Member) -> Member {
         let mut member = Member::new(listed.id, &listed.name, listed.is_learner);
         let configured = self.cluster.endpoints.borrow().get(&listed.id).cloned();
         for endpoint in configured.into_iter().chain(listed.client_ur_ls) {
@@ -149,12 +153,66 @@ impl Caller {
             };
             member.endpoint = endpoint;
             if member.status.is_ok() {
-                let http = doctor::Http::new(&self.cluster.globals, &member.endpoint);
-                doctor::read_pages(http, &["metrics"], &mut member).await;
                 break;
             }
         }
         member
+    }
+
+    async fn query(self, listed: pb::Member) -> Member {
+        let mut member = self.locate(listed).await;
+        if member.status.is_ok() {
+            let http = doctor::Http::new(&self.cluster.globals, &member.endpoint);
+            doctor::read_pages(http, &["metrics"], &mut member).await;
+        }
+        member
+    }
+
+    async fn members(&self) -> Result<Vec<pb::Member>, ApiError> {
+        let list = self
+            .call(cluster_methods::MEMBER_LIST, Bytes::new())
+            .await?;
+        Ok(pb::MemberListResponse::decode(list)
+            .map_err(|_| ApiError::BadResponse)?
+            .members)
+    }
+
+    /// The name of each member, with a sample of its clients or an error. Each member authorizes the request itself. Fails if none
+    /// returns a sample.
+    pub(super) async fn sample_members(
+        &self,
+        request: Bytes,
+        schema: &'static Message,
+    ) -> Result<Vec<Value>, ApiError> {
+        let (members, request) = (self.members().await?, EncodedRequest(request));
+        let sample = async |listed: &pb::Member| -> Result<Value, ApiError> {
+            let member = self.locate(listed.clone()).await;
+            member
+                .status
+                .map_err(|text| api_error(Status::unavailable(text)))?;
+            let client = self.client(&[member.endpoint])?;
+            let response = client
+                .call(clients_methods::SAMPLE, &request)
+                .await
+                .map_err(api_error)?;
+            let json = reeve_json::to_json(&response, schema).map_err(|_| ApiError::BadResponse)?;
+            serde_json::from_slice(&json).map_err(|_| ApiError::BadResponse)
+        };
+        let samples = join_all(members.iter().map(sample)).await;
+        let errors = samples.iter().filter_map(|sample| sample.as_ref().err());
+        // The page hides the card after a refusal, so that takes precedence over an unreachable member.
+        let error = errors.min_by_key(|error| error.code() == Code::Unavailable as u8);
+        if let Some(error) = error.filter(|_| samples.iter().all(Result::is_err)) {
+            return Err(error.clone());
+        }
+        let named = members
+            .iter()
+            .zip(samples)
+            .map(|(member, sample)| match sample {
+                Ok(sample) => json!({ "name": member.name, "sample": sample }),
+                Err(error) => json!({ "name": member.name, "error": error.to_string() }),
+            });
+        Ok(named.collect())
     }
 }
 
@@ -187,10 +245,7 @@ impl Backend for Caller {
     async fn cluster_state(&self) -> Result<ClusterState, ApiError> {
         // Check the permission for Status first. Otherwise a permission error would make every member look unreachable.
         self.call(maintenance_methods::STATUS, Bytes::new()).await?;
-        let list = self
-            .call(cluster_methods::MEMBER_LIST, Bytes::new())
-            .await?;
-        let list = pb::MemberListResponse::decode(list).map_err(|_| ApiError::BadResponse)?;
+        let members = self.members().await?;
         let known: Vec<String> = self.cluster.endpoints.borrow().values().cloned().collect();
         let unknown = self
             .cluster
@@ -205,8 +260,8 @@ impl Backend for Caller {
         for lookup in lookups.into_iter().filter(|_| known.is_empty()) {
             lookup.await.map_err(|_| ApiError::BadResponse)?;
         }
-        let members = list.members.into_iter();
         let queries: Vec<_> = members
+            .into_iter()
             .map(|member| spawn_local(self.clone().query(member)))
             .collect();
         let mut cluster_state = ClusterState {

@@ -38,8 +38,14 @@ test('members, charts and alarms are shown, and the console follows members that
 
   const viaCtl = await open(t, await startCtlConsole(members));
   await viaCtl.sees('1 key');
-  await third.process.kill();
   await viaCtl.go('#/cluster');
+  const clients = '.card:has-text("Clients of all members")';
+  await until(async () => {
+    await retryAfterElection(() => third.put('/load', 'x'));
+    return /m3 User name[^m]*time[^m]*127\.0\.0\.1:\d+[\d.,]+\/s[1-9]/.test(await viaCtl.text(clients));
+  });
+  await third.process.kill();
+  await viaCtl.sees(/m3 http:|m3 .*connect/, clients);
   for (const each of [ui, viaCtl]) {
     await each.sees(/m3.*Unreachable/, 'tr');
     await each.sees('2 of 3 voters are reachable');

@@ -21,6 +21,7 @@ export const chinese = {
   'Checked: quorum, leader, alarms, lag, quota, disk latency, certificates, versions and clocks.':
     '已检查：法定人数、领导者、告警、滞后、配额、磁盘延迟、证书、版本和时钟。',
   'Client URL': '客户端 URL',
+  'Clients of all members': '所有成员的客户端',
   'Clients of this member': '此成员的客户端',
   'Close a dialog': '关闭对话框',
   Close: '关闭',

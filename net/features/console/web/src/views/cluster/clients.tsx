@@ -1,4 +1,4 @@
-// The busiest client connections of the member that the console talks to.
+// The busiest client connections of the member that serves the page, or of all members under `reevectl console`.
 import { Code, call, hasCode } from '../../api/transport';
 import { t } from '../../i18n';
 import { formatBytes, formatLatency, formatRate } from '../../i18n/format';
@@ -20,7 +20,14 @@ interface Sample {
   others?: Usage;
 }
 
-const sample = () => call<Sample>('v3/clients/sample', { milliseconds: SAMPLE_MS, limit: SHOWN_CLIENTS });
+interface MemberSample {
+  name: string;
+  sample?: Sample;
+  error?: string;
+}
+
+const sample = () =>
+  call<Sample | { members: MemberSample[] }>('v3/clients/sample', { milliseconds: SAMPLE_MS, limit: SHOWN_CLIENTS });
 
 function Rates({ usage = {}, microseconds }: { usage?: Usage; microseconds: string }) {
   const rate = (total = '0') => (Number(total) * 1e6) / Number(microseconds);
@@ -60,6 +67,17 @@ function ClientTable({ microseconds, clients = [], others = {} }: Sample) {
   );
 }
 
+function MemberClients({ name, sample, error = '' }: MemberSample) {
+  return (
+    <>
+      <p class="more">
+        <strong>{visible(name)}</strong> {visible(error)}
+      </p>
+      {sample && <ClientTable {...sample} />}
+    </>
+  );
+}
+
 /** Only a member itself can check that the user may see its clients, so the other members' clients are in their own consoles. */
 function MemberLinks({ members }: Pick<Report, 'members'>) {
   const linked = members.filter(({ endpoint }) => /^https?:\/\//.test(endpoint));
@@ -83,10 +101,13 @@ export function Clients({ members }: Report) {
   const loaded = useLoad('clients', sample, PAUSE_MS);
   // etcd has no such method, and only administrators may call it.
   if (hasCode(loaded.error, Code.Unimplemented) || hasCode(loaded.error, Code.Denied)) return null;
+  const all = loaded.data && 'members' in loaded.data ? loaded.data.members : undefined;
   return (
-    <Card title={t('Clients of this member')} actions={<code>reevectl top --clients</code>}>
-      <Await loaded={loaded}>{(data) => <ClientTable {...data} />}</Await>
-      <MemberLinks members={members} />
+    <Card title={all ? t('Clients of all members') : t('Clients of this member')} actions={<code>reevectl top --clients</code>}>
+      <Await loaded={loaded}>
+        {(data) => ('members' in data ? data.members.map((member) => <MemberClients {...member} />) : <ClientTable {...data} />)}
+      </Await>
+      {!all && <MemberLinks members={members} />}
     </Card>
   );
 }
