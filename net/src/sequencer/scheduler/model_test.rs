@@ -17,6 +17,8 @@ struct Load {
     cost: u32,
     depth: u32,
     interval: u64,
+    /// When it begins to write.
+    start: u64,
 }
 
 const fn closed_loop(cost: u32, depth: u32) -> Load {
@@ -25,6 +27,7 @@ const fn closed_loop(cost: u32, depth: u32) -> Load {
         cost,
         depth,
         interval: 0,
+        start: 0,
     }
 }
 
@@ -126,7 +129,7 @@ impl Log {
 struct Outcome {
     /// The cost that was applied for each connection.
     served: Vec<u64>,
-    /// The median latency of the last connection.
+    /// The median latency of the last connection, from the start of the first.
     median: u64,
     /// The writes that did not enter the log on arrival, and the longest wait, including that of writes that still wait.
     queued: u64,
@@ -154,7 +157,7 @@ fn simulate(hardware: Hardware, loads: &[Load], duration: u64, is_scheduled: boo
     };
     let mut arrivals = BinaryHeap::new();
     for (index, load) in loads.iter().enumerate() {
-        let first = Reverse((random.below(load.interval + 1), index));
+        let first = Reverse((load.start + random.below(load.interval + 1), index));
         arrivals.extend(std::iter::repeat_n(first, load.depth.max(1) as usize));
     }
     let (mut pending, mut served) = (vec![0_u32; loads.len()], vec![0; loads.len()]);
@@ -169,7 +172,8 @@ fn simulate(hardware: Hardware, loads: &[Load], duration: u64, is_scheduled: boo
             let (index, cost) = write.command;
             scheduler.complete(write.sequence, now);
             (pending[index], served[index]) = (pending[index] - 1, served[index] + cost);
-            latencies.extend((index == loads.len() - 1).then(|| age(&write, now)));
+            let is_measured = index == loads.len() - 1 && time >= loads[0].start;
+            latencies.extend(is_measured.then(|| age(&write, now)));
             arrivals.extend((loads[index].depth > 0).then_some(Reverse((time, index))));
         }
         if time % TICK < step {
@@ -255,6 +259,25 @@ fn a_bystander_waits_for_a_few_commits_instead_of_the_flood() {
             let (shared, alone) = (outcome.total(), run(hardware, &flood).total());
             assert!(shared * 2 >= alone, "{hardware:?}: {shared} of {alone}");
         }
+    }
+}
+
+/// Without the scheduler, these floods delay a write by about five fsyncs, which is only twice the latency target.
+#[test]
+fn a_mild_flood_on_a_slow_disk_is_shortened_too() {
+    let flood = Load {
+        start: 2 * SECOND,
+        ..closed_loop(4 * SMALL, 50)
+    };
+    let loads = [&[flood; 20][..], &[BYSTANDER]].concat();
+    for (fsync, written) in [(4000, 1000), (6000, 250), (8000, 250)] {
+        let hardware = hardware(fsync, written, 240);
+        let [scheduled, unscheduled] =
+            [true, false].map(|is_on| simulate(hardware, &loads, 8 * SECOND, is_on).median);
+        assert!(
+            scheduled * 10 <= unscheduled * 8,
+            "{hardware:?}: {scheduled} us, and {unscheduled} us without the scheduler"
+        );
     }
 }
 

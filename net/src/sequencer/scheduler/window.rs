@@ -14,11 +14,14 @@ use std::time::{Duration, Instant};
 const MIN_WINDOW: u64 = 64 << 10;
 const MAX_WINDOW: u64 = 64 << 20;
 
-/// The member is saturated once this many consecutive rounds have taken twice the latency target. A stall delays fewer rounds, and
-/// the factor leaves room for jitter and for a base latency that rests on a single sample.
-const SLOW_ROUNDS: u32 = 3;
+/// Below saturation, jitter and group commit keep the mean round within this multiple of the latency target.
+const TOLERATED_DELAY: f64 = 1.2;
 
-/// Saturation ends after this long without such rounds and without a write that waits for a short log.
+/// The member is saturated once the rounds' delays beyond [`TOLERATED_DELAY`] add up to this many latency targets. A round adds at
+/// most one, so a stall is not enough. A severe flood is detected after three rounds, and a mild one later.
+const SATURATED_EXCESS: f64 = 3.0;
+
+/// Saturation ends after this long below that sum and without a write that waits for a short log.
 const SATURATION_HOLD: Duration = Duration::from_secs(1);
 
 /// The base latency is the median of this many recent samples. The mean would follow a stall, and the minimum would be an
@@ -78,7 +81,7 @@ struct BaseLatency {
 }
 
 impl BaseLatency {
-    /// Zero without samples. A short log then shrinks until its rounds are samples.
+    /// Zero without samples. A loaded member then counts as saturated, and a short log begins with a probe.
     fn get(&self) -> Duration {
         let mut sorted = self.samples;
         sorted.sort_unstable();
@@ -128,7 +131,8 @@ pub(super) struct Window {
     goal: Goal,
     round: Option<Round>,
     base_latency: BaseLatency,
-    slow_rounds: u32,
+    /// See [`SATURATED_EXCESS`]. A round that meets the target resets it.
+    excess: f64,
     saturated_until: Option<Instant>,
     probe: Option<Probe>,
     last_unix_ms: u64,
@@ -141,7 +145,7 @@ impl Window {
             goal: Goal::Throughput,
             round: None,
             base_latency: BaseLatency::default(),
-            slow_rounds: 0,
+            excess: 0.0,
             saturated_until: None,
             probe: None,
             last_unix_ms: 0,
@@ -186,7 +190,7 @@ impl Window {
         let interval = (self.base_latency.get().as_millis() as u64 * BASE_LATENCIES_PER_PROBE)
             .clamp(MIN_PROBE_INTERVAL_MS, MAX_PROBE_INTERVAL_MS)
             .next_power_of_two();
-        previous_ms / interval != unix_ms / interval
+        self.base_latency.sampled_at.is_none() || previous_ms / interval != unix_ms / interval
     }
 
     /// Records the admission of a write behind a cost of `in_flight`. Returns true if the write starts a round.
@@ -239,8 +243,7 @@ impl Window {
         }
         let is_sample = match self.base_latency.sampled_at {
             // Between distant members, even a light load has no unloaded round.
-            None if self.goal == Goal::Throughput => !round.began_loaded,
-            None => !round.is_loaded,
+            None => !round.began_loaded,
             // Selecting by the end of the round would favor long rounds, which are more likely to span the due time.
             Some(at) => !round.is_loaded && round.started_at >= at + SAMPLE_INTERVAL,
         };
@@ -248,25 +251,22 @@ impl Window {
             self.base_latency.add(took, now);
         }
         let base = self.base_latency.get();
-        let is_slow = round.is_loaded && took > 2 * Goal::Latency.target(base);
-        self.slow_rounds = if is_slow {
-            self.slow_rounds.saturating_add(1)
+        let delay = took.div_duration_f64(Goal::Latency.target(base));
+        self.excess = if round.is_loaded && delay > 1.0 {
+            (self.excess + (delay - TOLERATED_DELAY).min(1.0)).clamp(0.0, SATURATED_EXCESS)
         } else {
-            0
+            0.0
         };
-        if self.slow_rounds >= SLOW_ROUNDS {
+        if self.excess >= SATURATED_EXCESS {
             self.saturated_until = Some(now + SATURATION_HOLD);
         }
-        self.resize(
-            &round,
-            self.goal.target(base).as_secs_f64() / took.as_secs_f64(),
-        );
+        self.resize(&round, self.goal.target(base).div_duration_f64(took));
     }
 
     /// `factor` is the target divided by the round's duration.
     fn resize(&mut self, round: &Round, factor: f64) {
         // One slow round may be a stall, so only a series of them shrinks the window by more than half.
-        let lowest = if self.slow_rounds < SLOW_ROUNDS {
+        let lowest = if self.excess < SATURATED_EXCESS {
             0.5
         } else {
             0.125
