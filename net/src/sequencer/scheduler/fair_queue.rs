@@ -1,10 +1,14 @@
 //! Weighted fair queueing by cost.
 //!
-//! Each flow's next item has a virtual finish time: the flow's virtual start time plus the item's cost. The earliest one is served
-//! first, so a cheap item of a quiet flow overtakes the backlog of the busy ones. A [`FairQueue`] is itself a [`Flow`], so queues
-//! can be nested.
+//! Flows take turns. Each flow's next turn has a virtual finish time: the flow's virtual start time plus the turn's cost. The
+//! earliest one is served first, so a cheap item of a quiet flow overtakes the backlog of the busy ones, even within their turns. A
+//! [`FairQueue`] is itself a [`Flow`], so queues can be nested.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The most that a turn of several items may cost. If connections alternated with every write, each batch would have responses for
+/// all of them, and a socket read and write would carry only a few requests.
+pub(super) const MAX_TURN_COST: u64 = 64 << 10;
 
 /// A queue of items with costs.
 pub(super) trait Flow: Default {
@@ -12,6 +16,11 @@ pub(super) trait Flow: Default {
 
     /// The cost of the item that [`pop`](Self::pop) would return.
     fn next_cost(&self) -> Option<u64>;
+
+    /// The cost of the items that the flow's next turn serves.
+    fn turn_cost(&self) -> Option<u64> {
+        self.next_cost()
+    }
 
     /// Removes the next item, and returns it with its cost.
     fn pop(&mut self) -> Option<(u64, Self::Item)>;
@@ -25,6 +34,15 @@ impl<T> Flow for VecDeque<(u64, T)> {
 
     fn next_cost(&self) -> Option<u64> {
         self.front().map(|(cost, _)| *cost)
+    }
+
+    fn turn_cost(&self) -> Option<u64> {
+        let totals = self.iter().scan(0, |total, (cost, _)| {
+            *total += cost;
+            Some(*total)
+        });
+        let longest = totals.take_while(|total| *total <= MAX_TURN_COST).last();
+        longest.or(self.next_cost())
     }
 
     fn pop(&mut self) -> Option<(u64, T)> {
@@ -46,11 +64,19 @@ struct Tag {
     key: u32,
 }
 
+#[derive(Debug, Default)]
+struct ScheduledFlow<F> {
+    tag: Tag,
+    /// The cost that was served in the current turn.
+    served: u64,
+    flow: F,
+}
+
 /// Flows that get equal shares of the served cost while they have items.
 #[derive(Debug, Default)]
 pub(super) struct FairQueue<F> {
     /// The flows that have items. Each has exactly one tag, which is also in `schedule`.
-    flows: BTreeMap<u32, (Tag, F)>,
+    flows: BTreeMap<u32, ScheduledFlow<F>>,
     schedule: BTreeSet<Tag>,
     /// The cost that a flow has been served if it was never empty.
     virtual_time: u64,
@@ -60,7 +86,7 @@ pub(super) struct FairQueue<F> {
 impl<F: Flow> FairQueue<F> {
     /// Calls `add` to add an item to the flow `key`.
     pub(super) fn push(&mut self, key: u32, add: impl FnOnce(&mut F)) {
-        let (_, flow) = self.flows.entry(key).or_default();
+        let flow = &mut self.flows.entry(key).or_default().flow;
         let was_empty = flow.next_cost().is_none();
         add(flow);
         if was_empty {
@@ -70,10 +96,11 @@ impl<F: Flow> FairQueue<F> {
 
     /// Schedules a flow that has no tag in the schedule, or removes it if it is empty.
     fn reschedule(&mut self, key: u32, start: u64) {
-        if let Some((tag, flow)) = self.flows.get_mut(&key)
-            && let Some(cost) = flow.next_cost()
+        if let Some(ScheduledFlow { tag, served, flow }) = self.flows.get_mut(&key)
+            && let Some(cost) = flow.turn_cost()
         {
             self.arrivals += 1;
+            *served = 0;
             *tag = Tag {
                 finish: start + cost,
                 arrival: self.arrivals,
@@ -91,25 +118,34 @@ impl<F: Flow> Flow for FairQueue<F> {
     type Item = F::Item;
 
     fn next_cost(&self) -> Option<u64> {
-        self.flows.get(&self.schedule.first()?.key)?.1.next_cost()
+        self.flows
+            .get(&self.schedule.first()?.key)?
+            .flow
+            .next_cost()
     }
 
     fn pop(&mut self) -> Option<(u64, F::Item)> {
-        let tag = self.schedule.pop_first()?;
+        let tag = *self.schedule.first()?;
         let flow_count = self.flows.len() as u64;
-        let (cost, item) = self.flows.get_mut(&tag.key)?.1.pop()?;
+        let ScheduledFlow { served, flow, .. } = self.flows.get_mut(&tag.key)?;
+        let (cost, item) = flow.pop()?;
+        *served += cost;
         // Virtual time advances with every item. Otherwise a stream of new flows with cheap items would starve an expensive one.
         self.virtual_time = (self.virtual_time + cost.div_ceil(flow_count)).max(tag.start);
-        self.reschedule(tag.key, tag.start + cost);
+        let reached = tag.start + *served;
+        if reached >= tag.finish || flow.next_cost().is_none() {
+            self.schedule.pop_first();
+            self.reschedule(tag.key, reached);
+        }
         Some((cost, item))
     }
 
     fn pop_from(&mut self, path: &[u32]) -> Option<(u64, F::Item)> {
         let (key, rest) = path.split_first()?;
-        let (tag, flow) = self.flows.get_mut(key)?;
-        let (tag, popped) = (*tag, flow.pop_from(rest)?);
-        self.schedule.remove(&tag);
-        self.reschedule(tag.key, tag.start);
+        let ScheduledFlow { tag, served, flow } = self.flows.get_mut(key)?;
+        let (reached, popped) = (tag.start + *served, flow.pop_from(rest)?);
+        self.schedule.remove(tag);
+        self.reschedule(*key, reached);
         Some(popped)
     }
 }

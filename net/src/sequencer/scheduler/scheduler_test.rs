@@ -1,6 +1,6 @@
 //! Properties of the scheduler, checked with random queues and single rounds. `model_test` runs it against a model of the log.
 
-use super::fair_queue::{FairQueue, Flow as _};
+use super::fair_queue::{FairQueue, Flow as _, MAX_TURN_COST};
 use super::*;
 use reeve_random::SplitMix64;
 use std::collections::{BTreeMap, VecDeque};
@@ -98,6 +98,33 @@ fn a_cheap_item_overtakes_many_flows_but_a_stream_of_them_starves_none() {
         queue.pop().unwrap().1.1 == 0
     });
     assert!(is_served);
+}
+
+#[test]
+fn a_busy_connection_is_served_in_turns_that_a_light_one_interrupts() {
+    let (mut queue, cost) = (Queue::default(), u64::from(SMALL));
+    for number in 0..20 * 200 {
+        push(&mut queue, (0, number % 20), cost, 0);
+    }
+    let mut order = Vec::new();
+    for number in 0..2000 {
+        order.push(queue.pop().unwrap().1.1);
+        if number % 70 == 69 {
+            push(&mut queue, (0, 20), cost, 0);
+            let is_light = |_: u32| {
+                let connection = queue.pop().unwrap().1.1;
+                order.extend((connection != 20).then_some(connection));
+                connection == 20
+            };
+            assert!((0..=20).any(is_light), "after {number} writes");
+        }
+    }
+    // The first turns have one write each, because that was all that their connections had queued.
+    let turns: Vec<_> = order[20..]
+        .chunk_by(PartialEq::eq)
+        .map(<[_]>::len)
+        .collect();
+    assert_eq!(turns[..30], [(MAX_TURN_COST / cost) as usize; 30]);
 }
 
 pub(super) fn write<T>(sequence: u64, arrived_at: Instant, command: T) -> Write<T> {
