@@ -18,7 +18,7 @@ mod window;
 use crate::planted::{Bug, is_planted};
 use backlog::Backlog;
 use contention::Contention;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 use window::Window;
 
@@ -30,7 +30,7 @@ pub(super) const OPERATION_COST: u32 = 1024;
 const EXPRESS_WINDOW: u64 = 64 << 10;
 const MAX_EXPRESS_COST: u32 = 16 << 10;
 
-/// The table of writes in flight shrinks to this capacity when it is empty.
+/// The tables of writes in flight shrink to this capacity when they are empty.
 const IDLE_CAPACITY: usize = 256;
 
 /// The sender and the cost of a write.
@@ -65,8 +65,10 @@ struct InFlight {
 #[derive(Debug)]
 pub(super) struct Scheduler<T> {
     queue: Backlog<T>,
-    /// The admitted writes that have no result yet, by sequence number.
-    in_flight: HashMap<u64, InFlight>,
+    /// The admitted writes that have no result yet, with their sequence numbers, oldest first. Results usually arrive in this order.
+    in_flight: VecDeque<(u64, InFlight)>,
+    /// The writes that were moved out of `in_flight` by the search for a later one, so that none is passed over twice.
+    overtaken: HashMap<u64, InFlight>,
     window_cost: u64,
     express_cost: u64,
     /// The cost that was admitted since [`begin_batch`](Self::begin_batch).
@@ -83,7 +85,8 @@ impl<T> Scheduler<T> {
     pub(super) fn new(request_timeout: Duration, loss_timeout: Duration, now: Instant) -> Self {
         Scheduler {
             queue: Backlog::new(),
-            in_flight: HashMap::new(),
+            in_flight: VecDeque::new(),
+            overtaken: HashMap::new(),
             window_cost: 0,
             express_cost: 0,
             batch_cost: 0,
@@ -177,15 +180,30 @@ impl<T> Scheduler<T> {
             admitted_at: now,
             queue_time: now.saturating_duration_since(write.arrived_at),
         };
-        // A sequence number repeats only after its request has timed out.
-        if let Some(lost) = self.in_flight.insert(write.sequence, admitted) {
-            self.abandon(&lost);
-        }
+        self.in_flight.push_back((write.sequence, admitted));
         if is_express {
             self.express_cost += cost;
         } else {
             self.window_cost += cost;
             self.batch_cost += cost;
+        }
+    }
+
+    fn remove(&mut self, sequence: u64) -> Option<InFlight> {
+        if !self.overtaken.is_empty()
+            && let Some(write) = self.overtaken.remove(&sequence)
+        {
+            return Some(write);
+        }
+        loop {
+            let (oldest, write) = self.in_flight.pop_front()?;
+            if oldest == sequence {
+                return Some(write);
+            }
+            // A sequence number repeats only after its request has timed out.
+            if let Some(lost) = self.overtaken.insert(oldest, write) {
+                self.abandon(&lost);
+            }
         }
     }
 
@@ -204,19 +222,23 @@ impl<T> Scheduler<T> {
         }
     }
 
+    /// If `is_lost` holds for a write, it must hold for all older ones.
     fn abandon_if(&mut self, is_lost: impl Fn(&InFlight) -> bool) {
-        let lost = self.in_flight.extract_if(|_, write| is_lost(write));
-        for (_, write) in lost.collect::<Vec<_>>() {
+        let overtaken = self.overtaken.extract_if(|_, write| is_lost(write));
+        let count = self.in_flight.partition_point(|(_, write)| is_lost(write));
+        let lost: Vec<_> = overtaken.chain(self.in_flight.drain(..count)).collect();
+        for (_, write) in lost {
             self.abandon(&write);
         }
-        if self.in_flight.is_empty() {
+        if self.in_flight.is_empty() && self.overtaken.is_empty() {
             self.in_flight.shrink_to(IDLE_CAPACITY);
+            self.overtaken.shrink_to(IDLE_CAPACITY);
         }
     }
 
     /// Records that an admitted write did not enter the log.
     pub(super) fn cancel(&mut self, sequence: u64) {
-        if let Some(write) = self.in_flight.remove(&sequence) {
+        if let Some(write) = self.remove(sequence) {
             self.abandon(&write);
         }
     }
@@ -229,7 +251,7 @@ impl<T> Scheduler<T> {
 
     /// Records the result of a write, and returns how long the write was queued. Returns `None` if it was not in flight.
     pub(super) fn complete(&mut self, sequence: u64, now: Instant) -> Option<Duration> {
-        let write = self.in_flight.remove(&sequence)?;
+        let write = self.remove(sequence)?;
         self.release(&write);
         if write.ends_round {
             self.window.end_round(now);

@@ -169,6 +169,19 @@ fn lost_writes_do_not_hold_the_window() {
 }
 
 #[test]
+fn results_in_any_order_free_their_cost_once() {
+    let now = Instant::now();
+    let mut scheduler = congested(now);
+    let cost = scheduler.window_cost;
+    for (sequence, is_in_flight) in [(0, true), (5, true), (2, true), (2, false), (6, true)] {
+        assert_eq!(scheduler.complete(sequence, now).is_some(), is_in_flight);
+    }
+    assert_eq!(scheduler.window_cost, cost - 4 * u64::from(LARGE));
+    scheduler.expire(now + LOSS_TIMEOUT);
+    assert_eq!(scheduler.window_cost, 0);
+}
+
+#[test]
 fn a_write_that_timed_out_in_the_queue_never_enters_the_log() {
     let now = Instant::now();
     let mut scheduler = congested(now);
