@@ -88,8 +88,9 @@ impl Wal {
             let blocks = 1 + blocks_for(self.written.encode().len()) + blocks;
             let bytes = (blocks * BLOCK_BYTES) as u64;
             if let Some(next) = self.preparation.take_ready_for(bytes) {
-                self.segments
-                    .push(Segment::new(next.id, next.path, next.file, next.bytes));
+                let mut segment = Segment::new(next.id, next.path, next.file, next.bytes);
+                segment.unfilled = next.unfilled;
+                self.segments.push(segment);
             } else if must_leave {
                 self.groups.put_back(group);
                 return;

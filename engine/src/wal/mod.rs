@@ -55,6 +55,7 @@ mod format;
 mod gather;
 mod group;
 mod inspect;
+mod job;
 mod last_group;
 mod log;
 mod options;
@@ -618,6 +619,9 @@ impl Wal {
             self.preparation.prepare_next(next_id, disk);
             self.preparation.remove_surplus_spare(disk);
             if !self.is_pending() {
+                // Nothing is pending, so no record depends on the next segment.
+                let left = self.segments.current().bytes_left();
+                self.preparation.retire_unfilled(left, disk);
                 self.preparation
                     .preallocate_spare(self.segments.len(), disk);
             }

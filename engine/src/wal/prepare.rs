@@ -3,8 +3,8 @@
 //! - *Make* a segment: create `next.spare`, allocate it, fill it with zeros (so that later writes change no file metadata) unless
 //!   the load is heavy, write and fsync its identity, rename it, and fsync the directory.
 //! - *Retire* a segment: rename it to `<id>.spare` and fsync the directory. A few such spare files are kept.
-//! - *Recycle* a spare file: overwrite its identity, rename it, and fsync the directory. Its old blocks stay, since each names the
-//!   segment that it was written for.
+//! - *Recycle* a spare file: fill the part that was never written, overwrite its identity, rename it, and fsync the directory. Its
+//!   old blocks stay, since each names the segment that it was written for.
 //! - *Preallocate* a spare file: like making a segment, but under a spare name and only while no group is in flight. A new WAL
 //!   thus gets its files before the first client writes, which would otherwise compete with the zero-filling.
 //! - *Remove* a file: close it, unlink it, and fsync the directory.
@@ -12,15 +12,20 @@
 //! If the next segment is too short for an entry, a longer spare file is preallocated before that segment is removed. The WAL thus
 //! never gives up space that it may not get back.
 //!
+//! Heavy load leaves an unfilled next segment behind. When the groups become small, it is retired, so that recycling fills it. Zeros
+//! are thus never written to a file that recovery reads.
+//!
 //! A full disk is not fatal: the job is rolled back if possible, and otherwise waits to be retried.
 //!
 //! The directory is fsynced before the next segment is touched, so a crash never leaves a gap in the segment sequence.
 
+use std::cmp::Reverse;
 use std::mem;
 use std::path::{Path, PathBuf};
 
 use super::format::SegmentIdentity;
-use super::segments::{SPARE_NAME, Segment, segment_path, spare_path};
+use super::job::{Job, Purpose, Spare, Step};
+use super::segments::{Segment, segment_path, spare_path};
 use super::sizing::{MAX_SPARES, Sizing};
 use super::zeros::Zeros;
 use super::{Identity, WalOptions};
@@ -36,97 +41,20 @@ pub(super) struct PreparedSegment {
     pub(super) path: PathBuf,
     pub(super) file: FileHandle,
     pub(super) bytes: u64,
+    /// See [`Segment::unfilled`].
+    pub(super) unfilled: u64,
     /// The file system does not support direct I/O.
     pub(super) buffered: bool,
 }
 
-/// An unused segment file that can be recycled.
-#[derive(Debug)]
-pub(super) struct Spare {
-    pub(super) path: PathBuf,
-    pub(super) file: FileHandle,
-    pub(super) bytes: u64,
-}
-
-/// The kind of job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    Make,
-    Preallocate,
-    Retire,
-    Recycle,
-    Remove,
-    /// Remove an incomplete file after the disk was full.
-    Discard,
-}
-
-/// A job's current operation. A `Zero` step may still be waiting to start.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
-    RenameToSpare,
-    SyncSpareName,
-    Open,
-    Allocate,
-    Zero { from: u64 },
-    WriteIdentity,
-    RenameToSegment,
-    SyncSegmentName,
-    Close,
-    Remove,
-    SyncRemoval,
-}
-
-#[derive(Debug)]
-struct Job {
-    purpose: Purpose,
-    step: Step,
-    /// The ID of the segment being made or retired, or of the spare file being preallocated.
-    id: u64,
-    /// The file's current path.
-    path: PathBuf,
-    file: Option<FileHandle>,
-    /// The file's length.
-    bytes: u64,
-    buffered: bool,
-    /// The step's operation is in flight.
-    started: bool,
-    /// The step failed because the disk was full.
-    needs_space: bool,
-}
-
-impl Job {
-    /// A job that creates a file in `directory`.
-    fn create(purpose: Purpose, id: u64, directory: &Path, bytes: u64) -> Self {
-        Self {
-            purpose,
-            step: Step::Open,
-            id,
-            path: directory.join(SPARE_NAME),
-            file: None,
-            bytes,
-            buffered: false,
-            started: false,
-            needs_space: false,
+impl PreparedSegment {
+    fn into_spare(self) -> Spare {
+        Spare {
+            path: self.path,
+            file: self.file,
+            bytes: self.bytes,
+            unfilled: self.unfilled,
         }
-    }
-
-    /// A job on an open file.
-    fn on(Spare { path, file, bytes }: Spare, purpose: Purpose, step: Step, id: u64) -> Self {
-        Self {
-            purpose,
-            step,
-            id,
-            path,
-            file: Some(file),
-            bytes,
-            buffered: false,
-            started: false,
-            needs_space: false,
-        }
-    }
-
-    fn remove(file: Spare) -> Self {
-        Self::on(file, Purpose::Remove, Step::Close, 0)
     }
 }
 
@@ -305,9 +233,13 @@ impl Preparation {
 
     /// Retires a segment that is no longer needed: keeps it as a spare if possible, and removes it otherwise.
     pub(super) fn retire(&mut self, segment: Segment, disk: &mut dyn Disk) {
-        let (path, file, bytes) = (segment.path, segment.file, segment.bytes);
-        let spare = Spare { path, file, bytes };
-        let job = if self.sizing.is_usable(bytes) && self.spares.len() < MAX_SPARES {
+        let spare = Spare {
+            unfilled: segment.unfilled.min(segment.bytes_left()),
+            path: segment.path,
+            file: segment.file,
+            bytes: segment.bytes,
+        };
+        let job = if self.sizing.is_usable(spare.bytes) && self.spares.len() < MAX_SPARES {
             Job::on(spare, Purpose::Retire, Step::RenameToSpare, segment.id)
         } else {
             Job::remove(spare)
@@ -315,28 +247,52 @@ impl Preparation {
         self.begin(job, disk);
     }
 
+    /// Whether the next segment is ready and has no unfilled part.
+    pub(super) fn is_ready_and_filled(&self) -> bool {
+        self.ready.as_ref().is_some_and(|ready| ready.unfilled == 0)
+    }
+
+    /// Retires the next segment if it should be filled, and that can end before the `left` bytes of the current one are used.
+    pub(super) fn retire_unfilled(&mut self, left: u64, disk: &mut dyn Disk) {
+        let is_due = self.job.is_none() && self.sizing.may_shrink();
+        let zeros = &self.zeros;
+        let should_fill = |ready: &mut PreparedSegment| zeros.should_fill(ready.unfilled, left);
+        if is_due && let Some(ready) = self.ready.take_if(should_fill) {
+            // The segment's ID is used again, so the spare file must not be named after it.
+            let (spare, id) = (ready.into_spare(), self.unused_spare_id());
+            self.begin(
+                Job::on(spare, Purpose::Retire, Step::RenameToSpare, id),
+                disk,
+            );
+        }
+    }
+
     /// Starts preparing the next segment, unless one is ready or the disk is known to be full.
     pub(super) fn prepare_next(&mut self, id: u64, disk: &mut dyn Disk) {
         if self.job.is_some() || self.is_ready() {
             return;
         }
-        let is_suitable = |spare: &Spare| self.sizing.may_recycle(spare.bytes);
-        let job = match (self.spares.iter().rposition(is_suitable), &self.ready) {
+        let best = (0..self.spares.len())
+            .filter(|at| self.sizing.may_recycle(self.spares[*at].bytes))
+            .max_by_key(|at| Reverse(self.spares[*at].unfilled));
+        let job = match (best, self.ready.take_if(|_| best.is_some())) {
             (Some(at), None) => {
                 let spare = self.spares.remove(at);
-                Job::on(spare, Purpose::Recycle, Step::WriteIdentity, id)
+                // Zeros would delay a waiting entry, and may fail on a full disk.
+                let step = if self.sizing.may_shrink() {
+                    self.fill_step(spare.bytes, spare.unfilled)
+                } else {
+                    Step::WriteIdentity
+                };
+                Job::on(spare, Purpose::Recycle, step, id)
             }
-            (Some(_), Some(too_short)) => {
-                let (path, file, bytes) = (too_short.path.clone(), too_short.file, too_short.bytes);
-                self.ready = None;
-                Job::remove(Spare { path, file, bytes })
-            }
-            (None, _) if self.full => return,
+            (_, Some(too_short)) => Job::remove(too_short.into_spare()),
+            (None, None) if self.full => return,
+            (None, None) if self.ready.is_some() => self.preallocation(),
             (None, None) => {
                 let bytes = self.sizing.next_length();
                 Job::create(Purpose::Make, id, &self.directory, bytes)
             }
-            (None, Some(_)) => self.preallocation(),
         };
         self.begin(job, disk);
     }
@@ -349,14 +305,18 @@ impl Preparation {
         }
     }
 
-    fn preallocation(&self) -> Job {
-        // Preallocated spare files get IDs that no segment reaches, so their names cannot collide with those of retired segments.
+    /// An ID that no segment reaches, so that the name cannot collide with that of a retired segment.
+    fn unused_spare_id(&self) -> u64 {
         let mut id = u64::MAX;
         let name = |id| spare_path(&self.directory, id);
         while self.spares.iter().any(|spare| spare.path == name(id)) {
             id -= 1;
         }
-        let bytes = self.sizing.next_length();
+        id
+    }
+
+    fn preallocation(&self) -> Job {
+        let (id, bytes) = (self.unused_spare_id(), self.sizing.next_length());
         Job::create(Purpose::Preallocate, id, &self.directory, bytes)
     }
 
@@ -463,7 +423,7 @@ impl Preparation {
                 job.buffered = !direct;
             }
             // The allocation already wrote the zeros.
-            Ok(Outcome::Zeroed) => job.step = Step::Zero { from: job.bytes },
+            Ok(Outcome::Zeroed) => job.unfilled = 0,
             Ok(_) => {}
             // A failed close still closes the file.
             Err(_) if step == Step::Close => {}
@@ -485,6 +445,17 @@ impl Preparation {
         Ok(None)
     }
 
+    /// The next step for a file of `bytes` bytes whose last `unfilled` bytes were never written.
+    fn fill_step(&self, bytes: u64, unfilled: u64) -> Step {
+        // A WAL that is not elastic keeps its files, and may use them under any load.
+        if unfilled > 0 && (self.zeros.is_worthwhile() || !self.sizing.is_elastic()) {
+            let from = bytes - unfilled;
+            Step::Zero { from }
+        } else {
+            Step::WriteIdentity
+        }
+    }
+
     fn next_step(&self, job: &mut Job) -> Option<Step> {
         Some(match job.step {
             Step::RenameToSpare => {
@@ -492,20 +463,10 @@ impl Preparation {
                 Step::SyncSpareName
             }
             Step::Open => Step::Allocate,
-            // A WAL that is not elastic keeps its files, and may use them under any load.
-            Step::Allocate | Step::Zero { .. }
-                if self.sizing.is_elastic() && !self.zeros.is_worthwhile() =>
-            {
-                Step::WriteIdentity
-            }
-            Step::Allocate => Step::Zero { from: 0 },
-            Step::Zero { from } => {
-                let from = from + self.zeros.last_piece();
-                if from < job.bytes {
-                    Step::Zero { from }
-                } else {
-                    Step::WriteIdentity
-                }
+            Step::Allocate => self.fill_step(job.bytes, job.unfilled),
+            Step::Zero { .. } => {
+                job.unfilled -= self.zeros.last_piece();
+                self.fill_step(job.bytes, job.unfilled)
             }
             Step::WriteIdentity if job.purpose == Purpose::Preallocate => Step::RenameToSpare,
             Step::WriteIdentity => Step::RenameToSegment,
@@ -527,6 +488,7 @@ impl Preparation {
             path,
             file,
             bytes,
+            unfilled,
             buffered,
             ..
         } = job;
@@ -545,13 +507,19 @@ impl Preparation {
                     path,
                     file,
                     bytes,
+                    unfilled,
                     buffered,
                 });
                 Some(PreparationEvent::Ready)
             }
             (Purpose::Retire | Purpose::Preallocate, Some(file)) => {
                 self.made += u64::from(purpose == Purpose::Preallocate);
-                self.spares.push(Spare { path, file, bytes });
+                self.spares.push(Spare {
+                    path,
+                    file,
+                    bytes,
+                    unfilled,
+                });
                 None
             }
             (Purpose::Discard, _) => {

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use super::blocking::Blocking;
 use super::format::{largest_entry, largest_state, seed_of, segment_payload_bytes};
 use super::gather::{GroupQueue, Watermark};
+use super::job::Spare;
 use super::log::Log;
-use super::prepare::{FlushState, Preparation, PreparedSegment, Spare};
+use super::prepare::{FlushState, Preparation, PreparedSegment};
 use super::read::Reads;
 use super::repair::{LogEnd, Repair};
 use super::scan::{Scan, SegmentFile, TornRange, corrupt, open_segment};
@@ -372,6 +373,7 @@ fn adopt_spare(
         path: path.to_path_buf(),
         file,
         bytes: length,
+        unfilled: 0,
     };
     let rest = if preparation.sizing.is_usable(length) {
         preparation.adopt_spare(spare)
@@ -429,6 +431,7 @@ fn ready_segments(
             path,
             file,
             bytes,
+            unfilled: 0,
             buffered,
         });
     }
@@ -439,6 +442,7 @@ fn ready_segments(
             file,
             bytes,
             buffered,
+            ..
         } = first_segment(blocking, preparation)?;
         segments.push(Segment::new(id, path.clone(), file, bytes));
         if found.is_empty() {

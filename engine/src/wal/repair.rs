@@ -8,8 +8,9 @@ use std::path::Path;
 
 use super::blocking::{Block, BlockReader, Blocking};
 use super::format::{BlockHeader, SegmentIdentity, seed_of};
+use super::job::Spare;
 use super::last_group::LastGroup;
-use super::prepare::{Preparation, Spare};
+use super::prepare::Preparation;
 use super::scan::{SegmentFile, TornRange, corrupt};
 use super::segments::{FIRST_GROUP, SPARE_NAME, segment_path};
 use super::{Identity, Notice, WalError};

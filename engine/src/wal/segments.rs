@@ -57,6 +57,9 @@ pub(super) struct Segment {
     pub(super) file: FileHandle,
     /// The file's length.
     pub(super) bytes: u64,
+    /// The bytes at the file's end that had never been written when the segment was started. A commit there also changes the file's
+    /// metadata. Files from before a restart count as filled.
+    pub(super) unfilled: u64,
     /// The end of the last group, whether durable or in flight.
     pub(super) end: u64,
     /// The highest entry index ever written to the segment.
@@ -72,6 +75,7 @@ impl Segment {
             path,
             file,
             bytes,
+            unfilled: 0,
             end: FIRST_GROUP,
             max_index: 0,
             locations: Vec::new(),

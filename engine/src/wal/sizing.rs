@@ -170,15 +170,20 @@ impl Wal {
 }
 
 impl Wal {
-    /// Whether to start the next segment although the current one is not full. An oversized segment can be retired only after it
-    /// has been started and left.
+    /// Whether to start the next segment although the current one is not full.
+    ///
+    /// An oversized segment can be retired only after it has been started and left. An unfilled one is left only for a filled one,
+    /// so a load that alternates cannot skip through the disk's space.
     pub(super) fn should_leave_segment(&self) -> bool {
-        let sizing = &self.preparation.sizing;
-        let current = self.segments.current().bytes;
-        sizing.may_shrink()
-            && self
-                .next_segment_bytes()
-                .is_some_and(|next| current.max(next) > sizing.preferred)
+        let (preparation, current) = (&self.preparation, self.segments.current());
+        let Some(next) = self.next_segment_bytes() else {
+            return false;
+        };
+        let is_slower = (1..=current.unfilled).contains(&current.bytes_left())
+            && preparation.is_ready_and_filled()
+            && preparation.zeros.are_groups_small();
+        let sizing = &preparation.sizing;
+        sizing.may_shrink() && (is_slower || current.bytes.max(next) > sizing.preferred)
     }
 }
 

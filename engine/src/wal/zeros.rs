@@ -18,6 +18,10 @@ const IDLE_DIVISOR: u64 = 4;
 /// of the file's metadata that each commit needs in an unfilled segment.
 const UNFILLED_GROUP_BYTES: u64 = 64 << 10;
 
+/// While group commits are smaller than this, segments that were left unfilled are filled or avoided. The gap to
+/// [`UNFILLED_GROUP_BYTES`] keeps a load near either limit from causing file operations.
+const SMALL_GROUP_BYTES: u64 = 16 << 10;
+
 #[derive(Debug, Default)]
 pub(super) struct Zeros {
     buffer: Option<AlignedBuffer>,
@@ -41,6 +45,16 @@ impl Zeros {
     /// Whether filling a segment pays off under the current load.
     pub(super) fn is_worthwhile(&self) -> bool {
         self.mean_group_bytes < UNFILLED_GROUP_BYTES
+    }
+
+    pub(super) fn are_groups_small(&self) -> bool {
+        self.mean_group_bytes < SMALL_GROUP_BYTES
+    }
+
+    /// Whether to fill the `unfilled` bytes of a segment that is needed after `left` more bytes of groups. With one write of zeros
+    /// per group, that must take at most half of them.
+    pub(super) fn should_fill(&self, unfilled: u64, left: u64) -> bool {
+        self.are_groups_small() && (1..=left * GROUP_MULTIPLIER / 2).contains(&unfilled)
     }
 
     pub(super) fn last_group(&self) -> u64 {

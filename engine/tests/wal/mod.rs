@@ -10,4 +10,5 @@ mod harness;
 mod model;
 mod real_disk;
 mod space;
+mod unfilled;
 mod zeros;
