@@ -1,88 +1,83 @@
-//! A memory cgroup (v1 or v2) that limits a server's memory and reports its total usage, including the page cache.
+//! Cgroups (v1 or v2) that limit a server's memory or its disk writes.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use nix::sys::stat::{major, minor};
+
 use crate::error::{LabError, LabResult};
+use crate::files;
 
-/// The mount point and file names of one cgroup version.
-struct Layout {
-    root: &'static str,
-    limit: &'static str,
-    used: &'static str,
-}
+const ROOT: &str = "/sys/fs/cgroup";
 
-const CGROUP_V2: Layout = Layout {
-    root: "/sys/fs/cgroup",
-    limit: "memory.max",
-    used: "memory.current",
-};
-const CGROUP_V1: Layout = Layout {
-    root: "/sys/fs/cgroup/memory",
-    limit: "memory.limit_in_bytes",
-    used: "memory.usage_in_bytes",
-};
-
-/// A cgroup created by this process, and removed on drop.
+/// A cgroup that is removed on drop. Its processes must have exited by then.
+#[derive(Debug)]
 pub(crate) struct Cgroup {
-    layout: Layout,
     path: PathBuf,
-}
-
-fn unsupported(what: &str, error: impl std::fmt::Display) -> LabError {
-    LabError::Unsupported(format!("cannot use a memory cgroup: {what}: {error}"))
+    is_v2: bool,
 }
 
 impl Cgroup {
-    /// Creates a cgroup with an optional memory limit in bytes.
-    ///
-    /// # Errors
-    /// [`LabError::Unsupported`] if cgroups are unavailable or not writable.
-    pub(crate) fn new(name: &str, limit: Option<u64>) -> LabResult<Self> {
-        let layout = if Path::new(CGROUP_V2.root)
-            .join("cgroup.controllers")
-            .exists()
-        {
-            // Has no effect if the controller is already enabled.
-            let _ = fs::write("/sys/fs/cgroup/cgroup.subtree_control", "+memory");
-            CGROUP_V2
-        } else if Path::new(CGROUP_V1.root).join("cgroup.procs").exists() {
-            CGROUP_V1
+    /// Creates a group in the controller that has these names in v1 and in v2.
+    fn new(v1: &str, v2: &str) -> LabResult<Self> {
+        let root = Path::new(ROOT);
+        let is_v2 = root.join("cgroup.controllers").exists();
+        let parent = if is_v2 {
+            files::write(&root.join("cgroup.subtree_control"), &format!("+{v2}"))?;
+            root.to_owned()
         } else {
-            return Err(unsupported("mount", "no v1 or v2 hierarchy is mounted"));
+            root.join(v1)
         };
-        let name = format!("reeve-lab-{name}-{}", std::process::id());
-        let path = Path::new(layout.root).join(name);
-        fs::create_dir_all(&path).map_err(|error| unsupported("mkdir", error))?;
-        let group = Self { layout, path };
+        let path = parent.join(format!("reeve-lab-{}", std::process::id()));
+        fs::create_dir(&path).map_err(LabError::file(&path))?;
+        Ok(Self { path, is_v2 })
+    }
+
+    fn file(&self, v1: &str, v2: &str) -> PathBuf {
+        self.path.join(if self.is_v2 { v2 } else { v1 })
+    }
+
+    /// A group that accounts for memory, with an optional limit in bytes.
+    pub(crate) fn memory(limit: Option<u64>) -> LabResult<Self> {
+        let group = Self::new("memory", "memory")?;
         if let Some(limit) = limit {
-            fs::write(group.path.join(group.layout.limit), limit.to_string())
-                .map_err(|error| unsupported(group.layout.limit, error))?;
+            let file = group.file("memory.limit_in_bytes", "memory.max");
+            files::write(&file, &limit.to_string())?;
         }
-        group.used()?;
         Ok(group)
     }
 
-    /// Moves process `pid` into the group.
-    pub(crate) fn add(&self, pid: u32) -> LabResult<()> {
-        let path = self.path.join("cgroup.procs");
-        fs::write(&path, pid.to_string()).map_err(LabError::file(path))
+    /// A group that limits writes to the device that holds `path`, to `iops` requests and 125 MB per second.
+    pub(crate) fn write_limit(path: &Path, iops: u64) -> LabResult<Self> {
+        let device = fs::metadata(path).map_err(LabError::file(path))?.dev();
+        let device = format!("{}:{}", major(device), minor(device));
+        let group = Self::new("blkio", "io")?;
+        for (unit, limit) in [("iops", iops), ("bps", 125_000_000)] {
+            let file = group.file(&format!("blkio.throttle.write_{unit}_device"), "io.max");
+            let key = if group.is_v2 {
+                format!("w{unit}=")
+            } else {
+                String::new()
+            };
+            files::write(&file, &format!("{device} {key}{limit}"))?;
+        }
+        Ok(group)
     }
 
-    /// Bytes used, page cache included.
-    pub(crate) fn used(&self) -> LabResult<u64> {
-        let file = self.layout.used;
-        let text =
-            fs::read_to_string(self.path.join(file)).map_err(|error| unsupported(file, error))?;
-        text.trim()
-            .parse()
-            .map_err(|error| unsupported(file, error))
+    /// Moves a process into the group.
+    pub(crate) fn add(&self, pid: u32) -> LabResult<()> {
+        files::write(&self.path.join("cgroup.procs"), &pid.to_string())
+    }
+
+    /// The memory in use in bytes, page cache included.
+    pub(crate) fn memory_bytes(&self) -> LabResult<f64> {
+        files::read_json(&self.file("memory.usage_in_bytes", "memory.current"))
     }
 }
 
 impl Drop for Cgroup {
     fn drop(&mut self) {
-        // Fails if the cgroup still has a process. A leftover empty cgroup is harmless.
         let _ = fs::remove_dir(&self.path);
     }
 }

@@ -17,7 +17,7 @@ const SLOW_FSYNC: Duration = Duration::from_millis(30);
 /// The disk has settled after this long without a stall.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
 /// After this long, the measurement starts even if the disk has not settled.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time between two fsyncs.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -80,6 +80,6 @@ mod tests {
         assert_eq!(slow_until(0), (true, 300));
         assert_eq!(slow_until(800), (true, 1100));
         let (has_settled, fsyncs) = slow_until(u32::MAX);
-        assert!(!has_settled && fsyncs < 3000);
+        assert!(!has_settled && fsyncs < 1500);
     }
 }

@@ -7,9 +7,12 @@ use reeve_bench::error::BenchError;
 /// An error that ends a measurement or the program.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LabError {
-    /// There is no such row.
-    #[error("there is no row {0}: rows are 1 to {1}")]
-    NoSuchRow(usize, usize),
+    /// There is no benchmark with this name.
+    #[error("there is no benchmark {0:?}; `perf/run list` shows their names")]
+    NoSuchBenchmark(String),
+    /// Some measurements of a run failed.
+    #[error("these measurements failed, and the others are saved: {0}")]
+    Incomplete(String),
     /// A command could not be run, or failed.
     #[error("{0}")]
     Command(String),
@@ -30,7 +33,7 @@ pub(crate) enum LabError {
     /// A server returned a wrong result.
     #[error("{0}")]
     WrongResult(String),
-    /// This host or server does not support what the row requires.
+    /// This host or server does not support what the benchmark requires.
     #[error("{0}")]
     Unsupported(String),
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use serde::de::DeserializeOwned;
+use tempfile::TempDir;
 
 use crate::error::{LabError, LabResult};
 
@@ -17,4 +18,8 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> LabResult<T> {
 
 pub(crate) fn write(path: &Path, text: &str) -> LabResult<()> {
     fs::write(path, text).map_err(LabError::file(path))
+}
+
+pub(crate) fn temporary_directory(parent: &Path) -> LabResult<TempDir> {
+    tempfile::tempdir_in(parent).map_err(LabError::file(parent))
 }

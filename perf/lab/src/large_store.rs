@@ -3,6 +3,7 @@
 //! Every pod is listed and checked after the load, after the compaction and on the new member, and the members' hashes are
 //! compared.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -11,11 +12,12 @@ use std::time::{Duration, Instant};
 use reeve_bench::messages::{requests, responses};
 use reeve_bench::method::Method;
 
+use crate::bench::Bench;
 use crate::cgroup::Cgroup;
 use crate::error::{LabError, LabResult};
-use crate::measure::{Lab, LabArguments};
-use crate::server::{Kind, Server, Setup, free_port};
-use crate::{build, maintenance, print_line};
+use crate::lab::{Lab, LabArguments, Product};
+use crate::server::{Server, Setup, free_port};
+use crate::{command, print_line};
 
 const PODS_PER_GB: f64 = 100_000.0;
 const STEP_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -33,9 +35,8 @@ pub(crate) struct LargeStoreArguments {
 }
 
 struct Store<'a> {
-    lab: &'a Lab,
+    bench: Bench<'a>,
     server: Server,
-    cgroup: Option<&'a Cgroup>,
     etcdctl: PathBuf,
 }
 
@@ -47,34 +48,33 @@ fn timed<T>(step: &str, work: impl FnOnce() -> LabResult<T>) -> LabResult<T> {
 }
 
 pub(crate) fn run(arguments: &LargeStoreArguments) -> LabResult<()> {
-    let lab = Lab::new(&arguments.lab, None)?;
-    let limited = |mebibytes| Cgroup::new("large-store", Some(u64::from(mebibytes) << 20));
-    let cgroup = arguments.memory_limit.map(limited).transpose()?;
+    let lab = &Lab::new(&arguments.lab, &[Product::Etcd, Product::Reeve])?;
+    let limited = |mebibytes| Cgroup::memory(Some(u64::from(mebibytes) << 20));
     let setup = Setup {
-        quota: Some(1 << 39),
-        ..Setup::default()
+        cgroup: arguments.memory_limit.map(limited).transpose()?,
+        quota: 1 << 39,
+        timeout: 4 * STEP_TIMEOUT,
+        ..Setup::members(1)
+    };
+    let bench = Bench {
+        lab,
+        product: Product::Reeve,
     };
     let mut store = Store {
-        lab: &lab,
-        etcdctl: lab.etcd_tool("etcdctl")?,
-        server: lab.server_with(Kind::Reeve, setup, cgroup.as_ref())?,
-        cgroup: cgroup.as_ref(),
+        etcdctl: lab.binary(Product::Etcd)?.with_file_name("etcdctl"),
+        server: bench.start(setup)?,
+        bench,
     };
-    let wanted = (arguments.gigabytes * PODS_PER_GB) as u64 / lab.scale.store_divisor;
+    let wanted = bench.count((arguments.gigabytes * PODS_PER_GB) as u64);
     let load = format!(
         "--pods={wanted} --duration={}s --list=pages",
-        2 * lab.scale.seconds
+        bench.seconds(20)
     );
     let (pods, gigabytes) = timed("load, update, list and check", || store.pods(0, &load))?;
-    let in_use = maintenance::bytes_in_use(&store.server)? / 1e9;
+    let in_use = store.server.bytes_in_use()? / 1e9;
     print_line(format!("{gigabytes:.1} GB of pods take {in_use:.1} GB"));
-    store.server.stop(true)?;
-    timed("restart after SIGKILL", || {
-        store.server.launch(store.cgroup)
-    })?;
-    timed("physical compaction", || {
-        maintenance::compact(&store.server)
-    })?;
+    timed("restart after SIGKILL", || store.server.kill_and_restart())?;
+    timed("physical compaction", || store.compact())?;
     store.check_pods(0, pods)?;
     store.save_snapshot()?;
     timed("a new member catches up", || store.add_member())?;
@@ -85,15 +85,25 @@ pub(crate) fn run(arguments: &LargeStoreArguments) -> LabResult<()> {
 impl Store<'_> {
     /// Runs the Kubernetes workload on a member. Returns the number of pods that it checked, and their size in GB.
     fn pods(&self, member: usize, arguments: &str) -> LabResult<(f64, f64)> {
-        let nodes = 5000 / self.lab.scale.store_divisor;
-        let arguments = format!("--nodes={nodes} --timeout=600s {arguments}");
-        let figures = self
-            .lab
-            .generator
-            .kubernetes(&self.server, member, &arguments)?;
+        let nodes = self.bench.count(5000);
+        let workload = format!("kubernetes --nodes={nodes} --timeout=600s {arguments}");
+        let endpoint = self.server.endpoint_of(member);
+        let figures: BTreeMap<String, f64> = self
+            .bench
+            .spawn(&self.server, &endpoint, &workload)?
+            .finish()?;
         let [pods, gigabytes] = ["pods_checked", "pods_gb"].map(|name| figures.get(name).copied());
         pods.zip(gigabytes)
             .ok_or_else(|| LabError::Command("reeve-bench listed no pods".into()))
+    }
+
+    fn compact(&self) -> LabResult<()> {
+        let mut client = self.server.client_of(0)?;
+        let (_, revision) = client.count(b"x", b"")?;
+        client.call(Method::Compact, |out| {
+            requests::compact(out, revision, true)
+        })?;
+        Ok(())
     }
 
     fn check_pods(&self, member: usize, expected: f64) -> LabResult<()> {
@@ -120,7 +130,7 @@ impl Store<'_> {
     fn save_snapshot(&self) -> LabResult<()> {
         let path = self.server.directory().join("snapshot.db");
         timed("snapshot", || {
-            build::run(self.etcdctl("snapshot save").arg(&path))
+            command::run(self.etcdctl("snapshot save").arg(&path))
         })?;
         let bytes = fs::metadata(&path).map_err(LabError::file(&path))?.len();
         print_line(format!("the snapshot has {:.1} GB", bytes as f64 / 1e9));
@@ -132,21 +142,21 @@ impl Store<'_> {
         let (port, start) = (free_port()?, Instant::now());
         let add = format!("member add m1 --learner --peer-urls=http://127.0.0.1:{port}");
         // The output starts with "Member ID added".
-        let added = build::run(&mut self.etcdctl(&add))?;
+        let added = command::run(&mut self.etcdctl(&add))?;
         let id = added.split_whitespace().nth(1).unwrap_or_default();
-        self.server.join(port, self.cgroup)?;
-        while let Err(error) = build::run(self.etcdctl("member promote").arg(id)) {
+        self.server.join(port)?;
+        while let Err(error) = command::run(self.etcdctl("member promote").arg(id)) {
             if start.elapsed() > STEP_TIMEOUT {
                 return Err(error);
             }
             std::thread::sleep(Duration::from_secs(1));
         }
-        self.server.wait_until_ready(Instant::now())
+        self.server.wait_until_ready()
     }
 
     fn compare_hashes(&self) -> LabResult<()> {
         const HASH: u32 = 2;
-        let (_, revision) = self.server.client()?.count(b"x", b"")?;
+        let (_, revision) = self.server.client_of(0)?.count(b"x", b"")?;
         let hash = |member| {
             let request = |out: &mut Vec<u8>| requests::hash_kv(out, revision);
             let response = self

@@ -1,31 +1,26 @@
-//! The benchmark harness: compares etcd and Reeve on this machine.
+//! The benchmark harness: compares Reeve with etcd and other stores on this machine.
 //!
-//! Each benchmark is a *row* of the results table. `table` runs every row, and `row N` runs the selected rows. Each row is measured
-//! in rounds that alternate between the servers, always on a fresh server with default durability. Medians, ratios and their ranges
-//! go to stdout and to `perf/results/`. `everyday`, `kubernetes` and `large-store` run other workloads, `publish`
-//! generates the performance page, and `profile` draws a flame graph.
+//! [`runner`] measures the selected [`benchmarks`] in rounds and saves the [`results`]. [`table`] formats them for the terminal and for
+//! [`page`], which generates the performance page and the README's figures.
 
-mod build;
+mod bench;
+mod benchmarks;
 mod cgroup;
-mod charts;
-mod device;
+mod command;
+mod delay;
 mod disk_settle;
 mod error;
-mod everyday;
 mod files;
-mod generator;
-mod kubernetes;
+mod lab;
 mod large_store;
-mod maintenance;
-mod measure;
 mod page;
-mod pictures;
 mod profile;
-mod publish;
-mod readme;
 mod results;
-mod rows;
+mod runner;
 mod server;
+mod table;
+mod usage;
+mod volume;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -34,12 +29,12 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use error::LabResult;
-use measure::{Lab, LabArguments, Row, Scale};
-use server::Kind;
+use lab::{LabArguments, Product};
+use runner::{MeasureArguments, PublishArguments};
 
-/// Benchmarks etcd and Reeve on this machine.
+/// Benchmarks Reeve and etcd on this machine.
 #[derive(Debug, Parser)]
-#[command(name = "lab")]
+#[command(name = "perf/run")]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -47,65 +42,61 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run every row, and write the table to perf/results/
-    Table(RunArguments),
-    /// Run the selected rows
-    Row {
-        /// Row numbers, as shown by `list`
+    /// List the benchmarks, with the time that each takes
+    List,
+    /// Run the named benchmarks
+    #[command(alias = "row")]
+    Measure {
+        /// Names, as shown by `list`
         #[arg(required = true)]
-        rows: Vec<usize>,
+        names: Vec<String>,
         #[command(flatten)]
-        run: RunArguments,
+        run: MeasureArguments,
     },
-    /// Measure the cost of an idle or lightly loaded cluster
-    Everyday(everyday::EverydayArguments),
-    /// Compare the servers on the Kubernetes workload
-    Kubernetes(kubernetes::KubernetesArguments),
+    /// Run every benchmark
+    Table(MeasureArguments),
+    /// Run the benchmarks of everyday load
+    Everyday {
+        /// The benchmarks to run
+        #[arg(long, value_delimiter = ',')]
+        #[arg(default_value = "cluster,watchers,saturation")]
+        scenarios: Vec<String>,
+        #[command(flatten)]
+        run: MeasureArguments,
+    },
+    /// Run the benchmarks of the Kubernetes workload
+    Kubernetes {
+        /// The benchmarks to run
+        #[arg(long, num_args = 1.., value_delimiter = ',')]
+        #[arg(default_value = "full,steady,encrypted,sequencer,sizes")]
+        scenarios: Vec<String>,
+        #[command(flatten)]
+        run: MeasureArguments,
+    },
+    /// Run the benchmarks of docs/performance.md, then generate that page and the README's figures
+    Publish {
+        /// Only generate the pages, from the results in this directory
+        #[arg(long, value_name = "DIRECTORY")]
+        render: Option<PathBuf>,
+        #[command(flatten)]
+        run: PublishArguments,
+    },
     /// Take a store that is larger than memory through a restart, a compaction, a snapshot and a new member
     LargeStore(large_store::LargeStoreArguments),
-    /// Run every benchmark of docs/performance.md on the current commit, then generate that page
-    Publish(publish::PublishArguments),
-    /// List the rows, with the time each takes
-    List,
-    /// Publish the newest run of both servers in the README and in docs/performance.md
-    Readme {
-        /// Directory with the results
-        #[arg(long, default_value = "perf/results")]
-        results: PathBuf,
-        /// Path to the README
-        #[arg(long, default_value = "README.md")]
-        readme: PathBuf,
-    },
     /// Make a flame graph of a server under a workload
     Profile {
-        /// etcd or reeve
+        /// The server to profile
         #[arg(value_enum)]
-        server: Kind,
+        server: Product,
         /// How long to sample, in seconds
         #[arg(long, default_value_t = 10)]
         seconds: u64,
+        #[command(flatten)]
+        lab: LabArguments,
         /// The workload and its options, as for reeve-bench, without endpoints and duration
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         workload: Vec<String>,
     },
-}
-
-#[derive(Debug, Clone, clap::Args)]
-struct RunArguments {
-    /// Number of rounds; each measures both servers [default: 5, or fewer for long rows; see `list`]
-    #[arg(long)]
-    rounds: Option<usize>,
-    /// Number of compactions during the mixed load of rows 11 to 14; more make the run longer [default: 3]
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
-    compactions: Option<u64>,
-    /// Measure only this server
-    #[arg(long, value_enum)]
-    only: Option<Kind>,
-    #[command(flatten)]
-    lab: LabArguments,
-    /// Where the results are written
-    #[arg(long, default_value = "perf/results")]
-    results: PathBuf,
 }
 
 /// Writes a line to standard output.
@@ -119,7 +110,7 @@ fn main() -> ExitCode {
     match execute(Cli::parse().command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "lab: {error}");
+            let _ = writeln!(std::io::stderr(), "perf/run: {error}");
             ExitCode::FAILURE
         }
     }
@@ -127,90 +118,60 @@ fn main() -> ExitCode {
 
 fn execute(command: Command) -> LabResult<()> {
     match command {
-        Command::Table(run) => {
-            let all: Vec<usize> = (1..=rows::ALL.len()).collect();
-            run_rows(&all, &run)
-        }
-        Command::Row { rows, run } => run_rows(&rows, &run),
-        Command::Everyday(arguments) => everyday::run(&arguments),
-        Command::Kubernetes(arguments) => kubernetes::run(&arguments),
-        Command::LargeStore(arguments) => large_store::run(&arguments),
-        Command::Publish(arguments) => publish::run(&arguments),
         Command::List => {
-            for (index, row) in rows::ALL.iter().enumerate() {
-                let rounds = Lab::rounds(row, None);
-                let round_seconds = 2 * (row.seconds)(&Scale::FULL);
-                let number = index + 1;
-                let title = row.title;
-                print_line(format!(
-                    "{number:>2}  {title} ({} of about {})",
-                    rounds_text(rounds),
-                    format_duration(round_seconds)
-                ));
+            print_line("Seconds per round on a host with two cores:");
+            for benchmark in benchmarks::ALL {
+                let (name, title) = (benchmark.name, benchmark.title);
+                let seconds = benchmark.seconds * benchmark.products.len() as u64;
+                print_line(format!("{name:<14}{seconds:>4}  {title}"));
             }
             Ok(())
         }
-        Command::Readme { results, readme } => readme::refresh(&results, &readme),
+        Command::Measure { names, run } => runner::measure(&benchmarks::select(&names)?, &run),
+        Command::Table(run) => runner::measure(&benchmarks::ALL, &run),
+        Command::Everyday { scenarios, run } | Command::Kubernetes { scenarios, run } => {
+            runner::measure(&benchmarks::select(&scenarios)?, &run)
+        }
+        Command::Publish { render, run } => match render {
+            Some(directory) => page::render(&results::Run::read(&directory)?),
+            None => runner::publish(&run),
+        },
+        Command::LargeStore(arguments) => large_store::run(&arguments),
         Command::Profile {
             server,
             seconds,
+            lab,
             workload,
-        } => profile::profile(server, seconds, &workload),
+        } => profile::profile(&lab, server, seconds, &workload),
     }
 }
 
-/// Formats a number of seconds for display.
-fn format_duration(seconds: u64) -> String {
-    match (seconds / 3600, seconds / 60 % 60) {
-        (0, 0) => format!("{seconds} s"),
-        (0, minutes) => format!("{minutes} min"),
-        (hours, minutes) => format!("{hours} h {minutes:02} min"),
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn rounds_text(rounds: usize) -> String {
-    format!("{rounds} round{}", if rounds == 1 { "" } else { "s" })
-}
-
-/// Prints the estimated duration of the chosen rows.
-fn print_estimate(lab: &Lab, chosen: &[(usize, &Row)], rounds: Option<usize>) {
-    let mut all = 0;
-    for (number, row) in chosen {
-        let seconds = lab.estimate(row, rounds);
-        all += seconds;
-        let round_count = Lab::rounds(row, rounds);
-        print_line(format!(
-            "row {number}: {}, about {}",
-            rounds_text(round_count),
-            format_duration(seconds)
-        ));
+    #[test]
+    fn the_commands_in_the_manual_and_those_of_earlier_releases_are_accepted() {
+        let earlier = "perf/run row 1 6 --rounds 3\nperf/run row 20 --only reeve --results DIR --quick\n\
+            perf/run everyday --rounds 1 --baseline OLD --valkey PATH --scenarios floods,iops --output table.md\n\
+            perf/run kubernetes --rounds 1 --scenarios full,encrypted\nperf/run table --etcd PATH\n";
+        let lines = include_str!("../../README.md").lines();
+        for line in lines.chain(earlier.lines()) {
+            if !line.starts_with("perf/run ") {
+                continue;
+            }
+            let words = line.split_whitespace().take_while(|word| *word != "#");
+            let cli = Cli::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
+            if let Command::Measure { names, .. }
+            | Command::Everyday {
+                scenarios: names, ..
+            }
+            | Command::Kubernetes {
+                scenarios: names, ..
+            } = cli.command
+            {
+                benchmarks::select(&names).unwrap();
+            }
+        }
     }
-    print_line(format!("total: about {}\n", format_duration(all)));
-}
-
-fn run_rows(numbers: &[usize], run: &RunArguments) -> LabResult<()> {
-    let mut chosen = Vec::new();
-    for &number in numbers {
-        let row = number.checked_sub(1).and_then(|index| rows::ALL.get(index));
-        let row = row.ok_or(error::LabError::NoSuchRow(number, rows::ALL.len()))?;
-        chosen.push((number, row));
-    }
-    let mut lab = Lab::new(&run.lab, run.only)?;
-    lab.scale.compactions = run.compactions.unwrap_or(lab.scale.compactions);
-    let mut table = results::Table::begin(&lab, &run.results, run.lab.quick)?;
-    print_estimate(&lab, &chosen, run.rounds);
-    for (number, row) in chosen {
-        print_line(format!("row {number}: {}", row.title));
-        let measured = lab.measure(row, run.rounds);
-        table.add(number, row.title, measured);
-        print_line(table.row(number));
-        // Write after every row, so that an interrupted run keeps its results.
-        table.write(&run.results)?;
-    }
-    print_line(format!("\n{}", table.markdown()));
-    print_line(format!(
-        "written to {}",
-        table.directory(&run.results).display()
-    ));
-    Ok(())
 }

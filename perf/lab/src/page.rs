@@ -1,141 +1,306 @@
-//! Generates the performance page from its template, and the README's headline figures, from the results of one run.
+//! Generates the performance page and the README's Performance section from the results of one run.
+//!
+//! In the page's template, a line `$NAME NAME...` becomes the table and the methods of those benchmarks. `$host` and `$etcd_wins` are
+//! computed from the whole run.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use reeve_bench::compare::median;
-use serde::Deserialize;
+use reeve_bench::report::number::number;
+use reeve_bench::report::table::size;
 
+use crate::benchmarks::{self, Benchmark};
 use crate::error::{LabError, LabResult};
-use crate::files;
-use crate::kubernetes::table::{self, Product, Results, markdown_table, median_of};
-use crate::readme::{self, Markers};
-use crate::results::Table;
+use crate::lab::Product;
+use crate::results::Run;
+use crate::table::{self, Row};
+use crate::{files, print_line};
 
 const TEMPLATE: &str = "perf/page.md.in";
+const PAGE: &str = "docs/performance.md";
 const README: &str = "README.md";
-const KUBERNETES: Markers = ("<!-- kubernetes -->", "<!-- end of kubernetes -->");
+const README_HEADING: &str = "\n## Performance\n";
+const HOST: &str = "$host";
+const ETCD_WINS: &str = "$etcd_wins";
 
-/// The README's rows for the Kubernetes workload: title and figure.
+/// The README's rows: the benchmark, the figure, and its title in the README.
 #[rustfmt::skip]
-const HEADLINES: [(&str, &str); 3] = [
-    ("Writes per second, with watches and lists", "full.writes_per_second"),
-    ("Server CPU per write (µs)", "full.server_cpu_us_per_write"),
-    ("Database size at 500 writes/s (MB)", "steady.database_mb"),
+const HEADLINES: [(&str, &str, &str); 13] = [
+    ("cluster", "Idle: CPU per member, ms/s", "Idle cluster with 18 MB of data: CPU per member, ms/s"),
+    ("cluster", "Idle: anonymous memory per member, MB", "The same: anonymous memory per member, MB"),
+    ("cluster", "Idle: data directory per member, MB", "The same: data directory per member, MB"),
+    ("watchers", "Kubernetes at 100 writes/s, 4 reactors: CPU per write, all members, µs", "Kubernetes at 100 writes/s, with watches and 4 reactors: CPU per write on three members, µs"),
+    ("watchers", "Kubernetes at 100 writes/s, 64 reactors: CPU per write, all members, µs", "The same with 64 reactors, µs"),
+    ("floods", "Small flood: bystander's put p50, ms", "One client's put during another's flood of small puts, p50, ms"),
+    ("distance", "20 ms round trip: linearizable get on a follower, p50, ms", "Linearizable get on a follower, 20 ms round trip between members, p50, ms"),
+    ("failover", "Leader killed: median time to the next acknowledged write, ms", "Time from a crash of the leader's process to the next write, median, ms"),
+    ("puts", "1,000 clients: puts/s", "Durable puts per second on one member, 256-byte values, 1,000 clients"),
+    ("gets", "1,000 clients: linearizable gets/s", "Linearizable gets per second on one member, 1,000 clients"),
+    ("full", "100,000 pods, full rate: writes/s", "Kubernetes with 100,000 pods, watches and lists on one member: writes per second"),
+    ("steady", "100,000 pods, 500 writes/s: database size, MB", "Kubernetes with 100,000 pods at 500 writes/s: database size, MB"),
+    ("million", "1 million keys: time from a restart after SIGKILL to the first read, ms", "Restart after a crash with 1 million keys, ms"),
 ];
 
-/// The figures of `failover_benchmark`.
-#[derive(Deserialize)]
-struct Failover {
-    etcd_ms: Vec<f64>,
-    reeve_ms: Vec<f64>,
+/// The benchmarks that the page shows, in the order of measurement.
+pub(crate) fn benchmarks() -> LabResult<Vec<&'static Benchmark>> {
+    published(&files::read(Path::new(TEMPLATE))?)
 }
 
-/// The figures of `switch_pause_benchmark`.
-#[derive(Deserialize)]
-struct Migration {
-    pause_seconds: f64,
-    pause_seconds_by_member: Vec<f64>,
+fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
+    let lines = template
+        .lines()
+        .filter(|line| ![HOST, ETCD_WINS].contains(line));
+    let names = lines
+        .filter_map(|line| line.strip_prefix('$'))
+        .flat_map(str::split_whitespace);
+    let named = benchmarks::select(&Vec::from_iter(names))?;
+    let is_named = |one: &&Benchmark| named.iter().any(|other| other.name == one.name);
+    Ok(benchmarks::ALL.into_iter().filter(is_named).collect())
 }
 
-/// Writes the page and the README's figures from the results in the directory `run`.
-pub(crate) fn render(run: &Path) -> LabResult<()> {
-    let rows = Table::read(run)?;
-    if !readme::is_publishable(&rows) {
-        let text = format!("{} is not a full-length run of both servers", run.display());
-        return Err(LabError::Unsupported(text));
+/// Writes the page and the README. For a smoke test, it writes copies into the run's directory instead.
+pub(crate) fn render(run: &Run) -> LabResult<()> {
+    let (template, readme) = (
+        files::read(Path::new(TEMPLATE))?,
+        files::read(Path::new(README))?,
+    );
+    let (page, readme) = generate(run.clone(), &template, &readme)?;
+    let paths = if run.is_quick {
+        ["performance.md", README].map(|name| run.directory.join(name))
+    } else {
+        [PAGE.into(), README.into()]
+    };
+    for (path, text) in paths.iter().zip([page, readme]) {
+        files::write(path, &text)?;
+        print_line(format!("wrote {}", path.display()));
     }
-    let mut kubernetes: Results = files::read_json(&run.join("kubernetes.json"))?;
+    Ok(())
+}
+
+/// Returns the page, and `readme` with a new Performance section.
+fn generate(mut run: Run, template: &str, readme: &str) -> LabResult<(String, String)> {
     // The page describes one commit. An earlier Reeve is measured only to detect regressions.
-    kubernetes.remove(&Product::Baseline);
-    let failover = files::read_json(&run.join("failover.json"))?;
-    let migration = files::read_json(&run.join("migration.json"))?;
-    let everyday = files::read(&run.join("everyday.md"))?;
-    let sections = [
-        ("everyday", everyday.trim().to_owned()),
-        ("kubernetes", table::markdown(&kubernetes)),
-        ("failover", failover_table(failover)),
-        ("migration", migration_table(&migration)),
-    ];
-    let page = substitute(&files::read(Path::new(TEMPLATE))?, &sections)?;
-    let path = Path::new(README);
-    files::write(
-        path,
-        &readme::with_section(path, KUBERNETES, &headlines(&kubernetes))?,
-    )?;
-    files::write(Path::new(readme::PAGE), &page)?;
-    readme::publish(run, &rows, path)
-}
-
-/// Replaces each `$name` with that section, and `$$` with `$`.
-fn substitute(mut template: &str, sections: &[(&str, String)]) -> LabResult<String> {
-    let mut page = String::new();
-    while let Some((before, rest)) = template.split_once('$') {
-        let all = sections.iter().map(|(name, text)| (*name, &text[..]));
-        let found = all
-            .chain([("$", "$")])
-            .find_map(|(name, text)| Some((text, rest.strip_prefix(name)?)));
-        let Some((text, after)) = found else {
-            let line = rest.lines().next().unwrap_or_default();
-            return Err(LabError::Unsupported(format!(
-                "{TEMPLATE}: unknown placeholder: ${line}"
-            )));
-        };
-        page.extend([before, text]);
-        template = after;
+    run.measurements
+        .retain(|one| one.product != Product::Baseline);
+    let ranking = Ranking::of(&run, &published(template)?);
+    if ranking.compared == 0 {
+        return Err(LabError::Unsupported(
+            "the run has no figure of both Reeve and etcd".into(),
+        ));
     }
-    Ok(page + template)
+    let mut page = String::new();
+    for line in template.lines() {
+        page += &match (line, line.strip_prefix('$')) {
+            (HOST, _) => host(&run),
+            (ETCD_WINS, _) if ranking.etcd_wins.is_empty() => ranking.summary(),
+            (ETCD_WINS, _) => format!(
+                "{}\n\n{}",
+                ranking.summary(),
+                table::markdown(&ranking.etcd_wins)
+            ),
+            (_, Some(names)) => section(
+                &run,
+                &benchmarks::select(&Vec::from_iter(names.split_whitespace()))?,
+            ),
+            (_, None) => line.to_owned(),
+        };
+        page.push('\n');
+    }
+    let parts = readme.split_once(README_HEADING);
+    let parts = parts.and_then(|(before, rest)| Some((before, &rest[rest.find("\n## ")?..])));
+    let missing = || LabError::Unsupported(format!("{README} has no Performance section"));
+    let (before, after) = parts.ok_or_else(missing)?;
+    Ok((
+        page,
+        [before, README_HEADING, &headlines(&run, &ranking), after].concat(),
+    ))
 }
 
-fn max(values: &[f64]) -> Option<f64> {
-    values.iter().copied().reduce(f64::max)
+/// The rows that rank Reeve and etcd.
+#[derive(Default)]
+struct Ranking {
+    compared: usize,
+    etcd_wins: Vec<Row>,
+    /// The titles of the benchmarks in which etcd wins a row.
+    titles: Vec<&'static str>,
 }
 
-fn failover_table(Failover { etcd_ms, reeve_ms }: Failover) -> String {
-    let heading = "Time from `kill -9` of the leader to the next acknowledged write, ms";
-    let title = format!("Median of {} kills", etcd_ms.len());
-    let slowest = vec![max(&etcd_ms), max(&reeve_ms)];
-    let medians = vec![median(etcd_ms), median(reeve_ms)];
-    markdown_table(
-        &[heading, "etcd", "Reeve"],
-        [(&title[..], medians), ("Slowest", slowest)],
-    )
+impl Ranking {
+    fn of(run: &Run, benchmarks: &[&Benchmark]) -> Self {
+        let mut ranking = Self::default();
+        for benchmark in benchmarks {
+            let mut rows = table::rows(&run.measurements, benchmark.name);
+            ranking.compared += rows.iter().filter_map(Row::etcd_wins).count();
+            rows.retain(|row| row.etcd_wins() == Some(true));
+            ranking.titles.extend(rows.first().map(|_| benchmark.title));
+            ranking.etcd_wins.extend(rows);
+        }
+        ranking
+    }
+
+    fn summary(&self) -> String {
+        let (wins, compared) = (self.etcd_wins.len(), self.compared);
+        match wins {
+            0 => format!("etcd is ahead in none of the {compared} comparisons."),
+            _ => format!(
+                "etcd is ahead in {wins} of the {compared} comparisons, which come from these benchmarks: {}.",
+                self.titles.join("; ")
+            ),
+        }
+    }
 }
 
-fn migration_table(figures: &Migration) -> String {
-    let one_member = vec![max(&figures.pause_seconds_by_member)];
-    let rows = [
-        ("Across all members", vec![Some(figures.pause_seconds)]),
-        (
-            "For a client that is connected to only one member",
-            one_member,
-        ),
-    ];
-    markdown_table(
-        &["Longest time in which no write was acknowledged", "s"],
-        rows,
-    )
+/// A measured product and its version.
+fn versioned(run: &Run, product: Product) -> String {
+    let binary = run.binaries.get(&product);
+    format!("{product} {}", binary.map_or("", |binary| &binary.version))
 }
 
-fn headlines(results: &Results) -> String {
-    let heading = "[Kubernetes workload](docs/performance.md#kubernetes-workload) on the same host: 100,000 pods, 10 KB each";
-    let rows = HEADLINES.map(|(title, figure)| {
-        let medians = [Product::Etcd, Product::Reeve].map(|of| median_of(results, of, figure));
-        (title, medians.to_vec())
+fn rounds(run: &Run) -> String {
+    let good = run.measurements.iter().filter(|one| one.error.is_none());
+    let counts = good.clone().map(|one| {
+        let same = good
+            .clone()
+            .filter(|other| (&other.benchmark, other.product) == (&one.benchmark, one.product));
+        same.count()
     });
-    markdown_table(&[heading, "etcd", "Reeve"], rows) + "\n"
+    let counts = BTreeSet::from_iter(counts);
+    match (counts.first(), counts.last()) {
+        (Some(min), Some(max)) if min < max => format!("{min} to {max} rounds"),
+        (_, Some(max @ 2..)) => format!("{max} rounds"),
+        _ => "one round".to_owned(),
+    }
+}
+
+fn host(run: &Run) -> String {
+    let (host, date, rounds) = (&run.environment, &run.date, rounds(run));
+    let commit = run
+        .binaries
+        .get(&Product::Reeve)
+        .map_or("", |reeve| &reeve.commit);
+    let mut others = BTreeSet::from_iter(run.measurements.iter().map(|one| one.product));
+    others.remove(&Product::Reeve);
+    let others =
+        Vec::from_iter(others.into_iter().map(|product| versioned(run, product))).join(", ");
+    let directory = run.directory.file_name().unwrap_or_default().display();
+    let mut text = format!(
+        "All figures come from one run of {} at commit {commit}, on {date}, with {rounds} ([results](../perf/results/{directory}/results.json)).\n\
+         Compared with: {others}. Host: {}, {} cores, {} of memory, Linux {}.",
+        versioned(run, Product::Reeve),
+        host.processor,
+        host.processors,
+        size(host.memory_bytes),
+        host.kernel,
+    );
+    if let Some(flush) = &host.flush {
+        text += &format!(
+            "\nA 4 KiB overwrite plus fsync takes {} µs.",
+            number(flush.overwrite_p50_us)
+        );
+    }
+    text += if run.measurements.iter().any(|one| one.round > 1) {
+        "\nFigures are medians. A ratio is the median of the rounds' ratios, with their range in parentheses."
+    } else {
+        "\nOne round cannot show how much the figures vary, so small differences may be noise."
+    };
+    if let Ok(notes) = files::read(&run.directory.join("notes.md")) {
+        text += &format!("\n\n{}", notes.trim());
+    }
+    text
+}
+
+/// One table for these benchmarks, and a list of their methods and failures.
+fn section(run: &Run, benchmarks: &[&Benchmark]) -> String {
+    let (mut rows, mut list) = (Vec::new(), String::new());
+    for Benchmark { name, method, .. } in benchmarks {
+        let measured = table::rows(&run.measurements, name);
+        if !measured.is_empty() {
+            list += &format!("\n- `{name}`: {method}");
+        }
+        rows.extend(measured);
+        for failed in
+            (run.measurements.iter()).filter(|one| one.benchmark == *name && one.error.is_some())
+        {
+            list += &format!(
+                "\n- `{name}` failed for {} in round {}.",
+                failed.product, failed.round
+            );
+        }
+    }
+    if rows.is_empty() {
+        return format!("This run has no figures for this section.\n{list}")
+            .trim_end()
+            .to_owned();
+    }
+    format!("{}\n{list}", table::markdown(&rows))
+}
+
+fn headlines(run: &Run, ranking: &Ranking) -> String {
+    let rows = HEADLINES.iter().filter_map(|(benchmark, figure, title)| {
+        let mut rows = table::rows(&run.measurements, benchmark).into_iter();
+        let Some(mut row) = rows.find(|row| row.name == *figure) else {
+            print_line(format!(
+                "the README leaves out {figure:?}, which the run lacks"
+            ));
+            return None;
+        };
+        row.name = (*title).to_owned();
+        Some(row)
+    });
+    format!(
+        "\n<!-- perf/run publish generates this section. -->\n\n\
+         Compared with {} in {}, on {} cores that the servers share with the load generator:\n\n{}\n\n\
+         {}\n[Performance]({PAGE}) has all figures, [those in which etcd wins]({PAGE}#where-etcd-wins), the host and the method.\n",
+        versioned(run, Product::Etcd),
+        rounds(run),
+        run.environment.processors,
+        table::markdown(&Vec::from_iter(rows)),
+        ranking.summary(),
+    )
 }
 
 #[cfg(test)]
 mod tests {
-    use super::substitute;
+    use super::*;
+    use crate::results::{higher, lower, neutral, tests::run_of};
+    use Product::{Baseline, Etcd, Reeve};
 
     #[test]
-    fn placeholders_are_replaced_once_and_unknown_ones_are_refused() {
-        let sections = [("table", "$table".to_owned())];
-        assert_eq!(
-            substitute("$$5\n$table\n", &sections).unwrap(),
-            "$5\n$table\n"
+    fn the_pages_show_what_was_measured_and_who_won_but_no_baseline() {
+        let figures = |rate, cpu, rss| {
+            vec![
+                higher("1,000 clients: puts/s", rate),
+                lower("CPU", cpu),
+                lower("RSS", rss),
+                neutral("share", rss),
+            ]
+        };
+        let run = run_of(vec![
+            ("puts", Etcd, 1, figures(100.0, 9.0, 2.0)),
+            ("puts", Reeve, 1, figures(700.0, 1.0, 3.0)),
+            ("puts", Baseline, 1, figures(555.0, 1.0, 3.0)),
+            ("gets", Reeve, 1, vec![]),
+        ]);
+        let old = "# Reeve\n\n## Performance\n\nold\n\n## Limits\n";
+        let (page, readme) = generate(run, include_str!("../../page.md.in"), old).unwrap();
+        for text in [&page, &readme] {
+            assert!(text.contains("| 100 | 700 | 7.00 |\n"), "{text}");
+            assert!(text.contains("ahead in 1 of the 3 comparisons") && text.contains("one round"));
+            assert!(!text.contains("555") && !text.contains("Baseline") && !text.contains('$'));
+        }
+        let occurrences = ["| RSS |", "| CPU |", "| share |"].map(|row| page.matches(row).count());
+        assert_eq!(occurrences, [2, 1, 1]);
+        assert!(page.contains("`gets` failed for Reeve") && !page.contains("`floods`"));
+        assert!(
+            readme.starts_with("# Reeve\n\n## Performance\n")
+                && readme.ends_with(".\n\n## Limits\n")
         );
-        assert!(substitute("$chart", &sections).is_err());
+        assert!(!readme.contains("old"));
+    }
+
+    #[test]
+    fn a_run_without_a_comparison_is_not_published() {
+        let run = run_of(vec![("puts", Reeve, 1, vec![lower("CPU", 1.0)])]);
+        assert!(generate(run, "$puts\n", "\n## Performance\n\n## Limits\n").is_err());
     }
 }

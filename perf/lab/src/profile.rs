@@ -8,21 +8,23 @@ use std::process::Command;
 use inferno::collapse::Collapse;
 use inferno::collapse::perf::{Folder, Options as FoldOptions};
 use inferno::flamegraph::{Options, from_reader};
+use reeve_bench::result::RunResult;
 
-use crate::build::{etcd, run, workspace_binary};
+use crate::bench::Bench;
+use crate::command::run;
 use crate::error::{LabError, LabResult};
-use crate::generator::Generator;
+use crate::lab::{Lab, LabArguments, Product};
 use crate::print_line;
-use crate::server::{Kind, Server, Setup};
+use crate::server::Setup;
 
 /// Samples per second, chosen not to be in lockstep with common timer rates.
 const FREQUENCY: &str = "499";
 
 /// The unwinding method for perf. Go keeps frame pointers, whereas optimized Rust needs DWARF.
-fn call_graph(kind: Kind) -> &'static str {
-    match kind {
-        Kind::Etcd => "fp",
-        Kind::Reeve => "dwarf,16384",
+fn call_graph(product: Product) -> &'static str {
+    match product {
+        Product::Etcd => "fp",
+        _ => "dwarf,16384",
     }
 }
 
@@ -45,40 +47,31 @@ fn check_perf(perf: &str) -> LabResult<()> {
 }
 
 /// Profiles a fresh server under `workload` and writes the flame graph to `perf/out/`.
-pub(crate) fn profile(kind: Kind, seconds: u64, workload: &[String]) -> LabResult<()> {
+pub(crate) fn profile(
+    arguments: &LabArguments,
+    product: Product,
+    seconds: u64,
+    workload: &[String],
+) -> LabResult<()> {
     check_perf("perf")?;
     let output = PathBuf::from("perf/out");
     fs::create_dir_all(&output).map_err(LabError::file(&output))?;
-    let server_binary = match kind {
-        Kind::Etcd => std::env::var_os("REEVE_LAB_ETCD"),
-        Kind::Reeve => std::env::var_os("REEVE_LAB_REEVE"),
-    };
-    let binary = match (kind, server_binary) {
-        (_, Some(path)) => PathBuf::from(path),
-        (Kind::Etcd, None) => etcd()?,
-        (Kind::Reeve, None) => workspace_binary("reeve")?,
-    };
-    let generator = Generator {
-        binary: match std::env::var_os("REEVE_LAB_BENCH") {
-            Some(path) => PathBuf::from(path),
-            None => workspace_binary("reeve-bench")?,
-        },
-        output: output.clone(),
-    };
-    let server = Server::start(kind, &binary, &output.join("data"), Setup::default(), None)?;
+    let lab = &Lab::new(arguments, &[product])?;
+    let bench = Bench { lab, product };
+    let server = bench.start(Setup::members(1))?;
     // The workload runs longer than the sampling, which starts once the load is steady.
     let words = format!("{} --duration {}s", workload.join(" "), seconds + 3);
-    let load = generator.start(&server, &words, None)?;
+    let load = bench.spawn(&server, &server.endpoints(), &words)?;
     std::thread::sleep(std::time::Duration::from_secs(2));
     let data = output.join("perf.data");
     let pids: Vec<String> = server.pids().iter().map(u32::to_string).collect();
     run(Command::new("perf")
         .args(["record", "-e", "cpu-clock", "-F", FREQUENCY])
-        .args(["--call-graph", call_graph(kind)])
+        .args(["--call-graph", call_graph(product)])
         .args(["-p", &pids.join(","), "-o"])
         .arg(&data)
         .args(["--", "sleep", &seconds.to_string()]))?;
-    let result = load.finish()?;
+    let result: RunResult = load.finish()?;
     // Use `--no-inline`, because perf takes minutes to resolve inlined functions.
     let script = ["script", "--no-inline", "-i"];
     let script = run(Command::new("perf").args(script).arg(&data))?;
@@ -87,10 +80,10 @@ pub(crate) fn profile(kind: Kind, seconds: u64, workload: &[String]) -> LabResul
         .collapse(script.as_bytes(), &mut folded)
         .map_err(LabError::file("perf script"))?;
     let name = workload.first().map_or("load", String::as_str);
-    let svg_path = output.join(format!("{}-{name}.svg", kind.name()));
+    let svg_path = output.join(format!("{product}-{name}.svg").to_lowercase());
     let file = File::create(&svg_path).map_err(LabError::file(&svg_path))?;
     let mut options = Options::default();
-    options.title = format!("{} under {}", kind.name(), workload.join(" "));
+    options.title = format!("{product} under {}", workload.join(" "));
     from_reader(&mut options, folded.as_slice(), BufWriter::new(file))
         .map_err(|error| LabError::Command(format!("flame graph: {error}")))?;
     let cpu = result.server_cpu_us().unwrap_or(0.0);

@@ -1,193 +1,235 @@
-//! The results table and its Markdown and JSON files.
+//! The results of a run, as stored in `results.json`.
 
-use std::fmt::Write;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use reeve_bench::compare::median;
 use reeve_bench::environment::Environment;
 use reeve_bench::files::to_json;
-use reeve_bench::report::number::{number, spread};
-use reeve_bench::report::table::{latency, size};
 use serde::{Deserialize, Serialize};
 
-use crate::build::{ETCD_VERSION, run};
+use crate::command::{self, run};
 use crate::error::{LabError, LabResult};
-use crate::files::read_json;
-use crate::measure::{Lab, RowResult};
+use crate::files;
+use crate::lab::{Lab, Product, zookeeper_version};
 
-/// A row with its number and title.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct TableRow {
-    pub(crate) number: usize,
-    title: String,
-    pub(crate) measured: RowResult,
+const FILE: &str = "results.json";
+
+/// The direction in which a figure improves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Better {
+    Lower,
+    Higher,
+    /// The figure explains others, and has no winner.
+    Neither,
 }
 
-/// All results for one commit on one day.
+/// One measured value. Its name includes the unit, and makes sense outside its table.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Table {
-    /// Start date and time, in UTC.
-    pub(crate) date: String,
-    /// The commit, with the suffix `+changes` if the working tree was modified.
+pub(crate) struct Figure {
+    pub(crate) name: String,
+    pub(crate) value: f64,
+    pub(crate) better: Better,
+}
+
+pub(crate) fn lower(name: impl Into<String>, value: f64) -> Figure {
+    Figure {
+        name: name.into(),
+        value,
+        better: Better::Lower,
+    }
+}
+
+pub(crate) fn higher(name: impl Into<String>, value: f64) -> Figure {
+    Figure {
+        better: Better::Higher,
+        ..lower(name, value)
+    }
+}
+
+pub(crate) fn neutral(name: impl Into<String>, value: f64) -> Figure {
+    Figure {
+        better: Better::Neither,
+        ..lower(name, value)
+    }
+}
+
+/// One round of one benchmark on one product.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Measurement {
+    pub(crate) benchmark: String,
+    pub(crate) product: Product,
+    pub(crate) round: u32,
+    pub(crate) seconds: u64,
+    pub(crate) figures: Vec<Figure>,
+    /// Why there are no figures.
+    pub(crate) error: Option<String>,
+}
+
+/// The identity of a measured program.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Binary {
+    pub(crate) version: String,
+    /// The commit that `--version` reports, if any.
     pub(crate) commit: String,
-    pub(crate) etcd: String,
-    /// Whether this is a smoke test, whose results must not be published.
-    pub(crate) quick: bool,
-    pub(crate) environment: Environment,
-    pub(crate) rows: Vec<TableRow>,
+    pub(crate) sha256: String,
 }
 
-/// The file in a run's directory that holds the values of every round.
-pub(crate) const RESULTS: &str = "results.json";
-
-fn command_output(program: &str, arguments: &[&str]) -> LabResult<String> {
-    Ok(run(Command::new(program).args(arguments))?
-        .trim()
-        .to_owned())
-}
-
-/// The current commit, with the suffix `+changes` if the working tree is modified.
-fn commit() -> LabResult<String> {
-    let commit = command_output("git", &["rev-parse", "--short=12", "HEAD"])?;
-    let changes = command_output("git", &["status", "--porcelain", "--untracked-files=no"])?;
-    Ok(commit + if changes.is_empty() { "" } else { "+changes" })
-}
-
-/// The name of the directory for a full-length run that starts now.
-pub(crate) fn run_name() -> LabResult<String> {
-    Ok(format!(
-        "{}-{}",
-        command_output("date", &["-u", "+%Y-%m-%d"])?,
-        commit()?
-    ))
-}
-
-impl Table {
-    /// Loads the table for this commit and day from `results`, or starts an empty one.
-    pub(crate) fn begin(lab: &Lab, results: &Path, quick: bool) -> LabResult<Self> {
-        let table = Self {
-            date: command_output("date", &["-u", "+%Y-%m-%d %H:%M"])?,
-            commit: commit()?,
-            etcd: ETCD_VERSION.to_owned(),
-            quick,
-            environment: lab.environment.clone(),
-            rows: Vec::new(),
+impl Binary {
+    fn identify(product: Product, path: &Path) -> LabResult<Self> {
+        let text = match product {
+            Product::ZooKeeper => format!("jar: {}", zookeeper_version(path).unwrap_or_default()),
+            _ => run(&mut command::new(path, "--version"))?,
         };
-        match table.directory(results) {
-            known if known.join(RESULTS).exists() => Self::read(&known),
-            _ => Ok(table),
-        }
-    }
-
-    /// Reads the table stored in `directory`.
-    pub(crate) fn read(directory: &Path) -> LabResult<Self> {
-        read_json(&directory.join(RESULTS))
-    }
-
-    /// Adds a row, replacing any earlier measurement of it.
-    pub(crate) fn add(&mut self, number: usize, title: &str, measured: RowResult) {
-        self.rows.retain(|row| row.number != number);
-        self.rows.push(TableRow {
-            number,
-            title: title.to_owned(),
-            measured,
-        });
-        self.rows.sort_by_key(|row| row.number);
-    }
-
-    /// A row as Markdown.
-    pub(crate) fn row(&self, number: usize) -> String {
-        let mut text = String::new();
-        if let Some(row) = self.rows.iter().find(|row| row.number == number) {
-            row.write(&mut text);
-        }
-        text
-    }
-
-    /// The table as Markdown.
-    pub(crate) fn markdown(&self) -> String {
-        let machine = &self.environment;
-        let mut text = format!("# etcd {} and Reeve, {}\n\n", self.etcd, self.date);
-        let _ = writeln!(
-            text,
-            "Commit {}; {}, {} processors, {}, Linux {}.",
-            self.commit,
-            machine.processor,
-            machine.processors,
-            size(machine.memory_bytes),
-            machine.kernel
-        );
-        if let Some(flush) = &machine.flush {
-            let _ = writeln!(
-                text,
-                "A 4 KiB write plus fsync takes {} (p50, growing file), {} (overwriting).",
-                latency(flush.growing_p50_us),
-                latency(flush.overwrite_p50_us)
-            );
-        }
-        if self.quick {
-            text += "\n**Smoke test with short runs over few keys. Do not quote these figures.**\n";
-        }
-        text += "\nFigures are medians over the rounds. Ratios are reeve to etcd, the median of the \
-                 rounds' ratios with their minimum and maximum.\n";
-        for row in &self.rows {
-            row.write(&mut text);
-        }
-        text
-    }
-
-    /// This table's directory under `results`.
-    pub(crate) fn directory(&self, results: &Path) -> PathBuf {
-        let day = self.date.split(' ').next().unwrap_or_default();
-        let quick = if self.quick { "-quick" } else { "" };
-        results.join(format!("{day}-{}{quick}", self.commit))
-    }
-
-    /// Writes the table as Markdown and JSON.
-    pub(crate) fn write(&self, results: &Path) -> LabResult<()> {
-        let directory = self.directory(results);
-        fs::create_dir_all(&directory).map_err(LabError::file(&directory))?;
-        let json = to_json(self)?;
-        for (name, text) in [("table.md", self.markdown()), (RESULTS, json)] {
-            let path = directory.join(name);
-            fs::write(&path, text).map_err(LabError::file(path))?;
-        }
-        Ok(())
+        let field = |label: &str| text.split_once(label)?.1.split_whitespace().next();
+        // Reeve's first line names the version of etcd that it implements.
+        let version = field("Reeve Version:").or(field(":")).unwrap_or("unknown");
+        let checksum = run(command::new("sha256sum", "").arg(path))?;
+        Ok(Self {
+            version: version.trim_start_matches('v').to_owned(),
+            commit: field("Git SHA:").unwrap_or_default().to_owned(),
+            sha256: checksum.chars().take(64).collect(),
+        })
     }
 }
 
-impl TableRow {
-    fn write(&self, text: &mut String) {
-        let RowResult {
-            rounds, seconds, ..
-        } = self.measured;
-        let _ = write!(
-            text,
-            "\n## {}. {}\n\nRounds: {rounds}, in {seconds} s.\n\n",
-            self.number, self.title
-        );
-        if !self.measured.figures.is_empty() {
-            *text += "| | etcd | reeve | reeve / etcd | spread |\n|---|---:|---:|---:|---:|\n";
+/// All measurements of one Reeve binary.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Run {
+    #[serde(skip)]
+    pub(crate) directory: PathBuf,
+    /// The day of the start, in UTC.
+    pub(crate) date: String,
+    /// Whether this is a smoke test, whose results must not be published.
+    pub(crate) is_quick: bool,
+    pub(crate) environment: Environment,
+    pub(crate) binaries: BTreeMap<Product, Binary>,
+    pub(crate) measurements: Vec<Measurement>,
+}
+
+impl Run {
+    /// Opens the run of the lab's binaries under `parent`, or starts a new one.
+    pub(crate) fn open(parent: &Path, lab: &Lab) -> LabResult<Self> {
+        let mut binaries = BTreeMap::new();
+        for (&product, path) in &lab.binaries {
+            binaries.insert(product, Binary::identify(product, path)?);
         }
-        for figure in &self.measured.figures {
-            let format_median = |values: &[f64]| median(values.to_vec()).map_or("-".into(), number);
-            let (ratio, spread) = match figure.ratio() {
-                Some((middle, min, max)) => (number(middle), spread(min, max)),
-                None => ("-".into(), "-".into()),
+        let date = run(&mut command::new("date", "-u +%F"))?.trim().to_owned();
+        let reeve = binaries.get(&Product::Reeve);
+        let commit = reeve.map_or("unknown", |reeve| &reeve.commit);
+        let suffix = if lab.is_quick { "-quick" } else { "" };
+        let new = Self {
+            directory: parent.join(format!("{date}-{commit}{suffix}")),
+            date,
+            is_quick: lab.is_quick,
+            environment: Environment::read(Some(&lab.data))?,
+            binaries,
+            measurements: Vec::new(),
+        };
+        let entries = fs::read_dir(parent).into_iter().flatten().flatten();
+        let mut saved = entries.filter_map(|entry| Self::read(&entry.path()).ok());
+        Ok(saved
+            .find_map(|saved| saved.continued_by(&new))
+            .unwrap_or(new))
+    }
+
+    /// This run, if `new` measures the same programs on the same kind of host. Only the baseline may be replaced.
+    fn continued_by(mut self, new: &Self) -> Option<Self> {
+        let host = |run: &Self| Environment {
+            flush: None,
+            ..run.environment.clone()
+        };
+        let is_same = self.is_quick == new.is_quick
+            && host(&self) == host(new)
+            && self.binaries.get(&Product::Reeve) == new.binaries.get(&Product::Reeve);
+        for (&product, binary) in &new.binaries {
+            let old = self.binaries.insert(product, binary.clone());
+            if old.is_some_and(|old| old != *binary) {
+                if product != Product::Baseline {
+                    return None;
+                }
+                self.measurements.retain(|one| one.product != product);
+            }
+        }
+        is_same.then_some(self)
+    }
+
+    pub(crate) fn read(directory: &Path) -> LabResult<Self> {
+        let run = files::read_json(&directory.join(FILE))?;
+        Ok(Self {
+            directory: directory.to_owned(),
+            ..run
+        })
+    }
+
+    /// Whether this round has been measured without an error.
+    pub(crate) fn has(&self, benchmark: &str, product: Product, round: u32) -> bool {
+        let mut good = self.measurements.iter().filter(|one| one.error.is_none());
+        good.any(|one| one.key() == (benchmark, product, round))
+    }
+
+    /// Adds a measurement in place of an earlier attempt, and saves the run. An interruption leaves the previous file intact.
+    pub(crate) fn record(&mut self, measurement: Measurement) -> LabResult<()> {
+        self.measurements
+            .retain(|one| one.key() != measurement.key());
+        self.measurements.push(measurement);
+        fs::create_dir_all(&self.directory).map_err(LabError::file(&self.directory))?;
+        let (partial, path) = (self.directory.join("partial"), self.directory.join(FILE));
+        files::write(&partial, &to_json(self)?)?;
+        fs::rename(&partial, &path).map_err(LabError::file(path))
+    }
+}
+
+impl Measurement {
+    fn key(&self) -> (&str, Product, u32) {
+        (&self.benchmark, self.product, self.round)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use Product::{Baseline, Etcd, Reeve};
+
+    /// A run with these benchmarks, products, rounds and figures. A measurement without figures has failed.
+    pub(crate) fn run_of(measurements: Vec<(&str, Product, u32, Vec<Figure>)>) -> Run {
+        let mut run = Run::default();
+        for (benchmark, product, round, figures) in measurements {
+            let binary = Binary {
+                version: "1.2.3".into(),
+                commit: "abc".into(),
+                sha256: "0".into(),
             };
-            let _ = writeln!(
-                text,
-                "| {} | {} | {} | {ratio} | {spread} |",
-                figure.name,
-                format_median(&figure.etcd),
-                format_median(&figure.reeve)
-            );
+            run.binaries.insert(product, binary);
+            run.measurements.push(Measurement {
+                benchmark: benchmark.into(),
+                product,
+                round,
+                seconds: 1,
+                error: figures.is_empty().then(|| "failed".into()),
+                figures,
+            });
         }
-        for remark in &self.measured.remarks {
-            let remark = remark.replace('\n', " ");
-            let _ = writeln!(text, "\n{remark}");
-        }
+        run
+    }
+
+    #[test]
+    fn a_run_continues_only_with_the_same_binaries_and_scale() {
+        let measured = |product| ("puts", product, 1, vec![lower("CPU", 1.0)]);
+        let saved = run_of([Etcd, Reeve, Baseline].map(measured).to_vec());
+        let continued = |change: &dyn Fn(&mut Run)| {
+            let mut new = saved.clone();
+            change(&mut new);
+            let run = saved.clone().continued_by(&new)?;
+            Some([Etcd, Reeve, Baseline].map(|product| run.has("puts", product, 1)))
+        };
+        let rebuild =
+            |product| move |run: &mut Run| run.binaries.get_mut(&product).unwrap().sha256.push('1');
+        assert_eq!(continued(&|run| run.date.push('1')), Some([true; 3]));
+        assert_eq!(continued(&rebuild(Baseline)), Some([true, true, false]));
+        assert_eq!(continued(&rebuild(Reeve)), None);
+        assert_eq!(continued(&rebuild(Etcd)), None);
+        assert_eq!(continued(&|run| run.is_quick = true), None);
+        assert_eq!(continued(&|run| run.environment.processors = 64), None);
     }
 }

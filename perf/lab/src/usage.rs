@@ -1,6 +1,7 @@
 //! Measures the CPU time, wakeups and memory of a set of processes.
 
 use std::fs;
+use std::path::PathBuf;
 use std::time::Instant;
 
 use nix::time::clock_getcpuclockid;
@@ -8,18 +9,19 @@ use nix::unistd::Pid;
 use reeve_bench::process::ProcessSample;
 
 use crate::error::{LabError, LabResult};
+use crate::files;
 
 /// What the processes have used in total over a period.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Usage {
-    pub(super) seconds: f64,
-    pub(super) cpu_seconds: f64,
+pub(crate) struct Usage {
+    pub(crate) seconds: f64,
+    pub(crate) cpu_seconds: f64,
     /// Voluntary context switches. Those of threads that exit during the period are missed.
-    pub(super) wakeups: f64,
+    pub(crate) wakeups: f64,
 }
 
 /// Runs `work` and measures the processes meanwhile.
-pub(super) fn during<T>(
+pub(crate) fn during<T>(
     pids: &[u32],
     work: impl FnOnce() -> LabResult<T>,
 ) -> LabResult<(Usage, T)> {
@@ -63,7 +65,22 @@ fn wakeups(pids: &[u32]) -> Vec<(String, u64)> {
 }
 
 /// The total anonymous memory of the processes, in MB.
-pub(super) fn anonymous_mb(pids: &[u32]) -> f64 {
+pub(crate) fn anonymous_mb(pids: &[u32]) -> f64 {
     let samples = pids.iter().copied().filter_map(ProcessSample::read);
     samples.map(|sample| sample.anonymous_bytes).sum::<u64>() as f64 / 1e6
+}
+
+/// The CPU time that Reeve's sequencer has used. It runs on the first reactor thread.
+pub(crate) fn sequencer_seconds(pid: u32) -> LabResult<f64> {
+    let tasks = PathBuf::from(format!("/proc/{pid}/task"));
+    let threads = fs::read_dir(&tasks).map_err(LabError::file(&tasks))?;
+    let reactors = threads.flatten().filter(|thread| {
+        fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "reactor\n")
+    });
+    let ids = reactors.filter_map(|thread| thread.file_name().to_str()?.parse::<u32>().ok());
+    let missing = || LabError::Server(format!("process {pid} has no reactor thread"));
+    let times = files::read(&tasks.join(format!("{}/schedstat", ids.min().ok_or_else(missing)?)))?;
+    let nanoseconds = times.split(' ').next().and_then(|time| time.parse().ok());
+    let nanoseconds: f64 = nanoseconds.ok_or_else(missing)?;
+    Ok(nanoseconds / 1e9)
 }

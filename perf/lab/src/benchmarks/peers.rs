@@ -1,21 +1,38 @@
 //! Saturated writes on three members, for etcd and Reeve and for two other replicated stores: ZooKeeper and NATS JetStream KV.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use reeve_launch::{Process, Signal};
 use tempfile::TempDir;
 
-use super::scenarios::{Bench, completed_puts};
-use super::usage;
-use crate::build::run;
+use super::{Benchmark, DEFAULTS};
+use crate::bench::{Bench, completed};
+use crate::command::Job;
 use crate::error::{LabError, LabResult};
-use crate::files;
-use crate::measure::{Figure, figure};
-use crate::server::free_port;
+use crate::lab::Product::{self, Etcd, Nats, Reeve, ZooKeeper};
+use crate::results::{Figure, higher, lower, neutral};
+use crate::server::{Setup, free_port};
+use crate::{files, usage};
+
+pub(super) const PEERS: Benchmark = Benchmark {
+    name: "peers",
+    title: "saturated writes on three members, also for ZooKeeper and NATS",
+    method: "1,000 writes of 256 bytes are in flight on 10 connections to 20,000 keys, for 8 s. The warm-up takes 4 s, or 40 s for \
+        ZooKeeper's JVM. ZooKeeper and NATS JetStream KV (`sync_interval: always`) are driven by their own client libraries, and strace \
+        verifies that a single client's write causes at least two fsyncs. They keep no history, so etcd and Reeve compact theirs during \
+        the measurement.",
+    products: &[Etcd, Reeve, ZooKeeper, Nats],
+    seconds: 30,
+    measure: |bench| match bench.product {
+        ZooKeeper | Nats => other_store(bench),
+        _ => etcd_api(bench),
+    },
+    ..DEFAULTS
+};
 
 const KEYS: u64 = 20_000;
 const VALUE_BYTES: usize = 256;
@@ -25,99 +42,89 @@ const CONNECTIONS: u64 = 10;
 /// A write is durable once two of the three members have fsynced it.
 const MIN_FSYNCS_PER_WRITE: f64 = 2.0;
 
-/// Runs `load` for a warm-up of six times `seconds`, which the JVM needs, and then measures it. `load` gets the duration in seconds, and
-/// returns the number of completed writes.
+/// The load generators wait this long for the cluster.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Runs `load` as a warm-up, and then measures it. `load` gets the duration in seconds, and returns the number of completed writes.
 fn saturate(
+    bench: Bench<'_>,
     pids: &[u32],
-    seconds: u64,
     load: impl Fn(u64) -> LabResult<u64>,
 ) -> LabResult<Vec<Figure>> {
-    for _ in 0..6 {
-        load(seconds)?;
-    }
+    load(bench.seconds(if bench.product == ZooKeeper { 40 } else { 4 }))?;
+    let seconds = bench.seconds(8);
     let (usage, writes) = usage::during(pids, || load(seconds))?;
-    let name = |what| format!("Three members, 1,000 writes in flight: {what}");
     Ok(vec![
-        figure(&name("writes/s"), writes as f64 / seconds as f64),
-        figure(
-            &name("CPU per write, all members, µs"),
+        higher(
+            "Three members, 1,000 writes in flight: writes/s",
+            writes as f64 / seconds as f64,
+        ),
+        lower(
+            "Three members, 1,000 writes in flight: CPU per write, all members, µs",
             usage.cpu_seconds * 1e6 / writes as f64,
         ),
     ])
 }
 
-impl Bench<'_> {
-    /// The history is compacted during each run, because the other stores keep none.
-    pub(super) fn saturated_cluster(&self, seconds: u64) -> LabResult<Vec<Figure>> {
-        let server = self.start(3, self.data)?;
-        saturate(&server.pids(), seconds, |seconds| {
-            let workload = format!(
-                "put --conns {CONNECTIONS} --clients {IN_FLIGHT} --key-space-size {KEYS} --val-size {VALUE_BYTES} \
-                 --duration {seconds}s --warm-up 0s --compact-every {seconds}s"
-            );
-            Ok(completed_puts(&self.generator.run(&server, &workload)?)?.0)
-        })
-    }
+fn etcd_api(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
+    let server = bench.start(Setup::members(3))?;
+    saturate(bench, &server.pids(), |seconds| {
+        let workload = format!(
+            "put --conns {CONNECTIONS} --clients {IN_FLIGHT} --key-space-size {KEYS} --val-size {VALUE_BYTES} \
+             --duration {seconds}s --warm-up 0s --compact-every {seconds}s"
+        );
+        Ok(completed(&bench.run(&server, &workload)?, "put")?.count)
+    })
 }
 
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Peer {
-    ZooKeeper,
-    Nats,
-}
-
-/// Three members. Dropping it kills them and deletes their data.
-struct PeerCluster {
-    peer: Peer,
-    /// The output of `perf/peers/build`.
-    programs: PathBuf,
+/// Three members of ZooKeeper or NATS. Dropping it kills them and deletes their data.
+struct PeerCluster<'a> {
+    product: Product,
+    /// NATS' server or ZooKeeper's jar. The load generator is next to it.
+    binary: &'a Path,
     /// Each member's client port and two peer ports.
     ports: Vec<[u16; 3]>,
-    members: Vec<Process>,
+    members: Vec<Job>,
     directory: TempDir,
 }
 
-/// Measures `peer`, and fails unless its writes are durable.
-pub(super) fn measure(
-    peer: Peer,
-    programs: &Path,
-    data: &Path,
-    seconds: u64,
-) -> LabResult<Vec<Figure>> {
+/// Measures ZooKeeper or NATS, and fails unless its writes are durable.
+fn other_store(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
     let ports = (0..3).map(|_| Ok([free_port()?, free_port()?, free_port()?]));
+    let product = bench.product;
     let mut cluster = PeerCluster {
-        peer,
-        programs: programs.to_owned(),
+        product,
+        binary: bench.lab.binary(product)?,
         ports: ports.collect::<LabResult<_>>()?,
         members: Vec::new(),
-        directory: tempfile::tempdir_in(data).map_err(LabError::file(data))?,
+        directory: files::temporary_directory(&bench.lab.data)?,
     };
     for member in 0..3 {
         cluster.start_member(member)?;
     }
-    let pids = Vec::from_iter(cluster.members.iter().map(Process::pid));
-    let mut figures = saturate(&pids, seconds, |seconds| {
+    let pids = Vec::from_iter(cluster.members.iter().map(|job| job.process.pid()));
+    let mut figures = saturate(bench, &pids, |seconds| {
         cluster.load(seconds, IN_FLIGHT, CONNECTIONS)
     })?;
     let fsyncs = cluster.fsyncs_per_write(&pids)?;
     if fsyncs < MIN_FSYNCS_PER_WRITE {
         let text = format!(
-            "{peer:?} is not durable: its members made {fsyncs:.2} fsyncs per write of a single client"
+            "{product} is not durable: its members made {fsyncs:.2} fsyncs per write of a single client"
         );
         return Err(LabError::WrongResult(text));
     }
-    figures.push(figure(
+    figures.push(neutral(
         "Three members, one client: fsyncs per write",
         fsyncs,
     ));
     Ok(figures)
 }
 
-impl PeerCluster {
+impl PeerCluster<'_> {
     fn java(&self, class: &str) -> Command {
         let mut command = Command::new("java");
-        let classes = self.programs.join("zookeeper");
-        command.args(["-cp", &format!("{0}:{0}/*", classes.display()), class]);
+        let classes = self.binary.with_file_name("");
+        command.args(["-cp", &format!("{0}:{0}*", classes.display()), class]);
         command
     }
 
@@ -126,8 +133,8 @@ impl PeerCluster {
         fs::create_dir(&directory).map_err(LabError::file(&directory))?;
         let ([client_port, peer_port, _], data) = (self.ports[member], directory.display());
         let all = self.ports.iter();
-        let (mut command, settings) = match self.peer {
-            Peer::ZooKeeper => {
+        let (mut command, settings) = match self.product {
+            ZooKeeper => {
                 files::write(&directory.join("myid"), &(member + 1).to_string())?;
                 let servers = all.enumerate().map(|(index, [_, quorum, election])| {
                     format!("server.{}=127.0.0.1:{quorum}:{election}\n", index + 1)
@@ -142,7 +149,7 @@ impl PeerCluster {
                     settings,
                 )
             }
-            Peer::Nats => {
+            _ => {
                 let routes = all.map(|[_, port, _]| format!("\"nats://127.0.0.1:{port}\""));
                 // By default, NATS fsyncs only every two minutes.
                 let settings = format!(
@@ -151,25 +158,22 @@ impl PeerCluster {
                      cluster {{ name: bench, listen: 127.0.0.1:{peer_port}, routes: [{}] }}\n",
                     Vec::from_iter(routes).join(", ")
                 );
-                let mut command = Command::new(self.programs.join("nats-server"));
+                let mut command = Command::new(self.binary);
                 command.arg("--config");
                 (command, settings)
             }
         };
         let (config, log) = (directory.join("member.cfg"), directory.join("member.log"));
         files::write(&config, &settings)?;
-        let log = File::create(&log).map_err(LabError::file(&log))?;
-        let process = Process::logging_to(command.arg(config), log)
-            .map_err(|error| LabError::Server(format!("{:?} did not start: {error}", self.peer)))?;
-        self.members.push(process);
+        self.members.push(Job::start(command.arg(config), &log)?);
         Ok(())
     }
 
     /// Runs the peer's load generator, which waits for the cluster. Returns the number of completed writes.
     fn load(&self, seconds: u64, in_flight: u64, connections: u64) -> LabResult<u64> {
-        let mut command = match self.peer {
-            Peer::ZooKeeper => self.java("Load"),
-            Peer::Nats => Command::new(self.programs.join("nats-load")),
+        let mut command = match self.product {
+            ZooKeeper => self.java("Load"),
+            _ => Command::new(self.binary.with_file_name("nats-load")),
         };
         let endpoints = self
             .ports
@@ -177,8 +181,11 @@ impl PeerCluster {
             .map(|[port, ..]| format!("127.0.0.1:{port}"));
         command.arg(Vec::from_iter(endpoints).join(","));
         let numbers = [seconds, in_flight, connections, KEYS, VALUE_BYTES as u64];
-        let output = run(command.args(numbers.map(|number| number.to_string())))?;
-        let writes = output.trim().parse().ok().filter(|writes| *writes > 0);
+        command.args(numbers.map(|number| number.to_string()));
+        let job = Job::start(&mut command, &self.directory.path().join("load.log"))?;
+        let output = job.finish(START_TIMEOUT + Duration::from_secs(seconds))?;
+        let writes = output.lines().last().and_then(|line| line.parse().ok());
+        let writes = writes.filter(|writes| *writes > 0);
         writes.ok_or_else(|| LabError::Command(format!("{command:?} printed {output:?}")))
     }
 

@@ -1,0 +1,86 @@
+//! The benchmarks. Each starts its own servers, and returns the figures of one product.
+
+mod cluster_tests;
+mod everyday;
+mod interference;
+mod kubernetes;
+mod lists;
+mod peers;
+mod saturation;
+mod stores;
+
+use crate::bench::Bench;
+use crate::error::{LabError, LabResult};
+use crate::lab::Product;
+use crate::results::Figure;
+
+pub(crate) use lists::LISTS;
+
+pub(crate) struct Benchmark {
+    pub(crate) name: &'static str,
+    /// The row numbers and scenario names of earlier releases.
+    aliases: &'static [&'static str],
+    /// What it measures, as a phrase.
+    pub(crate) title: &'static str,
+    /// How it measures, in Markdown for the performance page.
+    pub(crate) method: &'static str,
+    pub(crate) products: &'static [Product],
+    /// Whether `publish` also measures the baseline. The other commands always do.
+    pub(crate) guards_regressions: bool,
+    /// Whether it needs the binary of the cluster tests.
+    pub(crate) is_cluster_test: bool,
+    /// The expected time per product on a host with two cores.
+    pub(crate) seconds: u64,
+    pub(crate) measure: fn(Bench<'_>) -> LabResult<Vec<Figure>>,
+}
+
+const DEFAULTS: Benchmark = Benchmark {
+    name: "",
+    aliases: &[],
+    title: "",
+    method: "",
+    products: &[Product::Etcd, Product::Reeve],
+    guards_regressions: false,
+    is_cluster_test: false,
+    seconds: 0,
+    measure: |_| Ok(Vec::new()),
+};
+
+/// All benchmarks in the order of measurement. A time limit cuts off the last ones.
+pub(crate) const ALL: [&Benchmark; 20] = [
+    &everyday::CLUSTER,
+    &everyday::WATCHERS,
+    &interference::DISTANCE,
+    &saturation::PUTS,
+    &saturation::GETS,
+    &saturation::SEQUENCER,
+    &interference::FLOODS,
+    &cluster_tests::FAILOVER,
+    &peers::PEERS,
+    &saturation::FAN_OUT,
+    &stores::SIZES,
+    &kubernetes::STEADY,
+    &kubernetes::FULL,
+    &stores::MILLION,
+    &cluster_tests::MIGRATION,
+    &interference::IOPS,
+    &kubernetes::ENCRYPTED,
+    &lists::LISTS,
+    &saturation::MEMBERS,
+    &interference::SLOW_FOLLOWER,
+];
+
+/// The benchmarks with these names or aliases, each once.
+pub(crate) fn select(names: &[impl AsRef<str>]) -> LabResult<Vec<&'static Benchmark>> {
+    let mut selected: Vec<&Benchmark> = Vec::new();
+    for name in names.iter().map(AsRef::as_ref) {
+        let mut found = ALL.to_vec();
+        found.retain(|one| one.name == name || one.aliases.contains(&name));
+        if found.is_empty() {
+            return Err(LabError::NoSuchBenchmark(name.to_owned()));
+        }
+        found.retain(|one| selected.iter().all(|other| other.name != one.name));
+        selected.extend(found);
+    }
+    Ok(selected)
+}
