@@ -198,6 +198,11 @@ impl Pipeline {
         &self.members
     }
 
+    /// The highest command format that may be proposed; 0 until the cluster version is set.
+    pub(crate) fn agreed_format(&self) -> u64 {
+        (self.members.version.as_ref()).map_or(0, |version| version.format)
+    }
+
     /// Records the result of a membership change: the member's new record, or `None` if it was removed.
     pub(crate) fn note_member(&mut self, id: u64, record: Option<MemberRecord>) {
         match record {
@@ -437,15 +442,10 @@ impl Pipeline {
         limits: &mut Limits,
         events: &mut Events,
     ) -> Result<Option<Pause>, NodeError> {
+        store.allow_format(self.agreed_format());
         let (Some(task), Some(entry)) = (&mut self.current, self.started.last()) else {
             unreachable!("an entry must be in progress");
         };
-        store.allow_format(
-            self.members
-                .version
-                .as_ref()
-                .map_or(0, |version| version.format),
-        );
         let outcome = match task.step(&mut self.applier, store, &mut limits.budget, events) {
             Ok(Step::Yield) => {
                 self.has_yielded = true;

@@ -31,6 +31,14 @@ pub struct NodeMessage {
     pub bytes: Bytes,
 }
 
+impl NodeMessage {
+    /// A latency-sensitive message.
+    pub(crate) fn new(to: MemberId, kind: u8, body: &[u8]) -> Self {
+        let (bulk, bytes) = (false, encode_node_message(kind, body));
+        NodeMessage { to, bulk, bytes }
+    }
+}
+
 /// Why a node message cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeMessageError {

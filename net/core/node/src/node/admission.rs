@@ -26,14 +26,17 @@
 //! entries. So on every member, an entry starts only when as many pages are free as it may need, or when neither file growth nor a
 //! checkpoint can provide more.
 
-use super::wal_space::{Origin, wal_bytes};
-use super::{Node, ProposalRefusal, Turn};
+use super::checkpoints::Checkpoints;
+use super::held_appends::HeldAppends;
+use super::storage::Storage;
+use super::wal_space::{Origin, WalSpace, wal_bytes};
+use super::{ProposalRefusal, Turn};
 use crate::phrases::{APPLY_STALLED, DISK_FULL};
 use bytes::Bytes;
-use reeve_engine::disk::Disk;
+use reeve_engine::btree::Store;
 use reeve_engine::mvcc::{Demand, SpaceEstimate, SpacePurpose};
 use reeve_engine::pages::{PAGE_BYTES, PageAccessError};
-use reeve_raft::{Body, MemberId, Message, StepError};
+use reeve_raft::{Body, MemberId, Message, Raft, StepError};
 use std::collections::VecDeque;
 
 const PAGE: u64 = PAGE_BYTES as u64;
@@ -66,21 +69,19 @@ fn quick_demand(commands: &[Bytes]) -> Option<Demand> {
 /// The leader's space reservations, and what is waiting for space.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
+    pub(super) wal_space: WalSpace,
+    held_appends: HeldAppends,
     /// Entries proposed here and not yet applied: the index and the reserved space of each.
     reservations: VecDeque<(u64, Demand)>,
     /// The sum of `reservations`.
     reserved: Demand,
     /// The last term in which this member admitted commands as the leader.
     term: u64,
-    /// Pages that a waiting command lacks. The file is grown by this much at the end of the turn.
-    requested_pages: u64,
     /// A command is waiting until all earlier proposals are applied. Later commands wait too, so that it cannot starve.
     awaits_earlier_proposals: bool,
     /// An admitted command relies on specific runs of contiguous free pages. Nothing else may allocate them until the command is
     /// applied.
     has_reserved_runs: bool,
-    /// Since the last tick, a command was deferred until a checkpoint frees pages.
-    awaits_checkpoint: bool,
     /// Forwarded groups that wait for space.
     held_groups: Vec<Message>,
     /// The sender of a forwarded group that did not fit. A member with a full disk forwards no command that grows the store, so the
@@ -127,16 +128,6 @@ impl Admission {
         }
     }
 
-    /// Clears the checkpoint request. A waiting command renews it when it is retried, unless its client has given up.
-    pub(super) fn tick(&mut self) {
-        self.awaits_checkpoint = false;
-    }
-
-    /// Whether a command waits for a checkpoint to free pages.
-    pub(super) fn awaits_checkpoint(&self) -> bool {
-        self.awaits_checkpoint
-    }
-
     /// Takes the member that should become leader because it has more space, if there is one.
     pub(super) fn take_transfer_target(&mut self) -> Option<MemberId> {
         self.transfer_target.take()
@@ -157,13 +148,10 @@ impl Admission {
         std::mem::take(&mut self.next_entry_pages)
     }
 
-    /// Takes the number of pages by which the file should grow for waiting commands.
-    pub(super) fn take_growth_request(&mut self) -> u64 {
-        std::mem::take(&mut self.requested_pages)
-    }
-
     /// Asserts the invariants that hold between turns.
     pub(super) fn check_invariants(&self) {
+        self.wal_space.check_invariants();
+        self.held_appends.check_invariants();
         debug_assert!(
             !self.reservations.is_empty()
                 || (self.reserved.bytes, self.reserved.adjacent) == (0, 0),
@@ -174,24 +162,30 @@ impl Admission {
             "held groups must be bounded"
         );
     }
-}
 
-impl<D: Disk> Node<D> {
     /// Admits all of the commands or none. Returns the space to reserve for them.
     pub(super) fn admit(
         &mut self,
         commands: &[Bytes],
         origin: Origin,
+        raft: &Raft,
+        storage: &mut Storage,
+        checkpoints: &mut Checkpoints,
     ) -> Result<Demand, ProposalRefusal> {
-        self.check_wal_space(commands, origin)?;
-        let demand = self.admit_pages(commands)?;
+        self.wal_space.check(commands, origin, storage)?;
+        self.await_entries_of_earlier_terms(raft, storage);
+        let demand = self.admit_pages(commands, storage, checkpoints)?;
         self.wal_space.reserve(wal_bytes(commands), origin);
         Ok(demand)
     }
 
-    fn admit_pages(&mut self, commands: &[Bytes]) -> Result<Demand, ProposalRefusal> {
-        self.await_entries_of_earlier_terms();
-        if self.admission.awaits_earlier_proposals {
+    fn admit_pages(
+        &mut self,
+        commands: &[Bytes],
+        storage: &mut Storage,
+        checkpoints: &mut Checkpoints,
+    ) -> Result<Demand, ProposalRefusal> {
+        if self.awaits_earlier_proposals {
             // If applying is stalled, the wait may be long. Reject the command so that another member can take over.
             return Err(if self.waits_for_space() {
                 ProposalRefusal::NoSpace
@@ -199,12 +193,12 @@ impl<D: Disk> Node<D> {
                 ProposalRefusal::AwaitsRoom
             });
         }
-        let is_full = self.checkpoints.is_out_of_space();
-        let reserve = self.store.reserve_pages();
+        let (store, is_full) = (&storage.store, checkpoints.file.is_out_of_space());
+        let reserve = store.reserve_pages();
         let must_stay_free = if is_full { reserve } else { reserve / 2 };
         let quick_estimate = quick_demand(commands);
         if let Some(demand) = quick_estimate
-            && self.shortfall(demand, must_stay_free.max(demand.copies(&self.store))) == 0
+            && self.shortfall(demand, must_stay_free.max(demand.copies(store)), store) == 0
         {
             return Ok(demand);
         }
@@ -215,131 +209,136 @@ impl<D: Disk> Node<D> {
                 .sum(),
             ..Demand::default()
         });
-        let estimate =
-            match SpaceEstimate::of(&self.store, commands.iter().map(|command| &command[..])) {
-                Ok(estimate) => estimate,
-                Err(PageAccessError::NeedPages(faults))
-                    if is_full || self.may_be_large(commands) =>
-                {
-                    self.prefetcher.add(faults);
-                    return Err(ProposalRefusal::AwaitsRoom);
-                }
-                // While the disk has space, admission does not wait for page faults. Corruption is reported when the page is used.
-                Err(_) => return Ok(fallback_demand),
-            };
+        let estimate = match SpaceEstimate::of(store, commands.iter().map(|command| &command[..])) {
+            Ok(estimate) => estimate,
+            Err(PageAccessError::NeedPages(faults))
+                if is_full || self.may_be_large(commands, store) =>
+            {
+                storage.prefetcher.add(faults);
+                return Err(ProposalRefusal::AwaitsRoom);
+            }
+            // While the disk has space, admission does not wait for page faults. Corruption is reported when the page is used.
+            Err(_) => return Ok(fallback_demand),
+        };
         let min_free = match estimate.purpose {
             SpacePurpose::Growth => must_stay_free,
             SpacePurpose::Deletion => reserve / 4,
             SpacePurpose::Upkeep => return Ok(fallback_demand),
         };
         let demand = Demand::from(&estimate);
-        let min_free = min_free.max(demand.copies(&self.store));
-        let shortfall = self.shortfall(demand, min_free);
+        let min_free = min_free.max(demand.copies(store));
+        let shortfall = self.shortfall(demand, min_free, store);
         if shortfall == 0 {
             return Ok(demand);
         }
-        if self.checkpoints.may_grow_by(shortfall) {
-            self.admission.requested_pages = self.admission.requested_pages.max(shortfall);
+        if checkpoints.file.request_growth(shortfall) {
             return Err(ProposalRefusal::AwaitsRoom);
         }
-        self.admit_from_reserve(&estimate, min_free)
+        self.admit_from_reserve(&estimate, min_free, storage, checkpoints)
     }
 
     /// On a new leader, holds back all commands until the entries of earlier terms are applied.
-    fn await_entries_of_earlier_terms(&mut self) {
-        let term = self.raft.term();
-        if !self.raft.is_leader() || std::mem::replace(&mut self.admission.term, term) == term {
+    fn await_entries_of_earlier_terms(&mut self, raft: &Raft, storage: &Storage) {
+        let term = raft.term();
+        if !raft.is_leader() || std::mem::replace(&mut self.term, term) == term {
             return;
         }
-        let last = self.raft.last_point().index;
+        let last = raft.last_point().index;
         // The last entry is the leader's own empty entry, which needs no space.
-        if last > self.pipeline.applier().state().applied_index + 1 {
-            self.admission.reserve(last, Demand::default());
-            self.admission.awaits_earlier_proposals = true;
+        if last > storage.state().applied_index + 1 {
+            self.reserve(last, Demand::default());
+            self.awaits_earlier_proposals = true;
         }
     }
 
     /// Whether the commands may be so large that they need an exact estimate even though the disk is not known to be full.
-    fn may_be_large(&self, commands: &[Bytes]) -> bool {
+    fn may_be_large(&self, commands: &[Bytes], store: &Store) -> bool {
         // Deleting everything needs at most three times the store's size.
         let upper_bound = Demand {
-            bytes: 3 * self.store.used_bytes(),
+            bytes: 3 * store.used_bytes(),
             ..Demand::default()
         };
-        self.shortfall(upper_bound, self.store.reserve_pages() / 4) > 0
-            && SpaceEstimate::may_be_large(&self.store, commands.iter().map(|command| &command[..]))
+        self.shortfall(upper_bound, store.reserve_pages() / 4, store) > 0
+            && SpaceEstimate::may_be_large(store, commands.iter().map(|command| &command[..]))
     }
 
-    /// Admits or rejects a forwarded group as a whole, by the same rules as local commands.
-    pub(super) fn admit_group(&mut self, message: Message) -> Result<(), StepError> {
-        let leads = self.raft.is_leader() && message.term == self.raft.term();
-        let found = match &message.body {
-            Body::Propose { id, data, .. } if leads => {
-                Some((*id, self.admit(data, Origin::Forwarded)))
-            }
+    /// Admits or rejects a forwarded group as a whole, by the same rules as local commands. Returns the group and the space to
+    /// reserve for it, if Raft may have it now.
+    pub(super) fn admit_group(
+        &mut self,
+        message: Message,
+        raft: &mut Raft,
+        storage: &mut Storage,
+        checkpoints: &mut Checkpoints,
+    ) -> Option<(Message, Demand)> {
+        let leads = raft.is_leader() && message.term == raft.term();
+        let (Body::Propose { id, data, .. }, true) = (&message.body, leads) else {
             // This member is not the leader of the message's term, so Raft rejects the group.
-            _ => None,
+            return Some((message, Demand::default()));
         };
-        let from = message.from;
-        let demand = match found {
-            None => Demand::default(),
-            Some((_, Ok(demand))) => demand,
-            Some((_, Err(ProposalRefusal::AwaitsRoom)))
-                if self.admission.held_groups.len() < MAX_HELD_GROUPS =>
-            {
-                self.admission.held_groups.push(message);
-                return Ok(());
+        match self.admit(data, Origin::Forwarded, raft, storage, checkpoints) {
+            Ok(demand) => return Some((message, demand)),
+            Err(ProposalRefusal::AwaitsRoom) if self.held_groups.len() < MAX_HELD_GROUPS => {
+                self.held_groups.push(message);
             }
-            Some((id, Err(refusal))) => {
+            Err(refusal) => {
                 if refusal == ProposalRefusal::NoSpace {
-                    self.admission.transfer_target = Some(from);
+                    self.transfer_target = Some(message.from);
                 }
-                self.raft.refuse(from, id);
-                return Ok(());
+                raft.refuse(message.from, *id);
             }
-        };
-        let before = self.raft.last_point().index;
-        self.time_marks.step(&mut self.raft, message)?;
-        let last = self.raft.last_point().index;
-        if last > before {
-            self.admission.reserve(last, demand);
         }
-        Ok(())
+        None
+    }
+
+    /// Passes a leader's append message to Raft, now or when the WAL has space for it.
+    pub(super) fn step_append(
+        &mut self,
+        message: Message,
+        raft: &mut Raft,
+        storage: &mut Storage,
+    ) -> Result<(), StepError> {
+        if !storage.wal.is_elastic() || message.term < raft.term() {
+            return raft.step(message);
+        }
+        let admitted = (self.held_appends).admit(message, &mut self.wal_space, storage);
+        admitted.map_or(Ok(()), |message| raft.step(message))
+    }
+
+    /// Retries the append messages that wait for space.
+    pub(super) fn retry_appends(&mut self, raft: &mut Raft, storage: &mut Storage) {
+        self.held_appends.retry(raft, &mut self.wal_space, storage);
     }
 
     /// Rejects the forwarded groups that still wait after a heartbeat interval. Their senders retry for as long as a client waits.
-    pub(super) fn tick_admission(&mut self) {
-        self.admission.tick();
-        for message in std::mem::take(&mut self.admission.held_groups) {
+    pub(super) fn tick(&mut self, raft: &mut Raft) {
+        for message in self.take_held_groups() {
             if let Body::Propose { id, .. } = message.body {
-                self.raft.refuse(message.from, id);
+                raft.refuse(message.from, id);
             }
         }
     }
 
-    /// Retries the forwarded groups that wait for space.
-    pub(super) fn retry_held_groups(&mut self) {
-        for message in std::mem::take(&mut self.admission.held_groups) {
-            // An error has no effect here and is the sender's fault.
-            let _ = self.admit_group(message);
-        }
+    /// Takes the forwarded groups that wait for space.
+    pub(super) fn take_held_groups(&mut self) -> Vec<Message> {
+        std::mem::take(&mut self.held_groups)
     }
 
     /// The number of free pages needed for `bytes` and all earlier reservations, if `min_free` pages must remain free.
     fn pages_needed(&self, bytes: u64, min_free: u64) -> u64 {
-        (self.admission.reserved.bytes + bytes).div_ceil(PAGE) + min_free
+        (self.reserved.bytes + bytes).div_ceil(PAGE) + min_free
     }
 
     /// Pages by which the file must grow to fit `demand`.
-    fn shortfall(&self, demand: Demand, min_free: u64) -> u64 {
+    fn shortfall(&self, demand: Demand, min_free: u64, store: &Store) -> u64 {
         let shortfall = self.pages_needed(demand.bytes, min_free);
-        let shortfall = shortfall.saturating_sub(self.store.free_pages());
+        let shortfall = shortfall.saturating_sub(store.free_pages());
         if demand.adjacent == 0 {
             return shortfall;
         }
         // Doubled, because an operation that hits a page fault is redone while its first copy is still allocated.
-        let needed_at_end = self.admission.reserved.adjacent + 2 * demand.adjacent;
-        shortfall.max(needed_at_end.saturating_sub(self.store.free_pages_at_end()))
+        let needed_at_end = self.reserved.adjacent + 2 * demand.adjacent;
+        shortfall.max(needed_at_end.saturating_sub(store.free_pages_at_end()))
     }
 
     /// Admits commands from the free pages of a file that cannot grow.
@@ -347,40 +346,39 @@ impl<D: Disk> Node<D> {
         &mut self,
         estimate: &SpaceEstimate,
         min_free: u64,
+        storage: &mut Storage,
+        checkpoints: &mut Checkpoints,
     ) -> Result<Demand, ProposalRefusal> {
-        let demand = Demand::from(estimate);
+        let (store, demand) = (&mut storage.store, Demand::from(estimate));
         let needed = self.pages_needed(demand.bytes, min_free);
-        if needed <= self.store.free_pages() {
+        if needed <= store.free_pages() {
             // Contiguous free pages can be guaranteed only if no earlier proposal can still allocate them.
-            if !self.admission.reservations.is_empty() {
-                self.admission.awaits_earlier_proposals = true;
+            if !self.reservations.is_empty() {
+                self.awaits_earlier_proposals = true;
                 return Err(ProposalRefusal::AwaitsRoom);
             }
             // Doubled for the same reason as in `shortfall`.
-            if !self
-                .store
-                .has_runs(&[&estimate.runs[..], &estimate.runs[..]].concat())
-            {
+            if !store.has_runs(&[&estimate.runs[..], &estimate.runs[..]].concat()) {
                 return Err(ProposalRefusal::NoSpace);
             }
-            self.admission.has_reserved_runs = !estimate.runs.is_empty();
+            self.has_reserved_runs = !estimate.runs.is_empty();
             return Ok(demand);
         }
         if estimate.purpose != SpacePurpose::Deletion {
             return Err(ProposalRefusal::NoSpace);
         }
-        let used = self.store.used_bytes();
-        let unused = self.store.file_bytes().saturating_sub(used) / PAGE;
-        if needed <= unused && self.can_regain_pages() {
-            self.admission.awaits_checkpoint = true;
+        let used = store.used_bytes();
+        let unused = store.file_bytes().saturating_sub(used) / PAGE;
+        if needed <= unused && checkpoints.request_free_pages(storage) {
             return Err(ProposalRefusal::AwaitsRoom);
         }
+        let store = &storage.store;
         let megabytes = |pages: u64| (pages * PAGE).div_ceil(1 << 20);
         let (upper_bound, free) = (
             megabytes(estimate.pages),
-            megabytes(self.store.free_pages().saturating_sub(min_free)),
+            megabytes(store.free_pages().saturating_sub(min_free)),
         );
-        self.admission.pending_warning = Some(match estimate.deleted {
+        self.pending_warning = Some(match estimate.deleted {
             0 => format!(
                 "{DISK_FULL}: a write needs up to {upper_bound} MiB, but only {free} MiB are free; run a compaction"
             ),
@@ -392,84 +390,70 @@ impl<D: Disk> Node<D> {
         Err(ProposalRefusal::NoSpace)
     }
 
-    /// The number of free pages above which an entry starts without a space estimate. As long as no allocation has failed, the file
-    /// is assumed to grow in time; afterwards, every entry is estimated.
-    pub(super) fn estimate_threshold_pages(&self) -> u64 {
-        if self.store.was_refused_space() {
-            u64::MAX
-        } else {
-            self.store.reserve_pages()
-        }
-    }
-
     /// Whether the next entry should wait for free pages from file growth or a checkpoint.
-    pub(super) fn awaits_free_pages(&mut self) -> bool {
-        if self.admission.next_entry_pages == 0 {
+    pub(super) fn awaits_free_pages(
+        &self,
+        storage: &mut Storage,
+        checkpoints: &mut Checkpoints,
+    ) -> bool {
+        if self.next_entry_pages == 0 {
             return false;
         }
-        self.store.catch_up();
-        let free = self.store.free_pages();
-        let shortfall = self.admission.next_entry_pages.saturating_sub(free);
-        if shortfall == 0 {
-            return false;
-        }
-        if self.checkpoints.may_grow_by(shortfall) {
-            self.admission.requested_pages = self.admission.requested_pages.max(shortfall);
-            return true;
-        }
-        let can_wait = self.can_regain_pages();
-        self.admission.awaits_checkpoint |= can_wait;
-        can_wait
+        storage.store.catch_up();
+        let shortfall = (self.next_entry_pages).saturating_sub(storage.store.free_pages());
+        shortfall > 0
+            && (checkpoints.file.request_growth(shortfall)
+                || checkpoints.request_free_pages(storage))
     }
 
     /// Wakes the work that waits for space, if a resize has finished.
     pub(super) fn wake_waiters(&self, has_resize_finished: bool, turn: &mut Turn) {
         turn.retry_proposals_if(has_resize_finished);
-        turn.work_left |= has_resize_finished && self.admission.next_entry_pages > 0;
+        turn.work_left |= has_resize_finished && self.next_entry_pages > 0;
     }
 
     /// Whether applying has been stalled for a while by lack of space.
     pub(super) fn waits_for_space(&self) -> bool {
-        matches!(self.admission.stalled_since, Some((_, true)))
+        matches!(self.stalled_since, Some((_, true)))
     }
 
     /// Whether free pages are reserved for the next entries, so that background work must not allocate. If applying is stalled
     /// anyway, background work may run, because nothing else can free space.
     pub(super) fn has_reserved_runs(&self) -> bool {
-        self.admission.has_reserved_runs && !self.admission.lacks_space
+        self.has_reserved_runs && !self.lacks_space
     }
 
     /// Releases the reservations of applied entries.
-    pub(super) fn release_reservations(&mut self, turn: &mut Turn) {
-        let applied = match self.raft.is_leader() {
-            true => self.pipeline.applier().state().applied_index,
+    pub(super) fn release_reservations(&mut self, raft: &Raft, storage: &Storage, turn: &mut Turn) {
+        let applied = match raft.is_leader() {
+            true => storage.state().applied_index,
             // The remaining entries are now the next leader's responsibility.
             false => u64::MAX,
         };
-        self.admission.applied(applied);
-        if !self.admission.reservations.is_empty() {
+        self.applied(applied);
+        if !self.reservations.is_empty() {
             return;
         }
-        self.admission.has_reserved_runs = false;
-        if std::mem::take(&mut self.admission.awaits_earlier_proposals) {
+        self.has_reserved_runs = false;
+        if std::mem::take(&mut self.awaits_earlier_proposals) {
             turn.retry_proposals_if(true);
-            turn.work_left |= !self.admission.held_groups.is_empty();
+            turn.work_left |= !self.held_groups.is_empty();
         }
     }
 
     /// Logs rejected commands and stalled applying.
     pub(super) fn report_space(&mut self, now_ms: u64, turn: &mut Turn) {
-        if let Some(pending_warning) = self.admission.pending_warning.take()
-            && now_ms >= self.admission.silent_until_ms
+        if let Some(pending_warning) = self.pending_warning.take()
+            && now_ms >= self.silent_until_ms
         {
-            self.admission.silent_until_ms = now_ms + WARNING_INTERVAL_MS;
+            self.silent_until_ms = now_ms + WARNING_INTERVAL_MS;
             turn.warn(pending_warning);
         }
-        if !self.admission.lacks_space {
-            self.admission.stalled_since = None;
+        if !self.lacks_space {
+            self.stalled_since = None;
             return;
         }
-        let (since, is_logged) = self.admission.stalled_since.get_or_insert((now_ms, false));
+        let (since, is_logged) = self.stalled_since.get_or_insert((now_ms, false));
         if !*is_logged && now_ms.saturating_sub(*since) >= STALL_WARNING_MS {
             *is_logged = true;
             turn.warn(format!(
@@ -507,16 +491,5 @@ mod tests {
         assert_eq!(admission.reserved, pages(1));
         admission.applied(9);
         assert_eq!(admission.reserved, pages(0));
-    }
-
-    #[test]
-    fn a_checkpoint_request_expires_after_a_tick() {
-        let mut admission = Admission {
-            awaits_checkpoint: true,
-            ..Admission::default()
-        };
-        assert!(admission.awaits_checkpoint());
-        admission.tick();
-        assert!(!admission.awaits_checkpoint());
     }
 }

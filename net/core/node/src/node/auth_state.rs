@@ -11,22 +11,18 @@
 
 use crate::apply::Pipeline;
 use crate::lookahead::Lookahead;
-use crate::node::{Node, Turn};
-use crate::node_message::{NodeMessage, NodeMessageError, encode_node_message};
+use crate::node::Turn;
+use crate::node_message::NodeMessageError;
 use crate::reads::WaitingReads;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use reeve_engine::auth::AuthState;
-use reeve_engine::disk::Disk;
-use reeve_raft::{MemberId, Raft, ReadError, ReadId, ReadReady};
+use reeve_raft::{MemberId, Raft, ReadId, ReadReady};
 use std::collections::BTreeSet;
 
 pub(super) const KIND_AUTH_STATE_REQUEST: u8 = 48;
 pub(super) const KIND_AUTH_STATE_RESPONSE: u8 = 49;
 
 const RESPONSE_BYTES: usize = 17;
-
-/// The most keys that [`Node::pending_lease_keys`] returns.
-const MAX_PENDING_KEYS: usize = 4096;
 
 /// The pending auth state confirmations.
 #[derive(Debug, Default)]
@@ -68,46 +64,23 @@ impl AuthConfirmations {
         self.is_stalled = index.is_some() && index == self.lowest_index_at_last_tick;
         self.lowest_index_at_last_tick = index;
     }
-}
 
-impl<D: Disk> Node<D> {
-    /// Like [`read`](Self::read), but `id` is returned as soon as the published root is known to contain every change to users,
-    /// roles and the auth-enabled flag that was committed before this call. Keys and leases may still be stale.
-    ///
-    /// # Errors
-    /// Too many reads are already pending.
-    pub fn confirm_auth_state(&mut self, id: ReadId) -> Result<(), ReadError> {
-        self.raft.read_index(id)?;
-        self.auth_confirmations.awaiting_read_index.insert(id);
-        Ok(())
+    /// Adds a confirmation whose read index was requested.
+    pub(super) fn add(&mut self, id: ReadId) {
+        self.awaiting_read_index.insert(id);
     }
 
-    /// The keys that unpublished entries may attach to these leases, up to at least the read index of every completed
-    /// [confirmation](Self::confirm_auth_state). `None` if they are unknown or too many.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn pending_lease_keys(&self, leases: &[i64]) -> Option<Vec<Bytes>> {
-        let report = self.auth_confirmations.leader_report;
-        if report.is_some_and(|(index, _)| index > self.lookahead.scanned()) {
-            // The leader's report can complete a confirmation whose entries this member has not seen.
-            return None;
-        }
-        let keys = leases.iter().flat_map(|id| self.lookahead.attachments(*id));
-        let keys: Vec<Bytes> = keys.take(MAX_PENDING_KEYS + 1).cloned().collect();
-        (keys.len() <= MAX_PENDING_KEYS).then_some(keys)
+    /// Whether the leader has reported an auth change after `applied_index`.
+    pub(super) fn is_outdated(&self, applied_index: u64) -> bool {
+        (self.leader_report)
+            .is_some_and(|(index, state)| index > applied_index && state != self.published)
     }
 
-    /// Whether the leader has reported an auth change that this member has not applied.
-    #[must_use]
-    pub fn is_auth_state_outdated(&self) -> bool {
-        let confirmations = &self.auth_confirmations;
-        confirmations.leader_report.is_some_and(|(index, state)| {
-            index > self.raft.applied_index() && state != confirmations.published
-        })
+    /// Whether the leader's report can complete a confirmation that waits for an entry after `index`.
+    pub(super) fn has_report_beyond(&self, index: u64) -> bool {
+        (self.leader_report).is_some_and(|(reported, _)| reported > index)
     }
-}
 
-impl AuthConfirmations {
     /// Completes the confirmations that are ready, and sends requests and responses.
     pub(super) fn advance(
         &mut self,
@@ -126,20 +99,15 @@ impl AuthConfirmations {
         };
         let confirmed = confirmed.max(lookahead.auth_unchanged_until());
         self.awaiting_apply.take_ready(confirmed, &mut turn.reads);
-        let mut send = |to, kind, body: &[u8]| {
-            let (bulk, bytes) = (false, encode_node_message(kind, body));
-            turn.node_messages_mut()
-                .push(NodeMessage { to, bulk, bytes });
-        };
         if std::mem::take(&mut self.is_stalled)
             && !raft.is_leader()
             && let Some(leader) = raft.leader()
         {
-            send(leader, KIND_AUTH_STATE_REQUEST, &[]);
+            turn.send(leader, KIND_AUTH_STATE_REQUEST, &[]);
         }
         while let Some(member) = self.requesters.pop_first() {
             let body = encode_response(applier.state().applied_index, applier.auth());
-            send(member, KIND_AUTH_STATE_RESPONSE, &body);
+            turn.send(member, KIND_AUTH_STATE_RESPONSE, &body);
         }
     }
 

@@ -133,7 +133,6 @@ impl CompactionSchedule {
         raft: &mut Raft,
         marks: &mut TimeMarks,
         state: &State,
-        commands: &mut InternalCommands,
         now_ms: u64,
         turn: &mut Turn,
     ) {
@@ -173,7 +172,7 @@ impl CompactionSchedule {
             revision,
             physical: false,
         });
-        let command = commands.encode(&body);
+        let command = InternalCommands::default().encode(&body);
         // A rejected proposal is retried at the next sample.
         let _ = marks.propose(raft, command);
         self.pending_compaction = Some((revision, now_ms));

@@ -3,8 +3,7 @@
 //! An entry must fit in one WAL segment. An oversized entry that reached the WAL would be a fatal error for this member, and for
 //! each later leader when the client retried the request.
 
-use crate::node::Node;
-use reeve_engine::disk::Disk;
+use reeve_engine::wal::Wal;
 use reeve_raft::{Body, ProposeError};
 
 /// Why a proposal was rejected. Nothing was appended to the Raft log.
@@ -29,24 +28,22 @@ pub enum ProposalRefusal {
     Consensus(#[from] ProposeError),
 }
 
-impl<D: Disk> Node<D> {
-    /// Rejects an entry that is too large for the WAL.
-    pub(crate) fn check_entry_size(&self, bytes: usize) -> Result<(), ProposalRefusal> {
-        let limit = self.wal.largest_entry();
-        if bytes <= limit {
-            Ok(())
-        } else {
-            Err(ProposalRefusal::TooLarge { bytes, limit })
-        }
+/// Rejects an entry that is too large for the WAL.
+pub(crate) fn check_entry_size(wal: &Wal, bytes: usize) -> Result<(), ProposalRefusal> {
+    let limit = wal.largest_entry();
+    if bytes <= limit {
+        Ok(())
+    } else {
+        Err(ProposalRefusal::TooLarge { bytes, limit })
     }
+}
 
-    /// Rejects a message that contains an entry too large for the WAL.
-    pub(crate) fn check_entry_sizes(&self, body: &Body) -> Result<(), ProposalRefusal> {
-        let largest = match body {
-            Body::Append { entries, .. } => entries.iter().map(|entry| entry.data.len()).max(),
-            Body::Propose { data, .. } => data.iter().map(|data| data.len()).max(),
-            _ => None,
-        };
-        self.check_entry_size(largest.unwrap_or_default())
-    }
+/// Rejects a message that contains an entry too large for the WAL.
+pub(crate) fn check_entry_sizes(wal: &Wal, body: &Body) -> Result<(), ProposalRefusal> {
+    let largest = match body {
+        Body::Append { entries, .. } => entries.iter().map(|entry| entry.data.len()).max(),
+        Body::Propose { data, .. } => data.iter().map(|data| data.len()).max(),
+        _ => None,
+    };
+    check_entry_size(wal, largest.unwrap_or_default())
 }

@@ -5,9 +5,7 @@
 //! drops entries that would use the last space in its segment, and the leader resends them. The member also stops retaining entries
 //! for lagging peers, which get a snapshot instead.
 
-use crate::node::{Node, Turn};
-use crate::phrases::DISK_FULL;
-use reeve_engine::disk::Disk;
+use super::storage::Storage;
 use reeve_engine::wal::Space;
 use reeve_raft::{Body, Entry, EntryKind};
 
@@ -20,19 +18,6 @@ const RESERVE_DIVISOR: u64 = 8;
 const SMALL_BATCH_DIVISOR: u64 = 4;
 /// Upper bound on the bytes that an entry needs in the WAL besides its data.
 pub(super) const ENTRY_OVERHEAD: u64 = 64;
-
-/// Whether the disk is full. Only [`Node::update_disk_full`] changes this, so it changes at most once per turn.
-#[derive(Debug, Default)]
-pub(super) struct DiskSpace {
-    is_full: bool,
-}
-
-impl DiskSpace {
-    /// Whether an allocation for the WAL or the page file has failed, and none has succeeded since.
-    pub(super) fn is_full(&self) -> bool {
-        self.is_full
-    }
-}
 
 /// The reserve of a segment of this size.
 pub(super) fn reserved_log_bytes(segment: u64) -> u64 {
@@ -56,54 +41,18 @@ fn space_needed(entries: &[Entry], segment: u64) -> u64 {
     bytes + must_stay_free
 }
 
-impl<D: Disk> Node<D> {
-    /// Whether the WAL has space for the entries in a message.
-    pub(crate) fn has_space_for(&self, body: &Body) -> bool {
-        let Body::Append { entries, .. } = body else {
-            return true;
-        };
-        // If a spare segment is ready, only the page file is out of space, and the entries that free pages must be accepted.
-        let has_segment = self.wal.space() == Space::Ready;
-        if entries.is_empty() || !self.disk_space.is_full() || has_segment {
-            return true;
-        }
-        let wal_segment = self.wal.segment_space();
-        wal_segment.left >= space_needed(entries, wal_segment.segment)
+/// Whether the WAL has space for the entries in a message.
+pub(super) fn has_space_for(storage: &Storage, body: &Body) -> bool {
+    let Body::Append { entries, .. } = body else {
+        return true;
+    };
+    // If a spare segment is ready, only the page file is out of space, and the entries that free pages must be accepted.
+    let has_segment = storage.wal.space() == Space::Ready;
+    if entries.is_empty() || !storage.is_disk_full() || has_segment {
+        return true;
     }
-
-    /// Tracks and logs whether the disk is full. While it is, truncates the WAL as far as possible.
-    pub(crate) fn update_disk_full(&mut self, turn: &mut Turn) {
-        // The disk counts as full until a retried allocation succeeds.
-        let is_full = match self.wal.space() {
-            _ if self.checkpoints.is_out_of_space() => true,
-            Space::Full => true,
-            Space::Preparing => self.disk_space.is_full(),
-            Space::Ready => false,
-        };
-        if is_full != self.disk_space.is_full() {
-            self.disk_space.is_full = is_full;
-            if is_full {
-                turn.warn(format!(
-                    "{DISK_FULL}: writes that grow the store are rejected; free space on its \
-                     file system, or delete keys and compact"
-                ));
-            } else {
-                turn.info("the disk has free space again".to_owned());
-            }
-        }
-        if is_full {
-            self.truncate_log();
-        }
-    }
-
-    /// Truncates the entries that this member does not need and does not retain for its peers.
-    pub(crate) fn truncate_log(&mut self) {
-        let floor = self.log_floor(self.wal.snapshot_point().index);
-        if floor >= self.wal.first_index() {
-            self.wal.truncate_before(floor + 1);
-            self.raft.compact(floor);
-        }
-    }
+    let wal_segment = storage.wal.segment_space();
+    wal_segment.left >= space_needed(entries, wal_segment.segment)
 }
 
 #[cfg(test)]

@@ -4,11 +4,10 @@
 //! turned out to be full, those entries would block the checkpoint records that free segments; see the module `full_disk`. To Raft,
 //! a held message is one that the network has delayed.
 
-use super::Node;
-use super::wal_space::{Origin, wal_bytes};
-use reeve_engine::disk::Disk;
-use reeve_engine::wal::Space;
-use reeve_raft::{Body, Message};
+use super::full_disk::has_space_for;
+use super::storage::Storage;
+use super::wal_space::{WalSpace, wal_bytes};
+use reeve_raft::{Body, Message, Raft};
 use std::collections::VecDeque;
 
 /// Further messages are dropped once this many are held, or this many bytes. The leader's flow control normally stops it earlier.
@@ -23,6 +22,40 @@ pub(super) struct HeldAppends {
 }
 
 impl HeldAppends {
+    /// Returns an append message if Raft may have it now. Otherwise keeps it for a later turn.
+    pub(super) fn admit(
+        &mut self,
+        message: Message,
+        space: &mut WalSpace,
+        storage: &mut Storage,
+    ) -> Option<Message> {
+        let bytes = entry_bytes(&message.body);
+        if self.messages.is_empty() && space.reserve_for_append(bytes, storage) {
+            return Some(message);
+        }
+        if self.messages.len() < MAX_MESSAGES && self.bytes < MAX_BYTES {
+            self.bytes += bytes;
+            self.messages.push_back(message);
+        }
+        None
+    }
+
+    /// Passes the held messages that fit now to Raft, and drops those for which the disk has no space.
+    pub(super) fn retry(&mut self, raft: &mut Raft, space: &mut WalSpace, storage: &mut Storage) {
+        while let Some(message) = self.messages.pop_front() {
+            let bytes = entry_bytes(&message.body);
+            let has_space = has_space_for(storage, &message.body);
+            if has_space && !space.reserve_for_append(bytes, storage) {
+                return self.messages.push_front(message);
+            }
+            self.bytes -= bytes;
+            if has_space {
+                // An error has no effect here and is the sender's fault.
+                let _ = raft.step(message);
+            }
+        }
+    }
+
     /// Asserts the invariants that hold between turns.
     pub(super) fn check_invariants(&self) {
         debug_assert!(
@@ -41,57 +74,5 @@ fn entry_bytes(body: &Body) -> u64 {
     match body {
         Body::Append { entries, .. } => wal_bytes(entries.iter().map(|entry| &entry.data)),
         _ => 0,
-    }
-}
-
-impl<D: Disk> Node<D> {
-    /// Returns an append message if Raft may have it now. Otherwise keeps it for a later turn.
-    pub(super) fn admit_append(&mut self, message: Message) -> Option<Message> {
-        if !self.wal.is_elastic() || message.term < self.raft.term() {
-            return Some(message);
-        }
-        let bytes = entry_bytes(&message.body);
-        if self.held_appends.messages.is_empty() && self.reserve_for_append(bytes) {
-            return Some(message);
-        }
-        let held = &mut self.held_appends;
-        if held.messages.len() < MAX_MESSAGES && held.bytes < MAX_BYTES {
-            held.bytes += bytes;
-            held.messages.push_back(message);
-        }
-        None
-    }
-
-    /// Passes the held messages that fit now to Raft, and drops those for which the disk has no space.
-    pub(super) fn retry_held_appends(&mut self) {
-        while let Some(message) = self.held_appends.messages.pop_front() {
-            let bytes = entry_bytes(&message.body);
-            let has_space = self.has_space_for(&message.body);
-            if has_space && !self.reserve_for_append(bytes) {
-                return self.held_appends.messages.push_front(message);
-            }
-            self.held_appends.bytes -= bytes;
-            if has_space {
-                // An error has no effect here and is the sender's fault.
-                let _ = self.raft.step(message);
-            }
-        }
-    }
-
-    /// Counts entries that [`Node::has_space_for`] has accepted against the WAL's space. Returns false if they must wait.
-    fn reserve_for_append(&mut self, bytes: u64) -> bool {
-        let has_space = bytes == 0
-            || self.fits_current_segment(bytes)
-            || match self.wal.space() {
-                Space::Ready => self.fits_next_segment(bytes),
-                // `has_space_for` has decided how much of the segment's reserve the entries may use.
-                _ if self.disk_space.is_full() => true,
-                Space::Preparing => !self.is_segment_short(),
-                Space::Full => false,
-            };
-        if has_space {
-            self.wal_space.reserve(bytes, Origin::Forwarded);
-        }
-        has_space
     }
 }

@@ -3,17 +3,12 @@
 use bytes::Bytes;
 use reeve_engine::command::{Body, Encoder, Header};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct InternalCommands {
     encoder: Encoder,
 }
 
 impl InternalCommands {
-    pub(super) fn new() -> Self {
-        let encoder = Encoder::new();
-        InternalCommands { encoder }
-    }
-
     /// Encodes a command without a request ID, so that no member returns its result to a client.
     pub(super) fn encode(&mut self, body: &Body<'_>) -> Bytes {
         let Ok(command) = self.encoder.encode(&Header::default(), body) else {

@@ -11,7 +11,7 @@ impl<D: Disk> Node<D> {
     /// Asserts that only the leader renews and expires leases. This holds once Raft's output has been executed.
     pub(super) fn check_lessor(&self) {
         debug_assert!(
-            self.lessor.is_primary() == self.raft.is_leader() || self.has_planted_bug(),
+            self.leases.lessor.is_primary() == self.raft.is_leader() || self.has_planted_bug(),
             "the lessor must be primary exactly on the leader"
         );
     }
@@ -21,16 +21,13 @@ impl<D: Disk> Node<D> {
         if !cfg!(debug_assertions) || self.has_planted_bug() {
             return;
         }
-        self.pipeline.check_invariants();
-        self.lookahead.check_invariants();
+        self.storage.pipeline.check_invariants();
+        self.reads.check_invariants();
         self.forwarding.check_invariants();
         self.admission.check_invariants();
-        self.wal_space.check_invariants();
-        self.held_appends.check_invariants();
-        self.checkpoints.check_invariants();
-        self.housekeeping.check_invariants();
-        self.lease_requests.check_invariants();
-        self.expiry.check_invariants();
+        self.checkpoints.file.check_invariants();
+        self.background.housekeeping.check_invariants();
+        self.leases.check_invariants();
 
         let state = self.state();
         debug_assert!(
@@ -42,11 +39,12 @@ impl<D: Disk> Node<D> {
             "reads must not be served at an index that is not applied"
         );
         debug_assert!(
-            self.pipeline.is_dirty() || self.publisher.revision() == state.revision,
+            self.storage.pipeline.is_dirty()
+                || self.applying.publisher.revision() == state.revision,
             "every published revision must be reported to the host"
         );
         debug_assert!(
-            !self.incoming.is_installing() || self.pipeline.is_idle(),
+            !self.incoming.is_installing() || self.storage.pipeline.is_idle(),
             "no entry may be applied while a snapshot is being installed"
         );
     }

@@ -9,8 +9,9 @@
 //! each time that the stalls return at once. A CPU quota or a busy disk can cause cycles too. The interval does not remove those, and
 //! is then abandoned.
 
-use super::{Node, Turn};
-use reeve_engine::disk::{BLOCK_BYTES, Disk};
+use super::Turn;
+use reeve_engine::disk::BLOCK_BYTES;
+use reeve_engine::wal::Wal;
 
 /// A commit that takes at least this long is a stall.
 const STALL_MS: u64 = 15;
@@ -45,6 +46,18 @@ struct Sample {
     commits: u64,
     bytes: u64,
     last_index: u64,
+}
+
+impl Sample {
+    fn of(wal: &Wal, now_ms: u64) -> Sample {
+        let statistics = wal.statistics();
+        Sample {
+            now_ms,
+            commits: statistics.flushes,
+            bytes: statistics.blocks * BLOCK_BYTES as u64,
+            last_index: wal.last_index(),
+        }
+    }
 }
 
 /// The interval between commits, and the period for which it applies.
@@ -82,6 +95,14 @@ pub(super) struct IopsLimit {
 }
 
 impl IopsLimit {
+    /// Never detects a limit.
+    pub(super) fn disabled() -> Self {
+        IopsLimit {
+            backoff_until_ms: u64::MAX,
+            ..IopsLimit::default()
+        }
+    }
+
     /// The current spacing, or one that has just expired and may be renewed.
     fn recent_spacing(&self, now_ms: u64) -> Option<Spacing> {
         (self.spacing).filter(|spacing| now_ms < spacing.expiry_ms() + MIN_DURATION_MS)
@@ -180,49 +201,25 @@ impl IopsLimit {
         let spacing = self.spacing?;
         (spacing.duration_ms == MAX_DURATION_MS).then_some(spacing.interval_ms)
     }
-}
-
-impl<D: Disk> Node<D> {
-    /// Turns off the detection of an IOPS limit, so that commits and checkpoints are never delayed for one.
-    pub fn ignore_iops_limit(&mut self) {
-        self.iops_limit = IopsLimit {
-            backoff_until_ms: u64::MAX,
-            ..IopsLimit::default()
-        };
-    }
-
-    fn wal_sample(&self, now_ms: u64) -> Sample {
-        let statistics = self.wal.statistics();
-        Sample {
-            now_ms,
-            commits: statistics.flushes,
-            bytes: statistics.blocks * BLOCK_BYTES as u64,
-            last_index: self.wal.last_index(),
-        }
-    }
 
     /// Decides whether this turn may start a group commit. Call it after collecting the disk's completions.
-    pub(super) fn space_commits(&mut self, now_ms: u64, turn: &mut Turn) {
-        if self.options.checkpoints.pace == 0 {
-            return;
-        }
-        let was_confirmed = self.iops_limit.confirmed_interval_ms().is_some();
-        self.iops_limit.observe_end(self.wal_sample(now_ms));
-        let limit = &self.iops_limit;
-        if let Some(interval_ms) = limit.confirmed_interval_ms().filter(|_| !was_confirmed) {
+    pub(super) fn space_commits(&mut self, wal: &mut Wal, now_ms: u64, turn: &mut Turn) {
+        let was_confirmed = self.confirmed_interval_ms().is_some();
+        self.observe_end(Sample::of(wal, now_ms));
+        if let Some(interval_ms) = self.confirmed_interval_ms().filter(|_| !was_confirmed) {
             turn.warn(format!(
                 "WAL fsyncs stall periodically, as on a volume at its IOPS limit: starting a group commit at most every {interval_ms} ms"
             ));
         }
-        self.wal.delay_commits(limit.should_delay(now_ms));
+        wal.delay_commits(self.should_delay(now_ms));
     }
 
     /// Records a commit that this turn has started, or asks for another turn if one is being delayed.
-    pub(super) fn track_commit(&mut self, now_ms: u64, turn: &mut Turn) {
-        if self.wal.is_committing() {
-            self.iops_limit.observe_start(self.wal_sample(now_ms));
-        } else if self.wal.is_pending() {
-            turn.work_later |= self.iops_limit.should_delay(now_ms);
+    pub(super) fn track_commit(&mut self, wal: &Wal, now_ms: u64, turn: &mut Turn) {
+        if wal.is_committing() {
+            self.observe_start(Sample::of(wal, now_ms));
+        } else if wal.is_pending() {
+            turn.work_later |= self.should_delay(now_ms);
         }
     }
 }

@@ -4,29 +4,30 @@ mod admission;
 mod applying;
 mod auth_state;
 mod auto_compaction;
+mod background;
 mod checkpoint_options;
 mod checkpoints;
 mod corruption_check;
-mod defragmentation;
 mod entry_size;
-mod exchange;
 mod full_disk;
 mod held_appends;
-mod housekeeping;
 mod internal_commands;
 mod invariants;
 mod iops_limit;
-mod large_store;
 mod leases;
-mod load;
+mod log_io;
 mod members;
-mod pace;
 mod publisher;
+mod reading;
 mod recovery;
+mod replication;
+mod retention;
+mod settings;
 mod slow_disk;
 mod snapshots;
 mod status;
 mod step;
+mod storage;
 mod time_marks;
 mod turn;
 mod version;
@@ -36,109 +37,72 @@ pub use auto_compaction::AutoCompaction;
 pub use checkpoint_options::CheckpointOptions;
 pub use entry_size::ProposalRefusal;
 pub use leases::{LeaseRequest, LeaseResponse, TooManyLeaseRequests};
-#[doc(hidden)]
-pub use load::LogRetention;
 pub use recovery::Started;
+#[doc(hidden)]
+pub use retention::LogRetention;
 pub use snapshots::{PageFiles, SimulatedPageFiles, SnapshotOptions, recover_page_files};
 pub use status::Status;
 pub use step::StepRefusal;
 pub use turn::{PublishedRoot, Turn};
 pub use version::CLUSTER_VERSION;
 
-use crate::apply::Pipeline;
 use crate::forwarding::{DedupTable, Forwarding};
-use crate::lookahead::Lookahead;
-use crate::prefetch::Prefetcher;
-use crate::reads::WaitingReads;
-use crate::writes::Writes;
 use crate::{NodeError, NodeOptions};
 use admission::Admission;
 use applying::Applying;
-use auth_state::AuthConfirmations;
 use auto_compaction::CompactionSchedule;
-use bytes::Bytes;
-use checkpoints::Checkpoints;
+use background::Background;
+use checkpoints::{Activity, Checkpoints, PageFile, Slice};
 use corruption_check::CorruptionChecks;
-use defragmentation::Defragmentation;
-use full_disk::DiskSpace;
-use held_appends::HeldAppends;
-use housekeeping::Housekeeping;
-use internal_commands::InternalCommands;
 use iops_limit::IopsLimit;
-use large_store::LayoutMigration;
-use leases::{Expiry, LeaseRequests};
-use load::Load;
-use pace::WritePace;
-use publisher::Publisher;
-use reeve_engine::btree::{Reader, Store};
+use leases::Leases;
+use log_io::LogIo;
+use reading::Reads;
 use reeve_engine::disk::{Completion, Disk};
-use reeve_engine::lease::Lessor;
-use reeve_engine::mvcc::State;
-use reeve_engine::wal::{Event as LogEvent, Ticket, Wal};
-use reeve_raft::{LogReadPurpose, Output, Raft};
+use reeve_engine::wal::Event as LogEvent;
+use reeve_raft::{Output, Raft};
+use retention::Retention;
 use slow_disk::SlowDisk;
 use snapshots::{Incoming, Outgoing};
+use storage::Storage;
 use time_marks::TimeMarks;
 use version::VersionProposals;
-use wal_space::{Origin, WalSpace};
 
 /// One member of a cluster. See the [crate documentation](crate).
 #[derive(Debug)]
 pub struct Node<D> {
-    // The node only holds components and calls them in order. Each component's fields are private to its module.
+    // The node only holds components and calls them in order. No component sees the node: each gets what it needs as arguments.
     options: NodeOptions,
     disk: D,
     /// A buffer that is reused between turns.
     completions: Vec<Completion>,
+    storage: Storage,
 
     // Consensus and the WAL.
     raft: Raft,
     /// A buffer that is reused between turns.
     output: Output,
-    wal: Wal,
-    writes: Writes,
-    /// WAL reads in flight, and their purposes.
-    log_reads: Vec<(Ticket, LogReadPurpose)>,
+    log_io: LogIo,
     slow_disk: SlowDisk,
     iops_limit: IopsLimit,
 
     // Proposals.
     forwarding: Forwarding,
     dedup: DedupTable,
-    internal_commands: InternalCommands,
+    admission: Admission,
     time_marks: TimeMarks,
     version_proposals: VersionProposals,
     auto_compaction: Option<CompactionSchedule>,
 
-    // Disk space and memory.
-    admission: Admission,
-    wal_space: WalSpace,
-    held_appends: HeldAppends,
-    disk_space: DiskSpace,
-    /// Set by [`Node::follow_load`].
-    load: Option<Load>,
-
-    // The state machine.
-    store: Store,
-    pipeline: Pipeline,
+    // The state machine and its readers.
     applying: Applying,
-    publisher: Publisher,
-    prefetcher: Prefetcher,
-
-    // Reads and leases.
-    reads: WaitingReads,
-    lookahead: Lookahead,
-    auth_confirmations: AuthConfirmations,
-    lessor: Lessor,
-    lease_requests: LeaseRequests,
-    expiry: Expiry,
+    reads: Reads,
+    leases: Leases,
 
     // Background work.
     checkpoints: Checkpoints,
-    pace: WritePace,
-    housekeeping: Housekeeping,
-    layout_migration: LayoutMigration,
-    defragmentation: Defragmentation,
+    retention: Retention,
+    background: Background,
     corruption_checks: CorruptionChecks,
 
     // Snapshot transfers.
@@ -147,144 +111,17 @@ pub struct Node<D> {
 }
 
 impl<D: Disk> Node<D> {
-    #[allow(clippy::too_many_arguments)]
-    fn assemble(
-        options: NodeOptions,
-        disk: D,
-        raft: Raft,
-        wal: Wal,
-        store: Store,
-        pipeline: Pipeline,
-        lessor: Lessor,
-        housekeeping: Housekeeping,
-        checkpoints: Checkpoints,
-        page_files: Box<dyn PageFiles>,
-    ) -> Self {
-        let published_revision = pipeline.applier().state().revision;
-        Node {
-            forwarding: Forwarding::new(
-                options.incarnation,
-                options.request_nonce,
-                options.election_ticks,
-            ),
-            dedup: DedupTable::default(),
-            slow_disk: SlowDisk::default(),
-            iops_limit: IopsLimit::default(),
-            lease_requests: LeaseRequests::new(options.incarnation, options.election_ticks),
-            reads: WaitingReads::default(),
-            auth_confirmations: AuthConfirmations::default(),
-            outgoing: Outgoing::default(),
-            incoming: Incoming::new(page_files),
-            corruption_checks: CorruptionChecks::default(),
-            auto_compaction: options.auto_compaction.map(CompactionSchedule::new),
-            options,
-            disk,
-            raft,
-            applying: Applying::new(wal.last_index()),
-            time_marks: TimeMarks::new(wal.largest_entry()),
-            wal,
-            store,
-            pipeline,
-            lookahead: Lookahead::default(),
-            lessor,
-            housekeeping,
-            prefetcher: Prefetcher::default(),
-            checkpoints,
-            pace: WritePace::default(),
-            admission: Admission::default(),
-            wal_space: WalSpace::default(),
-            held_appends: HeldAppends::default(),
-            load: None,
-            layout_migration: LayoutMigration::default(),
-            defragmentation: Defragmentation::default(),
-            writes: Writes::default(),
-            output: Output::default(),
-            completions: Vec::new(),
-            publisher: Publisher::new(published_revision),
-            disk_space: DiskSpace::default(),
-            internal_commands: InternalCommands::new(),
-            version_proposals: VersionProposals::default(),
-            expiry: Expiry::default(),
-            log_reads: Vec::new(),
-        }
-    }
-
-    /// The disk, so that the host can wait for its I/O completions.
-    pub fn disk(&self) -> &D {
-        &self.disk
-    }
-
-    /// Creates a reader of the store. Each reactor thread needs its own.
-    #[must_use]
-    pub fn reader(&self) -> Reader {
-        self.store.reader()
-    }
-
-    /// The replicated state, including entries that are applied but not yet published.
-    #[must_use]
-    pub fn state(&self) -> State {
-        self.pipeline.applier().state()
-    }
-
-    /// Takes the entries that were applied since the last call. The first call starts collecting them, as does the first call
-    /// after a snapshot was installed.
-    #[doc(hidden)]
-    pub fn take_applied_entries(&mut self) -> std::vec::Drain<'_, crate::AppliedEntry> {
-        self.pipeline.take_applied_entries()
-    }
-
-    /// Sets whether watch events are collected for the roots that are published from now on. The default is `true`.
-    pub fn keep_events(&mut self, keep: bool) {
-        self.publisher.events_mut().set_enabled(keep);
-    }
-
-    /// Limits the bytes of key-values in the response to a write, because that response is built in memory. A write whose response
-    /// exceeds the limit is still applied.
-    pub fn limit_responses(&mut self, bytes: u64) {
-        self.pipeline.set_response_limit(bytes);
-    }
-
-    /// Proposes an encoded command. A later turn returns its result under its request ID, once this member has applied it, or
-    /// reports its rejection. A follower forwards the command to the leader in the next turn.
-    ///
-    /// # Errors
-    /// [`ProposalRefusal`]; nothing was appended to the Raft log.
-    pub fn propose(&mut self, command: Bytes) -> Result<(), ProposalRefusal> {
-        self.check_entry_size(command.len())?;
-        if self.raft.is_leader() {
-            let demand = self.admit(std::slice::from_ref(&command), Origin::Clients)?;
-            let point = self.time_marks.propose(&mut self.raft, command)?;
-            self.admission.reserve(point.index, demand);
-        } else if self.raft.leader().is_none() {
-            self.raft.propose(command)?;
-        } else {
-            self.forwarding.add(command);
-        }
-        Ok(())
-    }
-
     /// Advances the node's timers by one heartbeat interval.
     pub fn tick(&mut self) {
         self.raft.tick();
         self.forwarding.tick();
-        self.lease_requests.tick(self.raft.is_leader());
-        self.auth_confirmations.tick();
+        self.leases.requests.tick(self.raft.is_leader());
+        self.reads.auth.tick();
         self.incoming.tick();
         self.corruption_checks.tick();
-        self.tick_outgoing();
-        self.tick_admission();
-    }
-
-    /// Reports that the pages in [`Turn::background_faults`] were loaded.
-    pub fn background_pages_arrived(&mut self) {
-        self.outgoing.pages_arrived();
-        self.housekeeping.pages_arrived();
-    }
-
-    /// This member's view of the leases.
-    #[must_use]
-    pub fn lessor(&self) -> &Lessor {
-        &self.lessor
+        self.outgoing.tick(&mut self.storage.store);
+        self.checkpoints.tick();
+        self.admission.tick(&mut self.raft);
     }
 
     /// Does all work that is possible now. `now_ms` comes from a monotonic clock.
@@ -296,7 +133,7 @@ impl<D: Disk> Node<D> {
         // The phases must keep this order. Each one documents the order of its own steps.
         //
         // 1. A fenced member must not send or acknowledge anything.
-        self.check_fence()?;
+        self.corruption_checks.check_fence(self.options.member_id)?;
         // 2. Input comes before replication, so that all its entries share one group commit.
         self.feed_raft(now_ms, turn)?;
         // 3. Requests come before background work, which would add to their latency.
@@ -316,14 +153,20 @@ impl<D: Disk> Node<D> {
     /// which compete for that space.
     fn feed_raft(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         self.collect_completions(now_ms)?;
-        self.space_commits(now_ms, turn);
-        self.retry_held_groups();
-        self.retry_held_appends();
+        if self.options.checkpoints.pace > 0 {
+            (self.iops_limit).space_commits(&mut self.storage.wal, now_ms, turn);
+        }
+        for message in self.admission.take_held_groups() {
+            // An error has no effect here and is the sender's fault.
+            let _ = self.step_group(message);
+        }
+        (self.admission).retry_appends(&mut self.raft, &mut self.storage);
         self.expire_leases(now_ms);
-        self.propose_version_if_due();
+        let (raft, marks) = (&mut self.raft, &mut self.time_marks);
+        (self.version_proposals).propose_if_due(raft, marks, &self.storage.pipeline, &self.options);
         self.receive_snapshot(now_ms, turn)?;
-        self.lease_requests
-            .start(&mut self.raft, &mut self.lessor, now_ms, turn);
+        let (requests, lessor) = (&mut self.leases.requests, &mut self.leases.lessor);
+        requests.start(&mut self.raft, lessor, now_ms, turn);
         Ok(())
     }
 
@@ -335,91 +178,106 @@ impl<D: Disk> Node<D> {
         self.exchange(now_ms, turn)?;
         self.apply(now_ms, turn)?;
         // Applying may have unblocked Raft, and its new writes should not wait for the next turn.
-        let waiting = self.pipeline.waiting();
+        let waiting = self.storage.pipeline.waiting();
         self.exchange(now_ms, turn)?;
-        turn.work_left |= self.pipeline.waiting() > waiting;
+        turn.work_left |= self.storage.pipeline.waiting() > waiting;
         self.check_lessor();
         Ok(())
     }
 
     /// Completes linearizable reads, lease requests and auth confirmations.
-    ///
-    /// The ready reads include the ReadIndex rounds of lease requests, which `end_rounds` must then remove before the host sees
-    /// them. Both `end_rounds` and `advance` rely on the scan of `look_ahead`.
     fn complete_reads(&mut self, now_ms: u64, turn: &mut Turn) {
-        let applied_index = self.raft.applied_index();
-        let readable_index = if self.options.planted.reads_before_applied() {
-            u64::MAX
-        } else {
-            applied_index
-        };
-        self.reads.take_ready(readable_index, &mut turn.reads);
-        self.look_ahead(turn);
-        self.lease_requests.end_rounds(
-            applied_index,
-            &self.lessor,
-            &self.lookahead,
-            &mut self.reads,
-            now_ms,
-            turn,
-        );
-        self.auth_confirmations
-            .advance(&self.raft, &self.pipeline, &self.lookahead, turn);
+        let (pipeline, leases) = (&self.storage.pipeline, &mut self.leases);
+        let planted = self.options.planted;
+        (self.reads).complete(&self.raft, pipeline, leases, planted, now_ms, turn);
     }
 
     /// Runs one bounded step of each background task.
     ///
-    /// The layout migration and defragmentation wait for the sweep, so they follow `housekeep`. `write_out` follows all three,
-    /// because it must see the pages that they have dirtied and the truncation that defragmentation has scheduled.
+    /// `write_out` follows the tasks that rewrite the store, because it must see the pages that they have dirtied and the
+    /// truncation that defragmentation has scheduled.
     fn run_background_work(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
-        turn.work_left |= self.can_expire_more(now_ms);
-        self.send_snapshots(turn)?;
-        self.check_corruption(turn);
+        let (raft, marks, storage) = (&mut self.raft, &mut self.time_marks, &mut self.storage);
+        turn.work_left |= self.leases.can_expire_more(raft.applied_index(), now_ms);
+        self.outgoing.advance(raft, storage, turn)?;
+        (self.corruption_checks).run(raft, marks, &mut storage.pipeline, turn);
         if let Some(schedule) = &mut self.auto_compaction {
-            let (state, commands) = (self.pipeline.applier().state(), &mut self.internal_commands);
-            let marks = &mut self.time_marks;
-            schedule.run(&mut self.raft, marks, &state, commands, now_ms, turn);
+            schedule.run(raft, marks, &storage.state(), now_ms, turn);
         }
-        self.housekeep(turn)?;
-        self.migrate_layout(now_ms, turn)?;
-        self.advance_defragmentation(now_ms, turn)?;
+        self.background.run(background::Context {
+            storage,
+            checkpoints: &mut self.checkpoints,
+            turn,
+            now_ms,
+            is_installing: self.incoming.is_installing(),
+            yields_to_entries: self.applying.waits_for_pages()
+                || self.admission.has_reserved_runs(),
+            waits_for_pages: self.background.waits_for_pages,
+        })?;
         self.write_out(now_ms, turn)?;
         let target = self.admission.take_transfer_target();
-        let (raft, wal) = (&mut self.raft, &self.wal);
-        if self
-            .slow_disk
-            .transfer_leadership_if_needed(raft, wal, target, now_ms, turn)
-        {
+        let (raft, wal) = (&mut self.raft, &self.storage.wal);
+        if (self.slow_disk).transfer_leadership_if_needed(raft, wal, target, now_ms, turn) {
             // Send the transfer's messages immediately.
             self.exchange(now_ms, turn)?;
         }
-        self.adapt_to_load(now_ms)
+        let is_file_idle = self.checkpoints.file.is_idle() && !self.incoming.is_installing();
+        let (raft, storage) = (&mut self.raft, &mut self.storage);
+        (self.retention).adapt_to_load(raft, storage, &self.outgoing, is_file_idle, now_ms)
+    }
+
+    /// Starts or continues a write-out, and resizes the page file.
+    fn write_out(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
+        let activity = Activity {
+            is_installing: self.incoming.is_installing(),
+            waits_for_pages: self.applying.waits_for_pages(),
+            follows_load: self.retention.follows_load(),
+            min_write_charge: self.iops_limit.min_write_charge(now_ms),
+            ..self.background.activity()
+        };
+        if (self.checkpoints).start_if_due(&mut self.storage, &activity, now_ms, turn) {
+            self.background.checkpoint_begun();
+        }
+        let slice = self.checkpoints.slice(&self.storage, &activity, now_ms);
+        self.write(slice, now_ms, turn)?;
+        let (checkpoints, storage) = (&mut self.checkpoints, &mut self.storage);
+        // This is needed even during a snapshot installation, because the snapshot's WAL record may be waiting for a segment.
+        checkpoints.retry_wal_allocation(&mut storage.wal, now_ms);
+        if activity.is_installing {
+            return Ok(());
+        }
+        let has_resize_finished = checkpoints.resize(storage, &mut self.disk, now_ms, turn);
+        self.admission.wake_waiters(has_resize_finished, turn);
+        storage.update_disk_full(checkpoints.file.is_out_of_space(), turn);
+        if storage.is_disk_full() {
+            (self.retention).truncate_log(&mut self.raft, storage, &self.outgoing);
+        }
+        self.admission.report_space(now_ms, turn);
+        Ok(())
+    }
+
+    /// Writes a slice of the running write-out, and truncates the WAL if that ends a checkpoint.
+    fn write(&mut self, slice: Slice, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
+        let (checkpoints, storage) = (&mut self.checkpoints, &mut self.storage);
+        if checkpoints.write(slice, &mut storage.store, &mut self.disk, now_ms, turn)? {
+            self.background.defragmentation.checkpoint_ended();
+            let is_timed = checkpoints.is_timed();
+            (self.retention).checkpoint_ended(is_timed, &mut self.raft, storage, &self.outgoing)?;
+        }
+        Ok(())
     }
 
     /// Submits the remaining WAL writes, and releases the store until the next turn.
     fn end_turn(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
-        self.wal.pump(&mut self.disk)?;
-        self.track_commit(now_ms, turn);
-        turn.retry_proposals_if(self.wal_space.take_wakeup());
-        turn.early_faults = self.prefetcher.take();
-        turn.work_left |= self.store.collect();
+        self.storage.wal.pump(&mut self.disk)?;
+        (self.iops_limit).track_commit(&self.storage.wal, now_ms, turn);
+        turn.retry_proposals_if(self.admission.wal_space.take_wakeup());
+        turn.early_faults = self.storage.prefetcher.take();
+        turn.work_left |= self.storage.store.collect();
         // The next turn may be far off. Unpin the store's epoch, so that retired pages can be reclaimed meanwhile.
-        self.store.unpin();
+        self.storage.store.unpin();
         self.check_invariants();
         Ok(())
-    }
-
-    /// Scans the unpublished entries if lease renewals or auth confirmations would otherwise wait for them.
-    fn look_ahead(&mut self, turn: &mut Turn) {
-        self.lookahead.published(self.raft.applied_index());
-        let scanned = self.lookahead.scanned();
-        if self.lease_requests.waits_beyond(scanned)
-            || self.auth_confirmations.waits_beyond(scanned)
-        {
-            turn.work_left |= self
-                .lookahead
-                .scan(self.pipeline.unpublished_after(scanned));
-        }
     }
 
     /// Dispatches completed disk operations.
@@ -427,27 +285,26 @@ impl<D: Disk> Node<D> {
         let mut completions = std::mem::take(&mut self.completions);
         self.disk.reap(&mut completions);
         for completion in completions.drain(..) {
-            if self.wal.owns(completion.token) {
-                let event = self.wal.on_completion(&mut self.disk, completion)?;
+            if self.storage.wal.owns(completion.token) {
+                let event = self.storage.wal.on_completion(&mut self.disk, completion)?;
                 match event {
-                    Some(LogEvent::Read { ticket, entries }) => self.read_back(ticket, entries)?,
-                    Some(_) => self.wal_space.note_progress(&self.wal),
+                    Some(LogEvent::Read { ticket, entries }) => {
+                        self.log_io.read_back(&mut self.raft, ticket, entries)?
+                    }
+                    Some(_) => self.admission.wal_space.note_progress(&self.storage.wal),
                     None => {}
                 }
-            } else if Checkpoints::owns(completion.token) {
-                let (store, disk) = (&mut self.store, &mut self.disk);
-                self.checkpoints
-                    .on_completion(completion, store, disk, now_ms)?;
+            } else if PageFile::owns(completion.token) {
+                let (store, disk) = (&mut self.storage.store, &mut self.disk);
+                (self.checkpoints.file).on_completion(completion, store, disk, now_ms)?;
             } else if snapshots::owns(completion.token) {
-                self.on_snapshot_completion(completion)?;
+                self.incoming.on_completion(completion)?;
             } else {
                 unreachable!("completion with an unknown token: {completion:?}");
             }
         }
         self.completions = completions;
-        if let Some(number) = self.writes.take_durable(self.wal.durable_position()) {
-            self.raft.persisted(number);
-        }
+        (self.log_io).report_durable(&mut self.raft, &self.storage.wal);
         Ok(())
     }
 
@@ -457,18 +314,34 @@ impl<D: Disk> Node<D> {
     /// [`NodeError`]; acknowledged writes are safe regardless.
     pub fn seal(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         self.iops_limit = IopsLimit::default();
-        self.wal.delay_commits(false);
-        self.wal.pump(&mut self.disk)?;
-        while self.wal.is_pending() && self.disk.outstanding() > 0 {
+        self.storage.wal.delay_commits(false);
+        self.storage.wal.pump(&mut self.disk)?;
+        while self.storage.wal.is_pending() && self.disk.outstanding() > 0 {
             self.wait_for_disk(now_ms)?;
             self.turn(now_ms, turn)?;
         }
-        self.checkpoint_and_wait(now_ms, turn)?;
-        self.wal.seal();
-        self.wal.pump(&mut self.disk)?;
-        while !self.wal.is_sealed() && self.disk.outstanding() > 0 {
+        self.finish_write_out(now_ms, turn)?;
+        if !self.incoming.is_installing() && self.checkpoints.start_final(&mut self.storage, now_ms)
+        {
+            self.background.checkpoint_begun();
+        }
+        self.finish_write_out(now_ms, turn)?;
+        self.storage.wal.seal();
+        self.storage.wal.pump(&mut self.disk)?;
+        while !self.storage.wal.is_sealed() && self.disk.outstanding() > 0 {
             self.wait_for_disk(now_ms)?;
-            self.wal.pump(&mut self.disk)?;
+            self.storage.wal.pump(&mut self.disk)?;
+        }
+        Ok(())
+    }
+
+    /// Blocks until the running write-out has ended, unless the disk is too full.
+    fn finish_write_out(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
+        while self.checkpoints.file.is_writing() {
+            if self.checkpoints.file.waits_for_disk() {
+                self.wait_for_disk(now_ms)?;
+            }
+            self.write(self.checkpoints.largest_slice(&self.storage), now_ms, turn)?;
         }
         Ok(())
     }

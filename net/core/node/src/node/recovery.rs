@@ -1,9 +1,11 @@
 //! Starts a node from its WAL and page file.
 
-use super::Node;
-use super::checkpoints::Checkpoints;
-use super::housekeeping::Housekeeping;
-use super::snapshots::PageFiles;
+use super::log_io::consensus_entry;
+use super::{
+    Admission, Applying, Background, Checkpoints, CompactionSchedule, CorruptionChecks, DedupTable,
+    Forwarding, Incoming, IopsLimit, Leases, LogIo, Node, Outgoing, PageFiles, Reads, Retention,
+    SlowDisk, Storage, TimeMarks, VersionProposals,
+};
 use crate::apply::Pipeline;
 use crate::prefetch::with_pages;
 use crate::{NodeError, NodeOptions, membership};
@@ -18,10 +20,9 @@ use reeve_engine::pages::blocking;
 use reeve_engine::rows::run_to_end;
 use reeve_engine::wal::{Recovered as RecoveredLog, Replay, Wal};
 use reeve_raft::{
-    Config, ConfigurationState, Entry, EntryKind, HardState, LogPoint, Raft, Recovered,
+    Config, ConfigurationState, Entry, EntryKind, HardState, LogPoint, Output, Raft, Recovered,
 };
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 /// The result of [`Node::start`].
 #[derive(Debug)]
@@ -52,16 +53,11 @@ impl<D: Disk> Node<D> {
         let OpenedStore {
             mut store, file, ..
         } = opened;
-        let space = Arc::clone(store.space());
-        let applier = with_pages(&space, || Applier::open(&store))?;
+        let applier = with_pages(store.space(), || Applier::open(&store))?;
         let lessor = load_leases(&options, &store)?;
         let state = applier.state();
-        let configuration = with_pages(&space, || membership::load(&store))?;
-        let configuration = match configuration {
-            Some(bytes) => ConfigurationState::from_bytes(&bytes)?,
-            None => first_configuration(&wal)?,
-        };
-        let members = with_pages(&space, || MemberTable::load(&store))?;
+        let configuration = load_configuration(&store, &wal)?;
+        let members = with_pages(store.space(), || MemberTable::load(&store))?;
         let kept_bytes = options.recovered_bytes;
         let mut recovered = recover_log(&mut wal, &mut disk, &state, configuration, kept_bytes)?;
         let has_left_cluster = options.force_new_cluster && !log.created;
@@ -74,35 +70,43 @@ impl<D: Disk> Node<D> {
             membership::force_new_cluster(own_id, &members, &mut recovered, &mut wal, &mut disk)?;
         }
         let entries_to_apply = wal.last_index() - state.applied_index;
-        let entries = recovered.entries.iter();
-        let commands_to_apply: Vec<Bytes> = entries
-            .filter(|entry| entry.index > state.applied_index && entry.kind == EntryKind::Command)
-            .map(|entry| entry.data.clone())
-            .collect();
-        let replayed_bytes = commands_to_apply
-            .iter()
-            .map(|command| command.len() as u64)
-            .sum();
+        let commands_to_apply = commands_after(&recovered.entries, state.applied_index);
+        let replayed_bytes = commands_to_apply.iter().map(Bytes::len).sum::<usize>() as u64;
         let raft = Raft::new(consensus_config(&options), recovered)?;
         let pipeline = Pipeline::new(applier, members, &options)?;
-        let housekeeping = Housekeeping::new(&store)?;
+        let background = Background::new(&store, options.large_store_keys)?;
         allocate_initial_space(&mut store, file, &mut disk)?;
         // Admission control rejects a request before it is proposed if the page file has no space for it. Committed entries must be
         // applied, so they may use the reserve of free pages.
         store.use_reserve(true);
-        let mut node = Node::assemble(
-            options,
+        let storage = Storage::new(wal, store, pipeline);
+        let (incarnation, planted) = (options.incarnation, options.planted);
+        let node = Node {
             disk,
+            completions: Vec::new(),
             raft,
-            wal,
-            store,
-            pipeline,
-            lessor,
-            housekeeping,
-            Checkpoints::new(file, replayed_bytes),
-            page_files,
-        );
-        node.version_proposals.has_left_cluster = has_left_cluster;
+            output: Output::default(),
+            log_io: LogIo::default(),
+            slow_disk: SlowDisk::default(),
+            iops_limit: IopsLimit::default(),
+            forwarding: Forwarding::new(incarnation, options.request_nonce, options.election_ticks),
+            dedup: DedupTable::default(),
+            admission: Admission::default(),
+            time_marks: TimeMarks::new(storage.wal.largest_entry()),
+            version_proposals: VersionProposals::new(has_left_cluster),
+            auto_compaction: options.auto_compaction.map(CompactionSchedule::new),
+            applying: Applying::new(state.revision),
+            reads: Reads::default(),
+            leases: Leases::new(lessor, &options),
+            checkpoints: Checkpoints::new(options.checkpoints, planted, file, replayed_bytes),
+            retention: Retention::new(options.checkpoints, options.snapshots.log_bytes),
+            background,
+            corruption_checks: CorruptionChecks::new(options.comparison_ticks),
+            outgoing: Outgoing::new(options.snapshots, incarnation),
+            incoming: Incoming::new(page_files),
+            storage,
+            options,
+        };
         Ok(Started {
             node,
             entries_to_apply,
@@ -168,13 +172,21 @@ fn consensus_config(options: &NodeOptions) -> Config {
     config
 }
 
-/// The configuration before the first entry. It is empty unless the cluster was bootstrapped by an early release, which stored the
-/// initial configuration in a WAL record.
-fn first_configuration(wal: &Wal) -> Result<ConfigurationState, NodeError> {
-    Ok(match wal.configuration() {
-        bytes if bytes.is_empty() => ConfigurationState::default(),
-        bytes => ConfigurationState::from_bytes(&bytes)?,
+/// The configuration at the store's applied index. Before the first entry, it is empty unless the cluster was bootstrapped by an
+/// early release, which stored the initial configuration in a WAL record.
+fn load_configuration(store: &Store, wal: &Wal) -> Result<ConfigurationState, NodeError> {
+    let stored = with_pages(store.space(), || membership::load(store))?;
+    Ok(match (stored, wal.configuration()) {
+        (Some(bytes), _) => ConfigurationState::from_bytes(&bytes)?,
+        (None, bytes) if bytes.is_empty() => ConfigurationState::default(),
+        (None, bytes) => ConfigurationState::from_bytes(&bytes)?,
     })
+}
+
+fn commands_after(entries: &[Entry], index: u64) -> Vec<Bytes> {
+    let is_wanted = |entry: &&Entry| entry.index > index && entry.kind == EntryKind::Command;
+    let commands = entries.iter().filter(is_wanted);
+    commands.map(|entry| entry.data.clone()).collect()
 }
 
 /// The start point of the Raft log, including the entries retained for lagging peers.
@@ -296,20 +308,4 @@ fn trim_terms(terms: &mut Vec<LogPoint>, start: u64) {
     };
     terms[last].index = start + 1;
     terms.drain(..last);
-}
-
-/// Converts a WAL entry into a Raft entry.
-pub(crate) fn consensus_entry(entry: reeve_engine::wal::Entry) -> Result<Entry, NodeError> {
-    let Some(kind) = EntryKind::from_byte(entry.kind) else {
-        return Err(NodeError::UnknownEntry {
-            index: entry.index,
-            kind: entry.kind,
-        });
-    };
-    Ok(Entry {
-        term: entry.term,
-        index: entry.index,
-        kind,
-        data: entry.data,
-    })
 }

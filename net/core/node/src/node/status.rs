@@ -1,8 +1,16 @@
-//! A summary of the node's state, for the host.
+//! The node's state, as the host can read it.
 
 use super::Node;
+use super::members::is_alone;
+use bytes::Bytes;
+use reeve_engine::alarms::AlarmTable;
 use reeve_engine::auth::AuthState;
-use reeve_engine::disk::Disk;
+use reeve_engine::btree::Reader;
+use reeve_engine::disk::{BLOCK_BYTES, Disk};
+use reeve_engine::lease::Lessor;
+use reeve_engine::members::MemberTable;
+use reeve_engine::mvcc::State;
+use reeve_raft::{ConfigurationState, MemberId};
 
 /// The status of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,13 +63,142 @@ impl<D: Disk> Node<D> {
             applied: self.raft.applied_index(),
             // Every acknowledged write was published before its response.
             local_reads_valid: self.raft.local_reads_valid(),
-            file_bytes: self.store.occupied_bytes(),
-            used_bytes: self.store.used_bytes(),
-            no_space: self.disk_space.is_full(),
-            waits_for_room: self.waits_for_space(),
+            file_bytes: self.storage.store.occupied_bytes(),
+            used_bytes: self.storage.store.used_bytes(),
+            no_space: self.storage.is_disk_full(),
+            waits_for_room: self.admission.waits_for_space(),
             learner: self.members().is_learner(self.options.member_id),
             version_settled: self.member_records().version.is_some(),
-            auth: self.pipeline.applier().auth(),
+            auth: self.storage.pipeline.applier().auth(),
         }
+    }
+
+    /// The disk, so that the host can wait for its I/O completions.
+    pub fn disk(&self) -> &D {
+        &self.disk
+    }
+
+    /// Creates a reader of the store. Each reactor thread needs its own.
+    #[must_use]
+    pub fn reader(&self) -> Reader {
+        self.storage.store.reader()
+    }
+
+    /// The replicated state, including entries that are applied but not yet published.
+    #[must_use]
+    pub fn state(&self) -> State {
+        self.storage.state()
+    }
+
+    /// This member's view of the leases.
+    #[must_use]
+    pub fn lessor(&self) -> &Lessor {
+        &self.leases.lessor
+    }
+
+    /// The voters and learners as of the applied index. Empty on a joining member until it has applied the first entries or a
+    /// snapshot.
+    #[must_use]
+    pub fn members(&self) -> &ConfigurationState {
+        self.raft.configuration()
+    }
+
+    /// The member records, the removed IDs and the cluster version, as of the applied index. [`Turn::members`](super::Turn::members) reports all changes
+    /// except those to names, client URLs and the version.
+    #[must_use]
+    pub fn member_records(&self) -> &MemberTable {
+        self.storage.pipeline.members()
+    }
+
+    /// Whether this is the only member.
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        is_alone(&self.raft)
+    }
+
+    /// Whether this member was removed from the cluster. If so, it can no longer take part in the cluster and its data is obsolete.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        let removed = &self.member_records().removed;
+        removed.contains(&self.options.member_id)
+    }
+
+    /// Bytes written to the WAL since startup, including padding.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn total_wal_bytes(&self) -> u64 {
+        self.storage.wal.statistics().blocks * BLOCK_BYTES as u64
+    }
+
+    /// The revision up to which compacted history has been swept. Dead rows in pages with mostly live rows may remain until the
+    /// member is idle.
+    #[must_use]
+    pub fn reclaimed_revision(&self) -> i64 {
+        self.background.housekeeping.reclaimed_revision()
+    }
+
+    /// Whether a defragmentation is running.
+    #[must_use]
+    pub fn is_defragmenting(&self) -> bool {
+        self.background.defragmentation.is_running()
+    }
+
+    /// The highest command format that may be proposed, as of the applied index; 0 until the cluster version is set.
+    #[must_use]
+    pub fn agreed_format(&self) -> u64 {
+        self.storage.pipeline.agreed_format()
+    }
+
+    /// The random number that tells this cluster from every other one, even from another restore of the same snapshot with the same
+    /// cluster ID. It is 0 until all members support it.
+    #[must_use]
+    pub fn cluster_identity(&self) -> u64 {
+        self.storage.pipeline.applier().identity()
+    }
+
+    /// The keys that unpublished entries may attach to these leases, up to at least the read index of every completed
+    /// [confirmation](Self::confirm_auth_state). `None` if they are unknown or too many.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pending_lease_keys(&self, leases: &[i64]) -> Option<Vec<Bytes>> {
+        self.reads.pending_lease_keys(leases)
+    }
+
+    /// Whether the leader has reported an auth change that this member has not applied.
+    #[must_use]
+    pub fn is_auth_state_outdated(&self) -> bool {
+        self.reads.auth.is_outdated(self.raft.applied_index())
+    }
+
+    /// The active alarms, as of the applied index.
+    #[must_use]
+    pub fn alarms(&self) -> &AlarmTable {
+        self.storage.pipeline.applier().alarms()
+    }
+
+    /// The members known to differ from the majority; normally empty. ID 0 means that members differ and there is no majority. This
+    /// is in-memory state; the replicated result is in [`alarms`](Self::alarms).
+    pub fn differing_members(&self) -> impl Iterator<Item = MemberId> + '_ {
+        self.corruption_checks.differing_members()
+    }
+
+    /// The Raft state machine, for inspection.
+    #[must_use]
+    pub fn consensus(&self) -> &reeve_raft::Raft {
+        &self.raft
+    }
+
+    /// The number and the total size of the requests of other members that were applied since the last call.
+    #[doc(hidden)]
+    pub fn take_foreign_commands(&mut self) -> (u64, u64) {
+        let totals = std::mem::take(&mut self.storage.pipeline.foreign_commands);
+        (totals.count, totals.bytes)
+    }
+
+    /// Takes the entries that were applied since the last call. The first call starts collecting them, as does the first call
+    /// after a snapshot was installed.
+    #[doc(hidden)]
+    pub fn take_applied_entries(&mut self) -> std::vec::Drain<'_, crate::AppliedEntry> {
+        self.storage.pipeline.take_applied_entries()
     }
 }

@@ -1,14 +1,18 @@
-//! Entry points for messages from peers, reads and membership requests.
+//! Entry points for messages from peers, proposals, reads and membership requests.
 
+use super::Node;
 use super::auth_state::{KIND_AUTH_STATE_REQUEST, KIND_AUTH_STATE_RESPONSE};
 use super::corruption_check::{
     DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, KIND_DIGEST_RESPONSE, KIND_LEGACY_REPORT,
     KIND_REPORT, Report,
 };
-use super::leases::{KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES};
+use super::entry_size::{check_entry_size, check_entry_sizes};
+use super::full_disk::has_space_for;
+use super::leases::{
+    KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES, LeaseRequest, TooManyLeaseRequests,
+};
 use super::snapshots::{Ack, KIND_ACK, KIND_PART, Part};
-use super::{Node, Turn};
-use crate::forwarding::Group;
+use super::wal_space::Origin;
 use crate::membership::{MemberChange, is_readable};
 use crate::node_message::open;
 use crate::{NodeMessageError, ProposalRefusal};
@@ -85,7 +89,7 @@ impl<D: Disk> Node<D> {
             let named = message.from;
             return Err(StepRefusal::Sender { from, named });
         }
-        self.check_entry_sizes(&message.body)
+        check_entry_sizes(&self.storage.wal, &message.body)
             .map_err(|source| StepRefusal::Size { from, source })?;
         match &message.body {
             Body::Snapshot { .. } => return Err(StepRefusal::Snapshot { from }),
@@ -103,7 +107,7 @@ impl<D: Disk> Node<D> {
                     return Ok(());
                 }
             }
-            _ if !self.has_space_for(&message.body) => return Ok(()),
+            _ if !has_space_for(&self.storage, &message.body) => return Ok(()),
             _ => {}
         }
         let holds_commands = matches!(
@@ -114,10 +118,9 @@ impl<D: Disk> Node<D> {
             }
         );
         if holds_commands {
-            Ok(self.admit_group(message)?)
+            Ok(self.step_group(message)?)
         } else if matches!(message.body, Body::Append { .. }) {
-            let admitted = self.admit_append(message);
-            Ok(admitted.map_or(Ok(()), |message| self.raft.step(message))?)
+            Ok((self.admission).step_append(message, &mut self.raft, &mut self.storage)?)
         } else {
             Ok(self.raft.step(message)?)
         }
@@ -128,41 +131,40 @@ impl<D: Disk> Node<D> {
     /// # Errors
     /// [`StepRefusal`]; the node message had no effect.
     pub fn step_node_message(&mut self, from: MemberId, bytes: &Bytes) -> Result<(), StepRefusal> {
-        let refuse = |source| StepRefusal::Parcel { from, source };
-        let (kind, body) = open(bytes).map_err(refuse)?;
+        let handled = self.dispatch_node_message(from, bytes);
+        handled.map_err(|source| StepRefusal::Parcel { from, source })
+    }
+
+    fn dispatch_node_message(
+        &mut self,
+        from: MemberId,
+        bytes: &Bytes,
+    ) -> Result<(), NodeMessageError> {
+        let (raft, storage) = (&mut self.raft, &self.storage);
+        let (checks, pipeline) = (&mut self.corruption_checks, &storage.pipeline);
+        let (kind, body) = open(bytes)?;
         match kind {
-            KIND_PART => match Part::decode(body.clone()) {
-                Ok(part) => self.handle_snapshot_part(from, part),
-                Err(source) => {
-                    self.handle_unreadable_part(from, &body);
-                    return Err(refuse(source));
-                }
-            },
-            KIND_ACK => self.handle_snapshot_ack(from, Ack::decode(body).map_err(refuse)?),
-            KIND_LEASE_REQUESTS => self
-                .lease_requests
-                .handle_requests(&self.raft, from, &body)
-                .map_err(refuse)?,
-            KIND_LEASE_RESPONSES => self
-                .lease_requests
-                .handle_responses(&body)
-                .map_err(refuse)?,
-            KIND_AUTH_STATE_REQUEST => self.auth_confirmations.handle_request(&self.raft, from),
-            KIND_AUTH_STATE_RESPONSE => self
-                .auth_confirmations
-                .handle_response(&body)
-                .map_err(refuse)?,
+            KIND_PART => {
+                let part = Part::decode(body.clone())
+                    .inspect_err(|_| self.incoming.handle_unreadable_part(from, &body))?;
+                (self.incoming).handle_part(from, part, raft, storage, &self.options);
+            }
+            KIND_ACK => self.outgoing.handle_ack(raft, from, Ack::decode(body)?),
+            KIND_LEASE_REQUESTS => self.leases.requests.handle_requests(raft, from, &body)?,
+            KIND_LEASE_RESPONSES => self.leases.requests.handle_responses(&body)?,
+            KIND_AUTH_STATE_REQUEST => self.reads.auth.handle_request(raft, from),
+            KIND_AUTH_STATE_RESPONSE => self.reads.auth.handle_response(&body)?,
             KIND_DIGEST_REQUEST => {
-                self.handle_digest_request(from, &DigestRequest::decode(body).map_err(refuse)?)
+                checks.handle_digest_request(raft, from, &DigestRequest::decode(body)?)
             }
             KIND_DIGEST_RESPONSE => {
-                self.handle_digest_response(from, &DigestResponse::decode(body).map_err(refuse)?)
+                checks.handle_digest_response(raft, from, &DigestResponse::decode(body)?)
             }
             KIND_LEGACY_REPORT => {
-                self.handle_report(from, &Report::decode_legacy(body).map_err(refuse)?);
+                checks.handle_report(raft, pipeline, from, &Report::decode_legacy(body)?)
             }
-            KIND_REPORT => self.handle_report(from, &Report::decode(body).map_err(refuse)?),
-            kind => return Err(refuse(NodeMessageError::Kind(kind))),
+            KIND_REPORT => checks.handle_report(raft, pipeline, from, &Report::decode(body)?),
+            kind => return Err(NodeMessageError::Kind(kind)),
         }
         Ok(())
     }
@@ -180,26 +182,98 @@ impl<D: Disk> Node<D> {
         is_duplicate && !self.options.planted.accepts_duplicates()
     }
 
-    /// Forwards the queued proposals to the leader.
-    pub(crate) fn forward_waiting(&mut self, turn: &mut Turn) {
-        for Group { id, commands } in self.forwarding.take_groups(self.raft.term()) {
-            let forwarded = self.raft.forward(id, EntryKind::Command, commands);
-            if forwarded.is_err() {
-                turn.refused.extend(self.forwarding.refused(id));
+    /// Proposes an encoded command. A later turn returns its result under its request ID, once this member has applied it, or
+    /// reports its rejection. A follower forwards the command to the leader in the next turn.
+    ///
+    /// # Errors
+    /// [`ProposalRefusal`]; nothing was appended to the Raft log.
+    pub fn propose(&mut self, command: Bytes) -> Result<(), ProposalRefusal> {
+        check_entry_size(&self.storage.wal, command.len())?;
+        if self.raft.is_leader() {
+            self.admit_and_propose(command, Origin::Clients)?;
+        } else if self.raft.leader().is_none() {
+            self.raft.propose(command)?;
+        } else {
+            self.forwarding.add(command);
+        }
+        Ok(())
+    }
+
+    /// Returns the index of the entry.
+    fn admit_and_propose(
+        &mut self,
+        command: Bytes,
+        origin: Origin,
+    ) -> Result<u64, ProposalRefusal> {
+        let (storage, checkpoints) = (&mut self.storage, &mut self.checkpoints);
+        let commands = std::slice::from_ref(&command);
+        let demand = (self.admission).admit(commands, origin, &self.raft, storage, checkpoints)?;
+        let point = self.time_marks.propose(&mut self.raft, command)?;
+        self.admission.reserve(point.index, demand);
+        Ok(point.index)
+    }
+
+    /// Proposes a group of forwarded commands if they are admitted.
+    pub(super) fn step_group(&mut self, message: Message) -> Result<(), StepError> {
+        let (raft, storage) = (&mut self.raft, &mut self.storage);
+        let admitted = (self.admission).admit_group(message, raft, storage, &mut self.checkpoints);
+        let Some((message, demand)) = admitted else {
+            return Ok(());
+        };
+        let before = self.raft.last_point().index;
+        self.time_marks.step(&mut self.raft, message)?;
+        let last = self.raft.last_point().index;
+        if last > before {
+            self.admission.reserve(last, demand);
+        }
+        Ok(())
+    }
+
+    /// Proposes a batch of revokes for expired leases.
+    pub(super) fn expire_leases(&mut self, now_ms: u64) {
+        for id in self.leases.take_expired(self.raft.applied_index(), now_ms) {
+            let command = self.leases.encode_revoke(id, self.raft.term());
+            match self.admit_and_propose(command.clone(), Origin::Expiry) {
+                Ok(index) => self.leases.revoke_proposed(index),
+                Err(ProposalRefusal::Consensus(_))
+                    if self.options.planted.lets_old_leaders_expire() =>
+                {
+                    self.forwarding.add(command);
+                }
+                Err(refusal) => {
+                    let is_transient =
+                        refusal == ProposalRefusal::AwaitsRoom && !self.storage.is_disk_full();
+                    self.leases.revoke_rejected(id, is_transient, now_ms);
+                }
             }
         }
     }
 
-    /// Reports forwarded requests that were lost in a leader change, so that the host proposes them again instead of letting their
-    /// clients time out. Call it only after the results of all applied entries have been returned.
-    pub(super) fn report_lost_requests(&mut self, turn: &mut Turn) {
-        let applied_term = self.pipeline.applier().state().applied_term;
-        let lost = self.forwarding.take_lost(applied_term);
-        turn.retry_proposals_if(!lost.is_empty());
-        turn.refused.extend(lost);
+    /// Submits a lease request. The response appears in [`Turn::lease_responses`](super::Turn::lease_responses) under `host_request_id`. There is no response if
+    /// no leader is reachable or the revoke of an expired lease cannot be committed, so the host must time the request out.
+    ///
+    /// # Errors
+    /// Too many requests are pending.
+    pub fn submit_lease_request(
+        &mut self,
+        host_request_id: u64,
+        request: LeaseRequest,
+    ) -> Result<(), TooManyLeaseRequests> {
+        self.leases.requests.submit(host_request_id, request)
     }
 
-    /// Requests a linearizable read. The ID appears in [`Turn::reads`] once the published root may serve it. It never appears if no
+    /// Like [`read`](Self::read), but `id` is returned as soon as the published root is known to contain every change to users,
+    /// roles and the auth-enabled flag that was committed before this call. Keys and leases may still be stale.
+    ///
+    /// # Errors
+    /// Too many reads are already pending.
+    pub fn confirm_auth_state(&mut self, id: ReadId) -> Result<(), ReadError> {
+        self.raft.read_index(id)?;
+        self.reads.auth.add(id);
+        Ok(())
+    }
+
+    /// Requests a linearizable read. The ID appears in [`Turn::reads`](super::Turn::reads) once the published root may serve it. It never appears if no
     /// leader is reachable, so the host must time the read out. IDs must be below 2^63.
     ///
     /// # Errors
@@ -210,14 +284,14 @@ impl<D: Disk> Node<D> {
 
     /// Proposes a membership change, on any member. A later turn returns its result under its request ID, once this member has
     /// applied it, or reports that the leader rejected it. The leader rejects a change while an earlier one is unapplied, so retry
-    /// shortly. See also [`Turn::members`].
+    /// shortly. See also [`Turn::members`](super::Turn::members).
     ///
     /// # Errors
     /// [`ProposalRefusal`]; nothing was appended to the Raft log.
     pub fn change_member(&mut self, change: &MemberChange) -> Result<(), ProposalRefusal> {
         let entry = change.to_configuration_change();
         let bytes = entry.to_bytes();
-        self.check_entry_size(bytes.len())?;
+        check_entry_size(&self.storage.wal, bytes.len())?;
         if self.raft.is_leader() || self.raft.leader().is_none() {
             self.raft.propose_configuration(&entry)?;
             return Ok(());
@@ -235,7 +309,7 @@ impl<D: Disk> Node<D> {
     /// [`ProposalRefusal`]; nothing was appended to the Raft log.
     pub fn propose_members(&mut self, change: &ConfigurationChange) -> Result<(), ProposalRefusal> {
         let bytes = change.to_bytes();
-        self.check_entry_size(bytes.len())?;
+        check_entry_size(&self.storage.wal, bytes.len())?;
         if self.raft.is_leader() || self.raft.leader().is_none() {
             self.raft.propose_configuration(change)?;
             return Ok(());
@@ -257,18 +331,12 @@ impl<D: Disk> Node<D> {
     /// Reports that the connection to a member is down, so messages in flight may be lost.
     pub fn peer_unreachable(&mut self, peer: MemberId) {
         self.raft.peer_unreachable(peer);
-        self.outgoing.link_lost(peer, &self.options.snapshots);
+        self.outgoing.link_lost(peer);
     }
 
     /// Reports that a member's connections have closed and a new connection was refused. If that member is the leader, an election
     /// starts at once: see [`Raft::peer_down`](reeve_raft::Raft::peer_down).
     pub fn peer_down(&mut self, peer: MemberId) {
         self.raft.peer_down(peer);
-    }
-
-    /// The Raft state machine, for inspection.
-    #[must_use]
-    pub fn consensus(&self) -> &reeve_raft::Raft {
-        &self.raft
     }
 }

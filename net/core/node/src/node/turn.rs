@@ -9,7 +9,7 @@ use reeve_engine::auth::TokenChange;
 use reeve_engine::command::RequestId;
 use reeve_engine::mvcc::Events;
 use reeve_engine::pages::PageFault;
-use reeve_raft::{Leadership, Message, ReadId};
+use reeve_raft::{Leadership, MemberId, Message, ReadId};
 
 /// The revisions and events between two published roots. A root is a version of the store that readers can see.
 #[derive(Debug)]
@@ -149,6 +149,10 @@ impl Turn {
 
     pub(crate) fn retry_proposals_if(&mut self, may_succeed: bool) {
         self.room_settled |= may_succeed;
+    }
+
+    pub(crate) fn send(&mut self, to: MemberId, kind: u8, body: &[u8]) {
+        self.parcels.push(NodeMessage::new(to, kind, body));
     }
 
     pub(crate) fn warn(&mut self, message: String) {

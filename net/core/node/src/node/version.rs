@@ -1,10 +1,13 @@
 //! The cluster version, which includes the command format that all members support. The leader raises the format once every member
 //! supports a higher one. The same command gives the cluster its identity, and carries a time mark if no other command does.
 
-use super::Node;
+use super::internal_commands::InternalCommands;
+use super::time_marks::TimeMarks;
+use crate::NodeOptions;
+use crate::apply::Pipeline;
 use reeve_engine::command::{Body, ClusterVersion, IDENTITY_FORMAT};
-use reeve_engine::disk::Disk;
 use reeve_engine::members::MemberTable;
+use reeve_raft::Raft;
 
 /// The etcd cluster version that this release reports.
 pub const CLUSTER_VERSION: &str = "3.7.0";
@@ -33,19 +36,12 @@ fn format_to_propose(table: &MemberTable, own_format: u64) -> Option<u64> {
     (wanted > agreed).then_some(wanted)
 }
 
-impl<D: Disk> Node<D> {
-    /// The highest command format that may be proposed, as of the applied index; 0 until the cluster version is set.
-    #[must_use]
-    pub fn agreed_format(&self) -> u64 {
-        let version = &self.member_records().version;
-        version.as_ref().map_or(0, |version| version.format)
-    }
-
-    /// The random number that tells this cluster from every other one, even from another restore of the same snapshot with the same
-    /// cluster ID. It is 0 until all members support it.
-    #[must_use]
-    pub fn cluster_identity(&self) -> u64 {
-        self.pipeline.applier().identity()
+impl VersionProposals {
+    pub(super) fn new(has_left_cluster: bool) -> Self {
+        VersionProposals {
+            has_left_cluster,
+            ..VersionProposals::default()
+        }
     }
 
     /// Gives the cluster a new identity once this member leads it, as `--force-new-cluster` does.
@@ -54,41 +50,42 @@ impl<D: Disk> Node<D> {
     }
 
     /// Proposes the cluster version if the format can be raised, the cluster needs an identity, or the clock has stepped.
-    pub(super) fn propose_version_if_due(&mut self) {
-        if !self.raft.is_leader() {
+    pub(super) fn propose_if_due(
+        &mut self,
+        raft: &mut Raft,
+        marks: &mut TimeMarks,
+        pipeline: &Pipeline,
+        options: &NodeOptions,
+    ) {
+        if !raft.is_leader() {
             return;
         }
-        let (term, last) = (self.raft.term(), &self.version_proposals);
-        let raised = format_to_propose(self.pipeline.members(), self.options.format);
-        let format = raised.unwrap_or_else(|| self.agreed_format());
-        let is_raised = raised.is_some() && (last.term != term || last.format < format);
+        let (term, applier) = (raft.term(), pipeline.applier());
+        let raised = format_to_propose(pipeline.members(), options.format);
+        let format = raised.unwrap_or_else(|| pipeline.agreed_format());
+        let is_raised = raised.is_some() && (self.term != term || self.format < format);
         // The nonce is a random number that the host draws at every start.
-        let (current, own) = (self.cluster_identity(), self.options.request_nonce.max(1));
+        let (current, own) = (applier.identity(), options.request_nonce.max(1));
         // An earlier leader's identity may be in the log until an entry of this term has been applied.
-        let needs_identity = (current == 0 || (last.has_left_cluster && current != own))
+        let needs_identity = (current == 0 || (self.has_left_cluster && current != own))
             && format >= IDENTITY_FORMAT
-            && last.identity_term != term
-            && self.time_marks.has_clock()
-            && self.state().applied_term == term;
-        if !(is_raised || needs_identity || self.time_marks.has_step()) {
+            && self.identity_term != term
+            && marks.has_clock()
+            && applier.state().applied_term == term;
+        if !(is_raised || needs_identity || marks.has_step()) {
             return;
         }
-        let command = self
-            .internal_commands
-            .encode(&Body::ClusterVersion(ClusterVersion {
-                version: CLUSTER_VERSION.as_bytes(),
-                format,
-            }));
+        let command = InternalCommands::default().encode(&Body::ClusterVersion(ClusterVersion {
+            version: CLUSTER_VERSION.as_bytes(),
+            format,
+        }));
         let identity = if needs_identity { own } else { 0 };
-        let proposed = self
-            .time_marks
-            .propose_with_identity(&mut self.raft, command, identity);
+        let proposed = marks.propose_with_identity(raft, command, identity);
         // A rejected proposal is retried in the next turn.
         if proposed.is_ok() {
-            let last = &mut self.version_proposals;
-            (last.term, last.format) = (term, format);
+            (self.term, self.format) = (term, format);
             if needs_identity {
-                last.identity_term = term;
+                self.identity_term = term;
             }
         }
     }

@@ -6,10 +6,11 @@
 //!
 //! A segment of full length holds everything that can be pending. If the segments of an elastic WAL are shorter, less is admitted.
 
+use super::ProposalRefusal;
 use super::full_disk::{ENTRY_OVERHEAD, reserved_log_bytes};
-use super::{Node, ProposalRefusal};
+use super::storage::Storage;
 use bytes::Bytes;
-use reeve_engine::disk::Disk;
+use reeve_engine::btree::Store;
 use reeve_engine::mvcc::{SpaceEstimate, SpacePurpose};
 use reeve_engine::wal::{Space, Wal};
 use std::collections::VecDeque;
@@ -100,6 +101,88 @@ impl WalSpace {
             "unsynced bytes must belong to a proposal or an appended batch"
         );
     }
+
+    /// Checks that the WAL can accept these commands now.
+    pub(super) fn check(
+        &mut self,
+        commands: &[Bytes],
+        origin: Origin,
+        storage: &mut Storage,
+    ) -> Result<(), ProposalRefusal> {
+        let (bytes, before) = (wal_bytes(commands), self.proposed.iter().sum::<u64>());
+        let segment_space = storage.wal.segment_space();
+        let space = match storage.wal.space() {
+            // An allocation is being retried on a full disk.
+            Space::Preparing if storage.is_disk_full() => Space::Full,
+            space => space,
+        };
+        let fits = match space {
+            _ if self.unsynced[origin as usize] > BURST_BYTES => false,
+            _ if self.fits_current_segment(bytes, &storage.wal) => true,
+            Space::Full if grows_the_store(&storage.store, commands) => {
+                return Err(ProposalRefusal::NoSpace);
+            }
+            // The allocation of the next segment may still fail.
+            Space::Preparing => false,
+            Space::Ready if !self.fits_next_segment(bytes, &mut storage.wal) => false,
+            // Deletes and compactions may use half of the reserve. A burst of them could fill a short segment.
+            Space::Full if storage.is_segment_short() => {
+                before + bytes + reserved_log_bytes(segment_space.segment) / 2 <= segment_space.left
+            }
+            _ if bytes <= BURST_BYTES => !self.has_large_pending(),
+            // A large command may need the whole next segment.
+            Space::Ready => {
+                before < segment_space.left || self.unsynced == BytesByOrigin::default()
+            }
+            Space::Full => false,
+        };
+        if fits {
+            return Ok(());
+        }
+        self.wakeup.get_or_insert(false);
+        Err(ProposalRefusal::AwaitsRoom)
+    }
+
+    /// Counts a leader's entries that `has_space_for` has accepted against the WAL's space. Returns false if they must wait.
+    pub(super) fn reserve_for_append(&mut self, bytes: u64, storage: &mut Storage) -> bool {
+        let has_space = bytes == 0
+            || self.fits_current_segment(bytes, &storage.wal)
+            || match storage.wal.space() {
+                Space::Ready => self.fits_next_segment(bytes, &mut storage.wal),
+                // `has_space_for` has decided how much of the segment's reserve the entries may use.
+                _ if storage.is_disk_full() => true,
+                Space::Preparing => !storage.is_segment_short(),
+                Space::Full => false,
+            };
+        if has_space {
+            self.reserve(bytes, Origin::Forwarded);
+        }
+        has_space
+    }
+
+    /// Whether `bytes` more fit in the current segment without using its reserve.
+    fn fits_current_segment(&self, bytes: u64, wal: &Wal) -> bool {
+        let space = wal.segment_space();
+        let proposed: u64 = self.proposed.iter().sum();
+        proposed + bytes + reserved_log_bytes(space.segment) <= space.left
+    }
+
+    /// Whether the next segment, which must be ready, is long enough for `bytes` and everything that is pending. If it is too short
+    /// for `bytes` alone, a longer one is requested.
+    fn fits_next_segment(&self, bytes: u64, wal: &mut Wal) -> bool {
+        let Some(next) = wal.next_segment_bytes() else {
+            return !wal.is_elastic();
+        };
+        if next >= wal.longest_segment_bytes() {
+            return true;
+        }
+        // The rest is for the segment's reserve and for block padding.
+        let capacity = next / 4 * 3;
+        if bytes > capacity {
+            wal.require_segment(bytes / 3 * 4 + 4);
+        }
+        bytes + self.unsynced.iter().sum::<u64>() <= capacity
+    }
 }
 
 /// An upper bound on the bytes that these commands take in the WAL.
@@ -110,79 +193,30 @@ pub(super) fn wal_bytes<'a>(commands: impl IntoIterator<Item = &'a Bytes>) -> u6
     bytes + bytes / 64
 }
 
-impl<D: Disk> Node<D> {
-    /// Checks that the WAL can accept these commands now.
-    pub(super) fn check_wal_space(
-        &mut self,
-        commands: &[Bytes],
-        origin: Origin,
-    ) -> Result<(), ProposalRefusal> {
-        let (bytes, before) = (
-            wal_bytes(commands),
-            self.wal_space.proposed.iter().sum::<u64>(),
+fn grows_the_store(store: &Store, commands: &[Bytes]) -> bool {
+    let space = SpaceEstimate::of(store, commands.iter().map(|command| &command[..]));
+    space.is_ok_and(|space| space.purpose == SpacePurpose::Growth)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::storage::testing;
+
+    #[test]
+    fn a_command_that_exceeds_its_burst_is_retried_after_the_next_fsync() {
+        let (mut storage, _, _disk) = testing::empty();
+        let (mut space, commands) = (WalSpace::default(), [Bytes::from("command")]);
+        space.reserve(BURST_BYTES + 1, Origin::Clients);
+        let checked = space.check(&commands, Origin::Clients, &mut storage);
+        assert_eq!(checked, Err(ProposalRefusal::AwaitsRoom));
+        space.note_appended(&storage.wal);
+        assert!(!space.take_wakeup());
+        space.note_progress(&storage.wal);
+        assert!(space.take_wakeup());
+        assert_eq!(
+            space.check(&commands, Origin::Clients, &mut storage),
+            Ok(())
         );
-        let segment_space = self.wal.segment_space();
-        let space = match self.wal.space() {
-            // An allocation is being retried on a full disk.
-            Space::Preparing if self.disk_space.is_full() => Space::Full,
-            space => space,
-        };
-        let fits = match space {
-            _ if self.wal_space.unsynced[origin as usize] > BURST_BYTES => false,
-            _ if self.fits_current_segment(bytes) => true,
-            Space::Full if self.grows_the_store(commands) => return Err(ProposalRefusal::NoSpace),
-            // The allocation of the next segment may still fail.
-            Space::Preparing => false,
-            Space::Ready if !self.fits_next_segment(bytes) => false,
-            // Deletes and compactions may use half of the reserve. A burst of them could fill a short segment.
-            Space::Full if self.is_segment_short() => {
-                before + bytes + reserved_log_bytes(segment_space.segment) / 2 <= segment_space.left
-            }
-            _ if bytes <= BURST_BYTES => !self.wal_space.has_large_pending(),
-            // A large command may need the whole next segment.
-            Space::Ready => {
-                before < segment_space.left || self.wal_space.unsynced == BytesByOrigin::default()
-            }
-            Space::Full => false,
-        };
-        if fits {
-            return Ok(());
-        }
-        self.wal_space.wakeup.get_or_insert(false);
-        Err(ProposalRefusal::AwaitsRoom)
-    }
-
-    /// Whether `bytes` more fit in the current segment without using its reserve.
-    pub(super) fn fits_current_segment(&self, bytes: u64) -> bool {
-        let space = self.wal.segment_space();
-        let proposed: u64 = self.wal_space.proposed.iter().sum();
-        proposed + bytes + reserved_log_bytes(space.segment) <= space.left
-    }
-
-    /// Whether the current segment belongs to an elastic WAL and does not have the full length.
-    pub(super) fn is_segment_short(&self) -> bool {
-        self.wal.is_elastic() && self.wal.segment_space().segment < self.wal.longest_segment_bytes()
-    }
-
-    /// Whether the next segment, which must be ready, is long enough for `bytes` and everything that is pending. If it is too short
-    /// for `bytes` alone, a longer one is requested.
-    pub(super) fn fits_next_segment(&mut self, bytes: u64) -> bool {
-        let Some(next) = self.wal.next_segment_bytes() else {
-            return !self.wal.is_elastic();
-        };
-        if next >= self.wal.longest_segment_bytes() {
-            return true;
-        }
-        // The rest is for the segment's reserve and for block padding.
-        let capacity = next / 4 * 3;
-        if bytes > capacity {
-            self.wal.require_segment(bytes / 3 * 4 + 4);
-        }
-        bytes + self.wal_space.unsynced.iter().sum::<u64>() <= capacity
-    }
-
-    fn grows_the_store(&self, commands: &[Bytes]) -> bool {
-        let space = SpaceEstimate::of(&self.store, commands.iter().map(|command| &command[..]));
-        space.is_ok_and(|space| space.purpose == SpacePurpose::Growth)
     }
 }

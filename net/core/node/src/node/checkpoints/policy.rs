@@ -179,6 +179,11 @@ pub(super) fn checkpoint_deadline(options: &CheckpointOptions, store_bytes: u64,
     wal_interval(options, store_bytes, keys) / divisor
 }
 
+/// The dirty bytes at which background work pauses. This is below `dirty_limit`, so that it does not stall client writes.
+pub(super) fn background_dirty_limit(options: &CheckpointOptions) -> u64 {
+    options.dirty_limit.midpoint(options.dirty_bytes)
+}
+
 /// Bytes that defragmentation may move under client load before it waits for a checkpoint.
 pub(super) fn move_limit(options: &CheckpointOptions) -> u64 {
     (options.dirty_bytes / MOVE_LIMIT_DIVISOR).max(1)

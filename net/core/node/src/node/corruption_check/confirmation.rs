@@ -4,10 +4,9 @@
 //! its own. If the majority has the same digest as the member, the report was wrong. Lost requests are resent. If the digests are
 //! no longer available, the next check reports the member again.
 
+use super::check::{CHECK_TIMEOUT_TICKS, RETRY_TICKS, digests_differ, majority};
 use super::wire::{DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, Report};
-use super::{CHECK_TIMEOUT_TICKS, Fence, RETRY_TICKS, digests_differ, majority, node_message};
-use crate::node::{Node, Turn};
-use reeve_engine::disk::Disk;
+use crate::node::Turn;
 use reeve_engine::mvcc::Digest;
 use reeve_raft::MemberId;
 use std::collections::BTreeMap;
@@ -26,74 +25,101 @@ pub(super) struct Confirmation {
     digests: BTreeMap<MemberId, Digest>,
 }
 
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Pending,
+    /// At this index, a majority has this digest, and this member has another.
+    Diverged(u64, Digest),
+    /// The report was wrong, or too few voters have responded in time.
+    Unconfirmed,
+}
+
 impl Confirmation {
+    /// Starts confirming a report, unless this member's digest equals the majority digest in the report.
+    pub(super) fn begin(
+        from: MemberId,
+        report: &Report,
+        (own_id, own): (MemberId, Digest),
+        tick: u64,
+    ) -> Option<Self> {
+        digests_differ(own, report.digest).then(|| Confirmation {
+            from,
+            index: report.index,
+            own,
+            start_tick: tick,
+            due_tick: tick,
+            digests: BTreeMap::from([(own_id, own)]),
+        })
+    }
+
     /// Records a member's digest.
     pub(super) fn handle_digest_response(&mut self, from: MemberId, reply: &DigestResponse) {
         if reply.index == self.index {
             self.digests.insert(from, reply.digest);
         }
     }
-}
-
-impl<D: Disk> Node<D> {
-    /// Starts confirming a report, unless this member's digest equals the majority digest in the report or is no longer available.
-    pub(super) fn begin_confirmation(&mut self, from: MemberId, report: &Report) {
-        let tick = self.corruption_checks.tick;
-        // A new report does not replace a running confirmation. Otherwise, with frequent checks, no confirmation would ever finish.
-        if self.corruption_checks.confirmation.is_some() {
-            return;
-        }
-        let own = self.own_digest(report.index);
-        if let Some(own) = own.filter(|own| digests_differ(*own, report.digest)) {
-            self.corruption_checks.confirmation = Some(Confirmation {
-                from,
-                index: report.index,
-                own,
-                start_tick: tick,
-                due_tick: tick,
-                digests: BTreeMap::from([(self.options.member_id, own)]),
-            });
-        }
-    }
 
     /// Evaluates the responses received so far, and resends unanswered requests.
-    pub(super) fn advance_confirmation(&mut self, turn: &mut Turn) {
-        let Some(mut confirmation) = self.corruption_checks.confirmation.take() else {
-            return;
-        };
-        let tick = self.corruption_checks.tick;
-        let voters = self.raft.configuration().voters();
-        match majority(&confirmation.digests, voters) {
-            Some(digest) if digests_differ(digest, confirmation.own) => {
-                let index = confirmation.index;
-                self.corruption_checks.fence = Some(Fence { index, digest });
+    pub(super) fn advance(&mut self, voters: &[MemberId], tick: u64, turn: &mut Turn) -> Verdict {
+        let (from, index) = (self.from, self.index);
+        match majority(&self.digests, voters) {
+            Some(digest) if digests_differ(digest, self.own) => {
                 turn.work_left = true;
-                return;
+                return Verdict::Diverged(index, digest);
             }
             Some(_) => {
                 turn.warn(format!(
-                    "member {:x} reported that this member differs from the majority at entry {}, but this member matches the majority: \
-                     check member {:x}",
-                    confirmation.from, confirmation.index, confirmation.from
+                    "member {from:x} reported that this member differs from the majority at entry {index}, but this member matches the \
+                     majority: check member {from:x}"
                 ));
-                return;
+                return Verdict::Unconfirmed;
             }
+            None if tick - self.start_tick >= CHECK_TIMEOUT_TICKS => return Verdict::Unconfirmed,
             None => {}
         }
-        if tick - confirmation.start_tick >= CHECK_TIMEOUT_TICKS {
-            return;
-        }
-        if tick >= confirmation.due_tick {
-            confirmation.due_tick = tick + RETRY_TICKS;
-            let index = confirmation.index;
+        if tick >= self.due_tick {
+            self.due_tick = tick + RETRY_TICKS;
             let request = DigestRequest { index }.encode();
-            let unresponsive = voters
-                .iter()
-                .filter(|voter| !confirmation.digests.contains_key(*voter));
-            turn.node_messages_mut().extend(
-                unresponsive.map(|voter| node_message(*voter, KIND_DIGEST_REQUEST, &request)),
-            );
+            for voter in voters.iter().filter(|id| !self.digests.contains_key(id)) {
+                turn.send(*voter, KIND_DIGEST_REQUEST, &request);
+            }
         }
-        self.corruption_checks.confirmation = Some(confirmation);
+        Verdict::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_of_direct_responses_confirms_a_report() {
+        let (own, digest) = (Digest { since: 0, value: 1 }, Digest { since: 0, value: 2 });
+        let report = Report {
+            index: 7,
+            digest,
+            agreeing: Some(vec![2, 3]),
+            differing: vec![1],
+        };
+        assert!(Confirmation::begin(2, &report, (1, digest), 0).is_none());
+        // The index and digest of member 3's response, the tick, and the verdict.
+        for (index, third, tick, verdict) in [
+            (7, digest, 1, Verdict::Diverged(7, digest)),
+            (7, own, 1, Verdict::Unconfirmed),
+            (8, digest, 1, Verdict::Pending),
+            (8, digest, CHECK_TIMEOUT_TICKS, Verdict::Unconfirmed),
+        ] {
+            let mut confirmation = Confirmation::begin(2, &report, (1, own), 0).unwrap();
+            confirmation.handle_digest_response(2, &DigestResponse { index: 7, digest });
+            confirmation.handle_digest_response(
+                3,
+                &DigestResponse {
+                    index,
+                    digest: third,
+                },
+            );
+            let turn = &mut Turn::default();
+            assert_eq!(confirmation.advance(&[1, 2, 3], tick, turn), verdict);
+        }
     }
 }

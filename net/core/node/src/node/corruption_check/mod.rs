@@ -12,6 +12,7 @@
 //! Messages may be lost, duplicated or delayed. That is safe, because a member's digest at an index never changes.
 
 mod alarm;
+mod check;
 mod confirmation;
 mod replies;
 mod wire;
@@ -21,25 +22,20 @@ pub(super) use wire::{
     KIND_REPORT, Report,
 };
 
-use crate::node::{Node, Turn};
-use crate::node_message::encode_node_message;
-use crate::{NodeError, NodeMessage};
-use confirmation::Confirmation;
-use reeve_engine::command::ALARM_FORMAT;
-use reeve_engine::disk::Disk;
+use super::Turn;
+use super::internal_commands::InternalCommands;
+use super::time_marks::TimeMarks;
+use crate::NodeError;
+use crate::apply::Pipeline;
+use alarm::{UNKNOWN_MEMBER, missing_alarms};
+use check::{CHECK_TIMEOUT_TICKS, Check, RETRY_TICKS, majority};
+use confirmation::{Confirmation, Verdict};
+use reeve_engine::alarms::CORRUPT;
+use reeve_engine::command::{ALARM_FORMAT, Body};
 use reeve_engine::mvcc::{Digest, State};
-use reeve_raft::MemberId;
+use reeve_raft::{MemberId, Raft};
 use replies::RecentReplies;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Ticks after which a check ends without the members that have not responded.
-const CHECK_TIMEOUT_TICKS: u64 = 20;
-
-/// Ticks after which unanswered requests are resent.
-const RETRY_TICKS: u64 = 2;
-
-/// The member ID that etcd uses when members differ and there is no majority.
-const UNKNOWN_MEMBER: MemberId = 0;
 
 /// The result of this leader's last check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,6 +52,8 @@ enum CheckResult {
 /// This member's state in the corruption checks.
 #[derive(Debug, Default)]
 pub(crate) struct CorruptionChecks {
+    /// Ticks between checks; 0 disables them.
+    interval_ticks: u64,
     tick: u64,
     /// The tick of the next check.
     due_tick: u64,
@@ -91,63 +89,14 @@ struct Fence {
     digest: Digest,
 }
 
-#[derive(Debug)]
-struct Check {
-    index: u64,
-    start_tick: u64,
-    /// The tick at which unanswered requests are resent.
-    due_tick: u64,
-    digests: BTreeMap<MemberId, Digest>,
-    /// The members reported so far in this check.
-    reported_members: BTreeSet<MemberId>,
-}
-
-/// The digest of a majority of voters, if there is one.
-fn majority(digests: &BTreeMap<MemberId, Digest>, voters: &[MemberId]) -> Option<Digest> {
-    let voter_digests = || voters.iter().filter_map(|voter| digests.get(voter));
-    let has_majority = |digest: &&Digest| {
-        voter_digests().filter(|other| other == digest).count() > voters.len() / 2
-    };
-    voter_digests().find(has_majority).copied()
-}
-
-/// Whether two digests are comparable and unequal.
-fn digests_differ(one: Digest, other: Digest) -> bool {
-    one.since == other.since && one.value != other.value
-}
-
-impl Check {
-    /// The voters that differ from each other; empty unless a majority of voters has responded. Differences among learners or
-    /// within a minority must not block the cluster.
-    fn split(&self, voters: &[MemberId]) -> BTreeSet<MemberId> {
-        let known = |voter: &MemberId| Some((*voter, *self.digests.get(voter)?));
-        let answered: Vec<(MemberId, Digest)> = voters.iter().filter_map(known).collect();
-        if answered.len() <= voters.len() / 2 {
-            return BTreeSet::new();
-        }
-        let differs = |(_, one): &&(MemberId, Digest)| {
-            let mut others = answered.iter();
-            others.any(|(_, other)| digests_differ(*one, *other))
-        };
-        let differing = answered.iter().filter(differs);
-        differing.map(|(voter, _)| *voter).collect()
-    }
-
-    /// The members that have this digest, and those that have a different one.
-    fn partition_by_digest(&self, digest: Digest) -> (Vec<MemberId>, Vec<MemberId>) {
-        let members_where = |wanted: fn(Digest, Digest) -> bool| {
-            let members = self.digests.iter();
-            let members = members.filter(|(_, other)| wanted(**other, digest));
-            members.map(|(member, _)| *member).collect()
-        };
-        (
-            members_where(|one, other| one == other),
-            members_where(digests_differ),
-        )
-    }
-}
-
 impl CorruptionChecks {
+    pub(super) fn new(interval_ticks: u64) -> Self {
+        CorruptionChecks {
+            interval_ticks,
+            ..CorruptionChecks::default()
+        }
+    }
+
     pub(crate) fn tick(&mut self) {
         self.tick += 1;
     }
@@ -159,145 +108,129 @@ impl CorruptionChecks {
         self.confirmation = None;
         self.differing.clear();
     }
-}
 
-impl<D: Disk> Node<D> {
-    /// The members known to differ from the majority; normally empty. ID 0 means that members differ and there is no majority. This
-    /// is in-memory state; the replicated result is in [`alarms`](Self::alarms).
-    pub fn differing_members(&self) -> impl Iterator<Item = MemberId> + '_ {
-        let has_no_majority = self.corruption_checks.result == CheckResult::NoMajority;
+    pub(super) fn differing_members(&self) -> impl Iterator<Item = MemberId> + '_ {
+        let has_no_majority = self.result == CheckResult::NoMajority;
         let unknown = has_no_majority.then_some(UNKNOWN_MEMBER);
-        let listed = self.corruption_checks.differing.iter().copied();
+        let listed = self.differing.iter().copied();
         unknown.into_iter().chain(listed)
     }
 
     /// Fails if this member is fenced.
-    pub(crate) fn check_fence(&self) -> Result<(), NodeError> {
-        let Some(Fence { index, digest }) = self.corruption_checks.fence else {
+    pub(crate) fn check_fence(&self, member: MemberId) -> Result<(), NodeError> {
+        let Some(Fence { index, digest }) = self.fence else {
             return Ok(());
         };
         Err(NodeError::Differs {
-            member: self.options.member_id,
+            member,
             index,
             majority: digest.value,
         })
     }
 
     /// Responds to digest requests, and starts or continues a check.
-    pub(crate) fn check_corruption(&mut self, turn: &mut Turn) {
-        self.serve_digest_requests(turn);
-        self.handle_disarmed_alarms();
-        turn.warnings_mut()
-            .append(&mut self.corruption_checks.warnings);
-        let corruption_checks = &mut self.corruption_checks;
-        if !corruption_checks.differing.is_empty() {
-            let members = self.raft.configuration();
-            corruption_checks
-                .differing
-                .retain(|member| members.contains(*member));
+    pub(super) fn run(
+        &mut self,
+        raft: &mut Raft,
+        marks: &mut TimeMarks,
+        pipeline: &mut Pipeline,
+        turn: &mut Turn,
+    ) {
+        self.serve_digest_requests(pipeline, turn);
+        self.handle_disarmed_alarms(pipeline);
+        turn.warnings_mut().append(&mut self.warnings);
+        if !self.differing.is_empty() {
+            let members = raft.configuration();
+            self.differing.retain(|member| members.contains(*member));
         }
-        if !self.raft.is_leader() {
-            corruption_checks.check = None;
-            corruption_checks.result = CheckResult::NoResult;
-            corruption_checks.disarmed_split.clear();
-            self.advance_confirmation(turn);
+        if !raft.is_leader() {
+            self.check = None;
+            self.result = CheckResult::NoResult;
+            self.disarmed_split.clear();
+            self.advance_confirmation(raft, turn);
             return;
         }
         // A leader needs no separate confirmation, because its own check gets the digests directly from all members.
-        corruption_checks.confirmation = None;
-        if corruption_checks.check.is_some() {
-            self.evaluate_check(turn);
-        } else if self.options.comparison_ticks > 0
-            && corruption_checks.tick >= corruption_checks.due_tick
-        {
-            corruption_checks.due_tick = corruption_checks.tick + self.options.comparison_ticks;
-            self.start_check(turn);
+        self.confirmation = None;
+        if self.check.is_some() {
+            self.evaluate_check(raft, pipeline, turn);
+        } else if self.interval_ticks > 0 && self.tick >= self.due_tick {
+            self.due_tick = self.tick + self.interval_ticks;
+            self.start_check(raft, pipeline, turn);
         }
-        self.propose_alarms(turn);
+        self.propose_alarms(raft, marks, pipeline, turn);
     }
 
-    fn serve_digest_requests(&mut self, turn: &mut Turn) {
-        if self.corruption_checks.pending_requests.is_empty() {
+    fn serve_digest_requests(&mut self, pipeline: &Pipeline, turn: &mut Turn) {
+        if self.pending_requests.is_empty() {
             return;
         }
-        let applied = self.pipeline.applier().state().applied_index;
+        let applied = pipeline.applier().state().applied_index;
         let ready = |index: &u64| *index <= applied;
-        let mut pending_requests = std::mem::take(&mut self.corruption_checks.pending_requests);
+        let mut pending_requests = std::mem::take(&mut self.pending_requests);
         for (from, index) in pending_requests.extract_if(.., |_, index| ready(index)) {
             // If the index is too old, there is no response. The next check uses a newer index.
-            if let Some(digest) = self.own_digest(index) {
+            if let Some(digest) = self.own_digest(index, pipeline) {
                 let reply = DigestResponse { index, digest };
-                turn.node_messages_mut().push(node_message(
-                    from,
-                    KIND_DIGEST_RESPONSE,
-                    &reply.encode(),
-                ));
-                self.corruption_checks.recent_replies.note(reply);
+                turn.send(from, KIND_DIGEST_RESPONSE, &reply.encode());
+                self.recent_replies.note(reply);
             }
         }
-        self.corruption_checks.pending_requests = pending_requests;
+        self.pending_requests = pending_requests;
     }
 
     /// This member's digest at `index`, if it was sent before or is recent.
-    fn own_digest(&self, index: u64) -> Option<Digest> {
-        let sent = self.corruption_checks.recent_replies.at(index);
-        sent.or_else(|| self.pipeline.digest_at(index))
+    fn own_digest(&self, index: u64, pipeline: &Pipeline) -> Option<Digest> {
+        let sent = self.recent_replies.at(index);
+        sent.or_else(|| pipeline.digest_at(index))
     }
 
     /// Requests the digests of all other members at the applied index.
-    fn start_check(&mut self, turn: &mut Turn) {
-        let own = self.options.member_id;
+    fn start_check(&mut self, raft: &Raft, pipeline: &Pipeline, turn: &mut Turn) {
+        let own = raft.id();
         let State {
             applied_index: index,
             digest,
             ..
-        } = self.pipeline.applier().state();
-        let request = DigestRequest { index }.encode();
-        let before = turn.node_messages().len();
-        turn.node_messages_mut().extend(
-            self.other_members()
-                .map(|member| node_message(member, KIND_DIGEST_REQUEST, &request)),
-        );
-        if turn.node_messages().len() == before {
+        } = pipeline.applier().state();
+        if other_members(raft).next().is_none() {
             // A single member is its own majority.
-            self.corruption_checks.result = CheckResult::Majority;
+            self.result = CheckResult::Majority;
             return;
         }
-        self.corruption_checks
-            .recent_replies
-            .note(DigestResponse { index, digest });
-        self.corruption_checks.check = Some(Check {
+        for member in other_members(raft) {
+            turn.send(
+                member,
+                KIND_DIGEST_REQUEST,
+                &DigestRequest { index }.encode(),
+            );
+        }
+        self.recent_replies.note(DigestResponse { index, digest });
+        self.check = Some(Check {
             index,
-            start_tick: self.corruption_checks.tick,
-            due_tick: self.corruption_checks.tick + RETRY_TICKS,
+            start_tick: self.tick,
+            due_tick: self.tick + RETRY_TICKS,
             digests: BTreeMap::from([(own, digest)]),
             reported_members: BTreeSet::new(),
         });
     }
 
-    fn other_members(&self) -> impl Iterator<Item = MemberId> + '_ {
-        let own = self.options.member_id;
-        let members = self.raft.configuration().members();
-        members.filter(move |member| *member != own)
-    }
-
     /// Evaluates the responses received so far, and resends unanswered requests.
-    fn evaluate_check(&mut self, turn: &mut Turn) {
-        let Some(mut check) = self.corruption_checks.check.take() else {
+    fn evaluate_check(&mut self, raft: &Raft, pipeline: &Pipeline, turn: &mut Turn) {
+        let Some(mut check) = self.check.take() else {
             return;
         };
-        let configuration = self.raft.configuration();
+        let configuration = raft.configuration();
         let all_have_responded = configuration
             .members()
             .all(|member| check.digests.contains_key(&member));
-        let is_over = all_have_responded
-            || self.corruption_checks.tick - check.start_tick >= CHECK_TIMEOUT_TICKS;
+        let is_over = all_have_responded || self.tick - check.start_tick >= CHECK_TIMEOUT_TICKS;
         let voters = configuration.voters();
         match majority(&check.digests, voters) {
             Some(digest) => {
-                self.corruption_checks.result = CheckResult::Majority;
-                self.corruption_checks.disarmed_split.clear();
-                self.report_differing(&mut check, digest, turn);
+                self.result = CheckResult::Majority;
+                self.disarmed_split.clear();
+                self.report_differing(&mut check, digest, raft, pipeline, turn);
             }
             None if is_over => {
                 let split = check.split(voters);
@@ -306,37 +239,33 @@ impl<D: Disk> Node<D> {
             None => {}
         }
         if is_over {
-            let is_conclusive = self.corruption_checks.result != CheckResult::NoMajority
-                && check.reported_members.is_empty();
+            let is_conclusive =
+                self.result != CheckResult::NoMajority && check.reported_members.is_empty();
             if !is_conclusive {
                 // Check again soon: an unresponsive member may come back, and a report may have been lost.
-                let recheck_tick = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
-                self.corruption_checks.due_tick = self.corruption_checks.due_tick.min(recheck_tick);
+                let recheck_tick = self.tick + CHECK_TIMEOUT_TICKS;
+                self.due_tick = self.due_tick.min(recheck_tick);
             }
             return;
         }
-        if self.corruption_checks.tick >= check.due_tick {
-            check.due_tick = self.corruption_checks.tick + RETRY_TICKS;
+        if self.tick >= check.due_tick {
+            check.due_tick = self.tick + RETRY_TICKS;
             let index = check.index;
             let request = DigestRequest { index }.encode();
-            let unresponsive = self
-                .other_members()
-                .filter(|member| !check.digests.contains_key(member));
-            turn.node_messages_mut().extend(
-                unresponsive.map(|member| node_message(member, KIND_DIGEST_REQUEST, &request)),
-            );
+            for member in other_members(raft).filter(|member| !check.digests.contains_key(member)) {
+                turn.send(member, KIND_DIGEST_REQUEST, &request);
+            }
         }
-        self.corruption_checks.check = Some(check);
+        self.check = Some(check);
     }
 
     /// Records voters that differ without a majority.
     fn note_split(&mut self, check: &Check, split: BTreeSet<MemberId>, turn: &mut Turn) {
-        let corruption_checks = &mut self.corruption_checks;
-        if split.is_subset(&corruption_checks.disarmed_split) {
+        if split.is_subset(&self.disarmed_split) {
             return;
         }
-        corruption_checks.split = split;
-        let previous = std::mem::replace(&mut corruption_checks.result, CheckResult::NoMajority);
+        self.split = split;
+        let previous = std::mem::replace(&mut self.result, CheckResult::NoMajority);
         // Log the disagreement only once, although every check finds it again.
         if previous != CheckResult::NoMajority {
             turn.warn(format!(
@@ -349,7 +278,14 @@ impl<D: Disk> Node<D> {
     }
 
     /// Reports the members whose digest differs from the majority's.
-    fn report_differing(&mut self, check: &mut Check, digest: Digest, turn: &mut Turn) {
+    fn report_differing(
+        &mut self,
+        check: &mut Check,
+        digest: Digest,
+        raft: &Raft,
+        pipeline: &Pipeline,
+        turn: &mut Turn,
+    ) {
         let (agreeing, differing) = check.partition_by_digest(digest);
         // Report again in every check, because a report may not reach the diverged member.
         let is_reported = differing
@@ -365,94 +301,161 @@ impl<D: Disk> Node<D> {
             agreeing: Some(agreeing),
             differing,
         };
-        self.broadcast_report(&report, turn);
-        let own = self.options.member_id;
-        self.note_differing(own, &report);
+        broadcast_report(&report, raft, pipeline, turn);
+        let own = raft.id();
+        self.note_differing(raft, own, &report);
         if report.differing.contains(&own) {
             // The leader has received the digests directly, so it needs no confirmation.
             let index = report.index;
-            self.corruption_checks.fence = Some(Fence { index, digest });
+            self.fence = Some(Fence { index, digest });
         }
         turn.work_left = true;
     }
 
-    /// Sends a report to all other members, each in the encoding that it supports.
-    fn broadcast_report(&self, report: &Report, turn: &mut Turn) {
-        let (encoded_report, legacy_report) = (report.encode(), report.encode_legacy());
-        let records = &self.member_records().members;
-        let others = self.other_members().map(|member| {
-            let format = records.get(&member).map_or(0, |record| record.format);
-            if format >= ALARM_FORMAT {
-                node_message(member, KIND_REPORT, &encoded_report)
-            } else {
-                node_message(member, KIND_LEGACY_REPORT, &legacy_report)
+    /// When an alarm is disarmed, clears the check result that raised it, so that it is not raised again. If an operator has
+    /// disarmed the alarm with ID 0, this leader does not raise it again for the same set of members, because the operator has
+    /// chosen to continue with them.
+    fn handle_disarmed_alarms(&mut self, pipeline: &mut Pipeline) {
+        for alarm in pipeline.take_disarmed_alarms() {
+            if alarm.kind != CORRUPT {
+                continue;
             }
-        });
-        turn.node_messages_mut().extend(others);
+            self.differing.remove(&alarm.member);
+            if alarm.member == UNKNOWN_MEMBER && self.result == CheckResult::NoMajority {
+                self.result = CheckResult::NoResult;
+                self.disarmed_split = std::mem::take(&mut self.split);
+            }
+        }
+    }
+
+    /// Proposes alarms for the leader's results. If a proposal is lost in a leader change, the next leader also knows which
+    /// members were reported as diverged, and proposes the missing alarms.
+    fn propose_alarms(
+        &mut self,
+        raft: &mut Raft,
+        marks: &mut TimeMarks,
+        pipeline: &Pipeline,
+        turn: &mut Turn,
+    ) {
+        let has_results = !self.differing.is_empty() || self.result != CheckResult::NoResult;
+        if !has_results
+            || self.tick < self.alarms_due_tick
+            || pipeline.agreed_format() < ALARM_FORMAT
+        {
+            return;
+        }
+        let is_clear = self.result == CheckResult::Majority;
+        let changes = missing_alarms(
+            pipeline.applier().alarms(),
+            self.differing_members(),
+            is_clear,
+        );
+        if changes.is_empty() {
+            return;
+        }
+        self.alarms_due_tick = self.tick + CHECK_TIMEOUT_TICKS;
+        for change in changes {
+            let body = Body::Alarm(change);
+            let command = InternalCommands::default().encode(&body);
+            // If the proposal is rejected, the alarm is still missing later and is proposed again.
+            if marks.propose(raft, command).is_ok() {
+                turn.work_left = true;
+            }
+        }
+    }
+
+    /// Continues the confirmation of a report about this member, and fences it if the report is true.
+    fn advance_confirmation(&mut self, raft: &Raft, turn: &mut Turn) {
+        let Some(confirmation) = &mut self.confirmation else {
+            return;
+        };
+        match confirmation.advance(raft.configuration().voters(), self.tick, turn) {
+            Verdict::Pending => return,
+            Verdict::Diverged(index, digest) => self.fence = Some(Fence { index, digest }),
+            Verdict::Unconfirmed => {}
+        }
+        self.confirmation = None;
     }
 
     /// Queues another member's digest request.
-    pub(crate) fn handle_digest_request(&mut self, from: MemberId, request: &DigestRequest) {
-        if self.raft.configuration().contains(from) {
-            self.corruption_checks
-                .pending_requests
-                .insert(from, request.index);
+    pub(crate) fn handle_digest_request(
+        &mut self,
+        raft: &Raft,
+        from: MemberId,
+        request: &DigestRequest,
+    ) {
+        if raft.configuration().contains(from) {
+            self.pending_requests.insert(from, request.index);
         }
     }
 
     /// Records another member's digest.
-    pub(crate) fn handle_digest_response(&mut self, from: MemberId, reply: &DigestResponse) {
-        if !self.raft.configuration().contains(from) {
+    pub(crate) fn handle_digest_response(
+        &mut self,
+        raft: &Raft,
+        from: MemberId,
+        reply: &DigestResponse,
+    ) {
+        if !raft.configuration().contains(from) {
             return;
         }
-        if let Some(check) = &mut self.corruption_checks.check
+        if let Some(check) = &mut self.check
             && check.index == reply.index
         {
             check.digests.insert(from, reply.digest);
         }
-        if let Some(confirmation) = &mut self.corruption_checks.confirmation {
+        if let Some(confirmation) = &mut self.confirmation {
             confirmation.handle_digest_response(from, reply);
         }
     }
 
     /// Handles a report of diverged members.
-    pub(crate) fn handle_report(&mut self, from: MemberId, report: &Report) {
+    pub(crate) fn handle_report(
+        &mut self,
+        raft: &Raft,
+        pipeline: &Pipeline,
+        from: MemberId,
+        report: &Report,
+    ) {
         // Accept reports only from the leader, and only if the agreeing members that they list are a majority.
-        if self.raft.leader() != Some(from) || !self.lists_valid_majority(report) {
+        if raft.leader() != Some(from) || !self.lists_valid_majority(report, raft, pipeline) {
             return;
         }
-        self.note_differing(from, report);
-        if report.differing.contains(&self.options.member_id) {
-            self.begin_confirmation(from, report);
+        self.note_differing(raft, from, report);
+        // A new report does not replace a running confirmation. Otherwise, with frequent checks, no confirmation would ever finish.
+        if report.differing.contains(&raft.id()) && self.confirmation.is_none() {
+            let own = self.own_digest(report.index, pipeline);
+            self.confirmation =
+                own.and_then(|own| Confirmation::begin(from, report, (raft.id(), own), self.tick));
         }
     }
 
     /// Whether a report is consistent and its agreeing members are a majority of the voters that this member knows. A legacy report
     /// does not list the agreeing members and always passes.
-    fn lists_valid_majority(&self, report: &Report) -> bool {
+    fn lists_valid_majority(&self, report: &Report, raft: &Raft, pipeline: &Pipeline) -> bool {
         let Some(agreeing) = &report.agreeing else {
             return true;
         };
-        let own = self.options.member_id;
-        let voters = self.raft.configuration().voters();
+        let own = raft.id();
+        let voters = raft.configuration().voters();
         let listed = voters.iter().filter(|voter| agreeing.contains(voter));
         let contradicts = agreeing
             .iter()
             .any(|member| report.differing.contains(member));
-        let known = self.own_digest(report.index);
+        let known = self.own_digest(report.index, pipeline);
         let misstates_own_digest =
             agreeing.contains(&own) && known.is_some_and(|known| known != report.digest);
         listed.count() > voters.len() / 2 && !contradicts && !misstates_own_digest
     }
 
     /// Records and logs other members that a report lists as diverged.
-    fn note_differing(&mut self, from: MemberId, report: &Report) {
-        let own = self.options.member_id;
-        let members = self.raft.configuration();
+    fn note_differing(&mut self, raft: &Raft, from: MemberId, report: &Report) {
+        let own = raft.id();
+        let members = raft.configuration();
         for member in &report.differing {
             let is_other = *member != own && members.contains(*member);
-            if is_other && self.corruption_checks.differing.insert(*member) {
-                self.corruption_checks.warnings.push(format!(
+            if is_other && self.differing.insert(*member) {
+                self.warnings.push(format!(
                     "member {member:x} differs from the majority of the members at entry {}, as reported by member {from:x}: it \
                      must be rebuilt",
                     report.index
@@ -462,12 +465,20 @@ impl<D: Disk> Node<D> {
     }
 }
 
-fn node_message(to: MemberId, kind: u8, body: &[u8]) -> NodeMessage {
-    NodeMessage {
-        to,
-        bulk: false,
-        bytes: encode_node_message(kind, body),
+/// Sends a report to all other members, each in the encoding that it supports.
+fn broadcast_report(report: &Report, raft: &Raft, pipeline: &Pipeline, turn: &mut Turn) {
+    let records = &pipeline.members().members;
+    for member in other_members(raft) {
+        if records.get(&member).map_or(0, |record| record.format) >= ALARM_FORMAT {
+            turn.send(member, KIND_REPORT, &report.encode());
+        } else {
+            turn.send(member, KIND_LEGACY_REPORT, &report.encode_legacy());
+        }
     }
+}
+
+fn other_members(raft: &Raft) -> impl Iterator<Item = MemberId> + '_ {
+    (raft.configuration().members()).filter(|member| *member != raft.id())
 }
 
 fn format_digests(digests: &BTreeMap<MemberId, Digest>) -> String {

@@ -1,6 +1,5 @@
-//! The wire format of lease requests and responses. Numbers are little-endian.
+//! Lease requests and responses, and their wire format. Numbers are little-endian.
 
-use super::{LeaseRequest, LeaseResponse};
 use crate::node_message::NodeMessageError;
 use bytes::{Buf, BufMut, BytesMut};
 
@@ -15,6 +14,33 @@ pub(super) const MAX_PER_MESSAGE: usize = 4096;
 const KEEP_ALIVE: u8 = 1;
 const TIME_TO_LIVE: u8 = 2;
 const NO_SUCH_LEASE: u8 = 3;
+
+/// A lease request that only the leader can answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseRequest {
+    /// Renew the lease with this ID.
+    KeepAlive(i64),
+    /// Get the TTL of the lease with this ID.
+    TimeToLive(i64),
+}
+
+impl LeaseRequest {
+    pub(super) fn lease(self) -> i64 {
+        match self {
+            LeaseRequest::KeepAlive(id) | LeaseRequest::TimeToLive(id) => id,
+        }
+    }
+}
+
+/// The leader's response to a [`LeaseRequest`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseResponse {
+    /// The renewed TTL in seconds; 0 if the lease does not exist or was revoked.
+    KeptAlive(i64),
+    /// The granted and the remaining TTL in seconds; `None` if the lease does not exist. The remaining TTL is negative while the
+    /// revoke of an expired lease is pending.
+    TimeToLive(Option<(i64, i64)>),
+}
 
 fn truncated(_: bytes::TryGetError) -> NodeMessageError {
     NodeMessageError::Malformed("truncated lease message")

@@ -3,20 +3,21 @@
 //! Parts that arrive out of order are buffered, and duplicates are acknowledged again. The member keeps serving its old state until
 //! the snapshot is installed.
 
-use super::install::Installation;
+use super::install::{Installation, Installed, TOKEN_BUILDER, TOKEN_RENAME};
+use super::page_files::{self, PageFiles};
 use super::part::{Ack, AckStatus, Content, KIND_ACK, Part, SnapshotId};
-use super::{PageFiles, TOKEN_BUILDER, page_files};
-use crate::NodeError;
 use crate::measured::{Transfer, TransferStep};
-use crate::node::{Node, Turn};
-use crate::node_message::{NodeMessage, encode_node_message};
-use crate::phrases::SNAPSHOT_NOT_STORED;
+use crate::node::Turn;
+use crate::node::storage::Storage;
+use crate::phrases::{SNAPSHOT_INSTALLED, SNAPSHOT_NOT_STORED};
+use crate::{NodeError, NodeMessage, NodeOptions};
 use reeve_engine::disk::{Completion, Disk, DiskError};
 use reeve_engine::lease::{Lessor, LessorLoad, LessorOptions};
 use reeve_engine::mvcc::{Budget, Step};
 use reeve_engine::pages::PageAccessError;
 use reeve_engine::snapshot::{BuildError, BuildStatus, BuilderOptions, SnapshotBuilder};
-use reeve_raft::{Body, MemberId, Message, SnapshotPoint, StepError};
+use reeve_engine::wal::{Position, Wal};
+use reeve_raft::{Body, MemberId, Message, Raft, SnapshotPoint, StepError};
 use std::collections::BTreeMap;
 
 /// Leases loaded per turn.
@@ -27,9 +28,9 @@ const PART_OVERHEAD: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Incoming {
-    pub(super) page_files: Box<dyn PageFiles>,
+    page_files: Box<dyn PageFiles>,
     tick: u64,
-    pub(super) receiving: Option<IncomingSnapshot>,
+    receiving: Option<IncomingSnapshot>,
     /// The sender, ID and final status of the last finished transfer.
     last_finished: Option<(MemberId, SnapshotId, AckStatus)>,
     /// Acknowledgements to send in the next turn.
@@ -40,13 +41,13 @@ pub(crate) struct Incoming {
 
 /// A snapshot that is being received.
 #[derive(Debug)]
-pub(super) struct IncomingSnapshot {
-    pub(super) from: MemberId,
-    pub(super) id: SnapshotId,
+struct IncomingSnapshot {
+    from: MemberId,
+    id: SnapshotId,
     term: u64,
-    pub(super) point: SnapshotPoint,
-    pub(super) builder: SnapshotBuilder,
-    pub(super) stage: Stage,
+    point: SnapshotPoint,
+    builder: SnapshotBuilder,
+    stage: Stage,
     /// Parts that were not yet fed to the builder, by sequence number.
     buffered: BTreeMap<u64, Content>,
     buffered_bytes: usize,
@@ -59,7 +60,7 @@ pub(super) struct IncomingSnapshot {
 
 /// The stage of an incoming snapshot.
 #[derive(Debug)]
-pub(super) enum Stage {
+enum Stage {
     /// Parts are being inserted into the trees.
     Building,
     /// The file is durable, and its leases are being loaded.
@@ -145,12 +146,25 @@ impl Incoming {
         }
     }
 
-    /// Handles a completed disk operation of the builder.
-    pub(crate) fn on_builder_completion(&mut self, completion: Completion) {
-        let Some(receiving) = &mut self.receiving else {
-            unreachable!("I/O completion without an incoming snapshot")
-        };
-        receiving.builder.on_completion(completion);
+    /// Handles a completed disk operation on a snapshot's files.
+    pub(crate) fn on_completion(&mut self, completion: Completion) -> Result<(), NodeError> {
+        if completion.token == TOKEN_BUILDER {
+            let Some(receiving) = &mut self.receiving else {
+                unreachable!("I/O completion without an incoming snapshot")
+            };
+            receiving.builder.on_completion(completion);
+            return Ok(());
+        }
+        // The installation cannot be undone once its WAL record is written. An error is therefore fatal, and the next startup
+        // retries the installation.
+        completion.result?;
+        if completion.token == TOKEN_RENAME
+            && let Some(receiving) = &mut self.receiving
+            && let Stage::Installing(_, installation) = &mut receiving.stage
+        {
+            installation.rename_in_flight = false;
+        }
+        Ok(())
     }
 
     /// Whether Raft has accepted a snapshot that is not in use yet. Until the snapshot is in use, nothing may be applied or written
@@ -160,7 +174,7 @@ impl Incoming {
         matches!(stage, Some(Stage::Installing(..)))
     }
 
-    pub(super) fn record_transfer(&mut self, peer: MemberId, step: TransferStep) {
+    fn record_transfer(&mut self, peer: MemberId, step: TransferStep) {
         self.transfers.push(Transfer {
             peer,
             is_sent: false,
@@ -169,15 +183,12 @@ impl Incoming {
     }
 
     fn send_ack(&mut self, to: MemberId, ack: Ack) {
-        self.node_messages.push(NodeMessage {
-            to,
-            bulk: false,
-            bytes: encode_node_message(KIND_ACK, &ack.encode()),
-        });
+        let message = NodeMessage::new(to, KIND_ACK, &ack.encode());
+        self.node_messages.push(message);
     }
 
     /// Records the final status of a transfer and sends it to the sender.
-    pub(super) fn end(&mut self, from: MemberId, id: SnapshotId, status: AckStatus) {
+    fn end(&mut self, from: MemberId, id: SnapshotId, status: AckStatus) {
         self.last_finished = Some((from, id, status));
         let accepted_parts = 0;
         let ack = Ack {
@@ -188,8 +199,8 @@ impl Incoming {
         self.send_ack(from, ack);
     }
 
-    /// Moves the due acknowledgements into `node_messages`.
-    fn collect(&mut self, node_messages: &mut Vec<NodeMessage>) {
+    /// Passes the due acknowledgements and the state changes of transfers to the host.
+    pub(crate) fn report(&mut self, turn: &mut Turn) {
         if let Some(receiving) = &mut self.receiving
             && std::mem::take(&mut receiving.needs_ack)
             && !receiving.is_aborting()
@@ -202,34 +213,42 @@ impl Incoming {
             let to = receiving.from;
             self.send_ack(to, ack);
         }
-        node_messages.append(&mut self.node_messages);
+        turn.node_messages_mut().append(&mut self.node_messages);
+        turn.measured.note_transfers(&mut self.transfers);
     }
-}
 
-impl<D: Disk> Node<D> {
     /// Handles a snapshot part.
-    pub(crate) fn handle_snapshot_part(&mut self, from: MemberId, part: Part) {
+    pub(crate) fn handle_part(
+        &mut self,
+        from: MemberId,
+        part: Part,
+        raft: &mut Raft,
+        storage: &Storage,
+        options: &NodeOptions,
+    ) {
         let Part {
             id,
             term,
             sequence,
             content,
         } = part;
-        if let Some(receiving) = &mut self.incoming.receiving
+        if let Some(receiving) = &mut self.receiving
             && (receiving.from, receiving.id) == (from, id)
             && !receiving.is_aborting()
         {
-            receiving.last_part_tick = self.incoming.tick;
-            let window = self.options.snapshots.window_bytes;
+            receiving.last_part_tick = self.tick;
+            let window = options.snapshots.window_bytes;
             return receiving.buffer_part(sequence, content, window.saturating_mul(2));
         }
-        if let Some((last_sender, last, status)) = self.incoming.last_finished
+        if let Some((last_sender, last, status)) = self.last_finished
             && (last_sender, last) == (from, id)
         {
-            return self.incoming.end(from, id, status);
+            return self.end(from, id, status);
         }
         match content {
-            Content::First(point) => self.begin_receiving(from, id, term, point),
+            Content::First(point) => {
+                self.begin_receiving((from, id, term), point, raft, storage, options)
+            }
             // The sender sends later parts only after the first was acknowledged. A later part of an unknown transfer therefore
             // means that this member has lost the transfer's state.
             Content::Middle(_) | Content::Last(_) => {
@@ -239,7 +258,7 @@ impl<D: Disk> Node<D> {
                     accepted_parts,
                     status,
                 };
-                self.incoming.send_ack(from, ack);
+                self.send_ack(from, ack);
             }
         }
     }
@@ -249,7 +268,7 @@ impl<D: Disk> Node<D> {
         let Some(id) = SnapshotId::of_body(body) else {
             return;
         };
-        if let Some(receiving) = &mut self.incoming.receiving
+        if let Some(receiving) = &mut self.receiving
             && (receiving.from, receiving.id) == (from, id)
         {
             if !matches!(receiving.stage, Stage::Building) {
@@ -257,111 +276,157 @@ impl<D: Disk> Node<D> {
             }
             receiving.abort();
         }
-        self.incoming.end(from, id, AckStatus::Failed);
+        self.end(from, id, AckStatus::Failed);
     }
 
     /// Starts receiving a snapshot, if it comes from the leader and is needed.
-    fn begin_receiving(&mut self, from: MemberId, id: SnapshotId, term: u64, point: SnapshotPoint) {
-        let is_leader = self.raft.leader() == Some(from) && self.raft.term() == term;
+    fn begin_receiving(
+        &mut self,
+        (from, id, term): (MemberId, SnapshotId, u64),
+        point: SnapshotPoint,
+        raft: &mut Raft,
+        storage: &Storage,
+        options: &NodeOptions,
+    ) {
+        let is_leader = raft.leader() == Some(from) && raft.term() == term;
         if !is_leader {
             // The sender may be a new leader whose heartbeat has not arrived yet. It will resend the part.
             return;
         }
-        if let Some(other) = &mut self.incoming.receiving {
+        if let Some(other) = &mut self.receiving {
             // The leader's newest snapshot replaces the running transfer. Its first part is resent after the cleanup.
             if !matches!(other.stage, Stage::Installing(..) | Stage::Offered(_)) {
                 other.abort();
             }
             return;
         }
-        if !self.raft.wants_snapshot(&point) {
+        if !raft.wants_snapshot(&point) {
             // Pass the snapshot to Raft anyway: Raft does not install it, but responds to the leader with this member's log
             // position.
-            let _ = self.offer_snapshot_to_raft(from, term, point);
-            return self.incoming.end(from, id, AckStatus::Unwanted);
+            let _ = offer(raft, from, term, point);
+            return self.end(from, id, AckStatus::Unwanted);
         }
-        let checkpoints = &self.options.checkpoints;
-        let options = BuilderOptions {
-            store: self.incoming.page_files.sizes(),
-            identity: self.store.newest_checkpoint().identity,
+        let checkpoints = &options.checkpoints;
+        let sizes = BuilderOptions {
+            store: self.page_files.sizes(),
+            identity: storage.store.newest_checkpoint().identity,
             dirty_bytes: checkpoints.dirty_bytes,
             slice_bytes: checkpoints.slice_bytes,
             sync_bytes: checkpoints.sync_bytes,
-            input_bytes: self.options.snapshots.part_bytes,
+            input_bytes: options.snapshots.part_bytes,
         };
         let format = id
             .format()
-            .max(self.agreed_format())
-            .min(self.options.format);
-        let path = page_files::path_of(self.incoming.page_files.path(), point.point);
-        self.incoming.receiving = Some(IncomingSnapshot {
+            .max(storage.pipeline.agreed_format())
+            .min(options.format);
+        let path = page_files::path_of(self.page_files.path(), point.point);
+        self.receiving = Some(IncomingSnapshot {
             from,
             id,
             term,
-            builder: SnapshotBuilder::new(path, TOKEN_BUILDER, options).with_format(format),
+            builder: SnapshotBuilder::new(path, TOKEN_BUILDER, sizes).with_format(format),
             point,
             stage: Stage::Building,
             buffered: BTreeMap::new(),
             buffered_bytes: 0,
             next_sequence: 1,
             needs_ack: true,
-            last_part_tick: self.incoming.tick,
+            last_part_tick: self.tick,
         });
-        self.incoming.record_transfer(from, TransferStep::Begun);
+        self.record_transfer(from, TransferStep::Begun);
     }
 
-    /// Advances the incoming snapshot.
-    pub(crate) fn receive_snapshot(
+    /// Advances the incoming snapshot. Returns whether its file has become the page file; see [`Incoming::finish`].
+    pub(crate) fn advance(
         &mut self,
-        now_ms: u64,
+        raft: &mut Raft,
+        wal: &Wal,
+        disk: &mut impl Disk,
+        options: &NodeOptions,
         turn: &mut Turn,
-    ) -> Result<(), NodeError> {
-        self.abort_if_superseded();
-        let stage = self
-            .incoming
-            .receiving
-            .as_ref()
-            .map(|receiving| &receiving.stage);
-        match stage {
-            None => {}
-            Some(Stage::Building | Stage::Aborting) => self.continue_building(turn),
-            Some(Stage::Leases(_)) => self.load_snapshot_leases(turn)?,
-            Some(Stage::Offered(_)) => {}
-            Some(Stage::Installing(..)) => self.continue_installing(now_ms, turn)?,
+    ) -> Result<bool, NodeError> {
+        self.abort_if_superseded(raft.term(), options.snapshots.patience_ticks);
+        match self.receiving.as_mut().map(|snapshot| &mut snapshot.stage) {
+            None | Some(Stage::Offered(_)) => {}
+            Some(Stage::Building | Stage::Aborting) => self.continue_building(disk, options, turn),
+            Some(Stage::Leases(_)) => self.load_snapshot_leases(raft, turn)?,
+            Some(Stage::Installing(_, installation)) => {
+                let is_durable = wal.durable_position() >= installation.position;
+                let may_rename = is_durable || options.planted.swaps_early();
+                return Ok(may_rename && installation.rename(disk));
+            }
         }
-        self.incoming.collect(turn.node_messages_mut());
-        turn.measured.note_transfers(&mut self.incoming.transfers);
-        Ok(())
+        Ok(false)
+    }
+
+    /// Starts installing the snapshot that Raft has accepted. Returns the WAL position of its record.
+    pub(crate) fn install(
+        &mut self,
+        wal: &mut Wal,
+        point: &SnapshotPoint,
+    ) -> Result<Position, NodeError> {
+        let Some(mut receiving) = self.receiving.take() else {
+            unreachable!("Raft accepted a snapshot that was not offered to it")
+        };
+        let Stage::Offered(lessor) = receiving.stage else {
+            unreachable!("Raft accepted a snapshot that was not offered to it")
+        };
+        let (path, pages) = (receiving.builder.path(), self.page_files.path());
+        let installation = Installation::begin(wal, point, path, pages)?;
+        let position = installation.position;
+        receiving.stage = Stage::Installing(lessor, installation);
+        self.record_transfer(receiving.from, TransferStep::Installing);
+        self.receiving = Some(receiving);
+        Ok(position)
+    }
+
+    /// Ends the transfer of an installed snapshot. The caller must switch to its contents.
+    pub(crate) fn finish(&mut self, turn: &mut Turn) -> Installed {
+        let Some(snapshot) = self.receiving.take() else {
+            unreachable!("a snapshot installation must be in progress")
+        };
+        let (Stage::Installing(lessor, _), Some((store, file))) =
+            (snapshot.stage, snapshot.builder.into_store())
+        else {
+            unreachable!("the snapshot file must be durable before it is installed")
+        };
+        let (from, index, lessor) = (snapshot.from, snapshot.point.point.index, *lessor);
+        self.end(from, snapshot.id, AckStatus::Installed);
+        self.record_transfer(from, TransferStep::Done);
+        turn.info(format!(
+            "{SNAPSHOT_INSTALLED} of entry {index} from member {from:x}"
+        ));
+        Installed {
+            store,
+            file,
+            lessor,
+        }
     }
 
     /// Aborts the transfer if the term has changed or the sender has timed out.
-    fn abort_if_superseded(&mut self) {
-        let Some(receiving) = &mut self.incoming.receiving else {
+    fn abort_if_superseded(&mut self, term: u64, timeout_ticks: u64) {
+        let Some(receiving) = &mut self.receiving else {
             return;
         };
         if !matches!(receiving.stage, Stage::Building | Stage::Leases(_)) {
             return;
         }
-        let idle_ticks = self.incoming.tick - receiving.last_part_tick;
+        let idle_ticks = self.tick - receiving.last_part_tick;
         let is_building = matches!(receiving.stage, Stage::Building);
-        if receiving.term != self.raft.term()
-            || is_building && idle_ticks > self.options.snapshots.patience_ticks
-        {
+        if receiving.term != term || is_building && idle_ticks > timeout_ticks {
             receiving.abort();
         }
     }
 
-    fn continue_building(&mut self, turn: &mut Turn) {
-        let Some(receiving) = &mut self.incoming.receiving else {
+    fn continue_building(&mut self, disk: &mut impl Disk, options: &NodeOptions, turn: &mut Turn) {
+        let Some(receiving) = &mut self.receiving else {
             return;
         };
         if !receiving.is_aborting() {
             receiving.feed_builder();
         }
-        let files = &self.incoming.page_files;
-        let step_result = receiving
-            .builder
-            .step(&mut self.disk, &mut |path| files.source(path));
+        let files = &self.page_files;
+        let step_result = receiving.builder.step(disk, &mut |path| files.source(path));
         match step_result {
             Ok(BuildStatus::Waiting) => {}
             Ok(BuildStatus::Hungry) => {
@@ -371,16 +436,16 @@ impl<D: Disk> Node<D> {
             Ok(BuildStatus::Busy) => turn.work_left = true,
             Ok(BuildStatus::Durable) => {
                 let lessor = Lessor::new(LessorOptions {
-                    minimum_ttl: self.options.minimum_lease_ttl,
-                    retry_ms: self.options.lease_retry_ms,
+                    minimum_ttl: options.minimum_lease_ttl,
+                    retry_ms: options.lease_retry_ms,
                 });
                 receiving.stage = Stage::Leases(Box::new((lessor, LessorLoad::default())));
                 turn.work_left = true;
             }
             Ok(BuildStatus::Gone) => {
                 let from = receiving.from;
-                self.incoming.receiving = None;
-                self.incoming.record_transfer(from, TransferStep::Failed);
+                self.receiving = None;
+                self.record_transfer(from, TransferStep::Failed);
                 turn.work_left = true;
             }
             Err(error) => self.receiving_failed(&error, turn),
@@ -388,7 +453,7 @@ impl<D: Disk> Node<D> {
     }
 
     fn receiving_failed(&mut self, error: &BuildError, turn: &mut Turn) {
-        let Some(receiving) = &mut self.incoming.receiving else {
+        let Some(receiving) = &mut self.receiving else {
             return;
         };
         receiving.abort();
@@ -402,11 +467,11 @@ impl<D: Disk> Node<D> {
             "a snapshot from member {from:x} {SNAPSHOT_NOT_STORED}: {error}. The member keeps its current state, and the leader \
              will retry later"
         ));
-        self.incoming.end(from, id, status);
+        self.end(from, id, status);
     }
 
     /// Loads the new store's leases in advance, so that the installation is quick.
-    fn load_snapshot_leases(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
+    fn load_snapshot_leases(&mut self, raft: &mut Raft, turn: &mut Turn) -> Result<(), NodeError> {
         let Some(IncomingSnapshot {
             stage,
             builder,
@@ -414,7 +479,7 @@ impl<D: Disk> Node<D> {
             term,
             point,
             ..
-        }) = &mut self.incoming.receiving
+        }) = &mut self.receiving
         else {
             return Ok(());
         };
@@ -443,38 +508,37 @@ impl<D: Disk> Node<D> {
         let (from, term, point) = (*from, *term, point.clone());
         *stage = Stage::Offered(Box::new(lessor));
         // Raft's next output shows whether it accepted the snapshot.
-        if self.offer_snapshot_to_raft(from, term, point).is_err() {
+        if offer(raft, from, term, point).is_err() {
             self.snapshot_refused();
         }
         Ok(())
     }
 
-    fn offer_snapshot_to_raft(
-        &mut self,
-        from: MemberId,
-        term: u64,
-        point: SnapshotPoint,
-    ) -> Result<(), StepError> {
-        let to = self.options.member_id;
-        let body = Body::Snapshot { point };
-        self.raft.step(Message {
-            from,
-            to,
-            term,
-            body,
-        })
-    }
-
     /// Aborts a snapshot that Raft did not accept because this member's log has advanced in the meantime.
     pub(crate) fn snapshot_refused(&mut self) {
-        if let Some(receiving) = &mut self.incoming.receiving
+        if let Some(receiving) = &mut self.receiving
             && matches!(receiving.stage, Stage::Offered(_))
         {
             receiving.abort();
             let (from, id) = (receiving.from, receiving.id);
-            self.incoming.end(from, id, AckStatus::Unwanted);
+            self.end(from, id, AckStatus::Unwanted);
         }
     }
+}
+
+fn offer(
+    raft: &mut Raft,
+    from: MemberId,
+    term: u64,
+    point: SnapshotPoint,
+) -> Result<(), StepError> {
+    let (to, body) = (raft.id(), Body::Snapshot { point });
+    raft.step(Message {
+        from,
+        to,
+        term,
+        body,
+    })
 }
 
 #[cfg(test)]

@@ -8,14 +8,14 @@ use super::SnapshotOptions;
 use super::part::{Ack, AckStatus, Content, KIND_PART, Part, SnapshotId};
 use crate::NodeError;
 use crate::measured::{Transfer, TransferStep};
-use crate::node::{Node, Turn};
+use crate::node::Turn;
+use crate::node::storage::Storage;
 use crate::node_message::{NodeMessage, encode_node_message};
 use bytes::Bytes;
-use reeve_engine::btree::{Pinned, Reader};
-use reeve_engine::disk::Disk;
+use reeve_engine::btree::{Pinned, Reader, Store};
 use reeve_engine::pages::PageAccessError;
 use reeve_engine::snapshot::SnapshotReader;
-use reeve_raft::{LogPoint, MemberId, PeerPhase, PeerStatus, SnapshotPoint};
+use reeve_raft::{LogPoint, MemberId, PeerPhase, PeerStatus, Raft, SnapshotPoint};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Maximum number of concurrent transfers. Other members wait.
@@ -27,6 +27,8 @@ const PARTS_PER_RESEND: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
+    options: SnapshotOptions,
+    incarnation: u64,
     tick: u64,
     /// The number of transfers started so far.
     started_count: u64,
@@ -223,20 +225,23 @@ impl OutgoingSnapshot {
 }
 
 impl Outgoing {
-    pub(crate) fn tick(&mut self, options: &SnapshotOptions) {
-        self.tick += 1;
-        self.byte_budget = options.bytes_per_tick;
+    pub(crate) fn new(options: SnapshotOptions, incarnation: u64) -> Self {
+        Outgoing {
+            options,
+            incarnation,
+            ..Outgoing::default()
+        }
     }
 
     /// Delays the next attempt after a failed transfer.
-    fn start_backoff(&mut self, peer: MemberId, reason: AbortReason, options: &SnapshotOptions) {
-        let max_ticks = options.longest_pause_ticks;
+    fn start_backoff(&mut self, peer: MemberId, reason: AbortReason) {
+        let max_ticks = self.options.longest_pause_ticks;
         let backoff = self.backoffs.entry(peer).or_default();
         if self.tick > backoff.retry_tick + max_ticks {
             // The last failure is too old to count.
             backoff.storage_failures = 0;
         }
-        let mut ticks = options.pause_ticks;
+        let mut ticks = self.options.pause_ticks;
         if reason.is_storage_failure() {
             let doubled = ticks.saturating_mul(1 << backoff.storage_failures.min(30));
             ticks = doubled.min(max_ticks).max(ticks);
@@ -246,10 +251,10 @@ impl Outgoing {
     }
 
     /// Resets the backoff after a lost connection. The peer may have restarted with more disk space.
-    pub(crate) fn link_lost(&mut self, peer: MemberId, options: &SnapshotOptions) {
+    pub(crate) fn link_lost(&mut self, peer: MemberId) {
         if let Some(backoff) = self.backoffs.get_mut(&peer) {
             backoff.storage_failures = 0;
-            backoff.retry_tick = backoff.retry_tick.min(self.tick + options.pause_ticks);
+            backoff.retry_tick = backoff.retry_tick.min(self.tick + self.options.pause_ticks);
         }
     }
 
@@ -294,7 +299,7 @@ impl Outgoing {
     }
 
     /// Snapshot receivers need the Raft entries after this index. This includes members that are catching up after an install.
-    fn min_needed_index(&self) -> Option<u64> {
+    pub(crate) fn min_needed_index(&self) -> Option<u64> {
         let snapshot_indexes = self.active.iter().map(|transfer| transfer.point.index);
         let catch_up_indexes = self.catching_up.values().map(|(matched, _)| *matched);
         snapshot_indexes.chain(catch_up_indexes).min()
@@ -306,13 +311,8 @@ impl Outgoing {
     }
 
     /// Tracks members that have installed a snapshot, until they have caught up or stopped advancing.
-    fn track_catch_up(
-        &mut self,
-        status: &BTreeMap<MemberId, PeerStatus>,
-        commit: u64,
-        timeout_ticks: u64,
-    ) {
-        let tick = self.tick;
+    fn track_catch_up(&mut self, status: &BTreeMap<MemberId, PeerStatus>, commit: u64) {
+        let (tick, timeout_ticks) = (self.tick, self.options.patience_ticks);
         self.catching_up.retain(|peer, (matched, since)| {
             let Some(status) = status.get(peer) else {
                 return false;
@@ -323,41 +323,37 @@ impl Outgoing {
             *matched < commit && tick - *since <= timeout_ticks
         });
     }
-}
 
-impl<D: Disk> Node<D> {
     /// Advances the outgoing snapshots.
-    pub(crate) fn send_snapshots(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
-        turn.measured.note_transfers(&mut self.outgoing.transfers);
-        if !self.raft.is_leader() {
-            self.outgoing.clear();
+    pub(crate) fn advance(
+        &mut self,
+        raft: &mut Raft,
+        storage: &Storage,
+        turn: &mut Turn,
+    ) -> Result<(), NodeError> {
+        turn.measured.note_transfers(&mut self.transfers);
+        if !raft.is_leader() {
+            self.clear();
             return Ok(());
         }
-        if self.outgoing.is_idle() {
+        if self.is_idle() {
             return Ok(());
         }
-        turn.node_messages_mut()
-            .append(&mut self.outgoing.node_messages);
-        self.end_transfers(turn);
-        while self.begin_transfer(turn) {}
-        if self.outgoing.waits_for_pages {
+        turn.node_messages_mut().append(&mut self.node_messages);
+        self.end_transfers(raft, turn);
+        while self.begin_transfer(raft, storage, turn) {}
+        if self.waits_for_pages {
             return Ok(());
         }
         let mut unpinned = Vec::new();
-        let Outgoing {
-            active,
-            byte_budget,
-            waits_for_pages,
-            ..
-        } = &mut self.outgoing;
-        let options = &self.options.snapshots;
-        for transfer in active {
+        let (options, byte_budget) = (&self.options, &mut self.byte_budget);
+        for transfer in &mut self.active {
             match transfer.send_next(options, byte_budget, turn.node_messages_mut()) {
                 Ok(SendStatus::Throttled) => {}
                 Ok(SendStatus::MoreToSend) => turn.work_left = true,
                 Ok(SendStatus::NeedsPages(faults)) => {
                     turn.background_faults.extend(faults);
-                    *waits_for_pages = true;
+                    self.waits_for_pages = true;
                     break;
                 }
                 Ok(SendStatus::Unpinned) => unpinned.push((transfer.peer, transfer.id)),
@@ -365,16 +361,16 @@ impl<D: Disk> Node<D> {
             }
         }
         for (peer, id) in unpinned {
-            self.abort_transfer(peer, id, AbortReason::Unpinned, turn);
+            self.abort_transfer(peer, id, AbortReason::Unpinned, raft, turn);
         }
         Ok(())
     }
 
     /// Removes the transfers that have finished, failed or timed out.
-    fn end_transfers(&mut self, turn: &mut Turn) {
-        let status: BTreeMap<_, _> = self.raft.peers().map(|peer| (peer.member, peer)).collect();
-        let (tick, term) = (self.outgoing.tick, self.raft.term());
-        let mut active = std::mem::take(&mut self.outgoing.active);
+    fn end_transfers(&mut self, raft: &mut Raft, turn: &mut Turn) {
+        let status: BTreeMap<_, _> = raft.peers().map(|peer| (peer.member, peer)).collect();
+        let (tick, term) = (self.tick, raft.term());
+        let mut active = std::mem::take(&mut self.active);
         active.retain(|transfer| {
             let phase = status.get(&transfer.peer).map(|peer| peer.phase);
             let index = Some(transfer.point.index);
@@ -389,28 +385,22 @@ impl<D: Disk> Node<D> {
                 step = TransferStep::Done;
                 let index = transfer.point.index;
                 let matched = peer.matched.max(index);
-                self.outgoing.backoffs.remove(&transfer.peer);
-                self.outgoing
-                    .catching_up
-                    .insert(transfer.peer, (matched, tick));
+                self.backoffs.remove(&transfer.peer);
+                self.catching_up.insert(transfer.peer, (matched, tick));
                 turn.info(format!(
                     "member {:x} has the snapshot of entry {index}",
                     transfer.peer
                 ));
             }
-            self.outgoing.record_transfer(transfer.peer, step);
+            self.record_transfer(transfer.peer, step);
             false
         });
-        self.outgoing.active = active;
-        let options = self.options.snapshots;
-        let commit = self.raft.commit_index();
-        self.outgoing
-            .track_catch_up(&status, commit, options.patience_ticks);
-        self.outgoing
-            .waiting
-            .retain(|peer| status.contains_key(peer));
+        self.active = active;
+        let options = self.options;
+        let commit = raft.commit_index();
+        self.track_catch_up(&status, commit);
+        self.waiting.retain(|peer| status.contains_key(peer));
         let timed_out: Vec<_> = self
-            .outgoing
             .active
             .iter()
             .filter_map(|transfer| {
@@ -424,47 +414,48 @@ impl<D: Disk> Node<D> {
                 Some((transfer.peer, transfer.id, reason))
             })
             .collect();
-        let failed = std::mem::take(&mut self.outgoing.failed);
+        let failed = std::mem::take(&mut self.failed);
         for (peer, id, reason) in failed.into_iter().chain(timed_out) {
-            self.abort_transfer(peer, id, reason, turn);
+            self.abort_transfer(peer, id, reason, raft, turn);
         }
     }
 
     /// Starts a transfer to the next waiting member. Returns whether there was one.
-    fn begin_transfer(&mut self, turn: &mut Turn) -> bool {
+    fn begin_transfer(&mut self, raft: &mut Raft, storage: &Storage, turn: &mut Turn) -> bool {
         // Wait until the current entry is fully applied and published, so that the root, configuration and applied index agree.
-        let is_consistent = !self.pipeline.is_dirty() && !self.pipeline.is_inside_entry();
-        if self.outgoing.active.len() >= MAX_CONCURRENT || !is_consistent {
+        if self.active.len() >= MAX_CONCURRENT || !storage.is_published() {
             return false;
         }
-        let mut waiting = self.outgoing.waiting.iter().copied();
-        let next = waiting.find(|peer| !self.outgoing.is_in_backoff(*peer));
+        let mut waiting = self.waiting.iter().copied();
+        let next = waiting.find(|peer| !self.is_in_backoff(*peer));
         let Some(peer) = next else {
             return false;
         };
-        self.outgoing.waiting.remove(&peer);
-        let state = self.pipeline.applier().state();
+        self.waiting.remove(&peer);
+        let state = storage.state();
         let point = LogPoint {
             index: state.applied_index,
             term: state.applied_term,
         };
         let snapshot = SnapshotPoint {
             point,
-            configuration: self.raft.configuration().clone(),
+            configuration: raft.configuration().clone(),
         };
         // `exchange` drops the resulting Raft message, because the first part carries the same information.
-        if !self.raft.send_snapshot(peer, snapshot.clone()) {
+        if !raft.send_snapshot(peer, snapshot.clone()) {
             return true;
         }
-        let reader = self.store.reader();
-        let (tick, term) = (self.outgoing.tick, self.raft.term());
-        self.outgoing.started_count += 1;
+        let reader = storage.store.reader();
+        let (tick, term) = (self.tick, raft.term());
+        self.started_count += 1;
         let mut transfer = OutgoingSnapshot {
             peer,
             id: SnapshotId::new(
-                self.options.incarnation,
-                self.outgoing.started_count,
-                self.store.format_for_copy(self.agreed_format()),
+                self.incarnation,
+                self.started_count,
+                storage
+                    .store
+                    .format_for_copy(storage.pipeline.agreed_format()),
             ),
             term,
             point,
@@ -482,8 +473,8 @@ impl<D: Disk> Node<D> {
             last_progress_tick: tick,
         };
         transfer.send(Content::First(snapshot), turn.node_messages_mut());
-        self.outgoing.active.push(transfer);
-        self.outgoing.record_transfer(peer, TransferStep::Begun);
+        self.active.push(transfer);
+        self.record_transfer(peer, TransferStep::Begun);
         turn.info(format!(
             "member {peer:x} is behind the retained Raft log: sending a snapshot of entry {}",
             point.index
@@ -497,16 +488,16 @@ impl<D: Disk> Node<D> {
         peer: MemberId,
         id: SnapshotId,
         reason: AbortReason,
+        raft: &mut Raft,
         turn: &mut Turn,
     ) {
-        let Some(position) = self.outgoing.transfer_position(peer, id) else {
+        let Some(position) = self.transfer_position(peer, id) else {
             return;
         };
-        let transfer = self.outgoing.active.swap_remove(position);
-        self.outgoing.record_transfer(peer, TransferStep::Failed);
-        self.outgoing
-            .start_backoff(peer, reason, &self.options.snapshots);
-        self.raft.snapshot_failed(peer);
+        let transfer = self.active.swap_remove(position);
+        self.record_transfer(peer, TransferStep::Failed);
+        self.start_backoff(peer, reason);
+        raft.snapshot_failed(peer);
         turn.info(format!(
             "the snapshot of entry {} for member {peer:x} was aborted: {}",
             transfer.point.index,
@@ -515,60 +506,43 @@ impl<D: Disk> Node<D> {
     }
 
     /// Resends unacknowledged parts, and releases pins that hold too many pages. Call once per tick.
-    pub(crate) fn tick_outgoing(&mut self) {
-        let options = self.options.snapshots;
-        self.outgoing.tick(&options);
-        let tick = self.outgoing.tick;
-        if self.outgoing.active.is_empty() {
+    pub(crate) fn tick(&mut self, store: &mut Store) {
+        let options = self.options;
+        self.tick += 1;
+        self.byte_budget = options.bytes_per_tick;
+        let tick = self.tick;
+        if self.active.is_empty() {
             return;
         }
-        let pins = self.store.pins();
-        let Outgoing {
-            active,
-            node_messages,
-            ..
-        } = &mut self.outgoing;
-        for transfer in active {
+        let pins = store.pins();
+        for transfer in &mut self.active {
             if tick - transfer.last_progress_tick >= options.resend_ticks {
                 transfer.last_progress_tick = tick;
-                transfer.resend(node_messages);
+                transfer.resend(&mut self.node_messages);
             }
             let pin = pins.iter().find(|pin| pin.id == transfer.pin.id());
             if pin.is_some_and(|pin| pin.held_bytes > options.pinned_bytes) {
-                self.store.abort_pin(transfer.pin.id());
+                store.abort_pin(transfer.pin.id());
             }
         }
     }
 
     /// Handles a receiver's acknowledgement.
-    pub(crate) fn handle_snapshot_ack(&mut self, from: MemberId, ack: Ack) {
-        let tick = self.outgoing.tick;
-        let Some(position) = self.outgoing.transfer_position(from, ack.id) else {
+    pub(crate) fn handle_ack(&mut self, raft: &mut Raft, from: MemberId, ack: Ack) {
+        let tick = self.tick;
+        let Some(position) = self.transfer_position(from, ack.id) else {
             return;
         };
-        let transfer = &mut self.outgoing.active[position];
+        let transfer = &mut self.active[position];
         transfer.last_ack_tick = tick;
         let reason = match ack.status {
             AckStatus::Receiving => return transfer.acknowledge(ack.accepted_parts, tick),
             // In both cases the receiver has everything up to the snapshot's index.
-            AckStatus::Installed | AckStatus::Unwanted => return self.raft.snapshot_finished(from),
+            AckStatus::Installed | AckStatus::Unwanted => return raft.snapshot_finished(from),
             AckStatus::NoSpace => AbortReason::NoSpace,
             AckStatus::Failed => AbortReason::NotStored,
             AckStatus::Unknown => AbortReason::ReceiverLostState,
         };
-        self.outgoing.failed.push((from, ack.id, reason));
-    }
-
-    /// Lowers the truncation index `floor` to retain the entries that snapshot receivers need, within the WAL's size limit.
-    pub(crate) fn floor_for_snapshots(&self, floor: u64) -> u64 {
-        let options = &self.options;
-        let bound = options
-            .checkpoints
-            .keep_bytes
-            .saturating_add(options.snapshots.log_bytes);
-        match self.outgoing.min_needed_index() {
-            Some(index) if self.wal.file_bytes() <= bound => floor.min(index),
-            _ => floor,
-        }
+        self.failed.push((from, ack.id, reason));
     }
 }

@@ -3,13 +3,12 @@
 //! A *dead row* is a key revision that has been compacted but not yet removed. A normal sweep removes only the dead rows that are
 //! cheap to remove; a *full* sweep removes all of them.
 
-use super::{Node, Turn};
+use super::context::Context;
 use crate::NodeError;
 use crate::prefetch::with_pages;
 use reeve_engine::btree::Store;
-use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::{Budget, CompactTask, Step, SweepMode};
-use reeve_engine::pages::{PageAccessError, PageFault};
+use reeve_engine::pages::PageAccessError;
 
 /// Rows that a sweep visits per turn.
 const COMPACTION_SLICE: u32 = 256;
@@ -35,8 +34,6 @@ pub(crate) struct Housekeeping {
     swept_bytes: u64,
     /// Space is short, so every sweep is a full sweep.
     saves_space: bool,
-    /// Background work is waiting for pages to be loaded. Other work continues.
-    waits_for_pages: bool,
 }
 
 impl Housekeeping {
@@ -60,12 +57,11 @@ impl Housekeeping {
             lacks_space: false,
             swept_bytes: 0,
             saves_space: false,
-            waits_for_pages: false,
         })
     }
 
     /// Asserts the invariants that hold between turns.
-    pub(super) fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         debug_assert!(
             self.is_sweep_awaited || self.awaited_revision.is_none(),
             "only an awaited sweep has a fixed target"
@@ -126,96 +122,69 @@ impl Housekeeping {
         self.swept_bytes = 0;
     }
 
-    /// Resumes background work after its pages were loaded.
-    pub(crate) fn pages_arrived(&mut self) {
-        self.waits_for_pages = false;
-    }
-}
-
-impl<D: Disk> Node<D> {
-    /// The revision up to which compacted history has been swept. Dead rows in pages with mostly live rows may remain until the
-    /// member is idle.
-    #[must_use]
-    pub fn reclaimed_revision(&self) -> i64 {
-        self.housekeeping.compacted
+    pub(crate) fn reclaimed_revision(&self) -> i64 {
+        self.compacted
     }
 
-    /// Whether background work may modify the store now.
-    pub(crate) fn can_run_background_work(&self) -> bool {
-        !(self.incoming.is_installing()
-            || self.applying.waits_for_pages()
-            || self.housekeeping.waits_for_pages
-            || self.pipeline.is_inside_entry()
-            || self.pipeline.is_dirty()
-            || self.is_over_background_dirty_limit()
-            || self.is_regaining_pages()
-            || self.has_reserved_runs())
-    }
-
-    /// Requests pages for background work, without blocking applying.
-    pub(crate) fn wait_in_background(&mut self, faults: Vec<PageFault>, turn: &mut Turn) {
-        self.housekeeping.waits_for_pages = true;
-        turn.background_faults.extend(faults);
-    }
-
-    /// Sets whether all space of compacted history is reclaimed, regardless of the cost.
-    pub fn save_space(&mut self, saves_space: bool) {
-        self.housekeeping.saves_space = saves_space;
+    pub(crate) fn save_space(&mut self, saves_space: bool) {
+        self.saves_space = saves_space;
     }
 
     /// Runs one bounded step of the sweep, if background work may run.
-    pub(crate) fn housekeep(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
-        let compacted = self.pipeline.applier().state().compacted;
-        let wants_full_sweep = self.housekeeping.is_sweep_awaited || self.housekeeping.saves_space;
-        let sweep_mode = if wants_full_sweep || self.is_member_idle() || self.disk_space.is_full() {
+    pub(super) fn step(&mut self, cx: &mut Context<'_>) -> Result<(), NodeError> {
+        let compacted = cx.storage.state().compacted;
+        let wants_full_sweep = self.is_sweep_awaited || self.saves_space;
+        let is_idle = cx.checkpoints.schedule.is_member_idle(cx.storage);
+        let sweep_mode = if wants_full_sweep || is_idle || cx.storage.is_disk_full() {
             SweepMode::Everything
         } else {
             SweepMode::Worthwhile
         };
-        let has_more = compacted > self.housekeeping.compacted
-            || (self.housekeeping.has_dead_rows && sweep_mode == SweepMode::Everything);
-        if self.housekeeping.compaction.is_none() && has_more {
-            self.housekeeping.compaction = Some(CompactTask::new());
+        let has_more = compacted > self.compacted
+            || (self.has_dead_rows && sweep_mode == SweepMode::Everything);
+        if self.compaction.is_none() && has_more {
+            self.compaction = Some(CompactTask::new());
         }
-        if !self.can_run_background_work()
-            || (!self.housekeeping.is_idle() && self.is_over_sweep_limit())
+        if !cx.can_run()
+            || (!self.is_idle() && cx.checkpoints.blocks_sweep(cx.storage, self.swept_bytes))
         {
             return Ok(());
         }
-        let target = self.housekeeping.target(compacted);
-        let Some(task) = &mut self.housekeeping.compaction else {
-            self.housekeeping.is_sweep_awaited = false;
-            self.housekeeping.awaited_revision = None;
+        let target = self.target(compacted);
+        let Some(task) = &mut self.compaction else {
+            self.is_sweep_awaited = false;
+            self.awaited_revision = None;
             return Ok(());
         };
-        self.housekeeping.lacks_space = false;
-        let (started_at, dirty_bytes) = (turn.measured.begin(), self.store.dirty_bytes());
+        self.lacks_space = false;
+        let (started_at, dirty_bytes) = (cx.turn.measured.begin(), cx.storage.store.dirty_bytes());
         let step = task.step(
-            &mut self.store,
+            &mut cx.storage.store,
             target,
             sweep_mode,
             &mut Budget::new(COMPACTION_SLICE),
         );
         if let Some(started_at) = started_at {
-            turn.measured
+            cx.turn
+                .measured
                 .note_compacted(started_at, task.take_compacted_count());
         }
         if sweep_mode == SweepMode::Everything {
-            self.housekeeping.swept_bytes += self.store.dirty_bytes().saturating_sub(dirty_bytes);
+            self.swept_bytes += cx.storage.store.dirty_bytes().saturating_sub(dirty_bytes);
         }
         match step {
-            Ok(Step::Yield) => turn.work_left = true,
+            Ok(Step::Yield) => cx.turn.work_left = true,
             Ok(Step::Done(has_dead_rows)) => {
-                self.housekeeping.finish(target, has_dead_rows);
-                turn.work_left |= target < compacted || self.housekeeping.is_sweep_awaited;
+                self.finish(target, has_dead_rows);
+                cx.turn.work_left |= target < compacted || self.is_sweep_awaited;
             }
             Ok(Step::Refused(_)) => unreachable!("the store rejected a compaction sweep"),
-            Err(PageAccessError::NeedPages(faults)) => self.wait_in_background(faults, turn),
+            Err(PageAccessError::NeedPages(faults)) => cx.wait_for(faults),
             // The sweep resumes once there is space.
-            Err(PageAccessError::NoSpace(_)) => self.housekeeping.lacks_space = true,
+            Err(PageAccessError::NoSpace(_)) => self.lacks_space = true,
             Err(error) => return Err(NodeError::from_page_error(error)),
         }
-        self.store.publish();
+        cx.storage.store.publish();
         Ok(())
     }
 }

@@ -5,11 +5,10 @@
 //! referenced may have blocked some moves, so further passes can follow. After a crash at any point, the file is as the newest
 //! checkpoint describes it.
 
+use super::context::Context;
+use super::housekeeping::{AwaitedSweep, Housekeeping};
 use crate::NodeError;
-use crate::node::housekeeping::AwaitedSweep;
-use crate::node::{Node, Turn};
-use reeve_engine::btree::{DefragmentTask, RepackTask};
-use reeve_engine::disk::Disk;
+use reeve_engine::btree::{DefragmentTask, RepackTask, Store};
 use reeve_engine::pages::PageAccessError;
 
 /// Approximate number of pages visited per turn.
@@ -84,125 +83,123 @@ impl Defragmentation {
             *left = left.saturating_sub(1);
         }
     }
-}
 
-impl<D: Disk> Node<D> {
-    /// Starts a defragmentation, which returns unused space in the page file to the file system. Does nothing if one is running.
-    pub fn defragment(&mut self) {
-        if !self.is_defragmenting() {
-            self.defragmentation.passes_left = MAX_PASSES;
-            self.defragmentation.run_pages = 0;
-            self.begin_pass();
+    /// Does nothing if a defragmentation is running.
+    pub(crate) fn start(&mut self, housekeeping: &mut Housekeeping, store: &mut Store) {
+        if !self.is_running() {
+            (self.passes_left, self.run_pages) = (MAX_PASSES, 0);
+            self.begin_pass(housekeeping, store);
         }
     }
 
-    /// Whether a defragmentation is running.
-    #[must_use]
-    pub fn is_defragmenting(&self) -> bool {
-        !matches!(self.defragmentation.stage, Stage::Idle)
+    pub(crate) fn is_running(&self) -> bool {
+        !matches!(self.stage, Stage::Idle)
     }
 
-    fn begin_pass(&mut self) {
-        self.defragmentation.passes_left -= 1;
-        self.store.prefer_low_pages(true);
-        self.defragmentation.stage = Stage::Waiting(self.housekeeping.await_all());
+    fn begin_pass(&mut self, housekeeping: &mut Housekeeping, store: &mut Store) {
+        self.passes_left -= 1;
+        store.prefer_low_pages(true);
+        self.stage = Stage::Waiting(housekeeping.await_all());
     }
 
     /// Runs the next slice of a defragmentation, if one is due.
-    pub(crate) fn advance_defragmentation(
+    pub(super) fn step(
         &mut self,
-        now_ms: u64,
-        turn: &mut Turn,
+        housekeeping: &mut Housekeeping,
+        cx: &mut Context<'_>,
     ) -> Result<(), NodeError> {
-        match self.defragmentation.stage {
-            Stage::Waiting(sweep)
-                if self.can_run_background_work() && !self.housekeeping.is_under_way(sweep) =>
-            {
-                if self.defragmentation.passes_left == MAX_PASSES - 1 {
-                    self.store.allow_format(self.agreed_format());
-                    self.defragmentation.stage = Stage::Repacking(RepackTask::default());
+        match self.stage {
+            Stage::Waiting(sweep) if cx.can_run() && !housekeeping.is_under_way(sweep) => {
+                if self.passes_left == MAX_PASSES - 1 {
+                    let format = cx.storage.pipeline.agreed_format();
+                    cx.storage.store.allow_format(format);
+                    self.stage = Stage::Repacking(RepackTask::default());
                 } else {
-                    self.begin_moving();
+                    self.begin_moving(cx);
                 }
-                turn.work_left = true;
+                cx.turn.work_left = true;
                 Ok(())
             }
-            Stage::Repacking(_) | Stage::Moving(_) if self.can_run_background_work() => {
-                match self.pages_to_move(PAGES_PER_TURN, now_ms) {
-                    Some(pages) if matches!(self.defragmentation.stage, Stage::Repacking(_)) => {
-                        self.repack_leaves(pages, turn)
+            Stage::Repacking(_) | Stage::Moving(_) if cx.can_run() => {
+                let pages = (cx.checkpoints).pages_to_move(cx.storage, self.moved_bytes, cx.now_ms);
+                match pages.map(|pages| pages.min(PAGES_PER_TURN)) {
+                    Some(pages) if matches!(self.stage, Stage::Repacking(_)) => {
+                        self.repack_leaves(pages, cx)
                     }
-                    Some(pages) => self.move_pages(pages, turn),
+                    Some(pages) => self.move_pages(pages, cx),
                     None => {
-                        turn.work_later = true;
+                        cx.turn.work_later = true;
                         Ok(())
                     }
                 }
             }
             Stage::AwaitingCheckpoints {
                 left: 0, has_moved, ..
-            } if self.checkpoints.is_resize_idle() && !self.incoming.is_installing() => {
-                if self.store.collect() {
-                    turn.work_left = true;
+            } if cx.checkpoints.file.is_resize_idle() && !cx.is_installing => {
+                if cx.storage.store.collect() {
+                    cx.turn.work_left = true;
                     return Ok(());
                 }
-                let current_length = self.store.file_bytes();
-                if let Some(length) = self.store.shrink_file() {
-                    self.checkpoints.schedule_truncation(current_length, length);
+                let current_length = cx.storage.store.file_bytes();
+                if let Some(length) = cx.storage.store.shrink_file() {
+                    cx.checkpoints
+                        .file
+                        .schedule_truncation(current_length, length);
                 }
                 // Always try a second pass, even if the first moved nothing: the pages that blocked it may be free now.
-                let is_first = self.defragmentation.passes_left == MAX_PASSES - 1;
-                let needs_another_pass = (has_moved || is_first) && self.store.is_fragmented();
-                if needs_another_pass && self.defragmentation.passes_left > 0 {
-                    self.begin_pass();
-                    turn.work_left = true;
+                let is_first = self.passes_left == MAX_PASSES - 1;
+                let needs_another_pass =
+                    (has_moved || is_first) && cx.storage.store.is_fragmented();
+                if needs_another_pass && self.passes_left > 0 {
+                    self.begin_pass(housekeeping, &mut cx.storage.store);
+                    cx.turn.work_left = true;
                 } else {
-                    self.defragmentation.stage = Stage::Truncating;
+                    self.stage = Stage::Truncating;
                 }
                 Ok(())
             }
-            Stage::Truncating if self.checkpoints.is_resize_idle() => {
-                self.store.prefer_low_pages(false);
-                self.defragmentation.stage = Stage::Idle;
+            Stage::Truncating if cx.checkpoints.file.is_resize_idle() => {
+                cx.storage.store.prefer_low_pages(false);
+                self.stage = Stage::Idle;
                 Ok(())
             }
             _ => Ok(()),
         }
     }
 
-    fn begin_moving(&mut self) {
-        let task = match self.defragmentation.run_pages {
-            0 => DefragmentTask::new(&self.store),
-            run_pages => DefragmentTask::after(&mut self.store, run_pages),
+    fn begin_moving(&mut self, cx: &mut Context<'_>) {
+        let task = match self.run_pages {
+            0 => DefragmentTask::new(&cx.storage.store),
+            run_pages => DefragmentTask::after(&mut cx.storage.store, run_pages),
         };
-        self.defragmentation.stage = Stage::Moving(task);
+        self.stage = Stage::Moving(task);
     }
 
-    fn repack_leaves(&mut self, leaves: u32, turn: &mut Turn) -> Result<(), NodeError> {
-        let Stage::Repacking(task) = &mut self.defragmentation.stage else {
+    fn repack_leaves(&mut self, leaves: u32, cx: &mut Context<'_>) -> Result<(), NodeError> {
+        let Stage::Repacking(task) = &mut self.stage else {
             return Ok(());
         };
-        turn.work_left = true;
-        let before = self.store.dirty_bytes();
+        cx.turn.work_left = true;
+        let before = cx.storage.store.dirty_bytes();
         // On a full disk, the remaining free pages are needed for deletes and compaction.
-        let step = if self.disk_space.is_full() {
+        let step = if cx.storage.is_disk_full() {
             Ok(true)
         } else {
-            task.step(&mut self.store, leaves)
+            task.step(&mut cx.storage.store, leaves)
         };
-        self.defragmentation.moved_bytes += self.store.dirty_bytes().saturating_sub(before);
-        self.store.publish();
+        self.moved_bytes += cx.storage.store.dirty_bytes().saturating_sub(before);
+        cx.storage.store.publish();
         match step {
             Ok(false) => {}
-            Ok(true) | Err(PageAccessError::NoSpace(_)) => self.begin_moving(),
-            Err(PageAccessError::NeedPages(faults)) => self.wait_in_background(faults, turn),
+            Ok(true) | Err(PageAccessError::NoSpace(_)) => self.begin_moving(cx),
+            Err(PageAccessError::NeedPages(faults)) => cx.wait_for(faults),
             Err(error) => return Err(NodeError::from_page_error(error)),
         }
         Ok(())
     }
 
-    fn move_pages(&mut self, pages: u32, turn: &mut Turn) -> Result<(), NodeError> {
-        let Stage::Moving(task) = &mut self.defragmentation.stage else {
+    fn move_pages(&mut self, pages: u32, cx: &mut Context<'_>) -> Result<(), NodeError> {
+        let Stage::Moving(task) = &mut self.stage else {
             return Ok(());
         };
         let await_checkpoints = |has_moved| Stage::AwaitingCheckpoints {
@@ -210,28 +207,27 @@ impl<D: Disk> Node<D> {
             checkpoint_started: false,
             has_moved,
         };
-        let before = self.store.dirty_bytes();
-        let step = task.step(&mut self.store, pages);
-        self.defragmentation.moved_bytes += self.store.dirty_bytes().saturating_sub(before);
-        let can_grow = self.store.space_wanted().is_some() && !self.checkpoints.is_out_of_space();
+        let before = cx.storage.store.dirty_bytes();
+        let step = task.step(&mut cx.storage.store, pages);
+        self.moved_bytes += cx.storage.store.dirty_bytes().saturating_sub(before);
+        let can_grow =
+            cx.storage.store.space_wanted().is_some() && !cx.checkpoints.file.is_out_of_space();
         let awaits_growth = can_grow && matches!(step, Err(PageAccessError::NoSpace(_)));
-        turn.work_left |= !awaits_growth;
+        cx.turn.work_left |= !awaits_growth;
         match step {
             Ok(None) => {}
             // The completion of the allocation causes another turn.
             Err(_) if awaits_growth => {}
             Ok(Some(moved)) => {
-                self.defragmentation.run_pages = task.run_pages();
-                self.defragmentation.stage = await_checkpoints(moved > 0);
+                self.run_pages = task.run_pages();
+                self.stage = await_checkpoints(moved > 0);
             }
-            Err(PageAccessError::NeedPages(faults)) => self.wait_in_background(faults, turn),
+            Err(PageAccessError::NeedPages(faults)) => cx.wait_for(faults),
             // End the pass and keep what it has moved.
-            Err(PageAccessError::NoSpace(_)) => {
-                self.defragmentation.stage = await_checkpoints(false)
-            }
+            Err(PageAccessError::NoSpace(_)) => self.stage = await_checkpoints(false),
             Err(error) => return Err(NodeError::from_page_error(error)),
         }
-        self.store.publish();
+        cx.storage.store.publish();
         Ok(())
     }
 }

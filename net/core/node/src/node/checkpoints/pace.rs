@@ -8,9 +8,12 @@
 //! thousand clients. With few clients, slices are therefore much smaller and the rate is lower, as long as the checkpoint or
 //! write-back still meets its deadlines. A volume at its IOPS limit gets the lower rate too, but in large slices.
 
-use super::checkpoints::SHRINK_STEP_BYTES;
-use crate::node::{Node, Turn};
-use reeve_engine::disk::{BLOCK_BYTES, Disk};
+use super::page_file::{PageFile, SHRINK_STEP_BYTES, Slice};
+use super::policy::background_dirty_limit;
+use super::schedule::{Activity, Schedule};
+use crate::node::storage::Storage;
+use crate::node::{CheckpointOptions, Turn};
+use reeve_engine::disk::BLOCK_BYTES;
 use reeve_engine::pages::PAGE_BYTES;
 use std::iter::zip;
 
@@ -37,6 +40,7 @@ const FEW_CLIENTS_PACE_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct WritePace {
+    options: CheckpointOptions,
     /// Bytes that may be written now. Negative after a large write.
     credit: i64,
     /// When `credit` was last updated.
@@ -53,20 +57,14 @@ pub(super) struct WritePace {
     wal_bytes_at_start: u64,
 }
 
-/// How much a turn may write to the page file.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Slice {
-    /// Approximate number of bytes.
-    pub(super) bytes: u64,
-    /// Bytes between fsyncs.
-    pub(super) sync_bytes: u64,
-    /// The bytes that even the smallest write counts as.
-    pub(super) min_charge: u64,
-    /// Whether the checkpoint must finish soon to keep the replay after a crash short.
-    pub(super) is_urgent: bool,
-}
-
 impl WritePace {
+    pub(super) fn new(options: CheckpointOptions) -> Self {
+        WritePace {
+            options,
+            ..WritePace::default()
+        }
+    }
+
     /// Records the last index of the WAL.
     fn observe_last_index(&mut self, last_index: u64, now_ms: u64) {
         if self.last_append.0 != last_index {
@@ -92,34 +90,40 @@ impl WritePace {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         self.credit = self.credit.saturating_sub(bytes).max(-CREDIT_LIMIT);
     }
-}
 
-impl<D: Disk> Node<D> {
     /// Whether clients are writing and nothing waits for a checkpoint to free space.
-    pub(super) fn should_throttle(&self, now_ms: u64) -> bool {
-        self.options.checkpoints.pace > 0
-            && self.pace.has_active_writers(now_ms)
-            && !self.awaits_written_pages()
+    pub(super) fn should_throttle(&self, storage: &Storage, file: &PageFile, now_ms: u64) -> bool {
+        self.options.pace > 0
+            && self.has_active_writers(now_ms)
+            && !file.awaits_written_pages(storage)
     }
 
     /// The slice for this turn.
-    pub(super) fn slice(&mut self, now_ms: u64) -> Slice {
-        self.pace.observe_last_index(self.wal.last_index(), now_ms);
-        let options = self.options.checkpoints;
+    pub(super) fn slice(
+        &mut self,
+        storage: &Storage,
+        file: &PageFile,
+        schedule: &Schedule,
+        activity: &Activity,
+        now_ms: u64,
+    ) -> Slice {
+        self.observe_last_index(storage.wal.last_index(), now_ms);
+        let options = self.options;
         let lowest_pace = options.pace.div_ceil(FEW_CLIENTS_PACE_DIVISOR);
         // On a volume at its IOPS limit, hurrying to meet a deadline would stall the clients.
-        let min_charge = (self.iops_limit.min_write_charge(now_ms))
-            .filter(|_| self.wal_deadline().0 < options.log_limit);
+        let min_charge = activity
+            .min_write_charge
+            .filter(|_| schedule.wal_deadline(storage, file).0 < options.log_limit);
         let is_limited = min_charge.is_some();
         let (pace, sync_bytes) = if is_limited {
             (lowest_pace, SYNC_BYTES)
-        } else if self.may_use_lowest_rate() {
+        } else if self.may_use_lowest_rate(storage, file, schedule, activity) {
             (lowest_pace, FEW_CLIENTS_SYNC_BYTES)
         } else {
             (options.pace, SYNC_BYTES)
         };
-        let credit = self.pace.credit(pace, now_ms);
-        if self.has_write_back_backlog() {
+        let credit = self.credit(pace, now_ms);
+        if self.has_write_back_backlog(storage) {
             return Slice {
                 bytes: options.slice_bytes.saturating_mul(CATCH_UP_SLICES),
                 sync_bytes: options.sync_bytes,
@@ -127,9 +131,9 @@ impl<D: Disk> Node<D> {
                 is_urgent: true,
             };
         }
-        let is_within_limits = self.store.dirty_bytes() < self.max_throttled_dirty_bytes()
-            && (is_limited || !self.is_checkpoint_late());
-        if is_within_limits && self.should_throttle(now_ms) {
+        let is_within_limits = storage.store.dirty_bytes() < self.max_throttled_dirty_bytes()
+            && (is_limited || !schedule.is_late(storage, file));
+        if is_within_limits && self.should_throttle(storage, file, now_ms) {
             Slice {
                 bytes: credit,
                 sync_bytes: options.sync_bytes.min(sync_bytes),
@@ -137,113 +141,153 @@ impl<D: Disk> Node<D> {
                 is_urgent: false,
             }
         } else {
-            self.largest_slice()
+            self.largest_slice(storage, file, schedule)
         }
     }
 
-    /// Bytes of records that the WAL has written, without block padding.
-    fn wal_record_bytes(&self) -> u64 {
-        let statistics = self.wal.statistics();
-        (statistics.blocks * BLOCK_BYTES as u64).saturating_sub(statistics.padding_bytes)
+    /// The amount to write in a turn without throttling. It grows with the backlog of dirty pages.
+    pub(super) fn largest_slice(
+        &self,
+        storage: &Storage,
+        file: &PageFile,
+        schedule: &Schedule,
+    ) -> Slice {
+        let options = &self.options;
+        let is_urgent = schedule.is_urgent(storage, file);
+        let bytes = match storage.store.dirty_bytes() {
+            dirty if is_urgent || dirty >= background_dirty_limit(options) => {
+                options.slice_bytes * 8
+            }
+            dirty if dirty >= options.dirty_bytes => options.slice_bytes * 4,
+            _ => options.slice_bytes,
+        };
+        Slice {
+            bytes,
+            sync_bytes: options.sync_bytes,
+            min_charge: 0,
+            is_urgent,
+        }
     }
 
     /// Bytes of settled pages that clients have dirtied since the running job started. Defragmentation and compaction dirty such
     /// pages too, but clients must not wait because of them, so the figure is capped by what the WAL has received.
-    fn write_back_backlog(&self) -> u64 {
-        let received = self
-            .wal_record_bytes()
-            .saturating_sub(self.pace.wal_bytes_at_start);
-        self.store.settled_bytes().min(received)
+    fn write_back_backlog(&self, storage: &Storage) -> u64 {
+        let received = wal_record_bytes(storage).saturating_sub(self.wal_bytes_at_start);
+        storage.store.settled_bytes().min(received)
     }
 
     /// Whether clients dirty pages faster than the running job writes them, so that two more write-backs are due already.
-    fn has_write_back_backlog(&self) -> bool {
-        self.write_back_backlog() / 2 >= self.options.checkpoints.settled_bytes
+    fn has_write_back_backlog(&self, storage: &Storage) -> bool {
+        self.write_back_backlog(storage) / 2 >= self.options.settled_bytes
     }
 
     /// Whether applying waits for the running write-back. While there is a backlog, clients may dirty one more byte for every two
     /// bytes that the job writes. Otherwise large values would fill memory up to the dirty-page limit, and the WAL would grow by
     /// the same amount.
-    pub(super) fn awaits_write_back(&self) -> bool {
-        self.checkpoints.progress().is_some_and(|(written, _)| {
-            let backlog = self.write_back_backlog().saturating_sub(written / 2);
+    pub(super) fn awaits_write_back(&self, storage: &Storage, file: &PageFile) -> bool {
+        file.progress().is_some_and(|(written, _)| {
+            let backlog = self.write_back_backlog(storage).saturating_sub(written / 2);
             // On a full disk the job may never finish, and deletes must still be applied.
-            backlog / 2 >= self.options.checkpoints.settled_bytes
-                && !self.checkpoints.is_out_of_space()
+            backlog / 2 >= self.options.settled_bytes && !file.is_out_of_space()
         })
     }
 
     /// The counters that end throttling when they reach their limits, as (value, limit): WAL bytes without exempt padding, WAL
     /// bytes with all padding, and dirty bytes.
-    fn deadlines(&self) -> [(u64, u64); 3] {
-        let (counted, deadline) = self.wal_deadline();
-        let padded = deadline.saturating_add(self.options.checkpoints.padding_bytes);
+    fn deadlines(
+        &self,
+        storage: &Storage,
+        file: &PageFile,
+        schedule: &Schedule,
+    ) -> [(u64, u64); 3] {
+        let (counted, deadline) = schedule.wal_deadline(storage, file);
+        let padded = deadline.saturating_add(self.options.padding_bytes);
         [
             (counted, deadline),
-            (self.written_wal_bytes(), padded),
-            (self.store.dirty_bytes(), self.max_throttled_dirty_bytes()),
+            (schedule.written_wal_bytes(storage), padded),
+            (
+                storage.store.dirty_bytes(),
+                self.max_throttled_dirty_bytes(),
+            ),
         ]
     }
 
     /// The dirty bytes at which throttling ends. This is above the checkpoint trigger, because pages count as dirty until the whole
     /// write-out ends and clients dirty more meanwhile.
     fn max_throttled_dirty_bytes(&self) -> u64 {
-        let dirty_bytes = self.options.checkpoints.dirty_bytes;
+        let dirty_bytes = self.options.dirty_bytes;
         dirty_bytes + dirty_bytes / 2
     }
 
     /// Records the start of a write-out.
-    pub(super) fn begin_pace(&mut self) {
-        self.pace.wal_bytes_at_start = self.wal_record_bytes();
-        self.pace.counters_at_start = self.deadlines().map(|(amount, _)| amount);
+    pub(super) fn begin(&mut self, storage: &Storage, file: &PageFile, schedule: &Schedule) {
+        self.wal_bytes_at_start = wal_record_bytes(storage);
+        self.counters_at_start = self
+            .deadlines(storage, file, schedule)
+            .map(|(amount, _)| amount);
     }
 
     /// Whether the lowest rate applies: few clients write, nothing waits for the write-out, and the write-out is ahead of all its
     /// deadlines.
-    fn may_use_lowest_rate(&self) -> bool {
-        let Some(progress) = self.checkpoints.progress() else {
+    fn may_use_lowest_rate(
+        &self,
+        storage: &Storage,
+        file: &PageFile,
+        schedule: &Schedule,
+        activity: &Activity,
+    ) -> bool {
+        let Some(progress) = file.progress() else {
             return false;
         };
         let is_ahead_of = |((amount, limit), begun): ((u64, u64), u64)| {
             let since = (amount.saturating_sub(begun), limit.saturating_sub(begun));
             is_ahead(progress, since)
         };
-        self.wal.last_group_bytes() <= FEW_CLIENTS_GROUP_BYTES
-            && self.housekeeping.is_idle()
-            && !self.is_defragmenting()
-            && !self.incoming.is_installing()
-            && zip(self.deadlines(), self.pace.counters_at_start).all(is_ahead_of)
+        storage.wal.last_group_bytes() <= FEW_CLIENTS_GROUP_BYTES
+            && !activity.is_sweeping
+            && !activity.is_defragmenting
+            && !activity.is_installing
+            && zip(
+                self.deadlines(storage, file, schedule),
+                self.counters_at_start,
+            )
+            .all(is_ahead_of)
     }
 
-    /// The number of pages that defragmentation may visit now: `max_pages` if no client is writing. It is throttled because moved
-    /// pages have to be written, and because puts wait while it runs.
-    pub(super) fn pages_to_move(&mut self, max_pages: u32, now_ms: u64) -> Option<u32> {
-        if !self.should_throttle(now_ms) {
-            return Some(max_pages);
-        }
-        if self.is_over_move_limit(now_ms) || now_ms == self.pace.last_move_ms {
-            return None;
-        }
-        self.pace.last_move_ms = now_ms;
+    /// The number of pages that a throttled defragmentation may visit now.
+    pub(super) fn pages_to_move(&mut self, now_ms: u64) -> Option<u32> {
+        let is_due = std::mem::replace(&mut self.last_move_ms, now_ms) != now_ms;
         // Doubled, because not every visited page is moved.
-        let pages = 2 * self.options.checkpoints.pace / PAGE_BYTES as u64;
-        Some(u32::try_from(pages).map_or(max_pages, |pages| pages.clamp(1, max_pages)))
+        let pages = 2 * self.options.pace / PAGE_BYTES as u64;
+        is_due.then(|| u32::try_from(pages).unwrap_or(u32::MAX).max(1))
     }
 
     /// Whether the next truncation step may run. Truncation keeps the disk busy too, so it is throttled.
-    pub(super) fn may_shrink(&mut self, now_ms: u64, turn: &mut Turn) -> bool {
-        if !self.checkpoints.awaits_shrink() {
+    pub(super) fn may_shrink(
+        &mut self,
+        storage: &Storage,
+        file: &PageFile,
+        now_ms: u64,
+        turn: &mut Turn,
+    ) -> bool {
+        if !file.awaits_shrink() {
             return false;
         }
-        if self.should_throttle(now_ms) && now_ms < self.pace.next_shrink_ms {
+        if self.should_throttle(storage, file, now_ms) && now_ms < self.next_shrink_ms {
             turn.work_later = true;
             return false;
         }
-        let pace = self.options.checkpoints.pace.max(1);
+        let pace = self.options.pace.max(1);
         // Truncating is cheaper than writing the same number of bytes.
-        self.pace.next_shrink_ms = now_ms + SHRINK_STEP_BYTES / pace / 4;
+        self.next_shrink_ms = now_ms + SHRINK_STEP_BYTES / pace / 4;
         true
     }
+}
+
+/// Bytes of records that the WAL has written, without block padding.
+fn wal_record_bytes(storage: &Storage) -> u64 {
+    let statistics = storage.wal.statistics();
+    (statistics.blocks * BLOCK_BYTES as u64).saturating_sub(statistics.padding_bytes)
 }
 
 /// Whether a job that has completed `done` of its `work` after `used` of its `time` is on track to finish in half of that time. The

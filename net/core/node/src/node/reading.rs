@@ -1,0 +1,77 @@
+//! Completes everything that waits for a read index: linearizable reads, lease requests and auth confirmations.
+
+use super::Turn;
+use super::auth_state::AuthConfirmations;
+use super::leases::Leases;
+use crate::Planted;
+use crate::apply::Pipeline;
+use crate::lookahead::Lookahead;
+use crate::reads::WaitingReads;
+use bytes::Bytes;
+use reeve_raft::{Raft, ReadReady};
+
+/// The most keys that [`Reads::pending_lease_keys`] returns.
+const MAX_PENDING_KEYS: usize = 4096;
+
+#[derive(Debug, Default)]
+pub(super) struct Reads {
+    waiting: WaitingReads,
+    lookahead: Lookahead,
+    pub(super) auth: AuthConfirmations,
+}
+
+impl Reads {
+    /// Takes the reads that have just received their read index.
+    pub(super) fn take_from(&mut self, reads: &mut Vec<ReadReady>, leases: &mut Leases) {
+        self.auth.take_from(reads);
+        leases.requests.take_from(reads);
+        self.waiting.await_index(reads.drain(..));
+    }
+
+    /// The ready reads include the ReadIndex rounds of lease requests, which `end_rounds` must then remove before the host sees
+    /// them. Both `end_rounds` and `advance` rely on the scan of the unpublished entries.
+    pub(super) fn complete(
+        &mut self,
+        raft: &Raft,
+        pipeline: &Pipeline,
+        leases: &mut Leases,
+        planted: Planted,
+        now_ms: u64,
+        turn: &mut Turn,
+    ) {
+        let applied = raft.applied_index();
+        let readable_index = if planted.reads_before_applied() {
+            u64::MAX
+        } else {
+            applied
+        };
+        let Reads {
+            waiting,
+            lookahead,
+            auth,
+        } = self;
+        waiting.take_ready(readable_index, &mut turn.reads);
+        lookahead.published(applied);
+        let scanned = lookahead.scanned();
+        if leases.requests.waits_beyond(scanned) || auth.waits_beyond(scanned) {
+            turn.work_left |= lookahead.scan(pipeline.unpublished_after(scanned));
+        }
+        (leases.requests).end_rounds(applied, &leases.lessor, lookahead, waiting, now_ms, turn);
+        auth.advance(raft, pipeline, lookahead, turn);
+    }
+
+    /// The keys that unpublished entries may attach to these leases; `None` if they are unknown or too many.
+    pub(super) fn pending_lease_keys(&self, leases: &[i64]) -> Option<Vec<Bytes>> {
+        if self.auth.has_report_beyond(self.lookahead.scanned()) {
+            return None;
+        }
+        let keys = leases.iter().flat_map(|id| self.lookahead.attachments(*id));
+        let keys: Vec<Bytes> = keys.take(MAX_PENDING_KEYS + 1).cloned().collect();
+        (keys.len() <= MAX_PENDING_KEYS).then_some(keys)
+    }
+
+    /// Asserts the invariants that hold between turns.
+    pub(super) fn check_invariants(&self) {
+        self.lookahead.check_invariants();
+    }
+}

@@ -1,0 +1,58 @@
+//! Entry points through which the host adjusts a running node, and reports loaded pages.
+
+use super::iops_limit::IopsLimit;
+use super::{LogRetention, Node};
+use reeve_engine::disk::Disk;
+
+impl<D: Disk> Node<D> {
+    /// Sets whether watch events are collected for the roots that are published from now on. The default is `true`.
+    pub fn keep_events(&mut self, keep: bool) {
+        self.applying.publisher.events_mut().set_enabled(keep);
+    }
+
+    /// Limits the bytes of key-values in the response to a write, because that response is built in memory. A write whose response
+    /// exceeds the limit is still applied.
+    pub fn limit_responses(&mut self, bytes: u64) {
+        self.storage.pipeline.set_response_limit(bytes);
+    }
+
+    /// Reports that the pages in [`Turn::faults`](super::Turn::faults) were loaded.
+    pub fn pages_arrived(&mut self) {
+        self.applying.resume();
+    }
+
+    /// Makes the node release memory and WAL space when its load is low, and write checkpoints by time as well as by size.
+    #[doc(hidden)]
+    pub fn follow_load(&mut self, retention: LogRetention) {
+        self.retention.follow_load(retention);
+    }
+
+    /// Reports whether a peer is unreachable. A follower then retains entries too, in case it becomes the leader.
+    #[doc(hidden)]
+    pub fn set_has_unreachable_peer(&mut self, has_unreachable_peer: bool) {
+        self.retention
+            .set_has_unreachable_peer(has_unreachable_peer);
+    }
+
+    /// Sets whether all space of compacted history is reclaimed, regardless of the cost.
+    pub fn save_space(&mut self, saves_space: bool) {
+        self.background.housekeeping.save_space(saves_space);
+    }
+
+    /// Starts a defragmentation, which returns unused space in the page file to the file system. Does nothing if one is running.
+    pub fn defragment(&mut self) {
+        let tasks = &mut self.background;
+        (tasks.defragmentation).start(&mut tasks.housekeeping, &mut self.storage.store);
+    }
+
+    /// Turns off the detection of an IOPS limit, so that commits and checkpoints are never delayed for one.
+    pub fn ignore_iops_limit(&mut self) {
+        self.iops_limit = IopsLimit::disabled();
+    }
+
+    /// Reports that the pages in [`Turn::background_faults`](super::Turn::background_faults) were loaded.
+    pub fn background_pages_arrived(&mut self) {
+        self.outgoing.pages_arrived();
+        self.background.waits_for_pages = false;
+    }
+}
