@@ -5,8 +5,7 @@
 
 use super::{Bootstrap, force_new_cluster};
 use crate::storage::{FatalError, REBUILD, has_wal, sync_parent};
-use reeve_import::layout::{Layout, PENDING_PROMOTION};
-use reeve_import::member_files::FENCED;
+use reeve_datadir::layout::{FENCED, Layout, PENDING_PROMOTION};
 use std::io;
 
 /// The identity of the member whose data was deleted.

@@ -33,9 +33,9 @@ use crate::services::{
 use crate::storage::{DataDirectory, FatalError, Locks, memory_limit};
 use crate::tls::Credentials;
 use crate::transport::UrlListener;
+use reeve_datadir::layout::Layout;
 use reeve_engine::btree::Reader;
 use reeve_engine::lease::minimum_ttl;
-use reeve_import::layout::Layout;
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::path::{Path, PathBuf};

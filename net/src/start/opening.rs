@@ -8,8 +8,7 @@ use crate::config::{ClusterState, Config};
 use crate::reactor;
 use crate::storage::{DataDirectory, FatalError, fence};
 use crate::tls::Credentials;
-use reeve_import::layout::Layout;
-use reeve_import::member_files::MEMBER;
+use reeve_datadir::layout::{Layout, MEMBER};
 use std::sync::Arc;
 
 /// Everything that a member needs to start.

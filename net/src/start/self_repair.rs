@@ -8,7 +8,7 @@ use crate::bootstrap::{ClientOptions, RebuildError, last_rebuild, rebuild_alone}
 use crate::config::Config;
 use crate::storage::{FatalError, sync_parent};
 use crate::{log, reactor};
-use reeve_import::member_files::MEMBER;
+use reeve_datadir::layout::MEMBER;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::process::CommandExt as _;

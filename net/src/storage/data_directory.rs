@@ -20,8 +20,7 @@
 use super::durable::sync_directory;
 use super::lock::{LockKind, Locks, await_release};
 use super::old_layout;
-use reeve_import::layout::{Kind, Layout};
-use reeve_import::member_files::MEMBER;
+use reeve_datadir::layout::{Kind, Layout, MEMBER};
 use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 use std::fs::{DirBuilder, File};
 use std::io;

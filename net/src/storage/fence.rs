@@ -2,7 +2,7 @@
 
 use super::durable::write_durably;
 use super::fatal_error::FatalError;
-use reeve_import::member_files::FENCED;
+use reeve_datadir::layout::FENCED;
 use std::io;
 use std::path::Path;
 

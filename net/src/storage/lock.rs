@@ -5,7 +5,7 @@
 //! ([`FileDisk::hold`](reeve_engine::disk::FileDisk::hold)), and startup waits briefly until the backend has released it.
 
 use super::data_directory::DataDirectoryError;
-use reeve_import::member_files::{MEMBER_LOCK, WAL_LOCK};
+use reeve_datadir::layout::{MEMBER_LOCK, WAL_LOCK};
 use std::fs::{File, OpenOptions, TryLockError};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt;

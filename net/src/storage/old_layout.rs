@@ -6,9 +6,9 @@
 use super::durable::sync_parent;
 use super::fatal_error::FatalError;
 use bytes::Bytes;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::layout::Layout;
 use reeve_engine::command::{Body, Command};
-use reeve_import::failure::Failure;
-use reeve_import::layout::Layout;
 use std::fs::File;
 use std::time::Duration;
 

@@ -11,15 +11,10 @@
 
 pub mod access;
 pub mod contents;
-mod conversion;
 pub mod election;
 pub mod etcd;
 pub mod export;
-pub mod failure;
-mod files;
 pub mod history;
-pub mod layout;
-mod lock;
 pub mod member_files;
 pub mod new_store;
 pub mod origin;
@@ -29,4 +24,7 @@ pub mod switch;
 mod version;
 pub mod volume;
 
+pub use reeve_datadir::{failure, layout};
 pub use version::Version;
+
+use reeve_datadir::{files, lock};

@@ -1,4 +1,6 @@
-//! The names of the files in a data directory, which the server and the tools share, and offline access to those files.
+//! Offline access to the files in a data directory.
+
+pub use reeve_datadir::layout::{FENCED, LOG, MEMBER, MEMBER_LOCK, PAGES, WAL_LOCK};
 
 use crate::failure::Failure;
 use crate::layout::Layout;
@@ -16,19 +18,6 @@ const MAPPING_BYTES: u64 = 1 << 40;
 
 /// The size of the page cache.
 const CACHE_BYTES: u64 = 256 << 20;
-
-/// The directory below `--data-dir` that holds all files of the member.
-pub const MEMBER: &str = "member";
-/// The WAL directory in [`MEMBER`] of releases up to 5540004e. It is now `wal`.
-pub const LOG: &str = "reeve-wal";
-/// The page file in [`MEMBER`] of releases up to 5540004e, and in staging directories. It is now `snap/db`.
-pub const PAGES: &str = "reeve.pages";
-/// The lock file in [`MEMBER`].
-pub const MEMBER_LOCK: &str = "reeve.lock";
-/// The lock file in the WAL directory. It has its own name because `--wal-dir` may be [`MEMBER`] itself.
-pub const WAL_LOCK: &str = "reeve-wal.lock";
-/// The file in [`MEMBER`] that marks a member which failed a corruption check.
-pub const FENCED: &str = "reeve.fenced";
 
 /// The cache and reserve sizes for a store that an offline tool opens.
 pub fn sizes(pages: &Path) -> StoreOptions {

@@ -7,8 +7,7 @@
 
 use crate::bootstrap::Bootstrap;
 use crate::storage::{FatalError, LockKind, make_directory, sync_parent};
-use reeve_import::layout::WAL;
-use reeve_import::member_files::MEMBER;
+use reeve_datadir::layout::{MEMBER, WAL};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::fs::{DirBuilder, File};
 use std::io;

@@ -14,12 +14,20 @@ use std::path::{Path, PathBuf};
 
 const ORIGINALS: &str = "etcd-original";
 
-impl Layout {
-    /// The file that `member/snap/db` is or links to. A hard link to a relative symbolic link would dangle.
-    pub(super) fn real_database(&self) -> Result<PathBuf, Failure> {
-        self.database().canonicalize().map_err(at(&self.database()))
-    }
+/// The file that `member/snap/db` is or links to. A hard link to a relative symbolic link would dangle.
+pub(super) fn real_database(layout: &Layout) -> Result<PathBuf, Failure> {
+    let database = layout.database();
+    database.canonicalize().map_err(at(&database))
+}
 
+/// The checks that a migration can move the files of a data directory.
+pub(super) trait Renames {
+    fn check_renames(&self) -> Result<(), Failure>;
+    fn try_renames(&self) -> Result<(), Failure>;
+    fn keeps_etcd_wal_inside(&self, wal: &Path) -> bool;
+}
+
+impl Renames for Layout {
     /// Checks that an in-place migration can move etcd's files and create Reeve's, as the current user. Modifies nothing.
     fn check_renames(&self) -> Result<(), Failure> {
         let (snap, wal) = (self.snap(), self.etcd_wal());
@@ -39,7 +47,7 @@ impl Layout {
                         there as a whole, or copy the data with `reeveutl migrate --from`";
             return Err(Failure::at(&snap, what));
         }
-        let database = self.real_database()?;
+        let database = real_database(self)?;
         if !files::can_rename_between(database.parent().unwrap_or(&snap), &self.member) {
             let what = "this is a symbolic link to another file system, and Reeve's data would not be stored there: move the file \
                         here, or copy the data with `reeveutl migrate --from`";
@@ -59,13 +67,13 @@ impl Layout {
         }
     }
 
-    /// Like [`Layout::check_renames`], but also links the database and renames a file of its own, as the migration will. etcd may
+    /// Like [`Renames::check_renames`], but also links the database and renames a file of its own, as the migration will. etcd may
     /// be running.
-    pub(super) fn try_renames(&self) -> Result<(), Failure> {
+    fn try_renames(&self) -> Result<(), Failure> {
         self.check_renames()?;
         let link = self.member.join("reeve.trial");
         files::remove(&link)?;
-        std::fs::hard_link(self.real_database()?, &link).map_err(|error| {
+        std::fs::hard_link(real_database(self)?, &link).map_err(|error| {
             let what = format!("the import must create a hard link to this file: {error}");
             Failure::at(&self.database(), what)
         })?;

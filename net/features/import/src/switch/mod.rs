@@ -27,6 +27,7 @@ use crate::files::{self, at};
 use crate::layout::{IMPORT, Kind, Layout, is_reeve_segment};
 use crate::version::Version;
 use crate::volume::DEFAULT_REQUEST_BYTES;
+use install::Renames as _;
 use reeve_bbolt::schema;
 use reeve_engine::disk::{Access, FileDisk};
 use reeve_engine::wal::Identity;
@@ -248,7 +249,7 @@ impl Switch {
             let kept = self.kept_database();
             files::create_directory(&self.staging())?;
             files::create_directory(&self.staging().join("snap"))?;
-            std::fs::hard_link(self.layout.real_database()?, &kept).map_err(at(&kept))?;
+            std::fs::hard_link(install::real_database(&self.layout)?, &kept).map_err(at(&kept))?;
             files::sync_parent(&kept)?;
         }
         self.status.report.stage = stage;

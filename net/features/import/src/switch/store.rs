@@ -3,6 +3,7 @@
 //! The page file is built in two parts. The first part takes time proportional to the database size, and includes only committed entries.
 //! The second part applies the rest of this member's log or a peer's log, and takes time proportional to those entries.
 
+use super::install::Renames as _;
 use super::size::{GROWTH_FACTOR, check_quota, used_bytes};
 use super::status::Sizes;
 use super::{Status, Switch, threaded_disk};

@@ -14,10 +14,22 @@
 
 use crate::failure::Failure;
 use crate::files::{self, at, exists};
-use crate::member_files::{LOG, MEMBER, PAGES};
 use std::fs::File;
 use std::os::unix::fs::{FileExt as _, symlink};
 use std::path::{Path, PathBuf};
+
+/// The directory below `--data-dir` that holds all files of the member.
+pub const MEMBER: &str = "member";
+/// The WAL directory in [`MEMBER`] of releases up to 5540004e. It is now `wal`.
+pub const LOG: &str = "reeve-wal";
+/// The page file in [`MEMBER`] of releases up to 5540004e, and in staging directories. It is now `snap/db`.
+pub const PAGES: &str = "reeve.pages";
+/// The lock file in [`MEMBER`].
+pub const MEMBER_LOCK: &str = "reeve.lock";
+/// The lock file in the WAL directory. It has its own name because `--wal-dir` may be [`MEMBER`] itself.
+pub const WAL_LOCK: &str = "reeve-wal.lock";
+/// The file in [`MEMBER`] that marks a member which failed a corruption check.
+pub const FENCED: &str = "reeve.fenced";
 
 /// The file in the directory `member` that makes a learner request its own promotion.
 pub const PENDING_PROMOTION: &str = "reeve.promote";
@@ -26,9 +38,12 @@ pub const PENDING_PROMOTION: &str = "reeve.promote";
 #[doc(hidden)]
 pub const WAL: &str = "wal";
 
-pub(crate) const IMPORT: &str = "reeve.import";
-pub(crate) const ROLLBACK: &str = "reeve.rollback";
-pub(crate) const FIRST_ETCD_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
+/// The directory in [`MEMBER`] of an import in progress.
+pub const IMPORT: &str = "reeve.import";
+/// The directory in [`MEMBER`] of a rollback in progress.
+pub const ROLLBACK: &str = "reeve.rollback";
+/// The name of the first segment of an etcd WAL.
+pub const FIRST_ETCD_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
 
 const LINK_TARGET: &str = "../reeve.pages";
 const FENCE: &[u8] = b"This data directory belongs to Reeve. This file keeps etcd from starting on it: do not remove it.\n";
@@ -52,8 +67,10 @@ pub enum Kind {
 /// The file paths in a member's data directory.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    pub(crate) member: PathBuf,
-    pub(crate) wal_dir: Option<PathBuf>,
+    #[doc(hidden)]
+    pub member: PathBuf,
+    #[doc(hidden)]
+    pub wal_dir: Option<PathBuf>,
 }
 
 impl Layout {
@@ -79,15 +96,18 @@ impl Layout {
         &self.member
     }
 
-    pub(crate) fn snap(&self) -> PathBuf {
+    /// The directory `member/snap`.
+    pub fn snap(&self) -> PathBuf {
         self.member.join("snap")
     }
 
-    pub(crate) fn database(&self) -> PathBuf {
+    /// The file `member/snap/db`, whatever it holds.
+    pub fn database(&self) -> PathBuf {
         self.snap().join("db")
     }
 
-    pub(crate) fn etcd_wal(&self) -> PathBuf {
+    /// The directory in which etcd's WAL would be.
+    pub fn etcd_wal(&self) -> PathBuf {
         self.wal_dir.clone().unwrap_or(self.member.join(WAL))
     }
 
@@ -128,7 +148,8 @@ impl Layout {
         Ok(pages)
     }
 
-    pub(crate) fn is_fenced(&self) -> bool {
+    /// Whether `member/snap/db` is the fence.
+    pub fn is_fenced(&self) -> bool {
         has_bytes_at(&self.database(), 0, FENCE)
     }
 
@@ -140,7 +161,8 @@ impl Layout {
             || (is_only_candidate && !is_bbolt(&database) && has_reeve_segments(&self.reeve_wal()))
     }
 
-    pub(crate) fn imported_version(&self) -> PathBuf {
+    /// The file that names the etcd version that was imported.
+    pub fn imported_version(&self) -> PathBuf {
         self.member.join("reeve.imported")
     }
 
@@ -188,7 +210,7 @@ impl Layout {
     }
 
     /// Atomically replaces `member/snap/db` with a file that etcd cannot open.
-    pub(crate) fn fence(&self) -> Result<(), Failure> {
+    pub fn fence(&self) -> Result<(), Failure> {
         files::create_directory(&self.snap())?;
         files::replace(&self.database(), FENCE)
     }
@@ -245,20 +267,20 @@ fn is_bbolt(path: &Path) -> bool {
 }
 
 /// Whether a directory contains a segment of a Reeve WAL that may hold records.
-pub(crate) fn has_reeve_segments(directory: &Path) -> bool {
+pub fn has_reeve_segments(directory: &Path) -> bool {
     let is_segment = |name: &String| name.ends_with(".wal") && is_reeve_segment(name);
     (files::names(directory).unwrap_or_default().iter()).any(is_segment)
 }
 
 /// Parses the name of an etcd segment, `<sequence>-<first index>.wal`.
-pub(crate) fn etcd_segment_name(name: &str) -> Option<(u64, u64)> {
+pub fn etcd_segment_name(name: &str) -> Option<(u64, u64)> {
     let (sequence, index) = name.strip_suffix(".wal")?.split_once('-')?;
     let number = |digits| u64::from_str_radix(digits, 16).ok();
     number(sequence).zip(number(index))
 }
 
 /// Whether a file name in a WAL directory is that of a Reeve WAL segment, in use or spare.
-pub(crate) fn is_reeve_segment(name: &str) -> bool {
+pub fn is_reeve_segment(name: &str) -> bool {
     name.ends_with(".spare") || (name.ends_with(".wal") && etcd_segment_name(name).is_none())
 }
 

@@ -6,15 +6,18 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
+/// Adds the path to an I/O error.
+pub fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
     move |error| Failure::at(path, error)
 }
 
-pub(crate) fn exists(path: &Path) -> bool {
+/// Whether the path exists, even as a dangling symbolic link.
+pub fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
-pub(crate) fn sync_parent(path: &Path) -> Result<(), Failure> {
+/// Fsyncs the directory that contains the path.
+pub fn sync_parent(path: &Path) -> Result<(), Failure> {
     let parent = path
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty());
@@ -27,7 +30,7 @@ pub(crate) fn sync_parent(path: &Path) -> Result<(), Failure> {
 }
 
 /// Creates a directory with mode 0700 unless it exists. Its parent must exist.
-pub(crate) fn create_directory(path: &Path) -> Result<(), Failure> {
+pub fn create_directory(path: &Path) -> Result<(), Failure> {
     if !path.is_dir() {
         DirBuilder::new()
             .mode(0o700)
@@ -38,14 +41,14 @@ pub(crate) fn create_directory(path: &Path) -> Result<(), Failure> {
 }
 
 /// Creates or truncates a file with mode 0600.
-pub(crate) fn create(path: &Path) -> Result<File, Failure> {
+pub fn create(path: &Path) -> Result<File, Failure> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
     options.open(path).map_err(at(path))
 }
 
 /// Replaces a file atomically.
-pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<(), Failure> {
+pub fn replace(path: &Path, content: &[u8]) -> Result<(), Failure> {
     let temporary = path.with_extension("new");
     let mut file = create(&temporary)?;
     let written = file.write_all(content).and_then(|()| file.sync_all());
@@ -53,20 +56,21 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<(), Failure> {
     rename(&temporary, path)
 }
 
-pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
+/// Renames a file or directory, and fsyncs both parents.
+pub fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
     fs::rename(from, to).map_err(at(from))?;
     sync_parent(to)?;
     sync_parent(from)
 }
 
 /// Whether two paths lead to the same file or directory.
-pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
+pub fn is_same_file(one: &Path, other: &Path) -> bool {
     let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     identity(one).is_some_and(|one| Some(one) == identity(other))
 }
 
 /// Whether files can be renamed or linked from one existing directory to another. Modifies nothing.
-pub(crate) fn can_rename_between(from: &Path, to: &Path) -> bool {
+pub fn can_rename_between(from: &Path, to: &Path) -> bool {
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
     // Two mounts of one file system have the same device. Linux compares the mounts before it looks up the file.
     let name = "reeve.no-such-file";
@@ -76,7 +80,7 @@ pub(crate) fn can_rename_between(from: &Path, to: &Path) -> bool {
 }
 
 /// Atomically makes `to` a hard link to the file `from` or, where that is not possible, a copy of it.
-pub(crate) fn link_or_copy(from: &Path, to: &Path) -> Result<(), Failure> {
+pub fn link_or_copy(from: &Path, to: &Path) -> Result<(), Failure> {
     // Renaming one link of a file onto another would do nothing.
     if !to.is_symlink() && is_same_file(from, to) {
         return sync_parent(to);
@@ -97,7 +101,7 @@ pub(crate) fn link_or_copy(from: &Path, to: &Path) -> Result<(), Failure> {
 }
 
 /// Removes a file or a directory tree, if it exists.
-pub(crate) fn remove(path: &Path) -> Result<(), Failure> {
+pub fn remove(path: &Path) -> Result<(), Failure> {
     let Ok(found) = path.symlink_metadata() else {
         return Ok(());
     };
@@ -111,7 +115,7 @@ pub(crate) fn remove(path: &Path) -> Result<(), Failure> {
 }
 
 /// The file names in a directory. Empty if the directory does not exist.
-pub(crate) fn names(directory: &Path) -> Result<Vec<String>, Failure> {
+pub fn names(directory: &Path) -> Result<Vec<String>, Failure> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(at(directory))?,
@@ -126,7 +130,7 @@ pub(crate) fn names(directory: &Path) -> Result<Vec<String>, Failure> {
 }
 
 /// Moves the selected entries of the directory `from` to the directory `to`, which is created if necessary.
-pub(crate) fn move_entries(
+pub fn move_entries(
     from: &Path,
     to: &Path,
     is_selected: impl Fn(&str) -> bool,
@@ -147,7 +151,7 @@ pub(crate) fn move_entries(
 
 /// Moves the selected files out of a WAL directory, into its subdirectory `<owner>-original-wal`. Returns that subdirectory if there
 /// were any. Can be repeated after an interruption.
-pub(crate) fn keep_inside(
+pub fn keep_inside(
     directory: &Path,
     owner: &str,
     is_selected: impl Fn(&str) -> bool,
@@ -159,7 +163,7 @@ pub(crate) fn keep_inside(
 }
 
 /// Renames a directory to `name`, or to `name.2` and so on if that exists. Returns the new path.
-pub(crate) fn keep_as(directory: &Path, name: &str) -> Result<PathBuf, Failure> {
+pub fn keep_as(directory: &Path, name: &str) -> Result<PathBuf, Failure> {
     let (mut path, mut number) = (directory.with_file_name(name), 1);
     while exists(&path) {
         number += 1;
@@ -170,7 +174,7 @@ pub(crate) fn keep_as(directory: &Path, name: &str) -> Result<PathBuf, Failure> 
 }
 
 /// The free space available to unprivileged users, in bytes, if the file system reports it.
-pub(crate) fn free_bytes(directory: &Path) -> Option<u64> {
+pub fn free_bytes(directory: &Path) -> Option<u64> {
     let status = rustix::fs::statvfs(directory).ok();
     let status = status.filter(|status| status.f_blocks > 0)?;
     Some(status.f_bavail.saturating_mul(status.f_frsize))

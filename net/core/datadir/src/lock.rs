@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Locks `file`, which was opened from `path`. Fails with the message `in_use` if another process does not release the lock in
 /// time.
-pub(crate) fn acquire(file: File, path: &Path, in_use: &str) -> Result<File, Failure> {
+pub fn acquire(file: File, path: &Path, in_use: &str) -> Result<File, Failure> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     loop {
         match file.try_lock() {

@@ -20,9 +20,9 @@
 use crate::failure::Failure;
 use crate::files::{self, at, exists, is_same_file};
 use crate::layout::{
-    FIRST_ETCD_SEGMENT, Layout, WAL, has_reeve_segments, is_reeve_segment, write_markers,
+    FIRST_ETCD_SEGMENT, LOG, Layout, PAGES, WAL, has_reeve_segments, is_reeve_segment,
+    write_markers,
 };
-use crate::member_files::{LOG, PAGES};
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
@@ -243,7 +243,8 @@ impl Layout {
     }
 
     /// Writes the guard, unless `member/reeve-wal` exists or is not where earlier releases look for the WAL.
-    pub(crate) fn write_guard(&self) -> Result<(), Failure> {
+    #[doc(hidden)]
+    pub fn write_guard(&self) -> Result<(), Failure> {
         if self.wal_dir.is_some() || exists(&self.old_wal()) {
             return Ok(());
         }

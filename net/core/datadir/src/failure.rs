@@ -1,10 +1,10 @@
-//! The errors of imports and exports, with etcdutl's exit codes.
+//! The errors of operations on a member's files, with etcdutl's exit codes.
 
 use reeve_bbolt::FileError;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-/// The error of an import or export.
+/// The error of an operation on a data directory or a snapshot file.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// The arguments are inconsistent.
