@@ -1,6 +1,6 @@
 //! The reasons for a checkpoint, which the policy returns and the metrics report.
 
-/// Why a checkpoint started. If several reasons apply, the first in this order is reported.
+/// Why a checkpoint started. If several reasons apply, that of the first matching rule is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckpointReason {
     /// Dirty pages reached `dirty_bytes`.

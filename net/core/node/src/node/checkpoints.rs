@@ -19,9 +19,10 @@ pub(super) use schedule::Activity;
 
 use super::storage::Storage;
 use super::{CheckpointOptions, Turn};
-use crate::{CheckpointReason, NodeError, Planted};
+use crate::{NodeError, Planted};
 use pace::WritePace;
 use page_file::RETRY_MS;
+use policy::Due;
 use reeve_engine::btree::Store;
 use reeve_engine::disk::{Disk, FileHandle};
 use reeve_engine::wal::{Space, Wal};
@@ -174,16 +175,14 @@ impl Checkpoints {
     ) {
         self.schedule.observe(storage, now_ms);
         let is_throttled = self.pace.should_throttle(storage, &self.file, now_ms);
-        let by_size = (self.schedule).due(storage, &self.file, activity, is_throttled);
-        let reason = by_size.or_else(|| self.schedule.due_by_time(storage, activity, now_ms));
-        // A checkpoint that only replaces a write-back is optional: if it cannot start now, the write-back runs.
-        let is_required = reason.is_some_and(|reason| reason != CheckpointReason::WriteBack);
+        let due = (self.schedule).due(storage, &self.file, activity, is_throttled, now_ms);
+        let is_required = due.is_some_and(Due::is_required);
         (self.schedule).track_wal_lag(storage, is_required, now_ms, turn);
-        if let Some(reason) = reason
+        if let Some(due) = due
             && self.start_checkpoint(storage, now_ms)
         {
-            turn.measured.note_checkpoint(reason);
-            self.is_timed = by_size.is_none();
+            turn.measured.note_checkpoint(due.reason);
+            self.is_timed = due.is_timed;
         }
         let has_settled = storage.store.settled_bytes() >= self.options.settled_bytes;
         if has_settled && !is_required && !self.file.has_job() {

@@ -1,7 +1,10 @@
-//! The checkpoint policy: [`checkpoint_reason`] and [`timed_reason`] decide whether a checkpoint is due, and why.
+//! The checkpoint policy: five rules, of which [`due`] applies the first that matches.
 //!
 //! Everything here is a pure function of [`CheckpointOptions`] and [`Inputs`]. The `schedule` module collects the inputs.
 
+use crate::CheckpointReason::{
+    Compaction, Defragmentation, DirtyPages, DiskFull, Entries, WalFull, WalGrowth, WriteBack,
+};
 use crate::{CheckpointOptions, CheckpointReason};
 
 /// The WAL interval (the WAL growth between two checkpoints) is the store's size divided by this, because a larger store has larger
@@ -33,7 +36,7 @@ const SWEEP_LIMIT_DIVISOR: u64 = 64;
 /// A checkpoint is written instead of an early write-back if it is larger than the write-back by at most this many eighths.
 const WRITE_BACK_EXTRA_EIGHTHS: u64 = 3;
 
-/// The longest time for which a change is only in the WAL.
+/// A checkpoint is due at the latest this long after the previous one started, if anything has changed.
 const MAX_AGE_MS: u64 = 300_000;
 
 /// After this long, a checkpoint starts as soon as it is cheap.
@@ -85,76 +88,97 @@ pub(super) struct Inputs {
     pub(super) can_free_space: bool,
     /// A defragmentation pass has ended and waits for its two checkpoints.
     pub(super) is_pass_finished: bool,
-}
-
-/// Decides whether a checkpoint is due.
-pub(super) fn checkpoint_reason(
-    options: &CheckpointOptions,
-    inputs: &Inputs,
-) -> Option<CheckpointReason> {
-    let interval = wal_interval(options, inputs.store_bytes, inputs.keys);
-    let settled = inputs.settled_bytes;
-    let full_wal_bytes = (inputs.short_segment_bytes.unwrap_or(u64::MAX)).min(options.log_bytes);
-    if inputs.dirty_bytes >= options.dirty_bytes {
-        Some(CheckpointReason::DirtyPages)
-    } else if inputs.counted_wal_bytes + inputs.replayed_bytes >= interval {
-        Some(CheckpointReason::WalGrowth)
-    } else if inputs.is_wal_full && inputs.wal_bytes >= full_wal_bytes / FULL_WAL_DIVISOR {
-        Some(CheckpointReason::WalFull)
-    } else if (inputs.is_idle && inputs.entries_since_newer >= options.entries.max(1))
-        || inputs.entries_since_older >= options.entries_limit.max(1)
-    {
-        Some(CheckpointReason::Entries)
-    } else if inputs.can_free_space
-        && (inputs.needs_free_pages || (inputs.is_idle && inputs.is_disk_full))
-    {
-        // The WAL is truncated at the older checkpoint, so on a full disk both checkpoints should be recent.
-        Some(CheckpointReason::DiskFull)
-    } else if inputs.is_pass_finished || inputs.moved_bytes >= move_limit(options) {
-        Some(CheckpointReason::Defragmentation)
-    } else if inputs.swept_bytes >= sweep_limit(options, inputs.store_bytes, inputs.unsettled_bytes)
-    {
-        Some(CheckpointReason::Compaction)
-    } else if settled >= options.settled_bytes
-        && inputs.dirty_bytes <= settled + settled / 8 * WRITE_BACK_EXTRA_EIGHTHS
-        && inputs.counted_wal_bytes >= options.log_bytes / 2
-    {
-        // Unlike a write-back, a checkpoint truncates the WAL. Its extra cost is worthwhile only if the WAL has grown.
-        Some(CheckpointReason::WriteBack)
-    } else {
-        None
-    }
-}
-
-/// The node's state, as far as [`timed_reason`] depends on it.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct TimedInputs {
-    /// The age of the oldest change that is in no checkpoint; `None` if there is no such change.
+    /// An upper bound on the age of the oldest change that is in no checkpoint; `None` if there is no such change.
     pub(super) age_ms: Option<u64>,
     /// For how long nothing was appended; `None` unless the member is idle and has applied everything.
     pub(super) idle_ms: Option<u64>,
-    /// As in [`Inputs`].
-    pub(super) wal_bytes: u64,
-    pub(super) unsettled_bytes: u64,
     /// The older checkpoint keeps entries in the WAL, and the WAL has more than one segment.
     pub(super) holds_segments: bool,
 }
 
-/// Decides whether a checkpoint is due although no size limit is reached. These checkpoints keep the page file recent, and the WAL
-/// and the dirty pages of a lightly loaded member small.
-pub(super) fn timed_reason(inputs: &TimedInputs) -> Option<CheckpointReason> {
-    let age_ms = inputs.age_ms.unwrap_or(0);
-    let allowance = inputs.wal_bytes / CHEAP_WAL_DIVISOR + age_ms * CHEAP_BYTES_PER_MS;
-    if age_ms >= MIN_CHEAP_AGE_MS && inputs.unsettled_bytes <= allowance {
-        Some(CheckpointReason::WalGrowth)
-    } else if age_ms >= MAX_AGE_MS
-        || (inputs.age_ms.is_some() && inputs.idle_ms.is_some())
-        || (inputs.holds_segments && inputs.idle_ms >= Some(SETTLED_MS))
-    {
-        Some(CheckpointReason::Entries)
-    } else {
-        None
+/// A checkpoint that is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Due {
+    pub(super) reason: CheckpointReason,
+    /// It is due only because of the time, so the WAL need not be truncated behind it.
+    pub(super) is_timed: bool,
+}
+
+impl Due {
+    /// A checkpoint that only replaces a write-back is optional: if it cannot start now, the write-back runs.
+    pub(super) fn is_required(self) -> bool {
+        self.reason != WriteBack
     }
+}
+
+/// Decides whether a checkpoint is due.
+pub(super) fn due(options: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
+    let rules = [by_size, by_space, by_age, by_cost, by_idleness];
+    rules.iter().find_map(|rule| rule(options, inputs))
+}
+
+/// The first reason whose condition holds.
+fn first<const N: usize>(is_timed: bool, conditions: [(bool, CheckpointReason); N]) -> Option<Due> {
+    let (_, reason) = conditions.into_iter().find(|(holds, _)| *holds)?;
+    Some(Due { reason, is_timed })
+}
+
+/// The dirty pages, the WAL or the Raft log have reached their limit.
+fn by_size(options: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
+    let interval = wal_interval(options, inputs.store_bytes, inputs.keys);
+    let is_wal_long = inputs.counted_wal_bytes + inputs.replayed_bytes >= interval;
+    let is_log_long = (inputs.is_idle && inputs.entries_since_newer >= options.entries.max(1))
+        || inputs.entries_since_older >= options.entries_limit.max(1);
+    let is_dirty = inputs.dirty_bytes >= options.dirty_bytes;
+    let limits = [
+        (is_dirty, DirtyPages),
+        (is_wal_long, WalGrowth),
+        (is_log_long, Entries),
+    ];
+    first(false, limits)
+}
+
+/// Something waits for WAL segments or pages that only a checkpoint frees.
+fn by_space(options: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
+    let segment = (inputs.short_segment_bytes.unwrap_or(u64::MAX)).min(options.log_bytes);
+    let wal = inputs.is_wal_full && inputs.wal_bytes >= segment / FULL_WAL_DIVISOR;
+    // The WAL is truncated at the older checkpoint, so on a full disk both checkpoints should be recent.
+    let disk = inputs.can_free_space
+        && (inputs.needs_free_pages || (inputs.is_idle && inputs.is_disk_full));
+    let pass = inputs.is_pass_finished || inputs.moved_bytes >= move_limit(options);
+    let sweep =
+        inputs.swept_bytes >= sweep_limit(options, inputs.store_bytes, inputs.unsettled_bytes);
+    let waiters = [
+        (wal, WalFull),
+        (disk, DiskFull),
+        (pass, Defragmentation),
+        (sweep, Compaction),
+    ];
+    first(false, waiters)
+}
+
+/// The page file is too old. This precedes [`by_cost`], whose checkpoints may be optional.
+fn by_age(_: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
+    first(true, [(inputs.age_ms >= Some(MAX_AGE_MS), Entries)])
+}
+
+/// A checkpoint adds little to what is written anyway, by a write-back or to the WAL.
+fn by_cost(options: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
+    let (settled, age_ms) = (inputs.settled_bytes, inputs.age_ms.unwrap_or(0));
+    // Unlike a write-back, a checkpoint truncates the WAL. Its extra cost is worthwhile only if the WAL has grown.
+    let replaces_write_back = settled >= options.settled_bytes
+        && inputs.dirty_bytes <= settled + settled / 8 * WRITE_BACK_EXTRA_EIGHTHS
+        && inputs.counted_wal_bytes >= options.log_bytes / 2;
+    let allowance = inputs.wal_bytes / CHEAP_WAL_DIVISOR + age_ms * CHEAP_BYTES_PER_MS;
+    let is_cheap = age_ms >= MIN_CHEAP_AGE_MS && inputs.unsettled_bytes <= allowance;
+    first(false, [(replaces_write_back, WriteBack)]).or(first(true, [(is_cheap, WalGrowth)]))
+}
+
+/// The member is idle, and a checkpoint would record a change or release WAL segments.
+fn by_idleness(_: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
+    let idle_ms = inputs.idle_ms?;
+    let helps = inputs.age_ms.is_some() || (inputs.holds_segments && idle_ms >= SETTLED_MS);
+    first(true, [(helps, Entries)])
 }
 
 /// Whether the store has so many keys that a short replay matters more than write amplification.
@@ -204,9 +228,6 @@ pub(super) fn sweep_limit(
 
 #[cfg(test)]
 mod tests {
-    use super::CheckpointReason::{
-        Compaction, Defragmentation, DirtyPages, DiskFull, Entries, WalFull, WalGrowth, WriteBack,
-    };
     use super::*;
 
     const MIB: u64 = 1 << 20;
@@ -218,37 +239,38 @@ mod tests {
         };
     }
 
+    /// The loads range from a trickle to saturation, and from appends alone to updates of random keys. A checkpoint that is
+    /// optional never starts, as on a member whose WAL is always behind.
     #[test]
-    fn each_timed_trigger_fires_at_its_threshold_and_not_before() {
-        // The expected decision, the age, the idle time, the WAL and unsettled bytes, and whether segments are held.
-        let cases = [
-            (None, None, Some(1_000_000), 0, 0, false),
-            (None, Some(299_999), None, 0, 100 * MIB, true),
-            (Some(Entries), Some(300_000), None, 0, 100 * MIB, false),
-            (Some(Entries), Some(0), Some(1000), 0, 0, false),
-            (None, None, Some(4999), 0, 0, true),
-            (Some(Entries), None, Some(5000), 0, 0, true),
-            (None, Some(9999), None, 100 * MIB, 0, false),
-            (Some(WalGrowth), Some(10_000), None, 0, 1_000_000, false),
-            (None, Some(10_000), None, 0, 1_000_001, false),
-            (Some(WalGrowth), Some(20_000), None, 0, 2_000_000, false),
-            (Some(WalGrowth), Some(10_000), None, 400, 1_000_100, false),
-            (None, Some(10_000), None, 400, 1_000_101, false),
-        ];
-        for (expected, age_ms, idle_ms, wal_bytes, unsettled_bytes, holds_segments) in cases {
-            let inputs = TimedInputs {
-                age_ms,
-                idle_ms,
-                wal_bytes,
-                unsettled_bytes,
-                holds_segments,
-            };
-            assert_eq!(timed_reason(&inputs), expected, "{inputs:?}");
+    fn no_load_delays_a_required_checkpoint_beyond_the_maximum_age() {
+        let options = CheckpointOptions::default();
+        let mut longest_ms = 0;
+        for wal_rate in [0, 1, 100, 300, 1000, 100_000] {
+            for (settled_bytes, unsettled_bytes) in [(0, 0), (0, 90 * MIB), (24 * MIB, MIB)] {
+                for store_bytes in [MIB, 8192 * MIB] {
+                    let is_due = |age_ms: &u64| {
+                        let inputs = Inputs {
+                            store_bytes,
+                            settled_bytes,
+                            unsettled_bytes,
+                            dirty_bytes: settled_bytes + unsettled_bytes,
+                            wal_bytes: 16 * MIB + wal_rate * age_ms,
+                            counted_wal_bytes: 16 * MIB + wal_rate * age_ms,
+                            age_ms: Some(*age_ms),
+                            ..Inputs::default()
+                        };
+                        due(&options, &inputs).is_some_and(Due::is_required)
+                    };
+                    let due_ms = (0..3_600_000).step_by(1000).find(is_due);
+                    longest_ms = longest_ms.max(due_ms.unwrap_or(u64::MAX));
+                }
+            }
         }
+        assert_eq!(longest_ms, 5 * 60 * 1000);
     }
 
     #[test]
-    fn each_trigger_fires_at_its_threshold_and_not_before() {
+    fn each_rule_matches_at_its_threshold_and_not_before() {
         let options = CheckpointOptions {
             entries_limit: 50_000,
             ..CheckpointOptions::for_dirty_bytes(96 * MIB)
@@ -293,9 +315,23 @@ mod tests {
             case!(None, settled_bytes: 23 * MIB, dirty_bytes: 23 * MIB, counted_wal_bytes: 16 * MIB),
             case!(None, settled_bytes: 24 * MIB, dirty_bytes: 33 * MIB + 1, counted_wal_bytes: 16 * MIB),
             case!(None, settled_bytes: 24 * MIB, dirty_bytes: 33 * MIB, counted_wal_bytes: 16 * MIB - 1),
+            case!(None, age_ms: Some(299_999), unsettled_bytes: 90 * MIB, holds_segments: true),
+            case!(Some(Entries), age_ms: Some(300_000), unsettled_bytes: 90 * MIB),
+            case!(None, age_ms: Some(9999), wal_bytes: 100 * MIB),
+            case!(Some(WalGrowth), age_ms: Some(10_000), unsettled_bytes: 1_000_000),
+            case!(None, age_ms: Some(10_000), unsettled_bytes: 1_000_001),
+            case!(Some(WalGrowth), age_ms: Some(20_000), unsettled_bytes: 2_000_000),
+            case!(Some(WalGrowth), age_ms: Some(10_000), wal_bytes: 400, unsettled_bytes: 1_000_100),
+            case!(None, age_ms: Some(10_000), wal_bytes: 400, unsettled_bytes: 1_000_101),
+            case!(None, idle_ms: Some(1_000_000)),
+            case!(Some(Entries), idle_ms: Some(1000), age_ms: Some(0)),
+            case!(None, idle_ms: Some(4999), holds_segments: true),
+            case!(Some(Entries), idle_ms: Some(5000), holds_segments: true),
         ];
         for (expected, inputs) in cases {
-            assert_eq!(checkpoint_reason(&options, &inputs), expected, "{inputs:?}");
+            let is_timed = inputs.age_ms.or(inputs.idle_ms).is_some();
+            let expected = expected.map(|reason| Due { reason, is_timed });
+            assert_eq!(due(&options, &inputs), expected, "{inputs:?}");
         }
         for (index, reason) in CheckpointReason::ALL.into_iter().enumerate() {
             assert_eq!(reason as usize, index);

@@ -1,8 +1,7 @@
 //! Collects the inputs of the checkpoint [`policy`], and tracks whether a checkpoint is blocked or late.
 
 use super::page_file::PageFile;
-use super::policy::{self, Inputs, TimedInputs};
-use crate::CheckpointReason;
+use super::policy::{self, Due, Inputs};
 use crate::node::storage::Storage;
 use crate::node::{CheckpointOptions, Turn};
 use reeve_engine::btree::{TreeId, View};
@@ -111,8 +110,18 @@ impl Schedule {
         file: &PageFile,
         activity: &Activity,
         is_throttled: bool,
-    ) -> Option<CheckpointReason> {
+        now_ms: u64,
+    ) -> Option<Due> {
         let applied = storage.state().applied_index;
+        // The time does not count during the replay at startup, which a checkpoint would slow down.
+        let is_replaying = storage.is_replaying() && applied < storage.wal.last_index();
+        let counts_time = activity.follows_load && !is_replaying;
+        // Background work has its own limits. Its remaining dirty pages are written when it has ended.
+        let has_background_work =
+            activity.is_sweeping || activity.is_migrating || activity.is_defragmenting;
+        let has_changed = storage.entries_since_checkpoint() > 0
+            || (storage.store.dirty_bytes() > 0 && !has_background_work);
+        let is_idle = self.was_member_idle && storage.pipeline.is_idle();
         let inputs = Inputs {
             store_bytes: storage.store.used_bytes(),
             keys: key_count(storage),
@@ -143,36 +152,15 @@ impl Schedule {
             needs_free_pages: file.is_short_of_pages(&storage.store) || file.awaits_checkpoint,
             can_free_space: self.would_checkpoint_help(storage),
             is_pass_finished: activity.is_pass_finished,
-        };
-        policy::checkpoint_reason(&self.options, &inputs)
-    }
-
-    /// Why a checkpoint is due because of the time, if one is. A checkpoint would slow down the replay at startup.
-    pub(super) fn due_by_time(
-        &self,
-        storage: &Storage,
-        activity: &Activity,
-        now_ms: u64,
-    ) -> Option<CheckpointReason> {
-        let applied = storage.state().applied_index;
-        let is_replaying = storage.is_replaying() && applied < storage.wal.last_index();
-        if !activity.follows_load || is_replaying {
-            return None;
-        }
-        // Background work has its own triggers. Its remaining dirty pages are written when it has ended.
-        let has_background_work =
-            activity.is_sweeping || activity.is_migrating || activity.is_defragmenting;
-        let has_changed = storage.entries_since_checkpoint() > 0
-            || (storage.store.dirty_bytes() > 0 && !has_background_work);
-        let is_idle = self.was_member_idle && storage.pipeline.is_idle();
-        policy::timed_reason(&TimedInputs {
-            age_ms: has_changed.then(|| now_ms.saturating_sub(self.unchanged_at_ms)),
-            idle_ms: is_idle.then(|| now_ms.saturating_sub(self.last_wal_append.1)),
-            wal_bytes: self.written_wal_bytes(storage),
-            unsettled_bytes: storage.store.unsettled_bytes(),
-            holds_segments: storage.store.oldest_checkpoint().applied_index < applied
+            age_ms: (counts_time && has_changed)
+                .then(|| now_ms.saturating_sub(self.unchanged_at_ms)),
+            idle_ms: (counts_time && is_idle)
+                .then(|| now_ms.saturating_sub(self.last_wal_append.1)),
+            holds_segments: is_idle
+                && storage.store.oldest_checkpoint().applied_index < applied
                 && storage.has_old_segments(),
-        })
+        };
+        policy::due(&self.options, &inputs)
     }
 
     /// Bytes written to the WAL since the last checkpoint started.
