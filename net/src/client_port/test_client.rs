@@ -1,6 +1,7 @@
 //! A minimal blocking HTTP/2 client for tests, which reads and writes raw frames.
 
 use httlib_hpack::Decoder;
+use reeve_testing::http2;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -39,7 +40,7 @@ impl Client {
             socket,
             headers: Decoder::default(),
         };
-        client.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+        client.write(http2::PREFACE);
         let mut settings = vec![0, 4];
         settings.extend(window.to_be_bytes());
         client.frame(4, 0, 0, &settings);
@@ -52,9 +53,7 @@ impl Client {
     }
 
     pub(super) fn frame(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
-        let length = (payload.len() as u32).to_be_bytes();
-        let stream = stream.to_be_bytes();
-        self.write(&[&length[1..], &[kind, flags], &stream, payload].concat());
+        self.write(&http2::frame(kind, flags, stream, payload));
     }
 
     pub(super) fn window_update(&mut self, stream: u32, increment: u32) {
@@ -63,27 +62,15 @@ impl Client {
 
     /// Sends the headers of a call.
     pub(super) fn headers(&mut self, stream: u32, path: &str, more: &[(&str, &str)]) {
+        let fields = [(":path", path), ("content-type", "application/grpc")];
         let mut block = vec![0x83, 0x86];
-        let mut literal = |name: &str, value: &str| {
-            block.push(0);
-            for text in [name, value] {
-                assert!(text.len() < 127);
-                block.push(text.len() as u8);
-                block.extend(text.bytes());
-            }
-        };
-        literal(":path", path);
-        literal("content-type", "application/grpc");
-        for (name, value) in more {
-            literal(name, value);
-        }
+        block.extend(http2::header_block(&[&fields, more].concat()));
         self.frame(1, 4, stream, &block);
     }
 
     /// Sends one message in as many frames as it needs. `end` ends the request.
     pub(super) fn message(&mut self, stream: u32, message: &[u8], end: bool) {
-        let prefix = reeve_http2::grpc::prefix(message.len() as u32);
-        let bytes = [&prefix[..], message].concat();
+        let bytes = http2::message(message);
         let mut pieces = bytes.chunks(16_384).peekable();
         while let Some(piece) = pieces.next() {
             let last = pieces.peek().is_none();

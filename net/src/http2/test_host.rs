@@ -8,22 +8,15 @@ use crate::transport::{RemoteAddress, Traffic};
 use bytes::Bytes;
 use httlib_hpack::Decoder;
 use reeve_http2::PREFACE;
-use reeve_http2::grpc::prefix;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-pub(super) const DATA: u8 = 0;
-pub(super) const HEADERS: u8 = 1;
-pub(super) const RESET: u8 = 3;
-pub(super) const SETTINGS: u8 = 4;
-pub(super) const PING: u8 = 6;
-pub(super) const GOAWAY: u8 = 7;
-pub(super) const WINDOW_UPDATE: u8 = 8;
-pub(super) const END_STREAM: u8 = 1;
-pub(super) const END_HEADERS: u8 = 4;
-pub(super) const ACK: u8 = 1;
+pub(super) use reeve_testing::http2::{
+    ACK, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PING, RST_STREAM as RESET, SETTINGS,
+    WINDOW_UPDATE, frame, message,
+};
 
 pub(super) const UNARY: &str = "/a.B/C";
 pub(super) const STREAMING: &str = "/a.B/S";
@@ -52,25 +45,10 @@ pub(super) struct Host {
     pub(super) headers: Decoder<'static>,
 }
 
-pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let length = (payload.len() as u32).to_be_bytes();
-    let stream = stream.to_be_bytes();
-    [&length[1..], &[kind, flags], &stream, payload].concat()
-}
-
-pub(super) fn message(bytes: &[u8]) -> Vec<u8> {
-    [&prefix(bytes.len() as u32)[..], bytes].concat()
-}
-
 pub(super) fn header_block(path: &str, more: &[(&str, &str)]) -> Vec<u8> {
     let mut block = vec![0x83, 0x86, 4, path.len() as u8];
     block.extend(path.bytes());
-    for (name, value) in more {
-        block.extend([0, name.len() as u8]);
-        block.extend(name.bytes());
-        block.push(value.len() as u8);
-        block.extend(value.bytes());
-    }
+    block.extend(reeve_testing::http2::header_block(more));
     block
 }
 

@@ -11,11 +11,13 @@
 
 pub mod background_client;
 pub mod certificates;
+pub mod command;
 pub mod differential;
 pub mod etcdctl;
 pub mod grpc;
 pub mod http1;
 pub mod http2;
+mod log;
 pub mod ports;
 pub mod process;
 pub mod programs;
@@ -27,6 +29,7 @@ pub mod slow_disk;
 pub mod small_disk;
 mod target;
 pub mod timeouts;
+pub mod wait;
 pub mod watch;
 
 pub use reeve_skip::skip;

@@ -1,99 +1,23 @@
 //! Starts, monitors and stops server processes.
 
-use std::io::{BufRead as _, BufReader, Read};
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use reeve_launch::{Member, Process, Signal};
 use tempfile::TempDir;
 
+use super::command::{has_failed, isolated};
+pub use super::log::Log;
 use super::{ports, programs, target};
 
 /// Time limit for a server to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a server to exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The captured lines of a process's stdout or stderr.
-#[derive(Clone)]
-pub struct Log(Arc<(Mutex<Lines>, Condvar)>);
-
-#[derive(Default)]
-struct Lines {
-    text: Vec<String>,
-    ended: bool,
-}
-
-impl Log {
-    /// Reads lines on a background thread until end of file.
-    pub fn read(from: impl Read + Send + 'static) -> Log {
-        let log = Log(Arc::default());
-        let writer = log.clone();
-        thread::spawn(move || {
-            let mut from = BufReader::new(from);
-            let mut line = Vec::new();
-            while let Ok(1..) = from.read_until(b'\n', &mut line) {
-                let text = String::from_utf8_lossy(&line).into_owned();
-                writer.change(|lines| lines.text.push(text));
-                line.clear();
-            }
-            writer.change(|lines| lines.ended = true);
-        });
-        log
-    }
-
-    fn change(&self, change: impl FnOnce(&mut Lines)) {
-        let (lines, changed) = &*self.0;
-        change(&mut lines.lock().expect("the log mutex must not be poisoned"));
-        changed.notify_all();
-    }
-
-    /// Waits until `done` returns `true` for the lines. Returns `false` on timeout or at end of file.
-    pub fn wait(&self, timeout: Duration, done: impl Fn(&[String]) -> bool) -> bool {
-        let (lines, changed) = &*self.0;
-        let deadline = Instant::now() + timeout;
-        let mut lines = lines.lock().expect("the log mutex must not be poisoned");
-        loop {
-            if done(&lines.text) {
-                return true;
-            }
-            let time_left = deadline.saturating_duration_since(Instant::now());
-            if lines.ended || time_left.is_zero() {
-                return false;
-            }
-            lines = changed
-                .wait_timeout(lines, time_left)
-                .expect("the log mutex must not be poisoned")
-                .0;
-        }
-    }
-
-    /// Waits for end of file, without a timeout, and returns all output.
-    pub fn finished(&self) -> String {
-        let (lines, changed) = &*self.0;
-        let mut lines = lines.lock().expect("the log mutex must not be poisoned");
-        while !lines.ended {
-            lines = changed
-                .wait(lines)
-                .expect("the log mutex must not be poisoned");
-        }
-        lines.text.concat()
-    }
-
-    /// The lines so far.
-    pub fn lines_so_far(&self) -> Vec<String> {
-        self.0
-            .0
-            .lock()
-            .expect("the log mutex must not be poisoned")
-            .text
-            .clone()
-    }
-}
 
 /// A builder for a server's command line and environment.
 #[derive(Clone)]
@@ -307,16 +231,16 @@ impl Launch {
             initial_cluster,
         };
         let mut command = match (&self.cgroup, self.memory_megabytes) {
-            (None, None) => Command::new(&self.program),
+            (None, None) => isolated(&self.program),
             (Some(cgroup), _) => {
-                let mut shell = Command::new("sh");
+                let mut shell = isolated("sh");
                 shell.args(["-c", "echo $$ > \"$0\" && exec \"$@\""]);
                 shell.arg(cgroup.join("cgroup.procs")).arg(&self.program);
                 shell
             }
             (None, Some(megabytes)) => {
                 let script = format!("ulimit -m {} && exec \"$0\" \"$@\"", megabytes << 10);
-                let mut shell = Command::new("sh");
+                let mut shell = isolated("sh");
                 shell.arg("-c").arg(script).arg(&self.program);
                 shell
             }
@@ -329,11 +253,6 @@ impl Launch {
                     .map(|io_backend| format!("--io={io_backend}")),
             )
             .args(&self.arguments);
-        for (name, _) in std::env::vars() {
-            if name.starts_with("ETCD") {
-                command.env_remove(name);
-            }
-        }
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         if let Some(id) = self.user {
             command.uid(id).gid(id);
@@ -578,15 +497,12 @@ impl Drop for Server {
         // The clients of a crashed server only time out, which hides the cause.
         if thread::panicking() {
             let status = self.process.exit_status();
-            let was_stopped = |status: &ExitStatus| {
-                status.success() || matches!(status.signal(), Some(2 | 9 | 15))
-            };
             let has_panicked = self
                 .stderr
                 .lines_so_far()
                 .iter()
                 .any(|line| line.contains(" panicked at "));
-            if has_panicked || status.is_some_and(|status| !was_stopped(&status)) {
+            if has_panicked || status.is_some_and(has_failed) {
                 let printed = self.printed();
                 eprintln!("server failed: {}\n{printed}", self.name());
             }

@@ -1,8 +1,5 @@
 //! Timeouts for command-line clients, and assertions on how they exit.
 
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::Child;
-
 /// Timeouts for etcdctl and `reevectl` that outlast a stall. The defaults are between 2 s and 6 s.
 pub const CLIENT_FLAGS: [&str; 3] = [
     "--dial-timeout=30s",
@@ -60,15 +57,4 @@ pub fn client_failed(code: Option<i32>, output: &str) -> ! {
 /// Whether an error message reports a timeout.
 pub fn is_timeout_error(message: &str) -> bool {
     TIMEOUT_ERRORS.iter().any(|error| message.contains(error))
-}
-
-/// Reports a crashed server if the test is failing. Its clients only time out, which hides the cause.
-pub fn report_crash(server: &mut Child) {
-    if std::thread::panicking()
-        && let Ok(Some(status)) = server.try_wait()
-        && !status.success()
-        && !matches!(status.signal(), Some(2 | 9 | 15))
-    {
-        eprintln!("server failed: {status}");
-    }
 }

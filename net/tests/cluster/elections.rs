@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::members::{Cluster, Plan, statuses};
-use reeve_testing::{run, scheduler};
+use reeve_testing::{run, scheduler, wait, wait_until};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -13,17 +13,13 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The member's current Raft term.
 fn term(cluster: &Cluster, member: usize) -> u64 {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    loop {
-        let endpoint = cluster.members[member].endpoint();
-        if let [Some(status)] = &run(statuses(&[endpoint]))[..] {
-            return status.raft_term;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "timed out: the member does not respond"
-        );
-    }
+    let endpoint = [cluster.members[member].endpoint()];
+    let status = || {
+        run(statuses(&endpoint))
+            .remove(0)
+            .ok_or("the member does not respond")
+    };
+    wait::until_ok(WAIT_TIMEOUT, status).raft_term
 }
 
 #[test]
@@ -49,14 +45,11 @@ fn elections_follow_the_election_flags() {
     // An isolated member without pre-vote increments its term at every election. With pre-vote, its term stays the same.
     cluster.kill(1);
     let before = term(&cluster, 0);
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    while term(&cluster, 0) == before {
-        assert!(
-            Instant::now() < deadline,
-            "timed out: the term did not increase"
-        );
-        sleep(HEARTBEAT_INTERVAL);
-    }
+    wait_until!(
+        WAIT_TIMEOUT,
+        term(&cluster, 0) != before,
+        "the term did not increase"
+    );
     cluster.restart(1);
     cluster.leader();
     cluster.kill(0);

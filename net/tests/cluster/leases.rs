@@ -15,7 +15,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
 use crate::members::Plan;
-use crate::proxy::Proxy;
+use crate::proxy;
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::http2::{self, frame};
@@ -157,7 +157,7 @@ fn leases_survive(route: Route, latency_ms: u64, default_count: u64) {
         _ => cluster.follower(),
     };
     let endpoint = cluster.members[member].endpoint();
-    let proxy = (route == Route::ProxyAtFollower).then(|| Proxy::start(&endpoint));
+    let proxy = (route == Route::ProxyAtFollower).then(|| proxy::start(&endpoint));
     run(async {
         let renewer = match (&proxy, route) {
             (Some((_, proxy)), _) => Renewer::grpc(proxy).await,
@@ -208,7 +208,7 @@ fn responses_may_stay_unread(uses_proxy: bool) {
     const RENEWALS: i64 = 40_000;
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
-    let proxy = uses_proxy.then(|| Proxy::start(&server.endpoint()));
+    let proxy = uses_proxy.then(|| proxy::start(&server.endpoint()));
     let endpoint = proxy
         .as_ref()
         .map_or(server.endpoint(), |(_, endpoint)| endpoint.clone());
@@ -265,7 +265,7 @@ fn a_rust_client_of_the_proxy_may_leave_many_renewals_unread() {
 fn the_proxy_accepts_a_window_full_of_small_frames() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
-    let (_proxy, endpoint) = Proxy::start(&server.endpoint());
+    let (_proxy, endpoint) = proxy::start(&server.endpoint());
     let mut connection = http2::Connection::open(&endpoint);
     // This client accepts no responses, so the proxy soon stops taking requests from the stream.
     connection.send(&frame(http2::SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]));

@@ -2,12 +2,12 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::members::Plan;
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::programs::{self, Oracle};
-use reeve_testing::{ports, scheduler};
+use reeve_testing::{ports, scheduler, wait_until};
 
 /// Time limit for one response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -75,15 +75,9 @@ fn fetch(port: u16, (method, path, body): (&str, &str, &str)) -> String {
 
 /// Waits for the cluster and storage versions, which etcd sets in the background.
 fn await_versions(port: u16) {
-    let deadline = Instant::now() + RESPONSE_TIMEOUT;
-    loop {
-        let versions = fetch(port, ("GET", "/version", ""));
-        if !versions.contains("not_decided") && !versions.contains("unknown") {
-            return;
-        }
-        assert!(Instant::now() < deadline, "timed out: {versions}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let versions = || fetch(port, ("GET", "/version", ""));
+    let is_decided = |text: String| !text.contains("not_decided") && !text.contains("unknown");
+    wait_until!(RESPONSE_TIMEOUT, is_decided(versions()), "{}", versions());
 }
 
 /// The responses from a cluster of one program, in which the first member is the leader and the second a follower.

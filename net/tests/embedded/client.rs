@@ -3,7 +3,8 @@
 use reeve_net::embed::Server;
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::{Http, HttpResponse};
-use std::time::{Duration, Instant};
+use reeve_testing::wait;
+use std::time::Duration;
 
 /// It only detects hangs.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -38,12 +39,5 @@ pub fn http(server: &Server, method: &str, path: &str, body: &str) -> HttpRespon
 }
 
 pub fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(value) = attempt() {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait::until_ok(TIMEOUT, || attempt().ok_or(what))
 }

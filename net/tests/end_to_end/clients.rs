@@ -2,11 +2,12 @@
 //! are in `net/tests/clients`, and `net/tests/clients/build` installs their dependencies.
 
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
-use reeve_testing::server::{Launch, Log, Server};
-use reeve_testing::{etcdctl, ports, scheduler};
+use reeve_testing::command::Running;
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{ports, scheduler};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -25,24 +26,13 @@ fn built(path: &str, test: &str) -> Option<PathBuf> {
 
 /// Runs a session, which must print `ok` last and leave the server running.
 fn run(mut session: Command, server: &mut Server) {
-    session
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let mut child = session.spawn().expect("failed to start the session");
-    let stdout = Log::read(child.stdout.take().expect("missing pipe"));
-    let stderr = Log::read(child.stderr.take().expect("missing pipe"));
-    let status = etcdctl::wait(&mut child, SESSION_TIMEOUT);
-    let (printed, errors) = (stdout.finished(), stderr.finished());
-    let Some(status) = status else {
-        panic!(
-            "timed out: {session:?}\n{printed}{errors}\n{}",
-            server.printed()
-        );
-    };
+    let mut session = Running::start(&mut session);
+    let status = session.process.wait(SESSION_TIMEOUT);
+    let output = session.output();
     assert!(
-        status.success() && printed.ends_with("ok\n"),
-        "{session:?}\n{printed}{errors}\n{}",
+        output.code == Some(0) && output.stdout.ends_with("ok\n"),
+        "exit status {status:?}: {}\n{}",
+        session.printed(),
         server.printed()
     );
     assert!(server.is_running());

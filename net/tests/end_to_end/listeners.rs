@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::pki_types::pem::PemObject as _;
@@ -15,7 +15,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::http1::{Http, HttpResponse};
 use reeve_testing::programs::{Oracle, under_test};
 use reeve_testing::server::{Launch, Membership, Server};
-use reeve_testing::{ports, run, scheduler};
+use reeve_testing::{ports, run, scheduler, wait};
 
 /// The server under test, and etcd if it is available.
 fn programs(test: &str) -> Vec<PathBuf> {
@@ -41,14 +41,9 @@ fn endpoint(port: u16) -> String {
 }
 
 fn wait_until_open(port: u16) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while TcpStream::connect(endpoint(port)).is_err() {
-        assert!(
-            Instant::now() < deadline,
-            "timed out: nothing listens on port {port}"
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait::until_ok(Duration::from_secs(20), || {
+        TcpStream::connect(endpoint(port)).map_err(|error| (port, error))
+    });
 }
 
 /// Waits until the port is open, then sends a request.

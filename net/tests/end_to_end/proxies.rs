@@ -1,22 +1,12 @@
 //! Chains `reeve gateway` and `reeve grpc-proxy` in front of a server. `net/features/proxy` tests their behavior in detail.
 
+use reeve_testing::command::Running;
 use reeve_testing::http1::Http;
-use reeve_testing::server::{Launch, Log};
-use reeve_testing::{etcdctl, ports, process, programs, scheduler};
+use reeve_testing::server::Launch;
+use reeve_testing::{ports, programs, scheduler};
 use rustix::process::Signal;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
-
-/// A proxy process that is killed on drop, even if the test fails.
-struct Proxy(Child);
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        // Usually it has already exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// Asserts that a process has few threads and has disabled transparent huge pages.
 fn assert_sized_for_little_memory(pid: u32) {
@@ -38,37 +28,29 @@ fn the_binary_has_both_proxies() {
     let server = Launch::under_test().start();
     let mut upstream = server.endpoint();
     let mut proxies = Vec::new();
-    for (command, ready) in [
+    for (name, ready) in [
         ("gateway", "ready to proxy client requests"),
         ("grpc-proxy", "started gRPC proxy"),
     ] {
         let address = format!("127.0.0.1:{}", ports::free());
-        let mut proxy = Command::new("sh")
+        let mut command = Command::new("sh");
+        command
             .args(["-c", r#"ulimit -m 131072 && exec "$0" "$@""#])
             .arg(programs::under_test())
             // Makes tokio's default that of a host with many cores.
             .env("TOKIO_WORKER_THREADS", "32")
-            .args([command, "start", "--endpoints", &upstream])
-            .args(["--listen-addr", &address])
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("failed to start the proxy");
-        let log = Log::read(proxy.stderr.take().expect("missing pipe"));
-        let is_ready = log.wait(Duration::from_secs(60), |lines| {
-            lines.iter().any(|line| line.contains(ready))
-        });
-        let pid = proxy.id();
-        proxies.push(Proxy(proxy));
-        assert!(is_ready, "{:?}", log.lines_so_far());
-        assert_sized_for_little_memory(pid);
+            .args([name, "start", "--endpoints", &upstream])
+            .args(["--listen-addr", &address]);
+        let proxy = Running::start(&mut command);
+        proxy.wait_for_log(ready);
+        assert_sized_for_little_memory(proxy.process.pid());
+        proxies.push(proxy);
         upstream = address;
     }
     let health = Http::connect(&upstream).request("GET", "/health", &[], "");
     assert_eq!(health.body, r#"{"health":"true","reason":""}"#);
     for mut proxy in proxies.into_iter().rev() {
-        process::signal(proxy.0.id(), Signal::TERM);
-        let status = etcdctl::wait(&mut proxy.0, Duration::from_secs(60));
-        let status = status.expect("timed out waiting for the proxy to exit");
-        assert!(status.success());
+        proxy.process.signal(Signal::TERM);
+        assert_eq!(proxy.finish(Duration::from_secs(60)).code, Some(0));
     }
 }

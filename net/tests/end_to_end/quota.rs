@@ -16,7 +16,7 @@ use reeve_api::etcdserverpb::{
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::server::Launch;
-use reeve_testing::{run, scheduler};
+use reeve_testing::{await_until, run, scheduler};
 
 const QUOTA: usize = 48 << 20;
 const VALUE_BYTES: usize = 200_000;
@@ -282,14 +282,11 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
     let server = launch.start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        while status(&mut client).await.db_size > full / 2 {
-            assert!(
-                Instant::now() < deadline,
-                "timed out: the file still has {full} bytes"
-            );
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        await_until!(
+            WAIT_TIMEOUT,
+            status(&mut client).await.db_size <= full / 2,
+            "the file still has {full} bytes"
+        );
     });
 }
 

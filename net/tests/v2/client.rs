@@ -3,9 +3,9 @@
 use base64::Engine as _;
 use reeve_testing::http1::{Http, HttpResponse};
 use reeve_testing::server::Server;
-use reeve_testing::timeouts;
+use reeve_testing::{timeouts, wait_until};
 use serde_json::Value;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub struct Client {
     http: Http,
@@ -25,11 +25,7 @@ pub fn index(response: &HttpResponse) -> u64 {
 }
 
 pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    wait_until!(Duration::from_secs(60), holds(), "waiting until {what}");
 }
 
 #[track_caller]

@@ -10,7 +10,8 @@ use regex::Regex;
 use super::mask::Mask;
 use super::order;
 use super::script::{Action, Script, Step};
-use crate::etcdctl::{Background, CommandOutput, Etcdctl};
+use crate::command::Running;
+use crate::etcdctl::{CommandOutput, Etcdctl};
 use crate::server::Server;
 use crate::timeouts;
 
@@ -169,7 +170,7 @@ struct Run<S> {
     etcdctl: Etcdctl,
     mask: Mask,
     names: BTreeMap<String, String>,
-    background: BTreeMap<String, Background>,
+    background: BTreeMap<String, Running>,
     /// The line count last awaited for each background command.
     awaited: BTreeMap<String, usize>,
     script_errors: Vec<String>,
@@ -237,13 +238,11 @@ impl<S: Subject> Run<S> {
             }
             Action::Feed { name, input } => {
                 let input = self.expand(input);
-                self.running(step.line, name).feed(&input);
+                self.running(step.line, name).feed(input.as_bytes());
             }
             Action::Await { name, lines } => {
-                if !self
-                    .running(step.line, name)
-                    .await_lines(*lines, STEP_TIMEOUT)
-                {
+                let stdout = &self.running(step.line, name).stdout;
+                if !stdout.wait(STEP_TIMEOUT, |printed| printed.len() >= *lines) {
                     let script_error = format!(
                         "line {}: the lines were not printed: {}",
                         step.line, step.text
@@ -255,11 +254,11 @@ impl<S: Subject> Run<S> {
             Action::Stop { name } => return self.stop(step.line, name),
             Action::Drop { name } => {
                 self.running(step.line, name);
-                self.background.remove(name).map(Background::stop);
+                CommandOutput::of(self.background.remove(name)?, Duration::ZERO);
             }
             Action::Finish { name } => {
-                self.running(step.line, name);
-                let finished = self.background.remove(name)?.finish(STEP_TIMEOUT);
+                self.running(step.line, name).feed_and_close(&[]);
+                let finished = CommandOutput::of(self.background.remove(name)?, STEP_TIMEOUT);
                 if finished.code.is_none() {
                     let script_error = format!(
                         "line {}: the command did not exit: {}",
@@ -282,7 +281,10 @@ impl<S: Subject> Run<S> {
     /// lines depend on timing.
     fn stop(&mut self, line: usize, name: &str) -> Option<CommandOutput> {
         self.running(line, name);
-        let response = self.background.remove(name).map(Background::stop)?;
+        let response = CommandOutput {
+            code: None,
+            ..CommandOutput::of(self.background.remove(name)?, Duration::ZERO)
+        };
         let awaited = self.awaited.remove(name).unwrap_or(0);
         let printed = response
             .stdout
@@ -311,7 +313,7 @@ impl<S: Subject> Run<S> {
         self.names.insert(name.to_string(), value);
     }
 
-    fn running(&mut self, line: usize, name: &str) -> &mut Background {
+    fn running(&mut self, line: usize, name: &str) -> &mut Running {
         self.background
             .get_mut(name)
             .unwrap_or_else(|| panic!("line {line}: no background command named {name}"))

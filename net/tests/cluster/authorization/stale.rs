@@ -18,7 +18,7 @@ use tonic::{Code, Status, Streaming};
 use super::{add_user, call, enable_auth, encoded, log_in, post};
 use crate::members::{Cluster, Plan};
 use crate::network::Rule;
-use crate::proxy::Proxy;
+use crate::proxy;
 use reeve_testing::grpc::Client;
 use reeve_testing::small_disk::SmallDisk;
 use reeve_testing::{programs, run, scheduler};
@@ -310,7 +310,7 @@ fn the_proxy_does_not_share_a_watch_with_a_deleted_user() {
     }
     let mut cluster = Plan::new(3).start();
     cluster.make_leader(LEADER);
-    let (_proxy, endpoint) = Proxy::start(&cluster.members[STALE_FOLLOWER].endpoint());
+    let (_proxy, endpoint) = proxy::start(&cluster.members[STALE_FOLLOWER].endpoint());
     run(async {
         let (root, _, token) = set_up(&cluster, Change::AdminDeleted).await;
         let mut proxied = Client::connect(&endpoint).await;

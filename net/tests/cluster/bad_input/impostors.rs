@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use reeve_api::etcdserverpb::{MemberRemoveRequest, MemberRemoveResponse, cluster_methods};
 use reeve_peer::Refusal;
@@ -12,7 +11,7 @@ use crate::members::{Cluster, Plan};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::{Oracle, only_for_reeve};
 use reeve_testing::server::{Launch, Membership, Server};
-use reeve_testing::{run, scheduler};
+use reeve_testing::{run, scheduler, wait, wait_until};
 
 use super::raw_peer::{RawPeer, hello};
 use super::{LeaderView, assert_logs, identifiers};
@@ -230,23 +229,14 @@ fn two_members_with_one_name_or_url() {
 
 /// Removes a member through the first one, once the others have been connected long enough to pass the quorum check.
 fn remove(cluster: &Cluster, id: u64) {
-    let deadline = Instant::now() + super::LOG_TIMEOUT;
-    loop {
+    wait::until_ok(super::LOG_TIMEOUT, || {
         let removed: Result<MemberRemoveResponse, _> = run(async {
             let mut client = Client::connect(&cluster.members[0].endpoint()).await;
             let request = MemberRemoveRequest { id };
             client.call(cluster_methods::MEMBER_REMOVE, &request).await
         });
-        match removed {
-            Ok(_) => return,
-            Err(status) => {
-                let is_early = status.message() == "etcdserver: unhealthy cluster";
-                assert!(is_early, "{status}");
-                assert!(Instant::now() < deadline, "timed out: {status}");
-            }
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        removed.inspect_err(|status| assert_eq!(status.message(), "etcdserver: unhealthy cluster"))
+    });
 }
 
 #[test]
@@ -268,14 +258,11 @@ fn a_removed_member_that_returns() {
         let lines = cluster.members[member].stderr.lines_so_far();
         lines.iter().any(|line| line.contains(text))
     };
-    let deadline = Instant::now() + super::LOG_TIMEOUT;
-    while !has_logged(0) && !has_logged(1) {
-        assert!(
-            Instant::now() < deadline,
-            "timed out: no peer logged the removal"
-        );
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait_until!(
+        super::LOG_TIMEOUT,
+        has_logged(0) || has_logged(1),
+        "no peer logged the removal"
+    );
     let exit = cluster.members[2].wait_for_exit();
     assert_eq!(exit.code, Some(0), "{}", exit.stderr);
     assert!(

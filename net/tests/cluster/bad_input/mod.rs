@@ -8,13 +8,13 @@ mod raw_peer;
 mod replay;
 mod sizes;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use reeve_api::etcdserverpb::StatusResponse;
 
 use crate::members::{Cluster, statuses};
-use reeve_testing::run;
 use reeve_testing::server::Server;
+use reeve_testing::{run, wait};
 
 /// Time limit for a message to appear in a log.
 const LOG_TIMEOUT: Duration = Duration::from_secs(20);
@@ -54,18 +54,11 @@ impl LeaderView {
 
 /// The status of each endpoint. Retries, because a busy member may be slow to respond.
 fn responses(queried_endpoints: &[String]) -> Vec<StatusResponse> {
-    let deadline = Instant::now() + LOG_TIMEOUT;
-    loop {
+    wait::until_ok(LOG_TIMEOUT, || {
         let responses = run(statuses(queried_endpoints));
         let all: Option<Vec<StatusResponse>> = responses.iter().cloned().collect();
-        if let Some(all) = all {
-            return all;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "timed out: no status from some of {queried_endpoints:?}: {responses:?}"
-        );
-    }
+        all.ok_or((queried_endpoints, responses))
+    })
 }
 
 /// The cluster ID and the member IDs, as the members report them.

@@ -10,7 +10,7 @@ use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::grpc::Client;
 use reeve_testing::server::{EXIT_CORRUPT, Launch, Membership, Server};
-use reeve_testing::{assert_success, ports, programs, run, scheduler};
+use reeve_testing::{assert_success, ports, programs, run, scheduler, wait};
 use rustix::process::Signal;
 use std::fs;
 use std::io::Read as _;
@@ -18,7 +18,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A generous time limit that only detects hangs.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -170,19 +170,10 @@ fn etcd_and_the_server_under_test_register_under_the_same_keys() {
                 .expect("put failed");
         });
         let mut waiting = discovering_member(&program, &registry, token, 0, member_ports).spawn();
-        let deadline = Instant::now() + DISCOVERY_TIMEOUT;
-        let registered = loop {
-            let registered = run(registered(&registry, token));
-            if !registered.is_empty() {
-                break registered;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "timed out: {}",
-                waiting.printed()
-            );
-            std::thread::sleep(Duration::from_millis(50));
-        };
+        let registered = wait::until_ok(DISCOVERY_TIMEOUT, || {
+            let found = Some(run(registered(&registry, token))).filter(|found| !found.is_empty());
+            found.ok_or_else(|| waiting.printed())
+        });
         all.push(registered);
         // A waiting member can be shut down.
         waiting.stop_with_signal(Signal::TERM);

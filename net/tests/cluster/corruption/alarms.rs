@@ -2,17 +2,16 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::Instant;
 
 use reeve_api::etcdserverpb::{AlarmMember, AlarmType, alarm_request::AlarmAction};
 use tonic::Code;
 
-use super::{ALARM_TIMEOUT, POLL_INTERVAL, await_listed, change_alarm, members_with_alarm, status};
+use super::{ALARM_TIMEOUT, await_listed, change_alarm, members_with_alarm, status};
 use crate::members::Plan;
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::Oracle;
-use reeve_testing::{run, scheduler};
+use reeve_testing::{run, scheduler, wait};
 
 /// No member has this ID. An alarm may name any ID.
 const UNKNOWN_MEMBER: u64 = 0xbad;
@@ -77,19 +76,14 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
         alarm: AlarmType::Corrupt as i32,
     };
     // Raising the alarm succeeds only after all members have reported which command format (Raft entry encoding) they support.
-    let deadline = Instant::now() + ALARM_TIMEOUT;
-    let follower = (leader + 1) % 3;
-    let reported = loop {
-        match run(change_alarm(
-            &endpoints[follower],
+    let follower = &endpoints[(leader + 1) % 3];
+    let reported = wait::until_ok(ALARM_TIMEOUT, || {
+        run(change_alarm(
+            follower,
             AlarmAction::Activate,
             UNKNOWN_MEMBER,
-        )) {
-            Ok(reported) => break reported,
-            Err(refused) => assert!(Instant::now() < deadline, "timed out: {refused:?}"),
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    };
+        ))
+    });
     assert_eq!(reported, [raised]);
     let raised_again = run(change_alarm(
         &endpoints[leader],

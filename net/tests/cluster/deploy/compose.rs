@@ -6,7 +6,8 @@ use std::process::Stdio;
 use yaml_rust2::{Yaml, YamlLoader};
 
 use super::host::{Host, address};
-use super::{Processes, assert_one_cluster, file, folder_with_reeve, path_with};
+use super::{assert_one_cluster, file, folder_with_reeve, path_with};
+use reeve_launch::Process;
 use reeve_testing::scheduler;
 
 /// The relevant parts of a Compose service.
@@ -49,7 +50,7 @@ fn the_compose_file_starts_three_members() {
     let folder =
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let path = path_with(&folder_with_reeve(folder.path()));
-    let mut processes = Processes::default();
+    let mut processes = Vec::new();
     let mut endpoints = Vec::new();
     for (number, (service, host)) in services.iter().zip(&hosts).enumerate() {
         let volume = folder.path().join(&service.name);
@@ -67,7 +68,7 @@ fn the_compose_file_starts_three_members() {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
-        processes.0.push(child.expect("failed to start the shell"));
+        processes.push(Process::from(child.expect("failed to start the shell")));
         endpoints.push(format!("{}:2379", address(number)));
     }
     let bridge_host = hosts.last().expect("no bridge host");

@@ -9,7 +9,8 @@ use std::process::{Command, Stdio};
 use super::host::Host;
 use super::profile::run_confined;
 use super::seccomp::container_default_profile;
-use super::{Processes, assert_one_cluster, file, path_with};
+use super::{assert_one_cluster, file, path_with};
+use reeve_launch::Process;
 use reeve_testing::server::Launch;
 use reeve_testing::{ports, programs, scheduler};
 
@@ -48,7 +49,7 @@ fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
         .stderr(Stdio::null());
     host.within(|| {
         let child = run_confined(&container_default_profile(), || command.spawn());
-        let _processes = Processes(vec![child.expect("failed to run the server")]);
+        let _process = Process::from(child.expect("failed to run the server"));
         // Traffic to a published port arrives at a different address than the advertised one.
         assert_one_cluster(&["127.0.0.2:2379".to_owned()]);
     });

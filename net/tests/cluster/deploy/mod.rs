@@ -12,12 +12,11 @@ mod profile;
 mod seccomp;
 
 use std::path::{Path, PathBuf};
-use std::process::Child;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::members::statuses;
 use reeve_testing::grpc::Client;
-use reeve_testing::{programs, run};
+use reeve_testing::{programs, run, wait};
 
 /// Time limit for three members to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,37 +44,15 @@ fn path_with(folder: &Path) -> String {
     format!("{}:{path}", folder.display())
 }
 
-/// Processes that are killed on drop.
-#[derive(Default)]
-struct Processes(Vec<Child>);
-
-impl Drop for Processes {
-    fn drop(&mut self) {
-        for child in &mut self.0 {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
 /// Asserts that the endpoints form one working cluster: a write through one can be read through all.
 fn assert_one_cluster(endpoints: &[String]) {
-    let deadline = Instant::now() + START_TIMEOUT;
-    let clusters = loop {
+    let clusters: Vec<_> = wait::until_ok(START_TIMEOUT, || {
         let statuses = run(statuses(endpoints));
-        let has_leader = |status: &Option<_>| {
-            let status: &Option<reeve_api::etcdserverpb::StatusResponse> = status;
-            status.as_ref().filter(|status| status.leader != 0).cloned()
-        };
-        if let Some(statuses) = statuses.iter().map(has_leader).collect::<Option<Vec<_>>>() {
-            break statuses;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "timed out: the members are not ready: {statuses:?}"
-        );
-        std::thread::sleep(Duration::from_millis(50));
-    };
+        let with_leader = statuses
+            .iter()
+            .map(|status| status.clone().filter(|status| status.leader != 0));
+        with_leader.collect::<Option<_>>().ok_or(statuses)
+    });
     let header = |index: usize| clusters[index].header.expect("missing header");
     let mut members: Vec<u64> = Vec::new();
     for index in 0..endpoints.len() {

@@ -3,7 +3,8 @@
 use std::process::Stdio;
 
 use super::host::Host;
-use super::{Processes, assert_one_cluster, file, folder_with_reeve, path_with};
+use super::{assert_one_cluster, file, folder_with_reeve, path_with};
+use reeve_launch::Process;
 use reeve_testing::scheduler;
 
 #[test]
@@ -17,7 +18,7 @@ fn the_procfile_starts_three_members() {
     let path = path_with(&folder_with_reeve(folder.path()));
     let text = file("Procfile");
     let lines = text.lines().filter(|line| !line.starts_with('#'));
-    let mut processes = Processes::default();
+    let mut processes = Vec::new();
     let mut endpoints = Vec::new();
     for line in lines {
         let (_, command) = line.split_once(": ").expect("expected NAME: COMMAND");
@@ -34,7 +35,7 @@ fn the_procfile_starts_three_members() {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
-        processes.0.push(child.expect("failed to start the shell"));
+        processes.push(Process::from(child.expect("failed to start the shell")));
     }
     assert_eq!(endpoints.len(), 3, "{text}");
     host.within(|| assert_one_cluster(&endpoints));

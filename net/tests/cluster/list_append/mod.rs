@@ -21,7 +21,7 @@ use reeve_api::etcdserverpb::{
 use reeve_api::mvccpb::KeyValue;
 use reeve_testing::grpc::Client;
 use reeve_testing::random::Random;
-use reeve_testing::{notice, rounds, run, scheduler};
+use reeve_testing::{notice, rounds, run, scheduler, wait_until};
 use tokio::time::{sleep, timeout};
 
 use crate::members::{Cluster, Plan};
@@ -181,18 +181,14 @@ impl Shared {
     }
 
     fn await_appends(&self, cluster: &mut Cluster) {
-        let (target, deadline) = (
-            self.committed.load(Ordering::Relaxed) + 30,
-            Instant::now() + Duration::from_secs(60),
+        let committed = || self.committed.load(Ordering::Relaxed);
+        let target = committed() + 30;
+        wait_until!(
+            Duration::from_secs(60),
+            committed() >= target,
+            "no appends\n{}",
+            cluster.printed()
         );
-        while self.committed.load(Ordering::Relaxed) < target {
-            assert!(
-                Instant::now() < deadline,
-                "timed out: no appends\n{}",
-                cluster.printed()
-            );
-            thread::sleep(Duration::from_millis(10));
-        }
     }
 }
 

@@ -3,13 +3,13 @@
 use std::pin::pin;
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use reeve_api::etcdserverpb::maintenance_methods;
 use rustix::process::Signal;
 
-use super::{CHANGE_TIMEOUT, RETRY_DELAY, id_of, list, remove};
+use super::{CHANGE_TIMEOUT, id_of, list, remove};
 use crate::faults::{assert_writes, start_workload};
 use crate::history::{assert_consistent, longest_outage};
 use crate::members::{Plan, name, statuses};
@@ -17,7 +17,7 @@ use crate::network::Rule;
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::Random;
-use reeve_testing::{notice, run, scheduler};
+use reeve_testing::{notice, run, scheduler, wait_until};
 
 #[test]
 fn a_stopping_leader_transfers_leadership() {
@@ -114,18 +114,15 @@ fn pending_requests_fail_when_their_member_is_removed() {
     let id = id_of(&list(&other_endpoint), cluster.members[member].name());
     cluster.network().isolate(member, Rule::Held);
     remove(&other_endpoint, id);
-    let deadline = Instant::now() + CHANGE_TIMEOUT;
     let knows_a_leader = || {
         let status = run(statuses(std::slice::from_ref(&endpoint))).remove(0);
         status.is_none_or(|status| status.leader != 0)
     };
-    while knows_a_leader() {
-        assert!(
-            Instant::now() < deadline,
-            "timed out: the member still has a leader"
-        );
-        thread::sleep(RETRY_DELAY);
-    }
+    wait_until!(
+        CHANGE_TIMEOUT,
+        !knows_a_leader(),
+        "the member still has a leader"
+    );
     let (connected_sender, connected) = mpsc::channel();
     let waiting = thread::spawn(move || {
         run(async {

@@ -8,8 +8,7 @@ mod lost_quorum;
 mod snapshot_count;
 mod upgrade;
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use reeve_api::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -20,10 +19,10 @@ use tonic::Status;
 
 use crate::members::{self, Cluster, name, url};
 use reeve_testing::grpc::Client;
-use reeve_testing::ports;
 use reeve_testing::run;
 use reeve_testing::server::Launch;
 use reeve_testing::timeouts::is_timeout_error;
+use reeve_testing::{ports, wait};
 
 /// Time limit for a change that depends on other members. It only detects hangs.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,23 +79,16 @@ fn retry_while_unhealthy<R: prost::Message + Default>(
     path: &str,
     request: &impl prost::Message,
 ) -> R {
-    let deadline = Instant::now() + CHANGE_TIMEOUT;
-    loop {
-        let refusal = match run(call(endpoint, path, request)) {
-            Ok(response) => return response,
-            Err(refusal) => refusal,
-        };
-        let text = refusal.message();
-        assert!(!is_timeout_error(text), "timed out: {what}: {refusal}");
-        let is_retryable =
-            text.contains(LEARNER_NOT_READY) || UNHEALTHY.iter().any(|error| text.contains(error));
-        assert!(is_retryable, "{what}: {refusal}");
-        assert!(
-            Instant::now() < deadline,
-            "timed out: {what}: still {refusal}"
-        );
-        thread::sleep(RETRY_DELAY);
-    }
+    wait::until_ok(CHANGE_TIMEOUT, || {
+        run(call(endpoint, path, request)).map_err(|refusal| {
+            let text = refusal.message();
+            assert!(!is_timeout_error(text), "timed out: {what}: {refusal}");
+            let is_retryable = text.contains(LEARNER_NOT_READY)
+                || UNHEALTHY.iter().any(|error| text.contains(error));
+            assert!(is_retryable, "{what}: {refusal}");
+            format!("{what}: still {refusal}")
+        })
+    })
 }
 
 async fn call<R: prost::Message + Default>(

@@ -21,7 +21,7 @@ use crate::members::{Cluster, Plan, name};
 use reeve_testing::grpc::Client;
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Membership};
-use reeve_testing::{notice, ports, run, scheduler};
+use reeve_testing::{notice, ports, run, scheduler, wait};
 
 use reeve_testing::certificates::{CertificateAuthority, Files, Subject};
 
@@ -185,22 +185,14 @@ fn members_with_certificates_from_one_ca() {
         "timed out: {}",
         cluster.printed()
     );
-    let deadline = std::time::Instant::now() + WAIT_TIMEOUT;
-    loop {
-        let promoted: Result<MemberPromoteResponse, _> = run(async {
+    let promoted: MemberPromoteResponse = wait::until_ok(WAIT_TIMEOUT, || {
+        run(async {
             let mut client = Client::connect(&endpoint).await;
             let request = MemberPromoteRequest { id: learner };
             client.call(cluster_methods::MEMBER_PROMOTE, &request).await
-        });
-        match promoted {
-            Ok(promoted) => {
-                assert!(promoted.members.iter().all(|member| !member.is_learner));
-                break;
-            }
-            Err(status) => assert!(std::time::Instant::now() < deadline, "timed out: {status}"),
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        })
+    });
+    assert!(promoted.members.iter().all(|member| !member.is_learner));
     // The new member rejects requests as a learner until it has applied its promotion.
     cluster.await_caught_up();
     assert_puts(&cluster, 3);

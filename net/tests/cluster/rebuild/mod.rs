@@ -8,7 +8,7 @@ mod tls;
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use reeve_api::etcdserverpb::{
     HashKvRequest, HashKvResponse, Member, MemberListRequest, MemberListResponse, cluster_methods,
@@ -18,7 +18,7 @@ use reeve_api::etcdserverpb::{
 use crate::members::{Cluster, Plan};
 use reeve_testing::grpc::Client;
 use reeve_testing::server::EXIT_CORRUPT;
-use reeve_testing::{assert_success, programs, run, scheduler};
+use reeve_testing::{assert_success, programs, run, scheduler, wait_until};
 
 const KEYS: u32 = 150;
 
@@ -102,24 +102,23 @@ fn rebuild(cluster: &Cluster, member: usize) {
 /// Waits until the cluster has three voters, none of them with the id `old_id`.
 pub fn await_three_voters(cluster: &mut Cluster, queried_member: usize, old_id: u64) {
     let endpoint = cluster.endpoints()[queried_member].clone();
-    let deadline = Instant::now() + PROMOTION_TIMEOUT;
-    loop {
-        let members = run(members(&endpoint));
+    let list = || run(members(&endpoint));
+    let is_rebuilt = || {
+        let members = list();
         let voters = members
             .iter()
             .filter(|entry| !entry.is_learner && !entry.name.is_empty());
-        if voters.count() == 3 && members.iter().all(|entry| entry.id != old_id) {
-            // The rebuilt member rejects requests as a learner until it has applied its promotion.
-            cluster.await_members_caught_up(0..3);
-            return;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "timed out: {members:?}\n{}",
-            cluster.printed()
-        );
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        voters.count() == 3 && members.iter().all(|entry| entry.id != old_id)
+    };
+    wait_until!(
+        PROMOTION_TIMEOUT,
+        is_rebuilt(),
+        "{:?}\n{}",
+        list(),
+        cluster.printed()
+    );
+    // The rebuilt member rejects requests as a learner until it has applied its promotion.
+    cluster.await_members_caught_up(0..3);
 }
 
 #[test]
@@ -150,17 +149,10 @@ fn a_corrupt_member_is_rebuilt_by_one_command() {
     cluster.restart(corrupted);
     await_three_voters(&mut cluster, leader, old_id);
     for endpoint in &endpoints {
-        let deadline = Instant::now() + PROMOTION_TIMEOUT;
         let expected = run(hash(&endpoints[leader], revision));
         assert!(expected.is_some(), "no hash of {revision}");
-        while run(hash(endpoint, revision)) != expected {
-            assert!(
-                Instant::now() < deadline,
-                "timed out: {}",
-                cluster.printed()
-            );
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let has_same_hash = || run(hash(endpoint, revision)) == expected;
+        wait_until!(PROMOTION_TIMEOUT, has_same_hash(), "{}", cluster.printed());
     }
     let quarantined: Vec<_> = fs::read_dir(&data)
         .expect("failed to list the directory")

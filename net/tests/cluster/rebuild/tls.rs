@@ -1,12 +1,10 @@
 //! Rebuilding a member of a production cluster: client certificates are required, and authentication is enabled.
 
-use std::time::{Duration, Instant};
-
 use super::PROMOTION_TIMEOUT;
 use crate::members::Plan;
 use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::etcdctl::Etcdctl;
-use reeve_testing::{assert_success, programs, scheduler};
+use reeve_testing::{assert_success, programs, scheduler, wait_until};
 
 #[test]
 fn a_member_is_rebuilt_with_tls_and_authentication() {
@@ -73,12 +71,13 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
         "{rebuild_exit:?}"
     );
     cluster.restart(2);
-    let deadline = Instant::now() + PROMOTION_TIMEOUT;
     let is_voter = |line: &&str| line.ends_with("false");
-    while list().lines().filter(is_voter).count() < 3 {
-        let mut state = || format!("{}\n{}", list(), cluster.printed());
-        assert!(Instant::now() < deadline, "timed out: {}", state());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait_until!(
+        PROMOTION_TIMEOUT,
+        list().lines().filter(is_voter).count() >= 3,
+        "{}\n{}",
+        list(),
+        cluster.printed()
+    );
     assert_ne!(list(), before);
 }

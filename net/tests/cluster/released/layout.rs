@@ -2,13 +2,15 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::{OLD_LAYOUT, release_build, unpack};
 use crate::data_directory::{assert_refused, count, put, shell};
 use crate::members::{Plan, name};
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{programs, scheduler};
+use reeve_testing::{programs, scheduler, wait_until};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const IS_CONVERTED: &str = "test -f member/snap/db; test ! -L member/snap/db; ls member/wal/????????????????.wal >/dev/null";
 
@@ -166,7 +168,7 @@ fn a_converted_member_can_be_downgraded_until_the_cluster_is_upgraded() {
     };
     // A snapshot from the leader replaces the page file, which leaves the link out of date in the same way.
     shell(&member, "echo stale > stale; mv stale reeve.pages");
-    await_true("the link", || inode("reeve.pages") == inode("snap/db"));
+    wait_until!(TIMEOUT, inode("reeve.pages") == inode("snap/db"), "no link");
     replace(server, &older);
     assert_eq!(count(server), 1);
     // The links are needed until the cluster has a command format that the release does not know.
@@ -175,15 +177,7 @@ fn a_converted_member_can_be_downgraded_until_the_cluster_is_upgraded() {
         let launch = server.launch().with_program(&programs::under_test());
         *server = launch.environment("REEVE_COMMAND_FORMAT", "6").start();
     }
-    await_true("the guard", || member.join("reeve-wal").is_file());
+    wait_until!(TIMEOUT, member.join("reeve-wal").is_file(), "no guard");
     assert_eq!(inode("reeve.pages"), None);
     assert_eq!(count(&cluster.members[0]), 1);
-}
-
-fn await_true(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }

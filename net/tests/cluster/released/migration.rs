@@ -2,17 +2,17 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
 use rustix::process::Signal;
 
 use super::{PREVIOUS, RECENT, answers, assert_same, dump, release_build, unpack, workload};
 use crate::data_directory::{count, put, reeveutl, shell};
 use crate::members::{Plan, url};
+use reeve_testing::command::Running;
 use reeve_testing::programs::{self, Oracle};
-use reeve_testing::server::{Launch, Log, Membership};
-use reeve_testing::{process, run, scheduler};
+use reeve_testing::server::{Launch, Membership};
+use reeve_testing::{run, scheduler};
 
 /// The fixtures of an in-place migration, each with the name of a temporary file in `member`. A directory of that name stops the
 /// release before it installs its files, or just before it has finished.
@@ -46,12 +46,11 @@ pub fn record(folder: &Path) {
     let mut command = Command::new(release.with_file_name("reeveutl"));
     command.args(["migrate", &format!("--from=http://{}", etcd.endpoint())]);
     command.arg("--data-dir").arg(data.with_file_name("copy"));
-    let mut tool = command.stderr(Stdio::piped()).spawn().expect("no reeveutl");
-    let log = Log::read(tool.stderr.take().expect("missing pipe"));
-    let is_following = |lines: &[String]| lines.concat().contains("following etcd");
-    assert!(log.wait(Duration::from_secs(60), is_following), "timed out");
-    process::signal(tool.id(), Signal::TERM);
-    tool.wait().expect("wait failed");
+    let mut tool = Running::start(&mut command);
+    tool.wait_for_log("following etcd");
+    tool.process.signal(Signal::TERM);
+    // Its output ends when it exits.
+    tool.stderr.finished();
     put(&etcd, "not in the copy yet");
     // Until it restarts, etcd responds from a cache of the hashes that it computed while compacting.
     etcd.terminate();

@@ -14,7 +14,7 @@ mod revocation;
 mod versions;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -23,7 +23,7 @@ use tempfile::TempDir;
 use reeve_testing::etcdctl::{CommandOutput, Etcdctl};
 use reeve_testing::programs::{Oracle, under_test};
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{assert_success, ports};
+use reeve_testing::{assert_success, ports, wait_until};
 
 use reeve_testing::certificates::{CertificateAuthority, Files, Subject};
 
@@ -337,14 +337,12 @@ fn changed_files_are_reloaded_without_a_restart() {
     second.extend(certificate_flags(&next.issue(own.path(), "client", CLIENT)));
     next.issue(fixture.path(), "server", SERVER);
     next.write(fixture.path());
-    let deadline = Instant::now() + RELOAD_TIMEOUT;
-    while try_put(&oracle, &server, "https", &second).code != Some(0) {
-        assert!(
-            Instant::now() < deadline,
-            "timed out: {}",
-            server.stderr.lines_so_far().concat()
-        );
-    }
+    wait_until!(
+        RELOAD_TIMEOUT,
+        try_put(&oracle, &server, "https", &second).code == Some(0),
+        "{}",
+        server.stderr.lines_so_far().concat()
+    );
     assert_ne!(
         try_put(&oracle, &server, "https", &first).code,
         Some(0),

@@ -2,15 +2,15 @@
 
 use super::{CLIENT, Fixture, RELOAD_TIMEOUT, flag, launch};
 use reeve_testing::certificates::{Files, Subject};
-use reeve_testing::ports;
+use reeve_testing::command::Running;
 use reeve_testing::programs::{only_for_reeve, under_test};
-use reeve_testing::server::{Log, Membership};
+use reeve_testing::server::Membership;
+use reeve_testing::{ports, wait_until};
 use reeve_tls::ClientOptions;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 /// Several times the number of reactors, so that each gets a connection.
 const CONNECTIONS: usize = 12;
@@ -36,14 +36,11 @@ fn assert_revocations_hold(fixture: &Fixture, ports: &[u16]) {
         .map(|serial| fixture.client(&format!("client{serial}"), Subject { serial, ..CLIENT }));
     let revoke = |serials: &[u64], client: &Files| {
         let list = fixture.revoke(serials);
-        let deadline = Instant::now() + RELOAD_TIMEOUT;
-        while is_accepted(ports[0], client) {
-            assert!(
-                Instant::now() < deadline,
-                "timed out: the new CRL was never applied"
-            );
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        wait_until!(
+            RELOAD_TIMEOUT,
+            !is_accepted(ports[0], client),
+            "the new CRL was never applied"
+        );
         list
     };
     let assert_verdicts = |revoked: &Files| {
@@ -91,37 +88,22 @@ fn revocations_hold_on_the_client_and_peer_ports_while_a_file_is_invalid() {
     assert_revocations_hold(&fixture, &[server.client_port(), peer_port]);
 }
 
-struct KilledOnDrop(Child);
-
-impl Drop for KilledOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 fn revocations_hold_in_the_grpc_proxy_while_a_file_is_invalid() {
     if !only_for_reeve("revocations_hold_in_the_grpc_proxy_while_a_file_is_invalid") {
         return;
     }
     let (fixture, port) = (Fixture::new(), ports::free());
-    let spawned = Command::new(under_test())
+    let mut command = Command::new(under_test());
+    command
         .args(["grpc-proxy", "start"])
         .arg(format!("--listen-addr=127.0.0.1:{port}"))
         .arg(format!("--endpoints=127.0.0.1:{}", ports::free()))
         .arg(flag("cert-file", &fixture.server.certificate))
         .arg(flag("key-file", &fixture.server.key))
         .arg(flag("trusted-ca-file", &fixture.trusted_ca))
-        .arg(flag("client-crl-file", &fixture.revoke(&[20])))
-        .stderr(Stdio::piped())
-        .spawn();
-    let mut proxy = KilledOnDrop(spawned.expect("failed to start the proxy"));
-    let log = Log::read(proxy.0.stderr.take().expect("missing pipe"));
-    let is_ready = |line: &String| line.contains("started gRPC proxy");
-    assert!(
-        log.wait(3 * RELOAD_TIMEOUT, |lines| lines.iter().any(is_ready)),
-        "timed out"
-    );
+        .arg(flag("client-crl-file", &fixture.revoke(&[20])));
+    let proxy = Running::start(&mut command);
+    proxy.wait_for_log("started gRPC proxy");
     assert_revocations_hold(&fixture, &[port]);
 }

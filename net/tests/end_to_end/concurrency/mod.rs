@@ -6,7 +6,7 @@
 mod elections;
 mod locks;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
@@ -18,8 +18,8 @@ use tokio::task::JoinHandle;
 
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::Oracle;
-use reeve_testing::run;
 use reeve_testing::server::Launch;
+use reeve_testing::{await_until, run};
 
 /// A request without a response after this time counts as blocked.
 const BLOCKED_AFTER: Duration = Duration::from_millis(300);
@@ -106,11 +106,11 @@ impl Scenario {
             )
         });
         // Later requests must not overtake the write, however slow the server is.
-        let deadline = Instant::now() + RESPONSE_TIMEOUT;
-        while self.revision().await == before && !task.is_finished() {
-            assert!(Instant::now() < deadline, "timed out: {path} wrote no key");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        await_until!(
+            RESPONSE_TIMEOUT,
+            self.revision().await != before || task.is_finished(),
+            "{path} wrote no key"
+        );
         let early_result = tokio::time::timeout(BLOCKED_AFTER, &mut task).await;
         assert!(
             early_result.is_err(),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use reeve_api::etcdserverpb::watch_methods;
@@ -11,7 +11,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::programs::Oracle;
 use reeve_testing::server::Launch;
-use reeve_testing::{run, scheduler};
+use reeve_testing::{run, scheduler, wait};
 
 /// The metrics that etcd's own alerts and dashboard use.
 const DASHBOARD_METRICS: &[&str] = &[
@@ -293,16 +293,16 @@ fn requests_are_counted_as_by_etcd() {
             .body;
         assert!(status.contains(r#""dbSizeQuota":"-1""#), "{status}");
         // Wait for the lease to expire.
-        let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
+        let text = wait::until_ok(Duration::from_secs(30), || {
             let text = scrape(&server.endpoint());
             let is_counted = |name| text.contains(&format!("\netcd_debugging_{name}_total 1\n"));
             if is_counted("lease_revoked") && is_counted("server_lease_expired") {
-                break request_counters(&text, &names);
+                Ok(text)
+            } else {
+                Err(text)
             }
-            assert!(Instant::now() < deadline, "timed out: {text}");
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        });
+        request_counters(&text, &names)
     });
     assert_eq!(counts[1], counts[0]);
 }

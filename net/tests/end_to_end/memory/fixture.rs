@@ -17,7 +17,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::process::resident_bytes;
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{env_number, notice, run, scheduler};
+use reeve_testing::{env_number, notice, run, scheduler, wait_until};
 
 const MEMORY_MEGABYTES: u64 = 256;
 
@@ -132,15 +132,13 @@ impl Fixture {
 
     /// Waits until the sum of a metric's samples meets a condition.
     pub fn wait_for_metric(&self, name: &str, is_reached: impl Fn(f64) -> bool) {
-        let started_at = Instant::now();
-        while !is_reached(self.metric(name)) {
-            assert!(
-                started_at.elapsed() < Duration::from_secs(120),
-                "timed out: {name} stays at {}",
-                self.metric(name)
-            );
-            thread::sleep(Duration::from_millis(50));
-        }
+        let value = || self.metric(name);
+        wait_until!(
+            Duration::from_secs(120),
+            is_reached(value()),
+            "{name} stays at {}",
+            value()
+        );
     }
 
     /// The sum of a metric's samples.

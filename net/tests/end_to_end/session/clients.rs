@@ -4,11 +4,11 @@ use super::path_of;
 use reeve_bbolt::Database;
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::programs::{Oracle, built_program};
-use reeve_testing::scheduler;
 use reeve_testing::server::Launch;
 use reeve_testing::session::run::{Transcript, run};
 use reeve_testing::session::script::Script;
-use std::time::{Duration, Instant};
+use reeve_testing::{scheduler, wait_until};
+use std::time::Duration;
 
 /// Each entry is a script name and a fragment of the reported difference.
 const INTENDED_DIFFERENCES: &[(&str, &str)] = &[
@@ -116,15 +116,13 @@ fn make_mirror_and_snapshot_save_work() {
     ];
     let mirror = source.start(&words.map(str::to_owned));
     let await_copy = |expected: &str| {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while run(&copy, "get a --from-key") != expected {
-            assert!(
-                Instant::now() < deadline,
-                "timed out: {}",
-                run(&copy, "get a --from-key")
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let copied = || run(&copy, "get a --from-key");
+        wait_until!(
+            Duration::from_secs(30),
+            copied() == expected,
+            "{}",
+            copied()
+        );
     };
     await_copy("c/1\nbefore\nc/2\nbefore\n");
     run(&source, "put m/1 after");
@@ -132,7 +130,7 @@ fn make_mirror_and_snapshot_save_work() {
     run(&source, "put other after");
     run(&source, "put m/3 after");
     await_copy("c/1\nafter\nc/3\nafter\n");
-    drop(mirror.stop());
+    drop(mirror);
     let folder =
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let file = folder.path().join("snapshot");

@@ -10,8 +10,8 @@ use reeve_testing::http2::{
     Connection, END_HEADERS, End, HEADERS, PING, SETTINGS, call_headers, frame,
 };
 use reeve_testing::programs::{Oracle, under_test};
-use reeve_testing::scheduler;
 use reeve_testing::server::Launch;
+use reeve_testing::{scheduler, wait_until};
 
 /// Starts etcd and the server under test with these arguments, and runs `fetch` against each.
 fn fetch_from_both<T>(oracle: &Oracle, arguments: &[&str], fetch: impl Fn(&str) -> T) -> [T; 2] {
@@ -165,18 +165,14 @@ fn self_signed_certificates_have_the_configured_validity() {
             .argument("--self-signed-cert-validity=3")
             .spawn();
         let generated = server.data_dir().join("fixtures/client/cert.pem");
-        let deadline = std::time::Instant::now() + Duration::from_secs(30);
         // The file is created before it is written.
-        while !std::fs::read_to_string(&generated)
-            .is_ok_and(|pem| pem.contains("-----END CERTIFICATE-----"))
-        {
-            assert!(
-                std::time::Instant::now() < deadline,
-                "timed out: {}",
-                server.stderr.lines_so_far().concat()
-            );
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let is_complete = |pem: String| pem.contains("-----END CERTIFICATE-----");
+        wait_until!(
+            Duration::from_secs(30),
+            std::fs::read_to_string(&generated).is_ok_and(is_complete),
+            "{}",
+            server.stderr.lines_so_far().concat()
+        );
         // Whether the certificate is still valid after this many days.
         let is_valid_after = |days: u32| {
             let seconds = (days * 86_400).to_string();

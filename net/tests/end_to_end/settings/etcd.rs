@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -11,10 +11,9 @@ use serde_json::{Value, json};
 
 use super::cases::{self, Case};
 use super::{Results, expected_results};
-use reeve_testing::etcdctl::wait;
+use reeve_testing::command::Running;
 use reeve_testing::programs::Oracle;
 use reeve_testing::random::Random;
-use reeve_testing::server::Log;
 use reeve_testing::{rounds, scheduler};
 
 /// The log line in which etcd reports its effective settings.
@@ -72,21 +71,16 @@ fn run(oracle: &Oracle, case: &Case) -> Value {
         .current_dir(folder.path())
         .env_clear()
         .env("PATH", std::env::var_os("PATH").unwrap_or_default())
-        .envs(case.environment.iter().copied())
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
+        .envs(case.environment.iter().copied());
     if case.file_in(folder.path()).is_some() {
         command.arg("--config-file=settings.yaml");
     }
-    let mut child = command.spawn().expect("failed to run unshare");
-    let stdout = Log::read(child.stdout.take().expect("missing pipe"));
-    let stderr = Log::read(child.stderr.take().expect("missing pipe"));
+    let mut etcd = Running::start(&mut command);
+    let (stdout, stderr) = (&etcd.stdout, &etcd.stderr);
     let is_startup_line = |line: &String| line.contains(STARTING) || line.contains(STARTED);
     let has_started = |lines: &[String]| lines.iter().any(is_startup_line);
     if stderr.wait(START_TIMEOUT, has_started) || has_started(&stdout.lines_so_far()) {
-        let _ = child.kill();
-        let _ = child.wait();
+        etcd.process.kill();
         let lines = stderr
             .lines_so_far()
             .into_iter()
@@ -94,7 +88,7 @@ fn run(oracle: &Oracle, case: &Case) -> Value {
         let line = lines.into_iter().find(|line| line.contains(STARTING));
         return line.map_or(Value::Null, |line| settings(&line));
     }
-    let status = wait(&mut child, START_TIMEOUT);
+    let status = etcd.process.wait(START_TIMEOUT);
     let code = status.and_then(|status| status.code());
     json!({ "exit": code, "text": reason(&stderr.finished()) })
 }

@@ -1,12 +1,12 @@
 //! Starts a member on the settings that installers write. The files in `installers` have flags, variables or a configuration file.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use reeve_testing::certificates::{CertificateAuthority, Subject};
+use reeve_testing::command::Running;
 use reeve_testing::programs::{only_for_reeve, under_test};
-use reeve_testing::server::Log;
 use reeve_testing::{ports, scheduler};
 
 use super::sources::{load, warnings};
@@ -79,20 +79,11 @@ fn a_member_starts_on_the_settings_of_each_installer() {
         let warnings = warnings(&loaded);
         assert_eq!(warnings.len(), expected, "{name}: {warnings:?}");
 
-        let mut child = Command::new(under_test())
+        let mut command = Command::new(under_test());
+        command
             .args(arguments)
             .env_clear()
-            .envs(variables.iter().filter_map(|line| line.split_once('=')))
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("failed to run the server");
-        let log = Log::read(child.stderr.take().expect("missing pipe"));
-        let is_ready = log.wait(Duration::from_secs(60), |lines| {
-            let ready = "\"ready to serve client requests\"";
-            lines.iter().any(|line| line.contains(ready))
-        });
-        child.kill().expect("failed to kill the server");
-        child.wait().expect("failed to wait for the server");
-        assert!(is_ready, "{name}: {}", log.finished());
+            .envs(variables.iter().filter_map(|line| line.split_once('=')));
+        Running::start(&mut command).wait_for_log("\"ready to serve client requests\"");
     }
 }

@@ -1,11 +1,11 @@
 //! Runs every etcdctl command with both clients against the same server, and compares output and exit codes. The commands are
 //! listed in `commands.txt`.
 
-use crate::servers::{
-    CommandOutput, Server, TIMEOUT, command, oracle, programs, run_command, wait_with_output,
-};
+use crate::servers::{CommandOutput, Server, TIMEOUT, command, oracle, programs, run_command};
 use prost::Message as _;
 use reeve_api::etcdserverpb::ResponseHeader;
+use reeve_testing::command::{Process, Signal};
+use reeve_testing::server::Log;
 use reeve_testing::{assert_success, ports, timeouts};
 use regex::Regex;
 use std::io::Read as _;
@@ -362,17 +362,19 @@ fn run_until_quiet(mut command: std::process::Command, min_lines: usize) -> Comm
     while let Ok(chunk) = chunks.recv_timeout(wait(&bytes)) {
         bytes.extend(chunk);
     }
-    let id = i32::try_from(process.id()).unwrap();
-    let id = rustix::process::Pid::from_raw(id).unwrap();
-    let _ = rustix::process::kill_process(id, rustix::process::Signal::TERM);
-    let output = wait_with_output(process, &command);
+    let stderr = Log::read(process.stderr.take().unwrap());
+    let mut process = Process::from(process);
+    process.signal(Signal::TERM);
+    let status = process
+        .wait(TIMEOUT * 3)
+        .unwrap_or_else(|| panic!("timed out: {command:?}"));
     reader.join().unwrap();
     bytes.extend(chunks.try_iter().flatten());
     CommandOutput {
         stdout: String::from_utf8_lossy(&bytes).into_owned(),
         bytes,
-        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-        code: output.status.code(),
+        stderr: stderr.finished(),
+        code: status.code(),
     }
 }
 

@@ -1,8 +1,9 @@
 //! Tests of `member replace` and `doctor`.
 
-use crate::servers::{Background, Program, Server, command, free_url, programs, with_each};
+use crate::servers::{Program, Server, TIMEOUT, command, free_url, programs, with_each};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use reeve_testing::assert_success;
+use reeve_testing::command::Running;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -14,18 +15,18 @@ fn check_replacement(program: &Program) {
     let peer = free_url();
     let urls = format!("--peer-urls={peer}");
     let args = ["member", "replace", "m1", "m2", &urls];
-    let first = Background::spawn(old.command(&args));
-    let cluster = first.find_line(|line| line.contains("ETCD_INITIAL_CLUSTER="));
+    let first = Running::start(&mut old.command(&args));
+    let cluster = first.next_stdout_line(|line| line.contains("ETCD_INITIAL_CLUSTER="));
     // Kill the command before the new member starts.
     drop(first);
-    let second_run = Background::spawn(old.command(&args));
-    second_run.find_line(|line| line.contains("was already added"));
+    let mut second_run = Running::start(&mut old.command(&args));
+    second_run.next_stdout_line(|line| line.contains("was already added"));
     let cluster = cluster.split('"').nth(1).unwrap();
     let launch = program.member("m2", &peer, cluster);
     let new = Server::spawn(launch.argument("--initial-cluster-state=existing"));
-    second_run.find_line(|line| line.contains("was promoted"));
-    second_run.find_line(|line| line.contains("replacement complete"));
-    assert!(second_run.finish().success());
+    second_run.next_stdout_line(|line| line.contains("was promoted"));
+    second_run.next_stdout_line(|line| line.contains("replacement complete"));
+    assert_eq!(second_run.finish(TIMEOUT).code, Some(0));
     new.wait();
     let members = new.ctl("member list");
     assert!(

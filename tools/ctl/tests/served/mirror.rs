@@ -1,7 +1,8 @@
 //! Tests of `make-mirror`.
 
-use crate::servers::{Background, Server, with_each};
+use crate::servers::{Server, with_each};
 use reeve_testing::assert_success;
+use reeve_testing::command::Running;
 
 #[test]
 fn the_initial_copy_is_paged_by_size() {
@@ -12,16 +13,16 @@ fn the_initial_copy_is_paged_by_size() {
             assert_success!(output.code, "{output:?}");
         }
         // The ten values do not fit into one response.
-        let mirror = Background::spawn(source.command(&[
+        let mirror = Running::start(&mut source.command(&[
             "make-mirror",
             "--max-recv-bytes=500000",
             "--prefix=a/",
             "--report-interval=20ms",
             &destination.client,
         ]));
-        mirror.find_line(|line| line == "10");
+        mirror.next_stdout_line(|line| line == "10");
         source.ctl("put a/later 1");
-        mirror.find_line(|line| line == "11");
+        mirror.next_stdout_line(|line| line == "11");
         assert!(source.ctl("get a/ --prefix") == destination.ctl("get a/ --prefix"));
     });
 }

@@ -1,119 +1,18 @@
 //! Test helpers that start Reeve and etcd servers and run `reevectl`.
 
+pub use reeve_testing::command::{Output as CommandOutput, isolated as command};
 use reeve_testing::server::{self, Launch};
-use reeve_testing::{etcdctl, ports, timeouts};
-use rustix::process::Signal;
-use std::io::{BufRead as _, BufReader, Write as _};
+use reeve_testing::{ports, timeouts, wait_until};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A command's output and exit code.
-#[derive(Debug)]
-pub struct CommandOutput {
-    pub stdout: String,
-    /// The raw bytes of stdout.
-    pub bytes: Vec<u8>,
-    pub stderr: String,
-    pub code: Option<i32>,
-}
-
-/// A command that is unaffected by the test's own environment variables.
-pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
-    let mut command = Command::new(program);
-    for (name, _) in std::env::vars() {
-        if name.starts_with("ETCD") {
-            command.env_remove(name);
-        }
-    }
-    command
-}
-
 /// Runs a command with `input` on stdin.
 pub fn run_command(mut command: Command, input: &[u8]) -> CommandOutput {
-    let piped = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let mut process = piped.spawn().unwrap();
-    let mut stdin = process.stdin.take().unwrap();
-    let input = input.to_owned();
-    // The command may exit before it has read all input.
-    let writing = std::thread::spawn(move || drop(stdin.write_all(&input)));
-    let output = wait_with_output(process, &command);
-    writing.join().unwrap();
-    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    CommandOutput {
-        stdout: text(&output.stdout),
-        bytes: output.stdout.clone(),
-        stderr: text(&output.stderr),
-        code: output.status.code(),
-    }
-}
-
-/// Collects the output of `process`, which runs `command`. On timeout, kills it and panics.
-pub fn wait_with_output(process: Child, command: &Command) -> Output {
-    let pid = process.id();
-    let (sender, receiver) = channel();
-    std::thread::spawn(move || drop(sender.send(process.wait_with_output())));
     // Bulk commands send many requests.
-    let Ok(output) = receiver.recv_timeout(TIMEOUT * 3) else {
-        reeve_testing::process::signal(pid, Signal::KILL);
-        panic!("timed out waiting for {command:?} to exit");
-    };
-    output.unwrap()
-}
-
-/// A long-running command; killed when dropped.
-pub struct Background {
-    process: Child,
-    lines: Receiver<String>,
-}
-
-impl Background {
-    pub fn spawn(mut command: Command) -> Background {
-        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
-        let stdout = BufReader::new(process.stdout.take().unwrap());
-        let (sender, lines) = channel();
-        std::thread::spawn(move || {
-            for line in stdout.lines() {
-                let _ = sender.send(line.unwrap());
-            }
-        });
-        Background { process, lines }
-    }
-
-    /// Consumes stdout up to the next matching line, and returns that line.
-    #[track_caller]
-    pub fn find_line(&self, is_match: impl Fn(&str) -> bool) -> String {
-        let end = Instant::now() + TIMEOUT;
-        loop {
-            let left = end.saturating_duration_since(Instant::now());
-            match self.lines.recv_timeout(left) {
-                Ok(line) if is_match(&line) => return line,
-                Ok(line) => println!("{line}"),
-                Err(RecvTimeoutError::Timeout) => panic!("timed out waiting for a matching line"),
-                Err(RecvTimeoutError::Disconnected) => panic!("exited without a matching line"),
-            }
-        }
-    }
-
-    /// Waits for the command to exit.
-    pub fn finish(mut self) -> ExitStatus {
-        etcdctl::wait(&mut self.process, TIMEOUT)
-            .unwrap_or_else(|| panic!("timed out waiting for the command to exit"))
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+    reeve_testing::command::run(&mut command, input, TIMEOUT * 3)
 }
 
 /// A server binary.
@@ -229,14 +128,12 @@ impl Server {
 
     /// Waits until the server is ready.
     pub fn wait(&self) {
-        let end = Instant::now() + TIMEOUT;
-        while run_command(self.command(&["endpoint", "health"]), b"").code != Some(0) {
-            assert!(
-                Instant::now() < end,
-                "timed out: the server did not become ready"
-            );
-            sleep(Duration::from_millis(20));
-        }
+        let check = || run_command(self.command(&["endpoint", "health"]), b"");
+        wait_until!(
+            TIMEOUT,
+            check().code == Some(0),
+            "the server did not become ready"
+        );
     }
 
     /// A `reevectl` command for this server.

@@ -1,6 +1,7 @@
 //! Tests of `du`, `top` and `history`.
 
-use crate::servers::{Background, TIMEOUT, with_each};
+use crate::servers::{TIMEOUT, with_each};
+use reeve_testing::command::Running;
 use std::time::Instant;
 
 #[test]
@@ -54,11 +55,12 @@ fn top_lists_clients_by_user_for_root_only() {
         assert!(denied.stderr.contains("permission denied"));
 
         let args = "--user=root:pw top --clients --cluster --interval=300ms -w json";
-        let top = Background::spawn(server.command(&args.split(' ').collect::<Vec<_>>()));
+        let top = Running::start(&mut server.command(&args.split(' ').collect::<Vec<_>>()));
         let end = Instant::now() + TIMEOUT;
         loop {
             server.ctl(&format!("--user=app:pw put a {}", "x".repeat(50_000)));
-            let sample: serde_json::Value = serde_json::from_str(&top.find_line(|_| true)).unwrap();
+            let sample: serde_json::Value =
+                serde_json::from_str(&top.next_stdout_line(|_| true)).unwrap();
             let mut clients = sample["clients"].as_array().unwrap().iter();
             let is_writer = |client: &serde_json::Value| {
                 let rate = |name: &str| client[name].as_f64().unwrap();
@@ -81,16 +83,16 @@ fn top_lists_clients_by_user_for_root_only() {
 #[test]
 fn top_counts_live_writes() {
     with_each(|server, _| {
-        let command = server.command(&["top", "a/", "--interval=300ms", "-w", "json"]);
-        let top = Background::spawn(command);
-        let empty = top.find_line(|_| true);
+        let mut command = server.command(&["top", "a/", "--interval=300ms", "-w", "json"]);
+        let top = Running::start(&mut command);
+        let empty = top.next_stdout_line(|_| true);
         assert!(empty.starts_with(r#"{"prefixes":[],"#), "{empty}");
         // `top` prints even before its watch is open, so write until a write is counted.
         let end = Instant::now() + TIMEOUT;
         let busy = loop {
             server.ctl("put a/b/1 1");
             server.ctl("put other/b/1 1");
-            let line = top.find_line(|_| true);
+            let line = top.next_stdout_line(|_| true);
             if !line.contains("[]") {
                 break line;
             }

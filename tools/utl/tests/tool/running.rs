@@ -1,7 +1,7 @@
 //! Live migration from an etcd under write load, with interruptions on both sides.
 
 use crate::populate;
-use crate::servers::{Background, Oracle, Program, Server, TIMEOUT, reeveutl};
+use crate::servers::{Oracle, Program, Server, TIMEOUT, interrupt, reeveutl, start_reeveutl};
 use prost::Message as _;
 use reeve_api::etcdserverpb::{
     self as pb, kv_methods, lease_methods, request_op::Request, watch_methods,
@@ -9,9 +9,10 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::mvccpb::Event;
 use reeve_cli::client::{Client, Connection};
+use reeve_testing::wait_until;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{Scope, scope, sleep};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The duration of the writes in each stage of the test. Set it to several minutes to search for rare failures.
 pub fn stage() -> Duration {
@@ -24,11 +25,11 @@ pub fn stage() -> Duration {
 /// Waits until the writers have completed 100 more writes. A stalled machine may complete none during a [`stage`].
 pub fn await_writes(written: &AtomicU64) {
     let target = written.load(Ordering::Relaxed) + 100;
-    let end = Instant::now() + Duration::from_secs(60);
-    while written.load(Ordering::Relaxed) < target {
-        assert!(Instant::now() < end, "timed out waiting for writes");
-        sleep(WRITE_DELAY);
-    }
+    wait_until!(
+        Duration::from_secs(60),
+        written.load(Ordering::Relaxed) >= target,
+        "no writes"
+    );
 }
 
 /// The delay between one writer's writes.
@@ -181,28 +182,30 @@ impl Drop for Stop<'_> {
 fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str], written: &AtomicU64) {
     let follow = |more: &[&str]| {
         let arguments: Vec<&str> = arguments.iter().chain(more).copied().collect();
-        Background::spawn(&arguments)
+        start_reeveutl(&arguments)
     };
     let revision = |etcd: &Server| number(&etcd.ctl("endpoint status -w json"), "revision");
     sleep(stage());
     await_writes(written);
     let started = revision(etcd);
-    let mut killed = follow(&[]);
-    killed.wait_for(&["following etcd"]);
+    let killed = follow(&[]);
+    killed.next_stderr_line(|line| line.contains("following etcd"));
     sleep(stage());
     await_writes(written);
     drop(killed);
     // Compact a revision that the copy already has, so the migration can resume.
     etcd.ctl(&format!("compaction {started}"));
-    let mut second = follow(&[]);
-    second.wait_for(&["resuming from revision"]);
+    let second = follow(&[]);
+    second.next_stderr_line(|line| line.contains("resuming from revision"));
     // The first progress line shows that the watch is open. Before that, the client would reconnect without reporting an error.
-    second.wait_for(&["behind etcd", "up to date with etcd"]);
+    second.next_stderr_line(|line| {
+        line.contains("behind etcd") || line.contains("up to date with etcd")
+    });
     etcd.restart(&[]);
-    second.wait_for(&["retrying"]);
+    second.next_stderr_line(|line| line.contains("retrying"));
     sleep(stage());
     await_writes(written);
-    let output = second.interrupt();
+    let output = interrupt(second);
     assert_eq!(output.code, Some(0), "{output:#?}");
     assert!(
         output.stdout.contains("Run the same command to resume"),
@@ -220,11 +223,11 @@ fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str], written: &At
     await_writes(written);
     // Compact a revision that the copy does not have, so the migration needs another snapshot.
     etcd.ctl(&format!("compaction {}", revision(etcd)));
-    let mut too_early = follow(&["--cut-over"]);
-    too_early.wait_for(&["another snapshot is needed"]);
-    too_early.wait_for(&["still receiving writes"]);
+    let too_early = follow(&["--cut-over"]);
+    too_early.next_stderr_line(|line| line.contains("another snapshot is needed"));
+    too_early.next_stderr_line(|line| line.contains("still receiving writes"));
     // An interrupted cut-over must fail, so that a script does not go on to stop etcd.
-    assert_eq!(too_early.interrupt().code, Some(1));
+    assert_eq!(interrupt(too_early).code, Some(1));
 }
 
 #[test]
@@ -245,14 +248,8 @@ fn a_running_etcd_is_followed_until_the_cut_over() {
         follow_with_interruptions(&mut etcd, &migrate, &written);
     });
     // Wait until only the two long-lived leases remain; the others would expire during the comparison.
-    let end = Instant::now() + TIMEOUT;
-    while etcd.ctl("lease list").lines().count() > 3 {
-        assert!(
-            Instant::now() < end,
-            "timed out waiting for leases to expire"
-        );
-        sleep(Duration::from_millis(100));
-    }
+    let line_count = || etcd.ctl("lease list").lines().count();
+    wait_until!(TIMEOUT, line_count() <= 3, "the leases did not expire");
     // The copy's snapshot predates these changes.
     for command in [
         "user add last --new-user-password=last",

@@ -1,118 +1,36 @@
 //! Test helpers that run the servers and tools as processes.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
-use reeve_testing::server::{self, Launch, Log};
-use reeve_testing::{etcdctl, ports, timeouts};
-use rustix::process::{Pid, Signal, kill_process};
+pub use reeve_testing::command::Output as CommandOutput;
+use reeve_testing::command::{Running, Signal, isolated};
+use reeve_testing::server::{self, Launch};
+use reeve_testing::{ports, timeouts, wait};
 
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A command's output and exit code.
-#[derive(Debug)]
-pub struct CommandOutput {
-    pub stdout: String,
-    pub stderr: String,
-    pub code: Option<i32>,
-}
-
-/// Keeps the test's own environment variables from configuring a command.
-fn remove_etcd_variables(command: &mut Command) {
-    for (name, _) in std::env::vars() {
-        if name.starts_with("ETCD") {
-            command.env_remove(name);
-        }
-    }
-}
-
 fn run(command: &mut Command) -> CommandOutput {
-    remove_etcd_variables(command);
-    let output = command.output().expect("the program must start");
-    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    CommandOutput {
-        stdout: text(&output.stdout),
-        stderr: text(&output.stderr),
-        code: output.status.code(),
-    }
+    command.output().expect("the program must start").into()
 }
 
 pub fn reeveutl(arguments: &[&str]) -> CommandOutput {
-    Background::spawn(arguments).finish()
+    let output = start_reeveutl(arguments).finish(TIMEOUT);
+    timeouts::assert_no_timeout(output.code, &output.stderr);
+    output
 }
 
-/// A running `reeveutl` command; killed when dropped.
-pub struct Background {
-    process: Child,
-    stdout: Log,
-    stderr: Log,
-    /// The number of stderr lines that earlier waits have consumed.
-    consumed: usize,
+pub fn start_reeveutl(arguments: &[&str]) -> Running {
+    Running::start(isolated(env!("CARGO_BIN_EXE_reeveutl")).args(arguments))
 }
 
-impl Background {
-    pub fn spawn(arguments: &[&str]) -> Background {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_reeveutl"));
-        remove_etcd_variables(&mut command);
-        command
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped());
-        let mut process = command.stderr(Stdio::piped()).spawn().unwrap();
-        Background {
-            stdout: Log::read(process.stdout.take().unwrap()),
-            stderr: Log::read(process.stderr.take().unwrap()),
-            process,
-            consumed: 0,
-        }
-    }
-
-    /// Consumes stderr up to the next line that contains one of `texts`.
-    pub fn wait_for(&mut self, texts: &[&str]) {
-        let (start, end) = (self.consumed, Instant::now() + TIMEOUT);
-        let is_match = |line: &String| texts.iter().any(|text| line.contains(*text));
-        let find = |lines: &[String]| lines[start..].iter().position(is_match);
-        self.stderr.wait(TIMEOUT, |lines| find(lines).is_some());
-        let lines = self.stderr.lines_so_far();
-        let Some(index) = find(&lines) else {
-            assert!(
-                Instant::now() < end,
-                "timed out waiting for {texts:?}: {lines:?}"
-            );
-            panic!("exited before {texts:?}: {:?}", self.finish());
-        };
-        self.consumed += index + 1;
-    }
-
-    /// Sends SIGINT and waits for the command to exit.
-    pub fn interrupt(mut self) -> CommandOutput {
-        kill_process(Pid::from_child(&self.process), Signal::INT).unwrap();
-        self.finish()
-    }
-
-    fn finish(&mut self) -> CommandOutput {
-        let status = etcdctl::wait(&mut self.process, TIMEOUT);
-        let (stdout, stderr) = (self.stdout.finished(), self.stderr.finished());
-        let Some(status) = status else {
-            panic!("timed out waiting for reeveutl to exit: {stderr}");
-        };
-        let code = status.code();
-        timeouts::assert_no_timeout(code, &stderr);
-        CommandOutput {
-            stdout,
-            stderr,
-            code,
-        }
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+/// Sends SIGINT to a command and waits for it to exit.
+pub fn interrupt(mut command: Running) -> CommandOutput {
+    command.process.signal(Signal::INT);
+    let output = command.finish(TIMEOUT);
+    timeouts::assert_no_timeout(output.code, &output.stderr);
+    output
 }
 
 /// The binaries of etcd and its tools, and the Reeve server built with these tests.
@@ -138,7 +56,7 @@ impl Oracle {
     }
 
     pub fn utl(&self, arguments: &[&str]) -> CommandOutput {
-        run(Command::new(self.folder.join("etcdutl")).args(arguments))
+        run(isolated(self.folder.join("etcdutl")).args(arguments))
     }
 }
 
@@ -202,25 +120,23 @@ impl Server {
 
     /// Waits until the server is ready.
     pub fn wait(&mut self) {
-        let end = Instant::now() + TIMEOUT;
         // With authentication enabled, the health check needs credentials.
         let checks = ["endpoint health", "--user=root:root endpoint health"];
-        while !checks
-            .iter()
-            .any(|check| self.etcdctl_output(&[], check).code == Some(0))
-        {
+        wait::until_ok(TIMEOUT, || {
+            if checks
+                .iter()
+                .any(|check| self.etcdctl_output(&[], check).code == Some(0))
+            {
+                return Ok(());
+            }
             assert!(self.process.is_running(), "{}", self.process.printed());
-            assert!(
-                Instant::now() < end,
-                "timed out: the server did not become ready"
-            );
-            sleep(Duration::from_millis(50));
-        }
+            Err("the server did not become ready")
+        });
     }
 
     fn etcdctl_output(&self, flags: &[&str], command: &str) -> CommandOutput {
         let endpoint = format!("--endpoints={}", self.client);
-        run(Command::new(&self.etcdctl)
+        run(isolated(&self.etcdctl)
             .arg(endpoint)
             .args(flags)
             .args(command.split(' ')))

@@ -1,6 +1,6 @@
 //! Differential tests: `reeve grpc-proxy` and etcd's proxy, each in front of its own etcd, receive the same requests.
 
-use super::support::{Client, Etcd, Process, etcd, grpc_proxy, port, run, wait_for};
+use super::support::{Client, Etcd, TIMEOUT, etcd, grpc_proxy};
 use bytes::Bytes;
 use fastrand::Rng;
 use prost::Message;
@@ -14,6 +14,8 @@ use reeve_api::etcdserverpb::{
     compare::TargetUnion, kv_methods, lease_methods, maintenance_methods, request_op::Request,
 };
 use reeve_api::v3electionpb::{LeaderRequest, ProclaimRequest, election_methods};
+use reeve_testing::command::Running;
+use reeve_testing::{ports, run, wait};
 use std::fmt::Debug;
 use std::process::Command;
 use tonic::{Code, Status};
@@ -375,18 +377,16 @@ fn responses_match_etcds_proxy() {
     for namespace in ["", "ns/"] {
         let endpoints = |etcd: &Etcd| format!("--endpoints={}", etcd.address);
         let namespace = format!("--namespace={namespace}");
-        let (_ours, our_address) = grpc_proxy(directory.path(), &[&endpoints(&ours), &namespace]);
-        let their_address = format!("127.0.0.1:{}", port());
+        let (_ours, our_address) = grpc_proxy(&[&endpoints(&ours), &namespace]);
+        let their_address = format!("127.0.0.1:{}", ports::free());
         let mut command = Command::new(&program);
         command
             .args(["grpc-proxy", "start", &endpoints(&theirs), &namespace])
             .arg(format!("--listen-addr={their_address}"))
             .arg(format!("--advertise-client-url={their_address}"));
-        let mut their_proxy = Process::start(command, directory.path());
+        let their_proxy = Running::start(&mut command);
         their_proxy.wait_for_log("started gRPC proxy");
-        wait_for("etcd's proxy", || {
-            std::net::TcpStream::connect(&their_address).ok()
-        });
+        wait::until_ok(TIMEOUT, || std::net::TcpStream::connect(&their_address));
         run(async {
             let both = BothClients {
                 clients: [Client::new(&our_address), Client::new(&their_address)],

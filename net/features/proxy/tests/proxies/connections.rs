@@ -1,6 +1,8 @@
 //! Tests of `reeve gateway` against small TCP servers.
 
-use super::support::{Process, port, proxy};
+use super::support::{TIMEOUT, proxy};
+use reeve_testing::command::{Running, Signal};
+use reeve_testing::ports;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixDatagram;
@@ -63,7 +65,7 @@ fn slow_round_trip(mut stream: TcpStream, mut last_write: Instant, length: usize
 #[test]
 fn clients_are_unaffected_by_a_dead_member() {
     let directory = tempfile::tempdir().unwrap();
-    let (address, dead) = (format!("127.0.0.1:{}", port()), port());
+    let (address, dead) = (format!("127.0.0.1:{}", ports::free()), ports::free());
     let endpoints = format!(
         "--endpoints=http://127.0.0.1:{dead},127.0.0.1:{}",
         counting_server()
@@ -79,7 +81,7 @@ fn clients_are_unaffected_by_a_dead_member() {
         "--retry-delay=50ms",
     ]);
     command.env("NOTIFY_SOCKET", &ready);
-    let mut gateway = Process::start(command, directory.path());
+    let mut gateway = Running::start(&mut command);
     notify_socket
         .set_read_timeout(Some(Duration::from_secs(60)))
         .unwrap();
@@ -102,15 +104,14 @@ fn clients_are_unaffected_by_a_dead_member() {
     let busy = thread::spawn(move || slow_round_trip(stream, connected_at, 51));
     // Connections are accepted in order, so after this one the gateway has accepted both.
     assert_eq!(round_trip(&address, 1), "1");
-    gateway.terminate();
+    gateway.process.signal(Signal::TERM);
     assert_eq!(busy.join().unwrap(), "51");
-    assert!(gateway.wait_for_exit().success());
+    assert_eq!(gateway.finish(TIMEOUT).code, Some(0));
 }
 
 #[test]
 fn discovers_members_through_srv_records() {
-    let directory = tempfile::tempdir().unwrap();
-    let address = format!("127.0.0.1:{}", port());
+    let address = format!("127.0.0.1:{}", ports::free());
     let listen_flag = format!("--listen-addr={address}");
     let args = [
         "gateway",
@@ -121,14 +122,14 @@ fn discovers_members_through_srv_records() {
     ];
     let mut command = proxy(&args);
     command.env("RECORDED_PORT", counting_server().to_string());
-    let mut gateway = Process::start(command, directory.path());
+    let gateway = Running::start(&mut command);
     gateway.wait_for_log("ready to proxy client requests");
     assert_eq!(round_trip(&address, 5), "5");
 }
 
 #[test]
 fn startup_errors_name_the_cause() {
-    let address = format!("127.0.0.1:{}", port());
+    let address = format!("127.0.0.1:{}", ports::free());
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = format!("--listen-addr={}", taken.local_addr().unwrap());
     let (listen_flag, itself) = (

@@ -1,10 +1,13 @@
 //! The memory bound of `reeve grpc-proxy`, which these tests run with a limit of 256 MiB.
 
-use super::support::{Client, Etcd, Process, grpc_proxy, run};
+use super::support::{Client, Etcd, grpc_proxy};
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op, watch_methods};
+use reeve_testing::command::Running;
+use reeve_testing::http2::{DATA, END_HEADERS, HEADERS, PREFACE, SETTINGS, call_headers, frame};
 use reeve_testing::process::peak_resident_bytes;
+use reeve_testing::run;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -28,13 +31,13 @@ fn range_all() -> pb::RangeRequest {
 }
 
 /// Runs a test against a proxy whose member holds 20 MB, and checks the proxy's peak memory.
-fn with_proxy(test: impl AsyncFnOnce(&str, &Process)) {
+fn with_proxy(test: impl AsyncFnOnce(&str, &Running)) {
     let directory = tempfile::tempdir().unwrap();
     let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
     let endpoints = format!("--endpoints={}", etcd.address);
-    let (proxy, address) = grpc_proxy(directory.path(), &[&endpoints]);
+    let (proxy, address) = grpc_proxy(&[&endpoints]);
     run(async {
         let member = Client::new(&etcd.address);
         for key in 0..VALUES {
@@ -42,7 +45,7 @@ fn with_proxy(test: impl AsyncFnOnce(&str, &Process)) {
         }
         test(&address, &proxy).await;
     });
-    let peak = peak_resident_bytes(proxy.child.id());
+    let peak = peak_resident_bytes(proxy.process.pid());
     assert!(peak < 256 << 20, "{} MiB", peak >> 20);
 }
 
@@ -83,7 +86,7 @@ fn unread_responses_are_bounded_and_do_not_block_other_clients() {
         assert_eq!(range.kvs.len(), VALUES);
         assert!(
             proxy
-                .log()
+                .printed()
                 .contains("closing the connection of a slow client")
         );
     });
@@ -110,36 +113,14 @@ fn concurrent_large_requests_and_responses_all_succeed() {
     });
 }
 
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
-    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
-}
-
 /// Opens streams that each announce a message of 4 MB and never send it.
 async fn announce_messages(address: &str, path: &str, streams: u32) -> TcpStream {
-    let mut headers = Vec::new();
-    for (name, value) in [
-        (":method", "POST"),
-        (":scheme", "http"),
-        (":path", path),
-        ("content-type", "application/grpc"),
-    ] {
-        // An HPACK literal without indexing.
-        headers.push(0);
-        for text in [name, value] {
-            headers.push(u8::try_from(text.len()).unwrap());
-            headers.extend(text.as_bytes());
-        }
-    }
+    let headers = call_headers(path);
     let prefix = [&[0][..], &4_000_000_u32.to_be_bytes()].concat();
-    let mut bytes = [
-        &b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..],
-        &frame(4, 0, 0, &[]),
-    ]
-    .concat();
+    let mut bytes = [PREFACE, &frame(SETTINGS, 0, 0, &[])].concat();
     for stream in (0..streams).map(|number| 2 * number + 1) {
-        bytes.extend(frame(1, 4, stream, &headers));
-        bytes.extend(frame(0, 0, stream, &prefix));
+        bytes.extend(frame(HEADERS, END_HEADERS, stream, &headers));
+        bytes.extend(frame(DATA, 0, stream, &prefix));
     }
     let mut socket = TcpStream::connect(address).await.unwrap();
     socket.write_all(&bytes).await.unwrap();
@@ -153,7 +134,7 @@ fn unfinished_requests_lose_their_memory_to_waiting_ones() {
         let client = Client::new(address);
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
         while !proxy
-            .log()
+            .printed()
             .contains("closing the connection of a slow client")
         {
             assert!(std::time::Instant::now() < deadline, "timed out");

@@ -1,14 +1,15 @@
 //! Tests of `reeve grpc-proxy`: authentication, TLS, registration, leases, HTTP endpoints and failover.
 
-use super::support::{Client, Etcd, etcd, fetch_page, grpc_proxy, port, proxy, run, wait_for};
+use super::support::{Client, Etcd, TIMEOUT, etcd, fetch_page, grpc_proxy, proxy};
 use reeve_api::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
     AuthenticateRequest, AuthenticateResponse, LeaseGrantRequest, LeaseGrantResponse,
     MemberListRequest, MemberListResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
     auth_methods, cluster_methods, kv_methods, lease_methods,
 };
-use reeve_testing::assert_success;
+use reeve_testing::command::Signal;
 use reeve_testing::timeouts;
+use reeve_testing::{assert_success, ports, run, wait_until};
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -51,10 +52,7 @@ fn the_cache_respects_permissions() {
     let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (_proxy, address) = grpc_proxy(
-        directory.path(),
-        &[&format!("--endpoints={}", etcd.address)],
-    );
+    let (_proxy, address) = grpc_proxy(&[&format!("--endpoints={}", etcd.address)]);
     run(async {
         let client = Client::new(&address);
         client
@@ -138,7 +136,7 @@ fn proxies_register_and_deregister_on_shutdown() {
     let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let dead = format!("127.0.0.1:{}", port());
+    let dead = format!("127.0.0.1:{}", ports::free());
     let endpoints = format!("--endpoints={dead},{}", etcd.address);
     let flags = [
         &*endpoints,
@@ -146,8 +144,8 @@ fn proxies_register_and_deregister_on_shutdown() {
         "--resolver-ttl=60",
         "--namespace=ns/",
     ];
-    let (first, address) = grpc_proxy(directory.path(), &flags);
-    let (mut second, other) = grpc_proxy(directory.path(), &flags);
+    let (first, address) = grpc_proxy(&flags);
+    let (mut second, other) = grpc_proxy(&flags);
     let members = || {
         run(async {
             let client = Client::new(&address);
@@ -166,7 +164,7 @@ fn proxies_register_and_deregister_on_shutdown() {
     };
     let mut both = vec![address.clone(), other];
     both.sort();
-    wait_for("two proxies", || (members() == both).then_some(()));
+    wait_until!(TIMEOUT, members() == both, "two proxies");
     // The keys are where etcd's proxies expect them.
     let keys = stdout(&etcdctl(
         &etcd.address,
@@ -177,8 +175,8 @@ fn proxies_register_and_deregister_on_shutdown() {
             .all(|address| keys.contains(&format!("ns/proxies/{address}\n"))),
         "{keys}"
     );
-    second.terminate();
-    assert!(second.wait_for_exit().success());
+    second.process.signal(Signal::TERM);
+    assert_eq!(second.finish(TIMEOUT).code, Some(0));
     assert_eq!(members(), std::slice::from_ref(&address));
     drop(first);
 }
@@ -189,10 +187,7 @@ fn etcds_client_works_through_the_proxy() {
     let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (proxy, address) = grpc_proxy(
-        directory.path(),
-        &[&format!("--endpoints={}", etcd.address)],
-    );
+    let (proxy, address) = grpc_proxy(&[&format!("--endpoints={}", etcd.address)]);
     assert_eq!(stdout(&etcdctl(&address, &["put", "a", "1"])), "OK\n");
     assert_eq!(
         stdout(&etcdctl(&address, &["get", "a", "--print-value-only"])),
@@ -305,7 +300,7 @@ fn mutual_tls_works_towards_clients_and_the_cluster() {
         &files[1],
         &files[2],
     ];
-    let (_proxy, address) = grpc_proxy(directory.path(), &flags);
+    let (_proxy, address) = grpc_proxy(&flags);
     let url = format!("https://{address}");
     assert_eq!(
         stdout(&etcdctl(&url, &[&ca, &cert, &key, "put", "a", "1"])),
@@ -318,7 +313,7 @@ fn mutual_tls_works_towards_clients_and_the_cluster() {
         flag("cert", "somebodycert.pem"),
         flag("key", "somebodykey.pem"),
     ];
-    let listen_flag = format!("--listen-addr=127.0.0.1:{}", port());
+    let listen_flag = format!("--listen-addr=127.0.0.1:{}", ports::free());
     let refused = proxy(&["grpc-proxy", "start", &listen_flag, &named[0], &named[1]])
         .output()
         .unwrap();
@@ -338,7 +333,7 @@ fn auto_sync_logs_the_new_endpoints() {
     // The member list has the same address, but with a scheme.
     let endpoints = format!("--endpoints={}", etcd.address);
     let flags = [&endpoints, "--endpoints-auto-sync-interval=50ms"];
-    let (mut proxy, _) = grpc_proxy(directory.path(), &flags);
+    let (proxy, _) = grpc_proxy(&flags);
     let message = "updated the endpoints from the member list";
     proxy.wait_for_log(&format!(
         r#"{message}","endpoints":["http://{}"]"#,

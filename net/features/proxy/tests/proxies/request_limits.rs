@@ -1,27 +1,30 @@
 //! Tests of the limits on the memory that requests use in `reeve grpc-proxy`.
 
-use super::support::{BytesCodec, Client, Etcd, Process, grpc_proxy, run};
+use super::support::{Client, Etcd, grpc_proxy};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods, request_op};
+use reeve_client::Raw;
+use reeve_testing::command::Running;
 use reeve_testing::process::peak_resident_bytes;
+use reeve_testing::run;
 use tokio_stream::StreamExt as _;
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Status, Streaming};
 
-fn with_proxy(test: impl AsyncFnOnce(&Process, &Client)) {
+fn with_proxy(test: impl AsyncFnOnce(&Running, &Client)) {
     let directory = tempfile::tempdir().unwrap();
     let Some(etcd) = Etcd::start(directory.path(), &["--max-txn-ops=1000"]) else {
         return;
     };
     let endpoints = format!("--endpoints={}", etcd.address);
-    let (proxy, address) = grpc_proxy(directory.path(), &[&endpoints]);
+    let (proxy, address) = grpc_proxy(&[&endpoints]);
     run(async { test(&proxy, &Client::new(&address)).await });
 }
 
 #[test]
 fn oversized_transactions_are_rejected_before_decoding() {
     with_proxy(async |proxy, client| {
-        let before = peak_resident_bytes(proxy.child.id());
+        let before = peak_resident_bytes(proxy.process.pid());
         for (operations, error) in [
             (750_000, "too many operations"),
             (1_000_000, "larger than max"),
@@ -30,7 +33,7 @@ fn oversized_transactions_are_rejected_before_decoding() {
             let status = client.stream(kv_methods::TXN, txn).await.unwrap_err();
             assert!(status.message().contains(error), "{status}");
         }
-        let growth = peak_resident_bytes(proxy.child.id()).saturating_sub(before);
+        let growth = peak_resident_bytes(proxy.process.pid()).saturating_sub(before);
         assert!(growth < 48 << 20, "{growth}");
     });
 }
@@ -70,7 +73,7 @@ async fn renew(client: &Client, padding: usize) -> Result<Streaming<Bytes>, Stat
         .await
         .send_compressed(CompressionEncoding::Gzip);
     let path = lease_methods::LEASE_KEEP_ALIVE.parse().unwrap();
-    let response = grpc.streaming(Request::new(requests), path, BytesCodec);
+    let response = grpc.streaming(Request::new(requests), path, Raw);
     let mut responses = response.await?.into_inner();
     responses.message().await?;
     Ok(responses)
@@ -96,7 +99,7 @@ fn compressed_requests_share_a_budget() {
         };
         let request = Request::new(prost::Message::encode_to_vec(&put).into());
         let path = kv_methods::PUT.parse().unwrap();
-        grpc.unary(request, path, BytesCodec).await.unwrap();
+        grpc.unary(request, path, Raw).await.unwrap();
         open.push(renew(client, LARGE).await.unwrap());
 
         let status = renew(client, 100_000).await.unwrap_err();

@@ -1,10 +1,11 @@
 //! `reeve grpc-proxy` in front of a member with a low `--max-concurrent-streams`.
 
-use super::support::{Client, Etcd, grpc_proxy, run};
+use super::support::{Client, Etcd, grpc_proxy};
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, watch_methods, watch_request::RequestUnion};
 use reeve_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, lock_methods};
+use reeve_testing::run;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
@@ -17,7 +18,7 @@ fn with_limited_member(test: impl AsyncFnOnce(&Client)) {
         return;
     };
     let endpoints = format!("--endpoints={}", etcd.address);
-    let (_proxy, address) = grpc_proxy(directory.path(), &[&endpoints]);
+    let (_proxy, address) = grpc_proxy(&[&endpoints]);
     run(async {
         let client = Client::new(&address);
         let finished = tokio::time::timeout(Duration::from_secs(60), test(&client)).await;

@@ -1,35 +1,20 @@
-//! Test helpers: child processes, and a gRPC client that returns responses unmodified.
+//! Test helpers that start the proxy and etcd, and a gRPC client that returns responses unmodified.
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::Bytes;
 use prost::Message;
+use reeve_client::Raw;
+use reeve_testing::command::Running;
+use reeve_testing::ports;
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{ports, timeouts};
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 use tokio_stream::Stream;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-/// Polls until `probe` returns a value.
-pub fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(found) = probe() {
-            return found;
-        }
-        assert!(Instant::now() < end, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
-/// Returns a free port that no other test receives.
-pub fn port() -> u16 {
-    ports::free()
-}
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The path of an etcd binary, or `None` if it was not built. The test is then skipped.
 pub fn etcd(name: &str) -> Option<PathBuf> {
@@ -44,58 +29,6 @@ pub fn etcd(name: &str) -> Option<PathBuf> {
     None
 }
 
-/// A child process that is killed on drop.
-pub struct Process {
-    pub child: Child,
-    log: PathBuf,
-}
-
-impl Process {
-    /// Starts a program with stderr redirected to a file in the given directory.
-    pub fn start(mut command: Command, directory: &Path) -> Self {
-        let log = directory.join(format!("log-{}", port()));
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(File::create(&log).unwrap())
-            .spawn()
-            .unwrap();
-        Process { child, log }
-    }
-
-    pub fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap()
-    }
-
-    /// Waits until the log contains `text`.
-    pub fn wait_for_log(&mut self, text: &str) {
-        let end = Instant::now() + Duration::from_secs(60);
-        while !self.log().contains(text) {
-            let has_ended = self.child.try_wait().unwrap();
-            assert!(has_ended.is_none(), "{text}: {}", self.log());
-            assert!(Instant::now() < end, "timed out: {text}: {}", self.log());
-            std::thread::sleep(Duration::from_millis(10));
-        }
-    }
-
-    pub fn wait_for_exit(&mut self) -> ExitStatus {
-        wait_for("the process must exit", || self.child.try_wait().unwrap())
-    }
-
-    pub fn terminate(&self) {
-        let id = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(id, rustix::process::Signal::TERM).unwrap();
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        timeouts::report_crash(&mut self.child);
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// A command that runs the proxy with these arguments.
 pub fn proxy(args: &[&str]) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
@@ -105,8 +38,8 @@ pub fn proxy(args: &[&str]) -> Command {
 }
 
 /// Starts `reeve grpc-proxy start` and waits until it is ready. Returns the process and its address.
-pub fn grpc_proxy(directory: &Path, flags: &[&str]) -> (Process, String) {
-    let address = format!("127.0.0.1:{}", port());
+pub fn grpc_proxy(flags: &[&str]) -> (Running, String) {
+    let address = format!("127.0.0.1:{}", ports::free());
     let listen_flag = format!("--listen-addr={address}");
     let advertise_flag = format!("--advertise-client-url={address}");
     let args = [
@@ -114,7 +47,7 @@ pub fn grpc_proxy(directory: &Path, flags: &[&str]) -> (Process, String) {
         flags,
     ]
     .concat();
-    let mut process = Process::start(proxy(&args), directory);
+    let process = Running::start(&mut proxy(&args));
     process.wait_for_log("started gRPC proxy");
     (process, address)
 }
@@ -133,7 +66,7 @@ impl Etcd {
             "http"
         };
         let process = Launch::program(etcd("etcd")?)
-            .data_dir(folder.join(format!("data-{}", port())))
+            .data_dir(folder.join(format!("data-{}", ports::free())))
             .client_scheme(scheme)
             .argument("--unsafe-no-fsync")
             .arguments(flags)
@@ -146,44 +79,6 @@ impl Etcd {
     pub fn restart(&mut self) {
         self.process.kill();
         self.process = self.process.launch().start_serving();
-    }
-}
-
-/// A codec that passes messages through as bytes.
-#[derive(Clone, Copy)]
-pub struct BytesCodec;
-
-impl Codec for BytesCodec {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = BytesCodec;
-    type Decoder = BytesCodec;
-
-    fn encoder(&mut self) -> BytesCodec {
-        BytesCodec
-    }
-
-    fn decoder(&mut self) -> BytesCodec {
-        BytesCodec
-    }
-}
-
-impl Encoder for BytesCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, item: Bytes, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        into.put(item);
-        Ok(())
-    }
-}
-
-impl Decoder for BytesCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(from.copy_to_bytes(from.remaining())))
     }
 }
 
@@ -232,7 +127,7 @@ impl Client {
         let response = self
             .grpc()
             .await
-            .unary(request, PathAndQuery::from_static(path), BytesCodec)
+            .unary(request, PathAndQuery::from_static(path), Raw)
             .await;
         Ok(T::decode(response?.into_inner()).unwrap())
     }
@@ -246,18 +141,10 @@ impl Client {
         let response = self
             .grpc()
             .await
-            .streaming(request, PathAndQuery::from_static(path), BytesCodec)
+            .streaming(request, PathAndQuery::from_static(path), Raw)
             .await;
         Ok(response?.into_inner())
     }
-}
-
-/// Runs a future to completion.
-pub fn run<T>(clients: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    runtime.unwrap().block_on(clients)
 }
 
 /// Sends an HTTP GET request and returns the status line and the body.

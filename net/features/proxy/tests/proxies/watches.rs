@@ -1,6 +1,6 @@
 //! Watches through `reeve grpc-proxy`: identical watches are coalesced, and no event is lost.
 
-use super::support::{Client, Etcd, fetch_page, grpc_proxy, run};
+use super::support::{Client, Etcd, TIMEOUT, fetch_page, grpc_proxy};
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{
@@ -8,7 +8,9 @@ use reeve_api::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse, kv_methods,
     watch_methods, watch_request::RequestUnion,
 };
-use std::time::{Duration, Instant};
+use reeve_testing::command::Signal;
+use reeve_testing::{await_until, run};
+use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -90,15 +92,6 @@ async fn put(client: &Client, key: &str, length: usize) -> i64 {
     response.header.unwrap().revision
 }
 
-/// Waits for a condition without blocking the runtime.
-async fn wait_until(what: &str, condition: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(Instant::now() < end, "timed out: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 /// Reads the value of a metric.
 fn metric(address: &str, metrics_path: &str, name: &str) -> u64 {
     let (_, body) = fetch_page(address, metrics_path);
@@ -118,10 +111,7 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
     let Some(mut etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (proxy, address) = grpc_proxy(
-        directory.path(),
-        &[&format!("--endpoints={}", etcd.address)],
-    );
+    let (mut proxy, address) = grpc_proxy(&[&format!("--endpoints={}", etcd.address)]);
     run(async {
         // This client bypasses the proxy, because the test later breaks the proxy's upstream connection.
         let direct = Client::new(&etcd.address);
@@ -152,7 +142,11 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
                 "etcd_grpc_proxy_watchers_coalescing_total",
             )
         };
-        wait_until("the current watchers must share a watch", || shared() >= 49).await;
+        await_until!(
+            TIMEOUT,
+            shared() >= 49,
+            "the current watchers must share a watch"
+        );
         for _ in 0..30 {
             last = put(&direct, "k2", 1).await;
         }
@@ -160,7 +154,7 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
             let expected: Vec<i64> = (*first..=last).collect();
             assert_eq!(watching.revisions(expected.len()).await, expected);
         }
-        wait_until("watchers that share a watch", || shared() == 50).await;
+        await_until!(TIMEOUT, shared() == 50, "watchers that share a watch");
         assert!(
             metric(
                 &address,
@@ -170,7 +164,7 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
         );
         // The proxy's `/metrics` endpoint returns the cluster's metrics. The cluster should see only one watcher.
         let upstream = || metric(&address, "/metrics", "etcd_debugging_mvcc_watcher_total");
-        wait_until("a single watch in the cluster", || upstream() == 1).await;
+        await_until!(TIMEOUT, upstream() == 1, "a single watch in the cluster");
 
         etcd.restart();
         let direct = Client::new(&etcd.address);
@@ -182,10 +176,10 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
             assert_eq!(watching.revisions(10).await, expected);
         }
         drop(watchers);
-        wait_until("no watch in the cluster", || upstream() == 0).await;
+        await_until!(TIMEOUT, upstream() == 0, "no watch in the cluster");
 
         let (watching, _) = WatchStream::begin(&client, all()).await;
-        proxy.terminate();
+        proxy.process.signal(Signal::TERM);
         assert_ended_by_shutdown(watching).await;
     });
 }
@@ -204,10 +198,7 @@ fn rejections_cancellations_and_progress_match_the_server() {
     let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (_proxy, address) = grpc_proxy(
-        directory.path(),
-        &[&format!("--endpoints={}", etcd.address)],
-    );
+    let (_proxy, address) = grpc_proxy(&[&format!("--endpoints={}", etcd.address)]);
     run(async {
         let (direct, client) = (Client::new(&etcd.address), Client::new(&address));
         for _ in 0..20 {
@@ -301,10 +292,7 @@ fn a_slow_client_loses_no_events_and_blocks_no_other_client() {
     let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (_proxy, address) = grpc_proxy(
-        directory.path(),
-        &[&format!("--endpoints={}", etcd.address)],
-    );
+    let (_proxy, address) = grpc_proxy(&[&format!("--endpoints={}", etcd.address)]);
     run(async {
         let (direct, client) = (Client::new(&etcd.address), Client::new(&address));
         // Use separate connections, because a client that does not read fills its connection's window.
@@ -332,10 +320,7 @@ fn many_parked_watchers_of_one_stream_get_each_event_once() {
     let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (_proxy, address) = grpc_proxy(
-        directory.path(),
-        &[&format!("--endpoints={}", etcd.address)],
-    );
+    let (_proxy, address) = grpc_proxy(&[&format!("--endpoints={}", etcd.address)]);
     run(async {
         let direct = Client::new(&etcd.address);
         let (mut slow, _) = WatchStream::begin(&Client::new(&address), all()).await;
@@ -352,7 +337,7 @@ fn many_parked_watchers_of_one_stream_get_each_event_once() {
             revisions.push(put(&direct, "k", 64 << 10).await);
         }
         let upstream = || metric(&address, "/metrics", "etcd_debugging_mvcc_watcher_total");
-        wait_until("the watchers must be parked", || upstream() < 20).await;
+        await_until!(TIMEOUT, upstream() < 20, "the watchers must be parked");
         let mut received = vec![Vec::new(); 80];
         while received.iter().any(|seen| seen.len() < revisions.len()) {
             let response = slow.next().await;
@@ -362,6 +347,6 @@ fn many_parked_watchers_of_one_stream_get_each_event_once() {
         }
         assert_eq!(received, vec![revisions; 80]);
         drop(slow);
-        wait_until("no watch in the cluster", || upstream() == 0).await;
+        await_until!(TIMEOUT, upstream() == 0, "no watch in the cluster");
     });
 }
