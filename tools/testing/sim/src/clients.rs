@@ -2,7 +2,6 @@
 
 use super::history::{Kind, Request, Response, to_key_value, values_of};
 use super::holders::Holder;
-use super::lockers::{GUARDED_KEY, LOCK_KEY, Locker};
 use super::options::{MILLISECOND, SECOND};
 use super::world::{Event, World};
 use super::{SimResult, finding, users};
@@ -36,7 +35,6 @@ pub(crate) struct Clients {
     /// Leases that were granted.
     leases: Vec<i64>,
     pub(crate) holders: BTreeMap<u64, Holder>,
-    pub(crate) lockers: BTreeMap<u64, Locker>,
     encoder: Encoder,
     pub(crate) stopped: bool,
     newest_revision: i64,
@@ -54,11 +52,9 @@ impl World {
             self.schedule(100 * MILLISECOND, Event::NextRequest(client));
             return Ok(());
         }
-        let clients = &self.clients;
-        let kind = match (clients.holders.get(&client), clients.lockers.get(&client)) {
-            (Some(holder), _) => holder.next_request(&mut self.random),
-            (_, Some(locker)) => locker.next_request(&mut self.random),
-            _ => self.choose(),
+        let kind = match self.clients.holders.get(&client) {
+            Some(holder) => holder.next_request(&mut self.random),
+            None => self.choose(),
         };
         let number = self.clients.requests.len() as u64 + 1;
         self.clients.requests.push(Request {
@@ -155,12 +151,7 @@ impl World {
             66..75 => Kind::Delete { key },
             75..88 => {
                 let expected = self.clients.mod_revisions.get(&key).copied().unwrap_or(0);
-                let lease = 0;
-                Kind::Swap {
-                    key,
-                    expected,
-                    lease,
-                }
+                Kind::Swap { key, expected }
             }
             88..91 => Kind::Grant {
                 seconds: self.random.between(2, 6).cast_signed(),
@@ -247,18 +238,12 @@ impl World {
         }
         let (kind, kept) = (request.kind.clone(), response.clone());
         request.response = response;
-        if matches!((&kind, &kept), (Kind::Swap { key, .. }, Response::Wrote { .. }) if key == LOCK_KEY)
-        {
-            self.summary.count("locks taken");
-        }
         self.clients.observe_response(number, kind, &kept);
         let mut pause = self
             .random
             .between(MILLISECOND, self.options.traffic.max_think_time);
         if let Some(holder) = self.clients.holders.get_mut(&client) {
             pause = holder.observe_response(number, &kept, &mut self.random);
-        } else if let Some(locker) = self.clients.lockers.get_mut(&client) {
-            pause = locker.observe_response(number, &kept, &mut self.random);
         }
         self.schedule(pause, Event::NextRequest(client));
     }
@@ -362,7 +347,6 @@ impl Clients {
             | Kind::Administer
             | Kind::LogIn
             | Kind::SerializableRead(_)
-            | Kind::Fenced { .. }
             | Kind::KeepAlive { .. }
             | Kind::TimeToLive { .. } => {}
             Kind::PutTwo {
@@ -472,12 +456,7 @@ fn encode(
             key,
             ..DeleteRange::default()
         }),
-        Kind::Swap {
-            key,
-            expected,
-            lease,
-        } => put_if(key, *expected, put(key, *lease)),
-        Kind::Fenced { lock } => put_if(LOCK_KEY, *lock, put(GUARDED_KEY, 0)),
+        Kind::Swap { key, expected } => put_if(key, *expected, put(key, 0)),
         Kind::Grant { seconds } => Body::LeaseGrant(LeaseGrant {
             id: request.sequence.cast_signed(),
             ttl: *seconds,

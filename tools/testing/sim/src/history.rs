@@ -28,11 +28,6 @@ pub(crate) enum Kind {
     Swap {
         key: Vec<u8>,
         expected: i64,
-        lease: i64,
-    },
-    /// Writes the guarded key if the lock is still the one acquired at revision `lock`, and otherwise reads the lock.
-    Fenced {
-        lock: i64,
     },
     /// Grants a lease whose ID is the request's number.
     Grant {
@@ -58,11 +53,7 @@ impl Kind {
     pub(crate) fn adds_data(&self) -> bool {
         matches!(
             self,
-            Kind::Put { .. }
-                | Kind::PutTwo { .. }
-                | Kind::Swap { .. }
-                | Kind::Fenced { .. }
-                | Kind::Grant { .. }
+            Kind::Put { .. } | Kind::PutTwo { .. } | Kind::Swap { .. } | Kind::Grant { .. }
         )
     }
 }

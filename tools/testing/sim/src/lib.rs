@@ -6,9 +6,9 @@
 //! - slow, full, failing and corrupting disks (`disks`);
 //! - leadership transfers, membership changes and defragmentation (`operators`).
 //!
-//! Meanwhile clients write, read, watch, hold leases and acquire locks on every member (`clients`, `watches`, `holders`,
-//! `lockers`), in some runs with changing users and permissions (`users`). There is no external input: the same seed reproduces the
-//! same run down to the last message, which the trace hash confirms.
+//! Meanwhile clients write, read, watch and hold leases on every member (`clients`, `watches`, `holders`), in some runs with
+//! changing users and permissions (`users`). There is no external input: the same seed reproduces the same run down to the last
+//! message, which the trace hash confirms.
 //!
 //! `checks` and `watches` verify invariants during the run, and `responses` verifies the clients' responses afterwards. In
 //! the final phase the faults stop and the cluster must recover.
@@ -20,7 +20,6 @@ mod failover;
 mod faults;
 mod history;
 mod holders;
-mod lockers;
 mod member;
 mod network;
 mod operators;

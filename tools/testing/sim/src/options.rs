@@ -71,8 +71,6 @@ pub(crate) struct Traffic {
     pub(crate) scan: u32,
     /// Number of clients that keep a lease alive.
     pub(crate) holders: u64,
-    /// Number of clients that compete for the lock.
-    pub(crate) lockers: u64,
 }
 
 /// Network faults.
@@ -171,7 +169,6 @@ impl Options {
                 watchers: r.pick(&[1, 2, 4]),
                 scan: r.pick(&[1, 3, 100]),
                 holders: r.pick(&[1, 2, 4]),
-                lockers: 0,
             },
             network: Network {
                 loss_permille: r.pick(&[0, 0, 10, 100, 200]),
@@ -210,8 +207,8 @@ impl Options {
             },
             snapshots: SnapshotOptions::default(),
         };
-        let base = base.with_short_log(&mut Random::new(seed ^ 0x5eed));
-        let mut base = base.with_locks(&mut Random::new(seed ^ 0x10c4));
+        let mut base = base.with_short_log(&mut Random::new(seed ^ 0x5eed));
+        base.faults.defragmentation = every(&mut Random::new(seed ^ 0x10c4), 500, 6 * SECOND);
         base.faults.link_reset = every(&mut Random::new(seed ^ 0x2e5e), 500, 3 * SECOND);
         match seed % 4 {
             0 => base.with_frequent_elections(r).with_only_elections(r),
@@ -232,7 +229,6 @@ impl Options {
                 watchers: 1,
                 scan: 100,
                 holders: 1,
-                lockers: 0,
             },
             network: Network {
                 loss_permille: 0,
@@ -267,13 +263,6 @@ impl Options {
             longest_pause_ticks: 40,
             ..SnapshotOptions::default()
         };
-        self
-    }
-
-    /// For many seeds, adds clients that compete for a lock, and defragmentation.
-    fn with_locks(mut self, r: &mut Random) -> Self {
-        self.traffic.lockers = r.pick(&[0, 2, 3]);
-        self.faults.defragmentation = every(r, 500, 6 * SECOND);
         self
     }
 

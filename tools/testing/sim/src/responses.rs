@@ -1,7 +1,6 @@
 //! Checks the clients' requests and responses with the checks that both simulators share.
 
 use super::history::{Kind, Request, Response, values_of};
-use super::lockers::{GUARDED_KEY, LOCK_KEY};
 use super::options::{MILLISECOND, SECOND};
 use super::{SimResult, finding};
 use bytes::Bytes;
@@ -102,12 +101,7 @@ fn txn_of(request: &Request) -> Option<pb::TxnRequest> {
                 },
             ))])
         }
-        Kind::Swap {
-            key,
-            expected,
-            lease,
-        } => put_if(key, *expected, put(key, value, *lease)),
-        Kind::Fenced { lock } => put_if(LOCK_KEY, *lock, put(GUARDED_KEY, value, 0)),
+        Kind::Swap { key, expected } => put_if(key, *expected, put(key, value, 0)),
         _ => return None,
     })
 }

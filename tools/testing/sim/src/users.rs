@@ -83,10 +83,7 @@ pub(crate) fn change<'a>(number: u64, name: &'a [u8], state: &AuthState) -> Auth
 pub(crate) fn is_from_guest(kind: &Kind, number: u64) -> bool {
     let writes = matches!(
         kind,
-        Kind::Put { lease: 0, .. }
-            | Kind::PutTwo { .. }
-            | Kind::Delete { .. }
-            | Kind::Swap { lease: 0, .. }
+        Kind::Put { lease: 0, .. } | Kind::PutTwo { .. } | Kind::Delete { .. } | Kind::Swap { .. }
     );
     writes && number.is_multiple_of(GUEST_SHARE)
 }

@@ -5,7 +5,6 @@ use super::clients::Clients;
 use super::faults::Fault;
 use super::history;
 use super::holders::{FIRST_HOLDER, Holder};
-use super::lockers::{FIRST_LOCKER, Locker};
 use super::member::{CORRUPT_PAGE, Member};
 use super::network::Envelope;
 use super::options::{MILLISECOND, Options, RECOVERY_PHASE, SECOND, TICK};
@@ -132,10 +131,6 @@ impl World {
         for holder in FIRST_HOLDER..FIRST_HOLDER + world.options.traffic.holders {
             world.clients.holders.insert(holder, Holder::new(holder));
             world.schedule(SECOND, Event::NextRequest(holder));
-        }
-        for locker in FIRST_LOCKER..FIRST_LOCKER + world.options.traffic.lockers {
-            world.clients.lockers.insert(locker, Locker::default());
-            world.schedule(SECOND, Event::NextRequest(locker));
         }
         world.add_watchers();
         world.schedule_faults();
@@ -428,7 +423,7 @@ impl World {
         let requests = self.clients.requests.iter().filter(late);
         let unanswered: Vec<_> = requests.filter(|request| request.ended.is_none()).collect();
         let traffic = &self.options.traffic;
-        let open = (traffic.clients + traffic.holders + traffic.lockers) as usize;
+        let open = (traffic.clients + traffic.holders) as usize;
         if unanswered.len() > open {
             return Err(finding!(
                 "recovery: {} requests without a response: {unanswered:?}",

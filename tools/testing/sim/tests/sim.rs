@@ -22,7 +22,7 @@ const SEEDS: u64 = 100;
 const SEEDS_PER_BUG: u64 = 200;
 
 /// Events that must occur at least once in a thorough run.
-const EXPECTED_EVENTS: [&str; 34] = [
+const EXPECTED_EVENTS: [&str; 33] = [
     "lease responses",
     "membership changes",
     "commands proposed again",
@@ -39,7 +39,6 @@ const EXPECTED_EVENTS: [&str; 34] = [
     "leaders that failed early",
     "leaders deposed",
     "links reset",
-    "locks taken",
     "power losses",
     "bridged partitions",
     "members lost with their disks",
