@@ -6,30 +6,9 @@ use super::requests;
 use super::text::{Exposition, Kind};
 use crate::scope::MemberLocal;
 use reeve_api::schema::{METHODS, Method};
-use reeve_http2::grpc::Code;
+use reeve_http2::grpc::{CODE_NAMES, Code};
 use std::cell::Cell;
 use std::time::{Duration, Instant};
-
-/// Go's names of the status codes.
-const CODES: [&str; 17] = [
-    "OK",
-    "Canceled",
-    "Unknown",
-    "InvalidArgument",
-    "DeadlineExceeded",
-    "NotFound",
-    "AlreadyExists",
-    "PermissionDenied",
-    "ResourceExhausted",
-    "FailedPrecondition",
-    "Aborted",
-    "OutOfRange",
-    "Unimplemented",
-    "Internal",
-    "Unavailable",
-    "DataLoss",
-    "Unauthenticated",
-];
 
 /// The bucket bounds in seconds: the defaults of the Go Prometheus client.
 const BUCKETS: [f64; 11] = [
@@ -42,7 +21,7 @@ const STARTED: usize = 0;
 const RECEIVED: usize = 1;
 const SENT: usize = 2;
 const HANDLED: usize = 3;
-const LATENCY: usize = HANDLED + CODES.len();
+const LATENCY: usize = HANDLED + CODE_NAMES.len();
 const LATENCY_SUM: usize = LATENCY + BUCKETS.len() + 1;
 const STRIDE: usize = LATENCY_SUM + 1;
 
@@ -165,7 +144,7 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     let name = "grpc_server_handled_total";
     to.family(Kind::Counter, name, "RPCs completed, by status code.");
     for (method, cells) in rows() {
-        for (code, count) in CODES.iter().zip(cells.iter().skip(HANDLED)) {
+        for (code, count) in CODE_NAMES.iter().zip(cells.iter().skip(HANDLED)) {
             let [method, service, kind] = labels(method);
             let labels = [("grpc_code", *code), method, service, kind];
             to.sample(name, &labels, *count as f64);

@@ -43,6 +43,27 @@ pub enum Code {
     Unauthenticated = 16,
 }
 
+/// The names of the status codes as grpc-go prints them, indexed by code.
+pub const CODE_NAMES: [&str; 17] = [
+    "OK",
+    "Canceled",
+    "Unknown",
+    "InvalidArgument",
+    "DeadlineExceeded",
+    "NotFound",
+    "AlreadyExists",
+    "PermissionDenied",
+    "ResourceExhausted",
+    "FailedPrecondition",
+    "Aborted",
+    "OutOfRange",
+    "Unimplemented",
+    "Internal",
+    "Unavailable",
+    "DataLoss",
+    "Unauthenticated",
+];
+
 /// Length of the prefix before each message: a compression flag and the length.
 pub const PREFIX_BYTES: usize = 5;
 

@@ -1,5 +1,7 @@
 //! gRPC status codes and the status of a finished call.
 
+use reeve_http2::grpc::CODE_NAMES;
+
 /// A gRPC status code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Code(pub u32);
@@ -33,26 +35,7 @@ impl Code {
     /// The code's name as grpc-go prints it.
     #[must_use]
     pub fn name(self) -> &'static str {
-        const NAMES: [&str; 17] = [
-            "OK",
-            "Canceled",
-            "Unknown",
-            "InvalidArgument",
-            "DeadlineExceeded",
-            "NotFound",
-            "AlreadyExists",
-            "PermissionDenied",
-            "ResourceExhausted",
-            "FailedPrecondition",
-            "Aborted",
-            "OutOfRange",
-            "Unimplemented",
-            "Internal",
-            "Unavailable",
-            "DataLoss",
-            "Unauthenticated",
-        ];
-        NAMES
+        CODE_NAMES
             .get(self.0 as usize)
             .copied()
             .unwrap_or("Code out of range")

@@ -2,31 +2,11 @@
 
 use super::methods::Method;
 use reeve_api::policy::{Forwarding, POLICIES};
+use reeve_http2::grpc::CODE_NAMES;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tonic::Code;
-
-/// gRPC status codes in Go's spelling.
-const CODES: [&str; 17] = [
-    "OK",
-    "Canceled",
-    "Unknown",
-    "InvalidArgument",
-    "DeadlineExceeded",
-    "NotFound",
-    "AlreadyExists",
-    "PermissionDenied",
-    "ResourceExhausted",
-    "FailedPrecondition",
-    "Aborted",
-    "OutOfRange",
-    "Unimplemented",
-    "Internal",
-    "Unavailable",
-    "DataLoss",
-    "Unauthenticated",
-];
 
 /// A counter or gauge.
 #[derive(Debug, Default)]
@@ -52,7 +32,7 @@ pub(super) struct MethodCounters {
     pub(super) started: Count,
     pub(super) received: Count,
     pub(super) sent: Count,
-    handled: [Count; CODES.len()],
+    handled: [Count; CODE_NAMES.len()],
 }
 
 impl MethodCounters {
@@ -161,7 +141,7 @@ impl Metrics {
             "Total number of RPCs completed on the server, regardless of success or failure.";
         write_header(text, "counter", "grpc_server_handled_total", help);
         for (labels, counts) in self.called_methods() {
-            for (code, count) in CODES.iter().zip(&counts.handled) {
+            for (code, count) in CODE_NAMES.iter().zip(&counts.handled) {
                 if count.get() > 0 {
                     let count = count.get();
                     let _ = writeln!(
