@@ -45,6 +45,11 @@ impl<D: Disk> Node<D> {
         (tasks.defragmentation).start(&mut tasks.housekeeping, &mut self.storage.store);
     }
 
+    /// Gives the cluster a new identity once this member leads it, as `--force-new-cluster` does.
+    pub fn renew_cluster_identity(&mut self) {
+        self.version_proposals.has_left_cluster = true;
+    }
+
     /// Turns off the detection of an IOPS limit, so that commits and checkpoints are never delayed for one.
     pub fn ignore_iops_limit(&mut self) {
         self.iops_limit = IopsLimit::disabled();

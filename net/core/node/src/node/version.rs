@@ -22,7 +22,8 @@ pub(crate) struct VersionProposals {
     format: u64,
     /// The term in which this member last proposed an identity.
     identity_term: u64,
-    /// This process left a cluster with `--force-new-cluster`, so it replaces the identity in the store or in the log.
+    /// This process left a cluster with `--force-new-cluster`, or runs on a copy of its data, so it
+    /// replaces the identity in the store or in the log.
     pub(super) has_left_cluster: bool,
 }
 
@@ -42,11 +43,6 @@ impl VersionProposals {
             has_left_cluster,
             ..VersionProposals::default()
         }
-    }
-
-    /// Gives the cluster a new identity once this member leads it, as `--force-new-cluster` does.
-    pub fn renew_cluster_identity(&mut self) {
-        self.version_proposals.has_left_cluster = true;
     }
 
     /// Proposes the cluster version if the format can be raised, the cluster needs an identity, or the clock has stepped.
