@@ -55,6 +55,10 @@ impl Row {
 
     /// The median of those ratios, and their range if there are several.
     fn ratio_cell(&self, other: Product) -> String {
+        // Such a ratio would suggest a winner. The ratio to the baseline still shows a change.
+        if self.better == Better::Neither && other == Product::Etcd {
+            return String::new();
+        }
         let ratios = self.ratios(other);
         let middle = median(ratios.clone()).map(number).unwrap_or_default();
         match ratios[..] {
