@@ -215,12 +215,8 @@ fn protected_keys_are_not_copied_into_a_public_v2_store() {
     let etcd = launch
         .arguments(&flags.split(' ').collect::<Vec<_>>())
         .start();
-    for command in [
-        "put /_etcd/v2/secret/ 1",
-        "user add root:x",
-        "user grant-role root root",
-        "auth enable",
-    ] {
+    let setup = "put /_etcd/v2/secret/ 1,user add root:x,user grant-role root root,auth enable";
+    for command in setup.split(',') {
         ctl(&oracle, &etcd, command);
     }
     let copy = format!(
