@@ -207,11 +207,10 @@ fn simulate(hardware: Hardware, loads: &[Load], duration: u64, is_scheduled: boo
     let end = start + Duration::from_micros(duration);
     let waiting = std::iter::from_fn(|| scheduler.take(end));
     latencies.sort_unstable();
+    let median = latencies.get(latencies.len() / 2).copied();
     Outcome {
         served,
-        median: latencies
-            .get(latencies.len() / 2)
-            .map_or(u64::MAX, |at| *at),
+        median: median.unwrap_or(u64::MAX),
         queued,
         longest_wait: waiting.fold(longest_wait, |wait, write| wait.max(age(&write, end))),
     }

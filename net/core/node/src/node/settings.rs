@@ -45,6 +45,14 @@ impl<D: Disk> Node<D> {
         (tasks.defragmentation).start(&mut tasks.housekeeping, &mut self.storage.store);
     }
 
+    /// Sets the wall clock, in milliseconds since the Unix epoch. Read it after receiving the requests that are proposed next.
+    /// `stepped_from_ms` is what the clock would show if it had not stepped since the last call. A node without a wall clock
+    /// proposes neither time marks nor a cluster identity.
+    pub fn set_wall_clock(&mut self, time_ms: i64, stepped_from_ms: Option<i64>) {
+        self.time_marks
+            .set_clock(&self.raft, time_ms, stepped_from_ms);
+    }
+
     /// Gives the cluster a new identity once this member leads it, as `--force-new-cluster` does.
     pub fn renew_cluster_identity(&mut self) {
         self.version_proposals.has_left_cluster = true;

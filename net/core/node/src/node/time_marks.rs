@@ -1,10 +1,8 @@
 //! The leader marks the first command of each millisecond with its wall clock, so that all members agree on the time of every
 //! write. A mark travels inside a command, so it adds no entry and no fsync. See [`TimeMark`].
 
-use super::Node;
 use bytes::Bytes;
 use reeve_engine::command::TimeMark;
-use reeve_engine::disk::Disk;
 use reeve_raft::{Body, LogPoint, Message, ProposeError, Raft, StepError};
 
 /// Every command is proposed through this, or it would get the time of an earlier command.
@@ -23,6 +21,15 @@ impl TimeMarks {
             next: TimeMark::default(),
             last: (0, 0),
             largest_entry,
+        }
+    }
+
+    pub(super) fn set_clock(&mut self, raft: &Raft, time_ms: i64, stepped_from_ms: Option<i64>) {
+        self.next.time_ms = time_ms;
+        if !raft.is_leader() {
+            self.next.stepped_from_ms = 0;
+        } else if self.next.stepped_from_ms == 0 {
+            self.next.stepped_from_ms = stepped_from_ms.unwrap_or(0);
         }
     }
 
@@ -92,20 +99,5 @@ impl TimeMarks {
             self.note_proposed(raft);
         }
         Ok(())
-    }
-}
-
-impl<D: Disk> Node<D> {
-    /// Sets the wall clock, in milliseconds since the Unix epoch. Read it after receiving the requests that are proposed next.
-    /// `stepped_from_ms` is what the clock would show if it had not stepped since the last call. A node without a wall clock
-    /// proposes neither time marks nor a cluster identity.
-    pub fn set_wall_clock(&mut self, time_ms: i64, stepped_from_ms: Option<i64>) {
-        let next = &mut self.time_marks.next;
-        next.time_ms = time_ms;
-        if !self.raft.is_leader() {
-            next.stepped_from_ms = 0;
-        } else if next.stepped_from_ms == 0 {
-            next.stepped_from_ms = stepped_from_ms.unwrap_or(0);
-        }
     }
 }
