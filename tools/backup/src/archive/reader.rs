@@ -18,6 +18,9 @@ use std::path::PathBuf;
 /// How many times in a row the archive is listed again because a file is missing. A listing can miss files that are being merged.
 const MAX_RELISTS: u32 = 3;
 
+/// The end of an idle cluster's archive is at most this old while an archiver runs, even with the longest `--flush-interval`.
+const MAX_IDLE_LAG_MS: i64 = 15_000;
+
 /// The flags of the commands that read an archive.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct ReadOptions {
@@ -72,7 +75,10 @@ impl Archive {
         let (listing, end) = (self.storage.list().await?, history.end);
         let backups = listing.iter().filter_map(|(name, _)| Name::read(name));
         let is_newer = |name: &Name| {
-            name.revision > end.revision && name.time.unix_timestamp() * 1000 > end.time_ms
+            // A restored cluster can have a lower revision, and changes of users, roles and leases have none.
+            let is_same = name.revision == end.revision;
+            let lag_ms = if is_same { MAX_IDLE_LAG_MS } else { 0 };
+            name.time.unix_timestamp() * 1000 > end.time_ms.saturating_add(lag_ms)
         };
         match backups.filter(is_newer).max() {
             Some(name) => Err(ArchiveError::NewerBackup {

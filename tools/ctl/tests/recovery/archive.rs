@@ -218,8 +218,6 @@ fn an_archive_is_not_the_latest_state_if_a_snapshot_backup_is_newer() {
     };
     // The names of backups have whole seconds.
     std::thread::sleep(std::time::Duration::from_secs(1));
-    back_up();
-    succeeds(dry_run(&[]));
     store.put("key", "value");
     back_up();
     let refusal = fails(dry_run(&[]));
@@ -233,6 +231,24 @@ fn an_archive_is_not_the_latest_state_if_a_snapshot_backup_is_newer() {
         &succeeds(dry_run(&[history])),
         &["would restore revision 1 "],
     );
+}
+
+#[test]
+fn a_later_snapshot_backup_is_newer_whatever_its_revision() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (_server, store, archiver) = archived_server(&archive, &[]);
+    assert_eq!(store.put("key", "value"), 2);
+    archiver.stop();
+    for revision in [1, 2] {
+        let name = format!("backup-21000101T000000Z-r{revision}.db");
+        fs::write(place.path().join(&name), "only the name is read").unwrap();
+        assert_contains(&archive.refusal(&[]), &[&format!("{name} is newer")]);
+        fs::remove_file(place.path().join(name)).unwrap();
+    }
 }
 
 /// An archive in format 1, which every later release must read.
