@@ -6,14 +6,24 @@ use crate::log::DisplayValue;
 use crate::storage::sync_parent;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// The file's name in the `member` directory.
+/// The file's name. It is in `member/snap`, because a copy of only that directory and the WAL must include it.
 const NAME: &str = "reeve.origin";
 
 /// What the file holds on a file system without birth times.
 const UNKNOWN: &str = "unknown\n";
+
+fn origin_path(member: &Path) -> PathBuf {
+    let snap = member.join("snap");
+    // A directory of the first two releases has no `snap` until it is converted.
+    if snap.is_dir() {
+        snap.join(NAME)
+    } else {
+        member.join(NAME)
+    }
+}
 
 fn birth_time(file: &File) -> io::Result<String> {
     let created = file.metadata()?.created().ok();
@@ -35,7 +45,7 @@ fn record(path: &Path) -> io::Result<()> {
 
 /// Whether this is the first start in this `member` directory, as opposed to the one that its files came from.
 pub(crate) fn is_first_start_here(member: &Path) -> bool {
-    let path = member.join(NAME);
+    let path = origin_path(member);
     if is_original(&path).unwrap_or(false) {
         return false;
     }

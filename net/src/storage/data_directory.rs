@@ -4,10 +4,10 @@
 //! <data-dir>/member/          mode 0700, as in etcd
 //!     reeve.lock              held while a server runs, and until its last write has completed
 //!     reeve.entrance          the bootstrap record: how the member entered its cluster
-//!     reeve.origin            its own birth time, which reveals a copy of the directory
 //!     reeve.fenced            present if the member diverged from its peers and must not serve
 //!     reeve.duplicate         present if self-repair found another process serving as this member
 //!     snap/db                 the page file
+//!     snap/reeve.origin       its own birth time, which reveals a copy of the directory
 //!     wal/                    the WAL, unless --wal-dir is set
 //!         reeve-wal.lock      a separate lock, because two data directories may name the same --wal-dir
 //!     reeve-wal, reeve.pages  what earlier releases look for; see `old_layout`

@@ -32,7 +32,7 @@ pub fn copy_data_dir(server: &Server, copy: &Path) {
 /// Copies the data directory as a block-level clone does, which preserves birth times.
 fn clone_disk(server: &Server, copy: &Path) {
     copy_data_dir(server, copy);
-    let origin = "member/reeve.origin";
+    let origin = "member/snap/reeve.origin";
     fs::remove_file(copy.join(origin)).unwrap();
     fs::hard_link(server.data_dir().join(origin), copy.join(origin)).unwrap();
 }
@@ -110,6 +110,32 @@ fn a_copy_of_a_single_member_is_another_cluster_even_if_the_original_has_no_arch
         let archiver = Archiver::start([server], &archive, &[]);
         archiver.wait_for_output(&format!("Continuing history {id}"));
     }
+}
+
+#[test]
+fn a_copy_of_only_snap_and_wal_is_another_cluster() {
+    if !has_programs() {
+        return;
+    }
+    let (place, copies) = (directory(), directory());
+    let (archive, copy) = (Archive::at(place.path()), copies.path().join("data"));
+    let (mut server, _, archiver) = archived_server(&archive, &[]);
+    archiver.stop();
+    server.terminate();
+    copy_data_dir(&server, &copy);
+    let mut staging = launch().data_dir(&copy).start();
+    staging.terminate();
+    for name in ["member/snap", "member/wal"] {
+        fs::remove_dir_all(copy.join(name)).unwrap();
+        let mut command = Command::new("cp");
+        command.arg("-a").arg(server.data_dir().join(name));
+        command.arg(copy.join(name));
+        succeeds(command);
+    }
+    staging.restart();
+    Store::new(&staging).put("key", "staging");
+    archive_once(&staging, &archive);
+    assert_contains(&archive.refusal(&[]), &["select one with --history"]);
 }
 
 #[test]
