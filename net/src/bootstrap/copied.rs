@@ -45,10 +45,17 @@ fn record(path: &Path) -> io::Result<()> {
 
 /// Whether this is the first start in this `member` directory, as opposed to the one that its files came from.
 pub(crate) fn is_first_start_here(member: &Path) -> bool {
+    !is_original(&origin_path(member)).unwrap_or(false)
+}
+
+/// Whether a member has started on these files, here or elsewhere.
+pub(crate) fn has_origin(member: &Path) -> bool {
+    origin_path(member).exists()
+}
+
+/// Ends the first start in this directory.
+pub(crate) fn record_origin(member: &Path) {
     let path = origin_path(member);
-    if is_original(&path).unwrap_or(false) {
-        return false;
-    }
     // A member must start on a full disk.
     if let Err(error) = record(&path) {
         crate::warn!(
@@ -57,7 +64,6 @@ pub(crate) fn is_first_start_here(member: &Path) -> bool {
             "error" => DisplayValue(error),
         );
     }
-    true
 }
 
 #[cfg(test)]
@@ -65,11 +71,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_is_detected_once_and_a_rename_is_not() {
+    fn a_copy_is_detected_until_it_is_recorded_and_a_rename_is_not() {
         let parent = tempfile::tempdir().unwrap();
         let [original, renamed, copy] = ["a", "b", "c"].map(|name| parent.path().join(name));
         fs::create_dir(&original).unwrap();
-        assert!(is_first_start_here(&original));
+        assert!(is_first_start_here(&original) && !has_origin(&original));
+        record_origin(&original);
         fs::rename(&original, &renamed).unwrap();
         assert!(!is_first_start_here(&renamed));
         // Birth times advance once per timer tick.
@@ -77,7 +84,11 @@ mod tests {
         fs::create_dir(&copy).unwrap();
         fs::copy(renamed.join(NAME), copy.join(NAME)).unwrap();
         let has_birth_times = fs::metadata(&copy).unwrap().created().is_ok();
-        assert_eq!(is_first_start_here(&copy), has_birth_times);
+        assert!(has_origin(&copy));
+        for _ in 0..2 {
+            assert_eq!(is_first_start_here(&copy), has_birth_times);
+        }
+        record_origin(&copy);
         assert!(!is_first_start_here(&copy));
     }
 }

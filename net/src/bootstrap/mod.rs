@@ -23,7 +23,7 @@ pub use rebuild::{ClientOptions, rebuild, rebuild_with};
 pub use record::RecordError;
 
 pub(crate) use command_format::command_format;
-pub(crate) use copied::is_first_start_here;
+pub(crate) use copied::{has_origin, is_first_start_here, record_origin};
 pub(crate) use discovery::find_by_srv;
 pub(crate) use publication::{publish, request_promotion};
 pub(crate) use rebuild::{

@@ -14,7 +14,9 @@ use super::launch::{LaunchError, ReactorSetup, Service, launch_with};
 use super::switch::JoiningMember;
 use super::waiting;
 use crate::auth::Authentication;
-use crate::bootstrap::{Bootstrap, Rebuilt, force_new_cluster, publish, request_promotion};
+use crate::bootstrap::{
+    Bootstrap, Rebuilt, force_new_cluster, publish, record_origin, request_promotion,
+};
 use crate::config::Config;
 use crate::console::{Console, console_mode};
 use crate::endpoints::HttpOptions;
@@ -91,6 +93,8 @@ pub struct Member {
     serving: AtomicUsize,
     /// `--force-new-cluster` takes effect on this start.
     forces_new_cluster: AtomicBool,
+    /// This single member starts on a copy of its files. They count as a copy until the new cluster identity is committed.
+    is_copy: AtomicBool,
     /// The member has failed because its data is corrupt or lost.
     needs_repair: AtomicBool,
 }
@@ -185,6 +189,7 @@ impl Member {
             started: Mutex::new(None),
             serving: AtomicUsize::new(reactors),
             forces_new_cluster: AtomicBool::new(false),
+            is_copy: AtomicBool::new(false),
             needs_repair: AtomicBool::new(false),
             config,
         }))
@@ -341,6 +346,9 @@ impl Member {
         let (member, own_cluster) = (Arc::clone(self), Rc::clone(&cluster));
         let publication = async move {
             publish(own_cluster.handle(), &member.config).await;
+            if member.is_copy.load(Ordering::Acquire) && member.published.check_serving().is_ok() {
+                record_origin(member.layout.member());
+            }
             if let Some(joining) = &member.joining {
                 joining.promote(&own_cluster).await;
             }

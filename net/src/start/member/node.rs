@@ -2,7 +2,7 @@
 
 use super::warm_up::warm_up;
 use super::{Member, Shared, random};
-use crate::bootstrap::{command_format, is_first_start_here};
+use crate::bootstrap::{command_format, has_origin, is_first_start_here, record_origin};
 use crate::log::DisplayValue;
 use crate::metrics::TimedDisk;
 use crate::sequencer::Pager;
@@ -131,8 +131,18 @@ impl Member {
 
     /// A copy of a single member is a whole cluster, whose backups must not pass for those of the original.
     fn detect_copy(&self, node: &mut Node<TimedDisk>) {
-        if is_first_start_here(self.layout.member()) && !self.has_peers(node) {
+        let member = self.layout.member();
+        if !is_first_start_here(member) {
+            return;
+        }
+        let is_single = !self.has_peers(node);
+        if is_single {
             node.renew_cluster_identity();
+        }
+        if is_single && has_origin(member) {
+            self.is_copy.store(true, Ordering::Release);
+        } else {
+            record_origin(member);
         }
     }
 
