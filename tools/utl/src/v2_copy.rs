@@ -3,11 +3,13 @@
 
 use crate::failure::Failure;
 use reeve_api::etcdserverpb::{self as pb, auth_methods, kv_methods};
+use reeve_api::journalpb::{JournalRequest, journal_methods};
 use reeve_cli::client::{Client, Connection, describe_status};
 use reeve_v2::client::{self, ClientError, Reply, encode_key};
 use reeve_v2::export::{Creation, Exporter};
 use serde_json::Value;
 use std::time::Duration;
+use tonic::Code;
 
 const KEYS_PER_PAGE: i64 = 100;
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,6 +61,7 @@ async fn copy_pages(
     api: &V2Api<'_>,
 ) -> Result<(u64, u64), String> {
     let v3 = Client::new(connection, endpoints).map_err(|error| error.to_string())?;
+    check_is_etcd(&v3).await?;
     if api.client.login.is_some() || has_v3_authentication(&v3).await? {
         api.check_protected().await?;
     }
@@ -87,6 +90,16 @@ async fn copy_pages(
             Some(last) => request.key = [&last.key[..], b"\0"].concat().into(),
             None => return Ok((created, existing)),
         }
+    }
+}
+
+/// In Reeve, every key would already exist, and the operator would go on to delete the only copy.
+async fn check_is_etcd(client: &Client) -> Result<(), String> {
+    let request = JournalRequest::default();
+    match client.call(journal_methods::READ, &request).await {
+        Err(status) if status.code() == Code::Unimplemented => Ok(()),
+        Err(status) => Err(describe_status(&status)),
+        Ok(_) => Err("this member still runs Reeve, which stores its v2 keys below /_etcd/v2/: do not delete them. Go back to etcd first, and restore etcd's binary or image before you start it".to_owned()),
     }
 }
 

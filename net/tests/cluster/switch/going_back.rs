@@ -155,6 +155,12 @@ fn v2_keys_are_copied_back_into_the_v2_store() {
             201
         );
     }
+    let from = format!("--from={}", reeve.client_url());
+    let (succeeded, printed) = tool(&reeveutl, &["rollback", "--copy-v2-keys", &from]);
+    assert!(
+        !succeeded && printed.contains("still runs Reeve"),
+        "{printed}"
+    );
     reeve.terminate();
     assert!(tool(&reeveutl, &["rollback", &data_flag(etcd.data_dir())]).0);
     let etcd = etcd.launch().start();
