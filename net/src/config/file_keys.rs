@@ -63,6 +63,19 @@ pub(super) const NESTED_KEYS: &[(&str, &str)] = &[
         "peer-transport-security.skip-client-san-verification",
         "peer-skip-client-san-verification",
     ),
+    // etcd also reads the untagged fields of its Go structs. Its file has no other key for a CRL.
+    ("clienttlsinfo.crlfile", "client-crl-file"),
+    (
+        "clienttlsinfo.allowedcn",
+        "client-transport-security.allowed-cn",
+    ),
+    (
+        "clienttlsinfo.allowedhostname",
+        "client-cert-allowed-hostname",
+    ),
+    ("peertlsinfo.crlfile", "peer-crl-file"),
+    ("peertlsinfo.allowedcn", "peer-cert-allowed-cn"),
+    ("peertlsinfo.allowedhostname", "peer-cert-allowed-hostname"),
     (
         "experimental-snapshot-catch-up-entries",
         "experimental-snapshot-catchup-entries",

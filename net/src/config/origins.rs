@@ -168,6 +168,22 @@ mod tests {
     }
 
     #[test]
+    fn restrictions_under_go_field_names_apply() {
+        let fields = "{CRLFile: crl, AllowedCN: name, AllowedHostname: host}";
+        let text = format!("ClientTLSInfo: {fields}\nPeerTLSInfo: {fields}");
+        let config = file::apply(text.as_bytes(), &mut Vec::new()).unwrap();
+        for tls in [
+            &config.client_transport_security,
+            &config.peer_transport_security,
+        ] {
+            assert_eq!(tls.revocation_list_file.to_str(), Some("crl"));
+            assert_eq!(tls.allowed_names, ["name"]);
+            assert_eq!(tls.allowed_hostnames, ["host"]);
+        }
+        assert!(config.tls_keys_that_etcd_ignores().is_empty());
+    }
+
+    #[test]
     fn keys_widen_access_where_etcd_ignores_them() {
         let tls = "listen-peer-urls: https://127.0.0.1:1\npeer-transport-security:\n  trusted-ca-file: ca\n";
         let skip = "skip-client-san-verification: true";
