@@ -85,6 +85,11 @@ impl Settings {
                 .environment
                 .insert(name.trim().into(), value.into());
         }
+        // Debian's service runs `etcd $DAEMON_ARGS`.
+        if let Some(flags) = settings.environment.get("DAEMON_ARGS") {
+            let unquote = |flag: &str| flag.replace(['"', '\''], "");
+            settings.flags = flags.split_whitespace().map(unquote).collect();
+        }
         Ok(settings)
     }
 
@@ -217,6 +222,13 @@ mod tests {
         assert_eq!(settings.environment["ETCD_INITIAL_CLUSTER"], "a=x,b=y");
         let error = parse(Settings::of_environment_file, "name: a").unwrap_err();
         assert!(error.contains("line 1"), "{error}");
+    }
+
+    #[test]
+    fn an_environment_file_gives_debians_flags() {
+        let text = "DAEMON_ARGS=\"--enable-v2  --name='a'\"\n";
+        let settings = parse(Settings::of_environment_file, text).unwrap();
+        assert_eq!(settings.flags, ["--enable-v2", "--name=a"]);
     }
 
     #[test]
