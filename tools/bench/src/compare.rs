@@ -12,6 +12,7 @@ use super::cleanup::GeneratedKeys;
 use super::compactions::compact;
 use super::error::{BenchError, BenchResult};
 use super::files::{check_writable, to_json, write};
+use super::load::put_all;
 use super::options::{CompareOptions, Workload};
 use super::plan::Plan;
 use super::report::number::{number, spread};
@@ -61,6 +62,9 @@ pub(crate) fn compare_with(
     }
     check_compaction(&a, cleanup)?;
     let sides = [Side::prepare(&a, cleanup)?, Side::prepare(&b, cleanup)?];
+    for side in &sides {
+        side.write_keys(stop)?;
+    }
     let comparison = run_rounds(options.rounds, NAMES, |side| sides[side].run(stop))?;
     printer::line(table(options, &comparison));
     missed_keys(&comparison).for_each(printer::line);
@@ -119,6 +123,15 @@ impl<'a> Side<'a> {
             plan,
             servers,
         })
+    }
+
+    /// Gives both servers the same data. One may have the keys from an earlier run, with other values.
+    fn write_keys(&self, stop: &Arc<AtomicBool>) -> BenchResult<()> {
+        let options = self.workload.run_options();
+        for (space, values) in &self.plan.to_load {
+            put_all(space, values, options, &self.servers, stop)?;
+        }
+        Ok(())
     }
 
     fn run(&self, stop: &Arc<AtomicBool>) -> BenchResult<RunResult> {

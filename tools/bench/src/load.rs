@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use super::error::{BenchError, BenchResult};
 use super::keys::{KeySpace, Order};
+use super::messages::{requests, responses};
+use super::method::Method;
 use super::mix_file::Mix;
 use super::options::{RateList, RunOptions};
 use super::plan::Plan;
+use super::report::printer;
 use super::run::run;
 use super::servers::Servers;
 use super::sessions::mix::{Action, Entry, ReadOptions};
@@ -19,19 +22,33 @@ const CONNECTIONS: usize = 4;
 const CLIENTS: usize = 400;
 
 /// Whether the store appears to hold the keys of `space`. A count alone would include keys of another size under the same prefix,
-/// so three keys are also looked up.
-fn is_loaded(space: &KeySpace, servers: &Servers) -> BenchResult<bool> {
+/// so three keys are also looked up. Prints a note if their values have other sizes than `values`.
+fn is_loaded(space: &KeySpace, values: &Values, servers: &Servers) -> BenchResult<bool> {
     let mut client = servers.client()?;
     let (first, end) = space.interval();
     if (client.count(&first, &end)?.0 as u64) < space.count() {
         return Ok(false);
     }
+    let mut other_length = None;
     for index in [0, space.count() / 2, space.count() - 1] {
         let mut key = Vec::new();
         space.write(index, &mut key);
-        if client.count(&key, &[])?.0 == 0 {
+        let request = requests::Range {
+            key: &key,
+            ..Default::default()
+        };
+        let response = client.call(Method::Range, |out| request.write(out))?;
+        let Some(found) = responses::range_keys(&response).next() else {
             return Ok(false);
+        };
+        if !values.allows_length(found.value.len()) {
+            other_length = Some(found.value.len());
         }
+    }
+    if let Some(length) = other_length {
+        printer::error_line(format!(
+            "NOTE: the keys exist already, and a value has {length} bytes; to load values of --val-size, choose another --key-prefix"
+        ));
     }
     Ok(true)
 }
@@ -47,9 +64,21 @@ pub fn load(
     servers: &Servers,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<bool> {
-    if is_loaded(space, servers)? {
+    if is_loaded(space, values, servers)? {
         return Ok(false);
     }
+    put_all(space, values, options, servers, stop)?;
+    Ok(true)
+}
+
+/// Puts every key of `space`, whether or not it exists.
+pub(crate) fn put_all(
+    space: &KeySpace,
+    values: &Arc<Values>,
+    options: &RunOptions,
+    servers: &Servers,
+    stop: &Arc<AtomicBool>,
+) -> BenchResult<()> {
     let mut options = options.clone();
     options.conns = CONNECTIONS;
     options.clients = Some(CLIENTS);
@@ -97,6 +126,6 @@ pub fn load(
             "loading: {failures} puts failed: {:?}",
             result.errors
         ))),
-        None => Ok(true),
+        None => Ok(()),
     }
 }

@@ -127,6 +127,11 @@ impl Values {
         Self { pool, sizes }
     }
 
+    /// Whether a value of this length is within the bounds of the sizes.
+    pub(crate) fn allows_length(&self, length: usize) -> bool {
+        (self.sizes.smallest()..=self.sizes.largest()).contains(&length)
+    }
+
     /// Draws a value.
     pub fn draw(&self, random: &mut fastrand::Rng) -> &[u8] {
         let size = self.sizes.draw(random);

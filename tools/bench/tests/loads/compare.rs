@@ -190,3 +190,22 @@ fn a_round_with_a_failed_compaction_or_a_canceled_watcher_is_not_counted() {
         );
     }
 }
+
+#[test]
+fn the_values_of_an_earlier_run_are_not_compared() {
+    let Some(etcd) = Etcd::start("the_values_of_an_earlier_run_are_not_compared") else {
+        return;
+    };
+    let endpoint = &etcd.endpoint;
+    let get = |size: usize| format!("get --key-space-size=3 --total=3 --val-size={size}");
+    let notes = |size: usize| {
+        let line = format!("{} --endpoints={endpoint}", get(size));
+        let output = bench(&Vec::from_iter(line.split(' ')));
+        assert_success!(output.status.code(), "{}", errors(&output));
+        errors(&output)
+    };
+    assert!(!notes(10).contains("exist already"));
+    assert!(notes(20).contains("a value has 10 bytes"));
+    compare(&format!("{endpoint} {endpoint} --rounds=1 {}", get(20)));
+    assert!(notes(10).contains("a value has 20 bytes"));
+}
