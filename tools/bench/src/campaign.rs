@@ -198,18 +198,12 @@ fn sustains(result: &RunResult, rate: f64, limit_us: f64) -> bool {
     let is_within_limit = |operation: &super::result::OperationResult| {
         operation.count == 0 || operation.latency_us.p99 <= limit_us
     };
-    let failures: u64 = result
-        .operations
-        .iter()
-        .map(|operation| operation.failures)
-        .sum();
     let paced = match result.operations.as_slice() {
         // In a watch workload, only the puts have a target rate. The watch events result from them.
         [put, event] if event.name.contains("event") => put.rate,
         operations => operations.iter().map(|operation| operation.rate).sum(),
     };
-    failures == 0
-        && result.ended_early.is_none()
+    result.failure().is_none()
         && paced >= rate * MIN_ACHIEVED_SHARE
         && result.operations.iter().all(is_within_limit)
 }

@@ -13,6 +13,7 @@ use super::http2::{Code, Status};
 use super::meter::{Meter, Report, Schedule};
 use super::pacing::Arrivals;
 use super::pool::{ConnectionId, ConnectionPool};
+use super::result::UNANSWERED;
 use super::session::{Caller, Next, STREAM_TAG, Session};
 use super::worker::{Driver, Finish, Turn};
 
@@ -540,10 +541,7 @@ impl<S: Session> Driver for OperationDriver<S> {
         let unsent =
             self.unsent() as u64 + unanswered + self.late_responses + self.drain_arrivals(now);
         if unsent > 0 {
-            counters.push((
-                "requests that were due but had no response when the run ended".into(),
-                unsent,
-            ));
+            counters.push((UNANSWERED.into(), unsent));
         }
         let errors = self
             .meter

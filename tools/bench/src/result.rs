@@ -10,6 +10,9 @@ use super::environment::Environment;
 /// Version of this format.
 pub const FORMAT: u32 = 1;
 
+/// The name of the counter for the open-loop requests that the latencies omit.
+pub(crate) const UNANSWERED: &str = "requests that were due but had no response when the run ended";
+
 /// Nanoseconds as microseconds.
 #[must_use]
 pub fn micros(nanos: u64) -> f64 {
@@ -295,6 +298,10 @@ impl RunResult {
             return self.ended_early.clone();
         }
         if self.errors.is_empty() {
+            // These are the slowest requests, so a server that hangs would have the better percentiles.
+            if let Some(count) = self.counters.get(UNANSWERED) {
+                return Some(format!("{count} {UNANSWERED}"));
+            }
             // No request fails if the server hangs for less than the request timeout, which is longer than a default run.
             let is_empty = self.operations.iter().all(|one| one.count == 0);
             return is_empty.then(|| "no request completed during the measurement".to_owned());

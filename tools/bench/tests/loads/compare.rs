@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use reeve_api::etcdserverpb::{RangeRequest, RangeResponse};
+use reeve_bench::compare::figures_of;
 use reeve_bench::result::Comparison;
 use reeve_testing::assert_success;
 use reeve_testing::grpc::Client;
@@ -208,4 +209,22 @@ fn the_values_of_an_earlier_run_are_not_compared() {
     assert!(notes(20).contains("a value has 10 bytes"));
     compare(&format!("{endpoint} {endpoint} --rounds=1 {}", get(20)));
     assert!(notes(10).contains("a value has 20 bytes"));
+}
+
+#[test]
+fn a_round_with_unanswered_requests_is_not_counted() {
+    let directory = tempfile::tempdir().unwrap();
+    let json = directory.path().join("c.json");
+    let server = Fake::start(Fault::None);
+    let (endpoint, path) = (server.endpoint(), json.display());
+    compare(&format!(
+        "{endpoint} {endpoint} --rounds=1 --keep-data --json={path} put --total=1"
+    ));
+    let comparison: Comparison = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
+    let mut rounds = comparison.rounds;
+    assert!(!figures_of(&rounds).is_empty());
+    // A real run takes 12 s to give up on a request; `accuracy` tests that it then sets this counter.
+    let unanswered = "requests that were due but had no response when the run ended";
+    rounds[0].1.counters.insert(unanswered.to_owned(), 1);
+    assert!(figures_of(&rounds).is_empty());
 }
