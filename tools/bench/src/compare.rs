@@ -20,7 +20,7 @@ use super::report::table::figures;
 use super::report::{compare_html, printer};
 use super::result::{Comparison, Figure, RunResult, counted_rounds};
 use super::servers::Servers;
-use super::sessions::mix::{MISSED_DELETIONS, MISSED_GETS};
+use super::sessions::mix::{KEYS_READ, MISSED_DELETIONS, MISSED_GETS};
 
 const NAMES: [&str; 2] = ["A", "B"];
 
@@ -67,7 +67,8 @@ pub(crate) fn compare_with(
     }
     let comparison = run_rounds(options.rounds, NAMES, |side| sides[side].run(stop))?;
     printer::line(table(options, &comparison));
-    missed_keys(&comparison).for_each(printer::line);
+    let notes = missed_keys(&comparison).chain(keys_per_request(&comparison));
+    notes.for_each(printer::line);
     let failures = comparison.failed_rounds(NAMES);
     for failure in &failures {
         printer::line(format!("NOT COUNTED: {failure}"));
@@ -334,6 +335,17 @@ fn missed_keys(comparison: &Comparison) -> impl Iterator<Item = String> {
         let b: u64 = rounds().map(|(_, b)| count(b)).sum();
         (a + b > 0).then(|| format!("NOTE: the figures include {name}: A {a}, B {b}"))
     })
+}
+
+/// A note on the size of the ranges. They include keys that the workload has not written, so the servers may do unequal work.
+fn keys_per_request(comparison: &Comparison) -> Option<String> {
+    let (_, (a, b)) = counted_rounds(&comparison.rounds).next()?;
+    let [a, b] = [a, b].map(|result| {
+        let keys = result.counters.get(KEYS_READ).copied().unwrap_or(0);
+        let requests: u64 = result.operations.iter().map(|one| one.count).sum();
+        keys as f64 / requests.max(1) as f64
+    });
+    (a + b > 0.0).then(|| format!("NOTE: {KEYS_READ}, per request: A {a:.1}, B {b:.1}"))
 }
 
 fn table(options: &CompareOptions, comparison: &Comparison) -> String {

@@ -16,6 +16,8 @@ use crate::sizes::Values;
 /// The names of the counters for requests whose key did not exist.
 pub(crate) const MISSED_GETS: &str = "gets that found no key";
 pub(crate) const MISSED_DELETIONS: &str = "deletions that found no key";
+/// The name of the counter for the keys that ranges, scans and pages have returned.
+pub(crate) const KEYS_READ: &str = "keys read by ranges";
 
 /// What an operation does.
 #[derive(Debug, Clone, PartialEq)]
@@ -408,7 +410,7 @@ impl Session for MixSession {
 
     fn counters(&self) -> Vec<(String, u64)> {
         let counters = [
-            ("keys read by ranges", self.keys_read),
+            (KEYS_READ, self.keys_read),
             (MISSED_GETS, self.missing),
             (MISSED_DELETIONS, self.empty_deletes),
             ("transactions that lost the race", self.conflicts),

@@ -228,3 +228,15 @@ fn a_round_with_unanswered_requests_is_not_counted() {
     rounds[0].1.counters.insert(unanswered.to_owned(), 1);
     assert!(figures_of(&rounds).is_empty());
 }
+
+#[test]
+fn ranges_of_unequal_size_are_reported() {
+    let test = "ranges_of_unequal_size_are_reported";
+    let (Some(used), Some(empty)) = (Etcd::start(test), Etcd::start(test)) else {
+        return;
+    };
+    let (a, b) = (&used.endpoint, &empty.endpoint);
+    used.control(&[&format!("--endpoints={a}"), "put", "app/setting", "1"]);
+    let text = compare(&format!("{a} {b} --rounds=1 range app/ --prefix --total=3"));
+    assert!(text.contains("per request: A 1.0, B 0.0\n"), "{text}");
+}
