@@ -38,8 +38,9 @@ impl GeneratedKeys {
             && number.is_some_and(|number| number.iter().all(u8::is_ascii_digit))
     }
 
-    /// Lists the keys in which a digit follows the prefix, page by page, and deletes the generated ones.
-    pub(crate) fn delete(&self, client: &mut Client) -> BenchResult<()> {
+    /// Lists the keys in which a digit follows the prefix, page by page, and deletes the generated ones. Returns whether there were any.
+    pub(crate) fn delete(&self, client: &mut Client) -> BenchResult<bool> {
+        let mut has_deleted = false;
         let [mut next, end] = [b'0', b'9' + 1].map(|byte| [&*self.prefix, &[byte]].concat());
         loop {
             let request = requests::Range {
@@ -58,11 +59,12 @@ impl GeneratedKeys {
                     client.call(Method::DeleteRange, |out| {
                         requests::delete(out, first.key, &end);
                     })?;
+                    has_deleted = true;
                 }
             }
             match page.last() {
                 Some(last) if responses::range_more(&response) => next = [last.key, b"\0"].concat(),
-                _ => return Ok(()),
+                _ => return Ok(has_deleted),
             }
         }
     }

@@ -157,8 +157,11 @@ impl<'a> Side<'a> {
         let Some(keys) = &self.keys_to_delete else {
             return Ok(());
         };
-        keys.delete(&mut self.servers.client()?)?;
-        self.compact()
+        // A comparison that could not start has written nothing, and must not discard any history.
+        if keys.delete(&mut self.servers.client()?)? {
+            self.compact()?;
+        }
+        Ok(())
     }
 }
 

@@ -56,6 +56,9 @@ fn a_comparison_deletes_its_keys_and_compacts_only_on_request() {
         ));
         [keys_and_history(&empty), keys_and_history(&used)]
     };
+    let line = format!("compare {} 127.0.0.1:typo --compact put", used.endpoint);
+    assert!(!bench(&Vec::from_iter(line.split(' '))).status.success());
+    assert_eq!(keys_and_history(&used), (1, true));
     // Behind a namespace proxy, a store with other tenants looks just like the empty one.
     assert_eq!(run("put"), [(0, true), (1, true)]);
     assert_eq!(run("--compact get"), [(0, false), (1, false)]);
