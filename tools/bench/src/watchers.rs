@@ -199,10 +199,9 @@ impl Driver for WatchDriver {
     }
 
     fn start(&mut self, schedule: Schedule) {
-        // Late events still count if their writes were made before the end.
-        let accept_until = schedule.end.saturating_add(self.plan.quiet);
+        // Leaving out late events would flatter a server that lags.
         let schedule = Schedule {
-            accept_until,
+            accept_until: Nanos::MAX,
             ..schedule
         };
         let meter = Meter::new(schedule, self.operations, self.sender.clone());
@@ -244,5 +243,37 @@ impl Driver for WatchDriver {
             errors,
             counters,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_counts_however_late_it_arrives() {
+        let plan = WatchPlan {
+            operation: 0,
+            streams: 1,
+            watchers: 1,
+            intervals: Vec::new(),
+            expiries: false,
+            quiet: QUIET_PERIOD,
+        };
+        let (sender, reports) = std::sync::mpsc::channel();
+        let mut driver = WatchDriver::new(plan, 1, 1, Arc::default(), Arc::default(), sender);
+        driver.start(Schedule {
+            start: 0,
+            measure: 0,
+            end: SECOND,
+            accept_until: SECOND,
+            interval: SECOND,
+        });
+        driver.event(false, &1_u64.to_be_bytes(), 10 * SECOND);
+        driver.finish(11 * SECOND);
+        let Ok(Report::Interval(interval)) = reports.recv() else {
+            unreachable!("finish must send the last interval")
+        };
+        assert_eq!(interval.latencies[0].as_ref().unwrap().len(), 1);
     }
 }
