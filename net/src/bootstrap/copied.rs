@@ -4,24 +4,23 @@
 
 use crate::log::DisplayValue;
 use crate::storage::sync_parent;
+use reeve_datadir::layout::ORIGIN;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// The file's name. It is in `member/snap`, because a copy of only that directory and the WAL must include it.
-const NAME: &str = "reeve.origin";
-
 /// What the file holds on a file system without birth times.
 const UNKNOWN: &str = "unknown\n";
 
+/// The file is in `member/snap`, because a copy of only that directory and the WAL must include it.
 fn origin_path(member: &Path) -> PathBuf {
     let snap = member.join("snap");
     // A directory of the first two releases has no `snap` until it is converted.
     if snap.is_dir() {
-        snap.join(NAME)
+        snap.join(ORIGIN)
     } else {
-        member.join(NAME)
+        member.join(ORIGIN)
     }
 }
 
@@ -82,7 +81,7 @@ mod tests {
         // Birth times advance once per timer tick.
         std::thread::sleep(std::time::Duration::from_millis(20));
         fs::create_dir(&copy).unwrap();
-        fs::copy(renamed.join(NAME), copy.join(NAME)).unwrap();
+        fs::copy(renamed.join(ORIGIN), copy.join(ORIGIN)).unwrap();
         let has_birth_times = fs::metadata(&copy).unwrap().created().is_ok();
         assert!(has_origin(&copy));
         for _ in 0..2 {

@@ -30,6 +30,8 @@ pub const MEMBER_LOCK: &str = "reeve.lock";
 pub const WAL_LOCK: &str = "reeve-wal.lock";
 /// The file in [`MEMBER`] that marks a member which failed a corruption check.
 pub const FENCED: &str = "reeve.fenced";
+/// The file in `member/snap` that reveals a copy of the directory.
+pub const ORIGIN: &str = "reeve.origin";
 
 /// The file in the directory `member` that makes a learner request its own promotion.
 pub const PENDING_PROMOTION: &str = "reeve.promote";

@@ -10,7 +10,7 @@ use crate::export::write_database;
 use crate::failure::Failure;
 use crate::files::{self, at, exists};
 use crate::layout::{
-    FIRST_ETCD_SEGMENT, IMPORT, Kind, Layout, ROLLBACK, WAL, is_page_file, is_reeve_segment,
+    FIRST_ETCD_SEGMENT, IMPORT, Kind, Layout, ORIGIN, ROLLBACK, WAL, is_page_file, is_reeve_segment,
 };
 use crate::member_files::{
     FENCED as CORRUPTION_MARKER, LOG, MEMBER_LOCK, MemberFiles, PAGES, WAL_LOCK, disk,
@@ -201,6 +201,7 @@ fn move_reeve_files(layout: &Layout, staging: &Path) -> Result<(), Failure> {
             || (name.starts_with("reeve.") && ![ROLLBACK, MEMBER_LOCK].contains(&name))
     };
     files::move_entries(&layout.member, staging, is_data)?;
+    files::remove(&layout.snap().join(ORIGIN))?;
     files::remove(&wal.join(FIRST_ETCD_SEGMENT))?;
     let wal = layout.etcd_wal();
     if layout.wal_dir.is_none() && !has_old_wal && files::can_rename_between(&wal, staging) {
