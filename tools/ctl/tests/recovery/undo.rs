@@ -213,11 +213,12 @@ fn a_proxy_does_not_hide_that_a_backup_is_of_another_cluster() {
     }
     let place = directory();
     let archive = Archive::at(place.path());
-    let (_staging, store, archiver) = archived_server(&archive, &[]);
+    let (staging, store, archiver) = archived_server(&archive, &[]);
     store.put("key", "staging");
     archiver.stop();
-    // This cluster has the same cluster ID.
-    let (production, _) = archive.restore(&[]);
+    // The cluster ID follows from the advertised peer URLs, so this cluster has the same one.
+    let membership = staging.launch().cluster_config();
+    let production = launch().membership(membership).start();
     let store = Store::new(&production);
     store.put("key", "production");
     let address = format!("127.0.0.1:{}", reeve_testing::ports::free());
