@@ -251,32 +251,32 @@ fn check_rare(bug: &str, likely_seed: u64) {
 
 #[test]
 fn finds_a_vote_that_is_not_synced() {
-    check_rare("vote-not-synced", 16);
+    check_rare("vote-not-synced", 40);
 }
 
 #[test]
 fn finds_a_commit_of_an_old_term() {
-    check_rare("commit-of-old-term", 100);
+    check_rare("commit-of-old-term", 20);
 }
 
 #[test]
 fn finds_a_stale_read_index() {
-    check_rare("stale-read-index", 7);
+    check_rare("stale-read-index", 21);
 }
 
 #[test]
 fn finds_a_read_that_a_minority_confirms() {
-    check_rare("read-confirmed-by-minority", 51);
+    check_rare("read-confirmed-by-minority", 77);
 }
 
 #[test]
 fn finds_two_configuration_changes_at_once() {
-    check_rare("two-configuration-changes", 10);
+    check_rare("two-configuration-changes", 19);
 }
 
 #[test]
 fn finds_a_torn_tail_that_is_accepted() {
-    check_rare("torn-tail-accepted", 61);
+    check_rare("torn-tail-accepted", 23);
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn finds_a_watch_event_that_is_lost() {
 
 #[test]
 fn finds_a_snapshot_swapped_early() {
-    check_rare("snapshot-swapped-early", 9);
+    check_rare("snapshot-swapped-early", 14);
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn finds_a_read_before_its_index_is_applied() {
 
 #[test]
 fn finds_a_checkpoint_ahead_of_the_log() {
-    check_rare("checkpoint-ahead", 50);
+    check_rare("checkpoint-ahead", 9);
 }
 
 #[test]
