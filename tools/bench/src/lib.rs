@@ -19,6 +19,7 @@ mod data_test;
 mod deprecated;
 pub mod environment;
 pub mod error;
+mod expected_events;
 pub mod files;
 pub mod http2;
 pub mod keys;

@@ -6,6 +6,7 @@ use std::sync::mpsc::Sender;
 
 use super::clock::{Nanos, nanos};
 use super::error::{BenchError, BenchResult};
+use super::expected_events::ExpectedEvents;
 use super::keys::KeySpace;
 use super::meter::Report;
 use super::mix_file::Mix;
@@ -13,7 +14,7 @@ use super::operations::{Load, OperationDriver};
 use super::options::RunOptions;
 use super::pacing::Arrivals;
 use super::session::Session;
-use super::sessions::mix::MixSession;
+use super::sessions::mix::{Entry, MixSession};
 use super::sizes::Values;
 use super::watchers::{WatchDriver, WatchPlan};
 use super::worker::Driver;
@@ -188,16 +189,21 @@ pub fn warm_up(run: &RunOptions) -> std::time::Duration {
 }
 
 /// A group with one worker that runs watchers on this many connections.
-pub(super) fn watch_group(plan: WatchPlan, connections: usize) -> Group {
+pub(super) fn watch_group(
+    plan: WatchPlan,
+    connections: usize,
+    expected: Arc<ExpectedEvents>,
+) -> Group {
     let make: MakeDriver = Box::new(move |context| {
-        Box::new(WatchDriver::new(
+        let driver = WatchDriver::new(
             plan.clone(),
             context.links,
             context.operations,
             Arc::clone(&context.stop),
             Arc::clone(&context.writers_done),
             context.sender.clone(),
-        ))
+        );
+        Box::new(driver.expecting(Arc::clone(&expected)))
     });
     Group {
         threads: 1,
@@ -205,6 +211,25 @@ pub(super) fn watch_group(plan: WatchPlan, connections: usize) -> Group {
         follower: true,
         make,
     }
+}
+
+/// The workers that run `entries`, and those of the watchers on this many connections.
+pub(super) fn mix_groups(
+    run: &RunOptions,
+    entries: Vec<Entry>,
+    watch: Option<WatchPlan>,
+    connections: usize,
+) -> BenchResult<Vec<Group>> {
+    let common = CommonOptions::new(run)?;
+    let expected = watch
+        .as_ref()
+        .map(|plan| Arc::new(ExpectedEvents::new(plan, connections)));
+    let watchers = watch.zip(expected.clone());
+    let mut groups = vec![common.group(move |_, clients, seed| {
+        MixSession::new(entries.clone(), clients, seed).expecting(expected.clone())
+    })];
+    groups.extend(watchers.map(|(plan, expected)| watch_group(plan, connections, expected)));
+    Ok(groups)
 }
 
 impl Plan {
@@ -219,11 +244,7 @@ impl Plan {
             watch,
             to_load,
         } = mix;
-        let common = CommonOptions::new(run)?;
-        let mut groups = vec![
-            common.group(move |_, clients, seed| MixSession::new(entries.clone(), clients, seed)),
-        ];
-        groups.extend(watch.map(|watch| watch_group(watch, 1)));
+        let groups = mix_groups(run, entries, watch, 1)?;
         Ok(Self {
             name: name.to_owned(),
             operations: names,

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 
 use super::clock::{Nanos, SECOND};
+use super::expected_events::ExpectedEvents;
 use super::http2::Status;
 use super::http2::status::refuses_token;
 use super::messages::{requests, responses};
@@ -16,6 +17,8 @@ use super::worker::{Driver, Finish, Turn};
 
 /// After the writers finish, watchers wait until no event has arrived for this long.
 pub(super) const QUIET_PERIOD: Nanos = 300_000_000;
+/// They wait this long instead while the event of an acknowledged put is missing.
+const MISSING_EVENT_TIMEOUT: Nanos = 10 * SECOND;
 const TICK: Nanos = SECOND / 20;
 /// A timestamp older than this is ignored, because another client must have written the value.
 const MAX_TIMESTAMP_AGE: Nanos = 3_600 * SECOND;
@@ -50,6 +53,9 @@ pub struct WatchDriver {
     refused: Vec<bool>,
     cancelled: u64,
     unstamped: u64,
+    expected: Arc<ExpectedEvents>,
+    /// The put events received, including those of the warm-up.
+    received: u64,
     last_event: Nanos,
     writers_done_at: Option<Nanos>,
     failure: Option<String>,
@@ -77,10 +83,22 @@ impl WatchDriver {
             refused: vec![false; connection_count],
             cancelled: 0,
             unstamped: 0,
+            expected: Arc::default(),
+            received: 0,
             last_event: 0,
             writers_done_at: None,
             failure: None,
         }
+    }
+
+    pub(crate) fn expecting(mut self, events: Arc<ExpectedEvents>) -> Self {
+        self.expected = events;
+        self
+    }
+
+    /// A canceled watcher is an error of its own, and its events will never arrive.
+    fn lacks_events(&self) -> bool {
+        self.cancelled == 0 && self.received < self.expected.count()
     }
 
     fn watchers_per_connection(&self) -> usize {
@@ -94,6 +112,7 @@ impl WatchDriver {
     }
 
     fn event(&mut self, deletion: bool, value: &[u8], now: Nanos) {
+        self.received += u64::from(!deletion);
         let wanted = deletion == self.plan.expiries;
         let stamp = value.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
         match stamp {
@@ -217,7 +236,12 @@ impl Driver for WatchDriver {
         }
         if self.writers_done.load(Ordering::Relaxed) {
             let quiet_since = *self.writers_done_at.get_or_insert(now);
-            if now - quiet_since.max(self.last_event) > self.plan.quiet {
+            let timeout = if self.lacks_events() {
+                MISSING_EVENT_TIMEOUT
+            } else {
+                self.plan.quiet
+            };
+            if now - quiet_since.max(self.last_event) > timeout {
                 return Turn::Done;
             }
         }
@@ -225,6 +249,10 @@ impl Driver for WatchDriver {
     }
 
     fn finish(&mut self, now: Nanos) -> Finish {
+        let is_incomplete = self.lacks_events() && !self.stop.load(Ordering::Relaxed);
+        if let Some(meter) = self.meter.as_mut().filter(|_| is_incomplete) {
+            meter.count_error("watch events of acknowledged puts did not arrive");
+        }
         let mut counters = Vec::new();
         if self.cancelled > 0 {
             counters.push(("watchers that the server cancelled".into(), self.cancelled));
@@ -275,5 +303,40 @@ mod tests {
             unreachable!("finish must send the last interval")
         };
         assert_eq!(interval.latencies[0].as_ref().unwrap().len(), 1);
+    }
+
+    #[test]
+    fn a_missing_event_is_awaited_and_then_reported() {
+        let plan = WatchPlan {
+            operation: 0,
+            streams: 1,
+            watchers: 3,
+            intervals: vec![(b"a".to_vec(), Vec::new()), (b"b".to_vec(), b"c".to_vec())],
+            expiries: false,
+            quiet: QUIET_PERIOD,
+        };
+        let expected = Arc::new(ExpectedEvents::new(&plan, 1));
+        for key in ["a", "a1", "b1", "c"] {
+            expected.record_put(key.as_bytes());
+        }
+        assert_eq!(expected.count(), 3);
+        for received in [2, 3] {
+            let (sender, _reports) = std::sync::mpsc::channel();
+            let driver =
+                WatchDriver::new(plan.clone(), 1, 1, Arc::default(), Arc::default(), sender);
+            let mut driver = driver.expecting(Arc::clone(&expected));
+            driver.start(Schedule {
+                start: 0,
+                measure: 0,
+                end: SECOND,
+                accept_until: SECOND,
+                interval: SECOND,
+            });
+            for _ in 0..received {
+                driver.event(false, &1_u64.to_be_bytes(), 2);
+            }
+            assert_eq!(driver.lacks_events(), received < 3);
+            assert_eq!(driver.finish(SECOND).errors.is_empty(), received == 3);
+        }
     }
 }

@@ -7,10 +7,10 @@ use super::error::{BenchError, BenchResult};
 use super::keys::{KeySpace, prefix_end};
 use super::mix_file::{self, MixFile, OperationEntry};
 use super::options::{RunOptions, WatchOptions, Workload};
-use super::plan::{CommonOptions, Group, MakeDriver, Plan, share, watch_group};
+use super::plan::{CommonOptions, Group, MakeDriver, Plan, mix_groups, share, watch_group};
 use super::sessions::contention::{ContentionSession, Contest};
 use super::sessions::keep_alive::KeepAliveSession;
-use super::sessions::mix::{Action, Entry, MixSession};
+use super::sessions::mix::{Action, Entry};
 use super::storm::StormDriver;
 use super::watchers::{QUIET_PERIOD, WatchPlan};
 
@@ -179,8 +179,8 @@ impl Plan {
         Self::of_mix(name, run, mix)
     }
 
-    /// The workers that put timestamped values to `count` keys, and their key space.
-    fn stamped_puts(run: &RunOptions, count: u64) -> BenchResult<(Group, Arc<KeySpace>)> {
+    /// The operation that puts timestamped values to `count` keys, and their key space.
+    fn stamped_puts(run: &RunOptions, count: u64) -> BenchResult<(Vec<Entry>, Arc<KeySpace>)> {
         let operation = OperationEntry {
             action: "put".into(),
             key_space_size: Some(count),
@@ -197,9 +197,7 @@ impl Plan {
         let Some(space) = entries.first().map(|entry| Arc::clone(&entry.keys)) else {
             unreachable!("the mix must have one operation")
         };
-        let group = CommonOptions::new(run)?
-            .group(move |_, clients, seed| MixSession::new(entries.clone(), clients, seed));
-        Ok((group, space))
+        Ok((entries, space))
     }
 
     fn fan_out(run: &RunOptions, watch: &WatchOptions) -> BenchResult<Self> {
@@ -228,7 +226,7 @@ impl Plan {
         Ok(Self {
             name: "watch".into(),
             operations: vec!["put".into(), "watch event".into()],
-            groups: vec![puts, watch_group(plan, conns)],
+            groups: mix_groups(run, puts, Some(plan), conns)?,
             to_load: Vec::new(),
             cost_per: Some(1),
         })
@@ -248,7 +246,7 @@ impl Plan {
         Ok(Self {
             name: "watch-latency".into(),
             operations: vec!["put".into(), "watch event".into()],
-            groups: vec![puts, watch_group(plan, 1)],
+            groups: mix_groups(run, puts, Some(plan), 1)?,
             to_load: Vec::new(),
             cost_per: Some(0),
         })
@@ -273,7 +271,7 @@ impl Plan {
             expiries: true,
             quiet: (ttl.max(0) as Nanos + EXPIRY_SLACK_SECONDS) * SECOND,
         };
-        plan.groups.push(watch_group(watch, 1));
+        plan.groups.push(watch_group(watch, 1, Arc::default()));
         Ok(plan)
     }
 

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::clock;
+use crate::expected_events::ExpectedEvents;
 use crate::http2::Status;
 use crate::keys::{KeySpace, Order};
 use crate::messages::requests::{self, Range, Txn};
@@ -130,6 +131,8 @@ pub struct MixSession {
     /// Deletions that found nothing.
     empty_deletes: u64,
     conflicts: u64,
+    /// `None` if the run has no watchers.
+    expected_events: Option<Arc<ExpectedEvents>>,
 }
 
 impl MixSession {
@@ -148,6 +151,32 @@ impl MixSession {
             missing: 0,
             empty_deletes: 0,
             conflicts: 0,
+            expected_events: None,
+        }
+    }
+
+    pub(crate) fn expecting(mut self, events: Option<Arc<ExpectedEvents>>) -> Self {
+        self.expected_events = events;
+        self
+    }
+
+    /// Call it when the client's operation has succeeded.
+    fn expect_events(&mut self, client: usize) {
+        let Some(expected) = &self.expected_events else {
+            return;
+        };
+        let state = &self.clients[client];
+        let entry = &self.entries[state.entry];
+        let has_put = match entry.action {
+            Action::Put | Action::Insert | Action::ReadModifyWrite => true,
+            Action::CompareAndSwap => state.succeeded,
+            Action::LeaseGrant { attach, .. } => attach,
+            _ => false,
+        };
+        if has_put {
+            self.key.clear();
+            entry.keys.write(state.index, &mut self.key);
+            expected.record_put(&self.key);
         }
     }
 
@@ -401,6 +430,7 @@ impl Session for MixSession {
             }
             _ => {}
         }
+        self.expect_events(client);
         Next::Done
     }
 
