@@ -17,7 +17,7 @@ use crate::sizes::Values;
 /// The names of the counters for requests whose key did not exist.
 pub(crate) const MISSED_GETS: &str = "gets that found no key";
 pub(crate) const MISSED_DELETIONS: &str = "deletions that found no key";
-/// The name of the counter for the keys that ranges, scans and pages have returned.
+/// The name of the counter for the keys that ranges, scans and pages have returned or counted.
 pub(crate) const KEYS_READ: &str = "keys read by ranges";
 
 /// What an operation does.
@@ -384,6 +384,9 @@ impl Session for MixSession {
             }
             Action::Delete => state.found = responses::number_of(payload, 2) > 0,
             Action::CompareAndSwap => state.succeeded = responses::txn_succeeded(payload),
+            Action::Range { .. } | Action::Scan if self.entries[state.entry].read.count_only => {
+                self.keys_read += responses::range_count(payload).cast_unsigned();
+            }
             Action::Range { .. } | Action::Scan => {
                 self.keys_read += responses::range_keys(payload).count() as u64;
             }

@@ -240,6 +240,10 @@ fn ranges_of_unequal_size_are_reported() {
     };
     let (a, b) = (&used.endpoint, &empty.endpoint);
     used.control(&[&format!("--endpoints={a}"), "put", "app/setting", "1"]);
-    let text = compare(&format!("{a} {b} --rounds=1 range app/ --prefix --total=3"));
-    assert!(text.contains("per request: A 1.0, B 0.0\n"), "{text}");
+    for flag in ["--keys-only", "--count-only"] {
+        let text = compare(&format!(
+            "{a} {b} --rounds=1 range app/ --prefix {flag} --total=3"
+        ));
+        assert!(text.contains("per request: A 1.0, B 0.0\n"), "{text}");
+    }
 }
