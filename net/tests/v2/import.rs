@@ -129,6 +129,32 @@ fn v2_keys_are_imported_from_a_snapshot_and_the_wal() {
 }
 
 #[test]
+fn a_missing_snapshot_file_is_refused() {
+    let (Some(etcd), Some(reeveutl)) = (servers::etcd(), built_program("reeveutl")) else {
+        return;
+    };
+    let mut etcd = etcd.argument("--snapshot-count=10").start();
+    let mut client = Client::new(&etcd);
+    for number in 0..30 {
+        client.ok("PUT", &format!("/key{number}"), "value=x");
+    }
+    etcd.terminate();
+    for file in std::fs::read_dir(etcd.data_dir().join("member/snap")).unwrap() {
+        let path = file.unwrap().path();
+        if path.extension() == Some("snap".as_ref()) {
+            std::fs::remove_file(path).unwrap();
+        }
+    }
+    let copy = servers::reeve();
+    let mut command = Command::new(reeveutl);
+    command.args(["migrate", "--from"]).arg(etcd.data_dir());
+    command.arg("--data-dir").arg(copy.folder());
+    let output = command.output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(errors.contains("snapshot file is missing"), "{output:?}");
+}
+
+#[test]
 fn a_live_migration_warns_that_it_omits_v2_keys() {
     let (Some(etcd), Some(reeveutl)) = (servers::etcd(), built_program("reeveutl")) else {
         return;

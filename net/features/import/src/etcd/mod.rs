@@ -105,9 +105,13 @@ impl EtcdMember {
             Failure::at(&layout.etcd_wal(), what)
         })?;
         let commit = wal.state.commit.max(applied);
-        let v2 = V2Store::read(&layout.snap(), &wal)?;
+        let mut v2 = V2Store::read(&layout.snap(), &wal)?;
         let version = release::cluster_version(&file, &v2, &wal, applied)?;
         let release = release::oldest_possible(&wal, version);
+        if release >= Version::WITH_STORAGE_VERSION {
+            // These releases have no v2 keys or users.
+            v2.missing_file = None;
+        }
         let membership = match Membership::read(&file, &v2, &wal, applied, release) {
             // The migration saved the membership before it fenced the directory, and etcd can no longer start to resolve an error.
             Err(_) if layout.kind() == Kind::Fenced => Membership::default(),

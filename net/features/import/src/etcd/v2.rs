@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The maximum size of a `.snap` file, which is read into memory.
 const MAX_SNAP_BYTES: u64 = 1 << 30;
@@ -32,6 +32,8 @@ pub struct V2Store {
     pub(super) has_keys: bool,
     /// Whether anything was written below `/2`, which holds the v2 users and roles.
     pub(super) has_auth_data: bool,
+    /// The file of the WAL's last snapshot, if it is missing. The keys and users up to that snapshot are then unknown.
+    pub(super) missing_file: Option<PathBuf>,
 }
 
 /// `etcdserverpb.Request`, a v2 request. A v3 request has no string in field 2, which tells the two apart.
@@ -118,6 +120,7 @@ impl V2Store {
         let path = snap_directory.join(snap_name(&wal.snapshot));
         // Newer versions of etcd do not write the file.
         let Ok(found) = path.metadata() else {
+            store.missing_file = (wal.snapshot.index > 0).then_some(path);
             return Ok(store);
         };
         if found.len() > MAX_SNAP_BYTES {

@@ -23,6 +23,11 @@ pub struct V2Summary {
 impl V2Store {
     /// Converts the store in memory. Fails if it cannot be imported.
     pub fn summary(&self) -> Result<V2Summary, Failure> {
+        if let Some(path) = &self.missing_file {
+            let what = "etcd's last snapshot file is missing, so v2 keys and users would be lost. Start etcd with \
+                        --snapshot-count=1, write a few keys, and stop etcd with SIGTERM";
+            return Err(Failure::at(path, what));
+        }
         if !self.has_keys && !self.has_auth_data {
             return Ok(V2Summary::default());
         }
