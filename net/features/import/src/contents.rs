@@ -124,6 +124,10 @@ fn user_record(user: authpb::User) -> UserRecord {
 fn role_record(role: authpb::Role) -> Option<RoleRecord> {
     let mut permissions = Vec::new();
     for permission in role.key_permission {
+        // Older etcd releases store a permission with an empty key. It grants nothing there, but would start at the first key here.
+        if permission.key.is_empty() {
+            continue;
+        }
         permissions.push(Permission {
             access: Access::from_number(u8::try_from(permission.perm_type).ok()?)?,
             key: permission.key.to_vec(),
@@ -132,4 +136,25 @@ fn role_record(role: authpb::Role) -> Option<RoleRecord> {
     }
     permissions.sort_by(|a, b| (&a.key, &a.range_end).cmp(&(&b.key, &b.range_end)));
     Some(RoleRecord { permissions })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_permission_with_an_empty_key_is_dropped() {
+        let permission = |key: &[u8]| authpb::Permission {
+            perm_type: 2,
+            key: key.to_vec().into(),
+            range_end: vec![0_u8].into(),
+        };
+        let role = authpb::Role {
+            name: b"role".to_vec().into(),
+            key_permission: vec![permission(b""), permission(b"a")],
+        };
+        let permissions = role_record(role).unwrap().permissions;
+        assert_eq!(permissions.len(), 1);
+        assert_eq!(permissions[0].key, b"a");
+    }
 }
