@@ -141,7 +141,8 @@ impl Reader<'_> {
             return Ok(());
         };
         // An empty string overrides the default, except for the few keys that ignore it.
-        if text.is_empty() && flag.ignores_empty() {
+        // An empty list of allowed names must not lift a restriction below `ClientTLSInfo` or `PeerTLSInfo`.
+        if text.is_empty() && (flag.ignores_empty() || key.contains(".allowed")) {
             return Ok(());
         }
         flag.set(&mut self.config, &text)?;

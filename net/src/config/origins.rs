@@ -170,7 +170,9 @@ mod tests {
     #[test]
     fn restrictions_under_go_field_names_apply() {
         let fields = "{CRLFile: crl, AllowedCN: name, AllowedHostname: host}";
-        let text = format!("ClientTLSInfo: {fields}\nPeerTLSInfo: {fields}");
+        let empty = "transport-security: {allowed-cn: [], allowed-hostname: []}";
+        let text =
+            format!("ClientTLSInfo: {fields}\nPeerTLSInfo: {fields}\nclient-{empty}\npeer-{empty}");
         let config = file::apply(text.as_bytes(), &mut Vec::new()).unwrap();
         for tls in [
             &config.client_transport_security,
