@@ -327,6 +327,24 @@ fn a_point_in_two_histories_must_be_chosen() {
 }
 
 #[test]
+fn a_point_beyond_one_cluster_does_not_select_another_that_ran_with_it() {
+    let (staging, names) = listing(8, &[5, 70], 0);
+    let catalog = Catalog::new([listing(7, &[10, 50], 0).1, names].concat());
+    for target in [
+        Target::Time(51_000),
+        Target::Revision(51),
+        Target::Revision(9),
+    ] {
+        assert!(matches!(
+            catalog.select(target, None),
+            Err(ArchiveError::SharedDestination { .. })
+        ));
+        let selected = catalog.select(target, Some(&staging.to_string()));
+        assert_eq!(selected.unwrap().id, staging);
+    }
+}
+
+#[test]
 fn histories_without_an_identity_belong_together_only_if_they_continue_each_other() {
     let lineages = |later: &[u64], shift| {
         let names = [listing(7, &[10, 50], 0).1, listing(7, later, shift).1];

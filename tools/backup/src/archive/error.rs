@@ -55,6 +55,10 @@ pub enum ArchiveError {
     #[error("{target} is in more than one history: select one with --history. {available}")]
     Ambiguous { target: String, available: String },
     #[error(
+        "the archive has the histories of clusters that ran at the same time: select one with --history. {available}"
+    )]
+    SharedDestination { available: String },
+    #[error(
         "{target} is ambiguous: the cluster's clock was set back, and showed this time more than once. Select {}",
         Vec::from_iter(revisions.iter().map(|revision| format!("--to-revision={revision}"))).join(" or ")
     )]

@@ -78,6 +78,17 @@ fn spans(lineage: &[&History], target: Target) -> bool {
             && any(&|history| history.is_forked || of(&history.end) >= value))
 }
 
+/// Whether two of the clusters were archived at the same time, so that neither is the successor of the other.
+fn any_overlap(lineages: &[Vec<&History>]) -> bool {
+    let overlaps = |one: &History, other: &History| {
+        one.id.started_ms < other.end.time_ms && other.id.started_ms < one.end.time_ms
+    };
+    lineages.iter().enumerate().any(|(number, lineage)| {
+        let mut earlier = lineages[..number].iter().flatten();
+        earlier.any(|other| lineage.iter().any(|history| overlaps(history, other)))
+    })
+}
+
 impl Catalog {
     /// The points that the target can stand for, in log order. There is at least one, and all belong to one cluster. There are
     /// several only if the cluster's clock showed the target's time more than once.
@@ -90,12 +101,18 @@ impl Catalog {
             Some(_) => vec![self.matching(wanted)?],
             None => self.lineages(),
         };
+        let is_shared = any_overlap(&lineages);
         lineages.retain(|lineage| spans(lineage, target));
         if lineages.len() > 1 {
             return Err(ArchiveError::Ambiguous {
                 target: target.to_string(),
                 available: self.available(),
             });
+        }
+        // The target may be just beyond the archive of the cluster that is meant.
+        if is_shared {
+            let available = self.available();
+            return Err(ArchiveError::SharedDestination { available });
         }
         let mut lineage = lineages.pop().unwrap_or_default();
         lineage
