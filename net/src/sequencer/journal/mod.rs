@@ -181,10 +181,13 @@ impl Journal {
         if journal.started_ms == 0 {
             journal.started_ms = wall_clock::system_time_ms();
         }
-        if std::mem::replace(&mut journal.cluster_identity, identity) != identity
-            && let Some(file) = &mut journal.file
-        {
-            file.start_over();
+        let previous = std::mem::replace(&mut journal.cluster_identity, identity);
+        if previous != identity {
+            // The original of a copy, or the cluster that `--force-new-cluster` left, may have had later writes.
+            journal.has_gap |= previous != 0;
+            if let Some(file) = &mut journal.file {
+                file.start_over();
+            }
         }
         // A cluster has an identity only if all its members write marks.
         let (trusts_local_time, mut local) = (has_caught_up && identity == 0, None);

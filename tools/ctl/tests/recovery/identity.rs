@@ -139,6 +139,26 @@ fn a_copy_of_only_snap_and_wal_is_another_cluster() {
 }
 
 #[test]
+fn undo_on_a_copy_refuses_a_time_that_only_the_original_knows() {
+    if !has_programs() {
+        return;
+    }
+    let copies = directory();
+    let (mut server, copy) = (launch().start(), copies.path().join("data"));
+    Store::new(&server).put("key", "copied");
+    server.terminate();
+    copy_data_dir(&server, &copy);
+    server.restart();
+    Store::new(&server).put("key", "lost");
+    let time = now();
+    let replacement = launch().data_dir(&copy).start();
+    Store::new(&replacement).put("key", "new");
+    let undo = ["undo", "key", "--yes", "--to-time", &time];
+    let refusal = fails(reevectl([&replacement], &undo));
+    assert_contains(&refusal, &["use --to-revision"]);
+}
+
+#[test]
 fn an_older_clone_of_the_disk_is_another_cluster() {
     if !has_programs() {
         return;
