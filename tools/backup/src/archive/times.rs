@@ -63,7 +63,9 @@ fn parse_time_at(
         (None, None) => (text, zone?),
     };
     let text = text.trim_end();
-    let local = text.parse::<DateTime>().ok();
+    // They would also ignore an offset that contradicts the zone.
+    let has_offset = text.parse::<Timestamp>().is_ok();
+    let local = text.parse::<DateTime>().ok().filter(|_| !has_offset);
     let local = local.or_else(|| latest_time_of_day(text, zone.to_datetime(now)));
     let local = local.ok_or(
         "expected a time such as 2026-12-30T14:32:00Z, \"2026-12-30 14:32\" or 14:32 (local time), or 10m (ago)",
@@ -185,6 +187,7 @@ mod tests {
             "1432",
             "25:00",
             "14:32+05:00",
+            "2026-12-30 14:30+09:00 UTC",
             "yesterday",
             "2026-02-30 10:00",
         ] {
