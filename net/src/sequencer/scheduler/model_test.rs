@@ -280,6 +280,20 @@ fn a_mild_flood_on_a_slow_disk_is_shortened_too() {
     }
 }
 
+/// The only sample of the base latency is longer than the flood's rounds.
+#[test]
+fn a_slow_first_write_does_not_hide_a_flood() {
+    let hardware = Hardware {
+        stall: 50_000,
+        ..HARDWARE[0]
+    };
+    let starting_at = |start, load| Load { start, ..load };
+    let flood = [starting_at(SECOND + 1000, closed_loop(SMALL, 200)); 20];
+    let loads = [&flood[..], &[starting_at(SECOND, BYSTANDER)]].concat();
+    let median = simulate(hardware, &loads, 3 * SECOND, true).median;
+    assert!(median <= 4000, "{median} us");
+}
+
 #[test]
 fn a_user_gains_nothing_from_more_connections() {
     let other = Load {
@@ -309,7 +323,12 @@ fn a_member_below_saturation_queues_no_write() {
         let hardware = Hardware::random(&mut random);
         let (connections, cost) = (1 << random.below(10), SMALL << random.below(6));
         let interval = connections * u64::from(cost) * (4 << random.below(6)) / hardware.capacity();
-        let mut loads = vec![open_loop(cost, interval); connections as usize];
+        // A heavy load may cause one probe if the member has not measured its base latency yet.
+        let load = Load {
+            start: 2 * SECOND,
+            ..open_loop(cost, interval)
+        };
+        let mut loads = vec![load; connections as usize];
         loads.push(light);
         cases.push((hardware, loads));
     }

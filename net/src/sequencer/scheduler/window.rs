@@ -28,6 +28,11 @@ const SATURATION_HOLD: Duration = Duration::from_secs(1);
 /// unreachable target on a disk with jitter.
 const BASE_SAMPLES: usize = 5;
 
+/// Without a probe or this many samples, the median can be that of a slow first write, which would hide a flood for as long as it
+/// lasts. A round with [`FLOOD_COST`] in flight then counts as too long, so that a light client causes a probe.
+const RELIABLE_SAMPLES: usize = 3;
+const FLOOD_COST: u64 = 1 << 20;
+
 /// Outside probes, samples are at least this far apart, so that the slow rounds of one stall do not replace them all.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -78,6 +83,7 @@ impl Goal {
 struct BaseLatency {
     samples: [Option<Duration>; BASE_SAMPLES],
     sampled_at: Option<Instant>,
+    was_probed: bool,
 }
 
 impl BaseLatency {
@@ -88,6 +94,10 @@ impl BaseLatency {
         let count = sorted.iter().flatten().count();
         let median = sorted.into_iter().flatten().nth(count / 2);
         median.unwrap_or_default()
+    }
+
+    fn is_reliable(&self) -> bool {
+        self.was_probed || self.samples[RELIABLE_SAMPLES - 1].is_some()
     }
 
     fn add(&mut self, took: Duration, now: Instant) {
@@ -190,7 +200,7 @@ impl Window {
         let interval = (self.base_latency.get().as_millis() as u64 * BASE_LATENCIES_PER_PROBE)
             .clamp(MIN_PROBE_INTERVAL_MS, MAX_PROBE_INTERVAL_MS)
             .next_power_of_two();
-        self.base_latency.sampled_at.is_none() || previous_ms / interval != unix_ms / interval
+        !self.base_latency.is_reliable() || previous_ms / interval != unix_ms / interval
     }
 
     /// Records the admission of a write behind a cost of `in_flight`. Returns true if the write starts a round.
@@ -237,6 +247,7 @@ impl Window {
                 probe.shortest = probe.shortest.min(took);
             }
             if let Some(probe) = self.probe.take_if(|probe| probe.rounds == PROBE_ROUNDS) {
+                self.base_latency.was_probed = true;
                 self.base_latency.add(probe.shortest, now);
             }
             return;
@@ -251,7 +262,9 @@ impl Window {
             self.base_latency.add(took, now);
         }
         let base = self.base_latency.get();
-        let delay = took.div_duration_f64(Goal::Latency.target(base));
+        let is_suspect = round.peak >= FLOOD_COST && !self.base_latency.is_reliable();
+        let short_target = Goal::Latency.target(if is_suspect { Duration::ZERO } else { base });
+        let delay = took.div_duration_f64(short_target);
         self.excess = if round.is_loaded && delay > 1.0 {
             (self.excess + (delay - TOLERATED_DELAY).min(1.0)).clamp(0.0, SATURATED_EXCESS)
         } else {
@@ -260,7 +273,11 @@ impl Window {
         if self.excess >= SATURATED_EXCESS {
             self.saturated_until = Some(now + SATURATION_HOLD);
         }
-        self.resize(&round, self.goal.target(base).div_duration_f64(took));
+        let target = match self.goal {
+            Goal::Latency => short_target,
+            Goal::Throughput => self.goal.target(base),
+        };
+        self.resize(&round, target.div_duration_f64(took));
     }
 
     /// `factor` is the target divided by the round's duration.
