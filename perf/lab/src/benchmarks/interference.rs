@@ -78,16 +78,9 @@ fn distance(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
     );
     let result = bench.run(&start(80)?, &workload)?;
     let latency = completed(&result, "put")?.latency_us;
-    figures.extend([
-        lower(
-            "80 ms round trip, 100 puts/s of 10 KB: p50, ms",
-            latency.p50 / 1e3,
-        ),
-        lower(
-            "80 ms round trip, 100 puts/s of 10 KB: p99, ms",
-            latency.p99 / 1e3,
-        ),
-    ]);
+    // About half of the puts go to the leader, so the median would be one round trip or two by chance.
+    let name = "80 ms round trip, 100 puts/s of 10 KB: p99, ms";
+    figures.push(lower(name, latency.p99 / 1e3));
     Ok(figures)
 }
 
