@@ -143,6 +143,11 @@ impl Meter {
         self.schedule
     }
 
+    /// Ends the measurement period at `now`, unless it has ended already. Later completions count toward latency but not the rate.
+    pub(crate) fn end_period(&mut self, now: Nanos) {
+        self.schedule.end = self.schedule.end.min(now);
+    }
+
     /// Records that an operation started (or scheduled) at `from` completed at `now`.
     pub fn completed(&mut self, operation: usize, from: Nanos, now: Nanos) {
         if now < self.schedule.measure || now >= self.schedule.accept_until {

@@ -118,6 +118,10 @@ impl WatchDriver {
         match stamp {
             Some(stamp) if wanted && stamp <= now && now - stamp < MAX_TIMESTAMP_AGE => {
                 if let Some(meter) = &mut self.meter {
+                    // With `--total`, the time and the CPU samples end with the writers, so later events would inflate the rate.
+                    if self.writers_done.load(Ordering::Relaxed) {
+                        meter.end_period(now);
+                    }
                     meter.completed(self.plan.operation, stamp, now);
                 }
             }
@@ -303,6 +307,35 @@ mod tests {
             unreachable!("finish must send the last interval")
         };
         assert_eq!(interval.latencies[0].as_ref().unwrap().len(), 1);
+    }
+
+    #[test]
+    fn an_event_after_the_last_put_does_not_count_toward_the_rate() {
+        let plan = WatchPlan {
+            operation: 0,
+            streams: 1,
+            watchers: 1,
+            intervals: Vec::new(),
+            expiries: false,
+            quiet: QUIET_PERIOD,
+        };
+        let (sender, reports) = std::sync::mpsc::channel();
+        let mut driver = WatchDriver::new(plan, 1, 1, Arc::default(), Arc::default(), sender);
+        driver.start(Schedule {
+            start: 0,
+            measure: 0,
+            end: Nanos::MAX,
+            accept_until: Nanos::MAX,
+            interval: SECOND,
+        });
+        driver.event(false, &1_u64.to_be_bytes(), 10);
+        driver.writers_done.store(true, Ordering::Relaxed);
+        driver.event(false, &1_u64.to_be_bytes(), 20);
+        driver.finish(30);
+        let Ok(Report::Interval(interval)) = reports.recv() else {
+            unreachable!("finish must send the last interval")
+        };
+        assert_eq!((interval.completed(), interval.in_time[0]), (2, 1));
     }
 
     #[test]
