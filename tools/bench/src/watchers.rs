@@ -17,7 +17,7 @@ use super::worker::{Driver, Finish, Turn};
 
 /// After the writers finish, watchers wait until no event has arrived for this long.
 pub(super) const QUIET_PERIOD: Nanos = 300_000_000;
-/// They wait this long instead while the event of an acknowledged put is missing.
+/// They wait at least this long while the event of an acknowledged put is missing.
 const MISSING_EVENT_TIMEOUT: Nanos = 10 * SECOND;
 const TICK: Nanos = SECOND / 20;
 /// A timestamp older than this is ignored, because another client must have written the value.
@@ -54,7 +54,7 @@ pub struct WatchDriver {
     cancelled: u64,
     unstamped: u64,
     expected: Arc<ExpectedEvents>,
-    /// The put events received, including those of the warm-up.
+    /// The put events or expiries received, including those of the warm-up.
     received: u64,
     last_event: Nanos,
     writers_done_at: Option<Nanos>,
@@ -112,8 +112,8 @@ impl WatchDriver {
     }
 
     fn event(&mut self, deletion: bool, value: &[u8], now: Nanos) {
-        self.received += u64::from(!deletion);
         let wanted = deletion == self.plan.expiries;
+        self.received += u64::from(wanted);
         let stamp = value.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
         match stamp {
             Some(stamp) if wanted && stamp <= now && now - stamp < MAX_TIMESTAMP_AGE => {
@@ -241,7 +241,7 @@ impl Driver for WatchDriver {
         if self.writers_done.load(Ordering::Relaxed) {
             let quiet_since = *self.writers_done_at.get_or_insert(now);
             let timeout = if self.lacks_events() {
-                MISSING_EVENT_TIMEOUT
+                MISSING_EVENT_TIMEOUT.max(self.plan.quiet)
             } else {
                 self.plan.quiet
             };

@@ -7,7 +7,7 @@ use super::error::{BenchError, BenchResult};
 use super::keys::{KeySpace, prefix_end};
 use super::mix_file::{self, MixFile, OperationEntry};
 use super::options::{RunOptions, WatchOptions, Workload};
-use super::plan::{CommonOptions, Group, MakeDriver, Plan, mix_groups, share, watch_group};
+use super::plan::{CommonOptions, Group, MakeDriver, Plan, mix_groups, share};
 use super::sessions::contention::{ContentionSession, Contest};
 use super::sessions::keep_alive::KeepAliveSession;
 use super::sessions::mix::{Action, Entry};
@@ -253,26 +253,32 @@ impl Plan {
     }
 
     fn lease_storm(run: &RunOptions, ttl: i64) -> BenchResult<Self> {
+        // A key that is put again moves to the new lease, and the old one then expires without an event. So use every digit of the key.
+        let prefix = run.data.key_prefix.as_bytes().to_vec();
+        let digits = run.data.key_size.smallest().saturating_sub(prefix.len());
+        let keys = 10_u64.saturating_pow(digits as u32);
         let operation = OperationEntry {
             action: "lease-put".into(),
             ttl: Some(ttl),
             key_order: Some("sequential".into()),
+            key_space_size: Some(keys.max(run.data.key_space_size)),
             ..Default::default()
         };
-        let mut plan = Self::single("lease-storm", run, operation)?;
-        let prefix = run.data.key_prefix.as_bytes().to_vec();
-        let intervals = vec![(prefix.clone(), prefix_end(&prefix))];
-        plan.operations = vec!["grant and put".into(), "expiry".into()];
-        let watch = WatchPlan {
+        let file = MixFile {
+            operation: vec![operation],
+            watch: Vec::new(),
+        };
+        let mut mix = file.build(&run.data)?;
+        mix.names = vec!["grant and put".into(), "expiry".into()];
+        mix.watch = Some(WatchPlan {
             operation: 1,
             streams: 1,
             watchers: 1,
-            intervals,
+            intervals: vec![(prefix.clone(), prefix_end(&prefix))],
             expiries: true,
             quiet: (ttl.max(0) as Nanos + EXPIRY_SLACK_SECONDS) * SECOND,
-        };
-        plan.groups.push(watch_group(watch, 1, Arc::default()));
-        Ok(plan)
+        });
+        Self::of_mix("lease-storm", run, mix)
     }
 
     fn keep_alive(run: &RunOptions, ttl: i64) -> BenchResult<Self> {

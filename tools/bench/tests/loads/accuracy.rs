@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use crate::etcd::Etcd;
 use crate::fake::{Fake, Fault, PUT_DURATION};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -71,6 +72,25 @@ fn reported_rate_does_not_exceed_server_capacity() {
         highest <= 1.5 / PUT_DURATION.as_secs_f64(),
         "the last interval includes late responses: {highest}"
     );
+}
+
+#[test]
+fn a_lease_storm_measures_every_expiry() {
+    let Some(etcd) = Etcd::start("a_lease_storm_measures_every_expiry") else {
+        return;
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let json = directory.path().join("storm.json");
+    let line = format!(
+        "lease-storm --ttl=1 --total=5 --key-space-size=2 --endpoints={} --json={}",
+        etcd.endpoint,
+        json.display()
+    );
+    let output = bench(&Vec::from_iter(line.split(' ')));
+    assert_eq!(output.status.code(), Some(0));
+    let result: RunResult = read(&json);
+    assert_eq!(result.operations[1].count, 5);
+    assert!(result.errors.is_empty(), "{:?}", result.errors);
 }
 
 /// Runs 100 puts in 2 s, and suspends the load generator for `time` after the first few.
