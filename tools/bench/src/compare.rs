@@ -265,6 +265,11 @@ pub fn figures_of(rounds: &[(RunResult, RunResult)]) -> Vec<Figure> {
         add_figure("p99 us", |operation| operation.latency_us.p99);
         add_figure("p99.9 us", |operation| operation.latency_us.p999);
     }
+    // A request that is still in flight at the end of a closed loop is in no percentile, so only this shows a server that hangs.
+    extractors.push((
+        "longest time without a response ms".into(),
+        Box::new(|result| Some(result.longest_stall_ms)),
+    ));
     extractors.push((
         "server CPU us per request".into(),
         Box::new(RunResult::server_cpu_us),

@@ -225,7 +225,10 @@ fn a_round_with_unanswered_requests_is_not_counted() {
     ));
     let comparison: Comparison = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
     let mut rounds = comparison.rounds;
-    assert!(!figures_of(&rounds).is_empty());
+    rounds[0].1.longest_stall_ms = 600.0;
+    let figures = figures_of(&rounds);
+    let stall = figures.iter().find(|one| one.name.starts_with("longest"));
+    assert_eq!(stall.map(|figure| figure.b), Some(600.0));
     // A real run takes 12 s to give up on a request; `accuracy` tests that it then sets this counter.
     let unanswered = "requests that were due but had no response when the run ended";
     rounds[0].1.counters.insert(unanswered.to_owned(), 1);
