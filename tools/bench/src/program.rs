@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, CommandFactory, FromArgMatches};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -55,6 +55,13 @@ pub fn main() -> ExitCode {
         Invocation::Compare(options, cleanup) => compare_with(&options, &cleanup, &stop),
         Invocation::Versus(options) => versus::run(&options, &stop),
     };
+    let outcome = outcome.map_err(|error| match error {
+        // A signal also ends the wait for a connection or a response.
+        BenchError::Unreachable(_) if stop.load(Ordering::Relaxed) => {
+            BenchError::Partial("interrupted".into())
+        }
+        other => other,
+    });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

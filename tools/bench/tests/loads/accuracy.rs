@@ -150,6 +150,22 @@ fn a_suspension_does_not_fail_the_requests_before_a_run() {
 }
 
 #[test]
+fn a_signal_is_not_reported_as_an_unreachable_server() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let generator = Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
+        .args(["put", "--dial-timeout", "60s", "--endpoints"])
+        .arg(listener.local_addr().unwrap().to_string())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let (connection, _) = listener.accept().unwrap();
+    let id = Pid::from_raw(generator.id().try_into().unwrap());
+    kill(id, Signal::SIGTERM).unwrap();
+    drop((connection, listener));
+    assert_ends_early(&generator.wait_with_output().unwrap(), "interrupted");
+}
+
+#[test]
 fn requests_past_the_deadline_are_reported() {
     // Responses are recorded for 10 s after the end of the run, and read for another 2 s.
     let runs = [13, 15]
