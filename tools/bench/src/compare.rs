@@ -272,7 +272,8 @@ pub fn figures_of(rounds: &[(RunResult, RunResult)]) -> Vec<Figure> {
     ));
     extractors.push((
         "server CPU us per request".into(),
-        Box::new(RunResult::server_cpu_us),
+        // The cost is 0 if no watch event arrived before the writers finished.
+        Box::new(|result| result.server_cpu_us().filter(|cost| *cost > 0.0)),
     ));
     extractors.push((
         "server RSS MB".into(),

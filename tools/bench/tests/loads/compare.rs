@@ -226,7 +226,11 @@ fn a_round_with_unanswered_requests_is_not_counted() {
     let comparison: Comparison = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
     let mut rounds = comparison.rounds;
     rounds[0].1.longest_stall_ms = 600.0;
+    for server in &mut rounds[0].1.servers {
+        server.cpu_us_per_request = 0.0;
+    }
     let figures = figures_of(&rounds);
+    assert!(!figures.iter().any(|one| one.name.starts_with("server CPU")));
     let stall = figures.iter().find(|one| one.name.starts_with("longest"));
     assert_eq!(stall.map(|figure| figure.b), Some(600.0));
     // A real run takes 12 s to give up on a request; `accuracy` tests that it then sets this counter.
