@@ -18,7 +18,7 @@ use prost::Message as _;
 use reeve_api::clock::TOLERANCE_MS;
 use reeve_api::journalpb::{Entry, JournalRequest, JournalResponse, RevisionAtResponse};
 use reeve_engine::mvcc::State;
-use reeve_node::Node;
+use reeve_node::{AppliedEntry, Node};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -65,6 +65,27 @@ impl Contents {
             Some(last_read) if last_read.elapsed() < READER_TIMEOUT => ACTIVE_BYTES,
             _ => STANDBY_BYTES,
         }
+    }
+
+    fn set_identity(&mut self, identity: u64) {
+        let previous = std::mem::replace(&mut self.cluster_identity, identity);
+        if previous != identity {
+            // The original of a copy, or the cluster that `--force-new-cluster` left, may have had later writes.
+            self.has_gap |= previous != 0;
+            if let Some(file) = &mut self.file {
+                file.start_over();
+            }
+        }
+    }
+
+    fn add(&mut self, applied: &AppliedEntry, local: LocalTime, trusts_local_time: bool) {
+        if let Some(mark) = applied.mark.filter(|mark| mark.identity != 0) {
+            self.set_identity(mark.identity);
+        }
+        let mut entry = describe::entry(applied);
+        self.clock
+            .stamp(applied, &mut entry, local, trusts_local_time);
+        self.push(&entry);
     }
 
     fn push(&mut self, entry: &Entry) {
@@ -181,26 +202,14 @@ impl Journal {
         if journal.started_ms == 0 {
             journal.started_ms = wall_clock::system_time_ms();
         }
-        let previous = std::mem::replace(&mut journal.cluster_identity, identity);
-        if previous != identity {
-            // The original of a copy, or the cluster that `--force-new-cluster` left, may have had later writes.
-            journal.has_gap |= previous != 0;
-            if let Some(file) = &mut journal.file {
-                file.start_over();
-            }
-        }
         // A cluster has an identity only if all its members write marks.
         let (trusts_local_time, mut local) = (has_caught_up && identity == 0, None);
         for applied in node.take_applied_entries() {
-            let (mut entry, local) = (
-                describe::entry(&applied),
-                *local.get_or_insert_with(local_time),
-            );
-            journal
-                .clock
-                .stamp(&applied, &mut entry, local, trusts_local_time);
-            journal.push(&entry);
+            let local = *local.get_or_insert_with(local_time);
+            journal.add(&applied, local, trusts_local_time);
         }
+        // A snapshot can bring a new identity too.
+        journal.set_identity(identity);
         // This is the case at startup, and after a snapshot was installed.
         if journal.entries.last_index() != Some(state.applied_index) {
             journal.clock = LogClock::default();
@@ -334,5 +343,42 @@ impl Journal {
     /// The latest time up to which an archiver has reported all changes as stored; 0 if none has.
     pub(crate) fn archived_time_ms(&self) -> i64 {
         self.lock().archived_time_ms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use reeve_engine::command::TimeMark;
+
+    /// Applies entries in one turn. Each has a Raft index, which is also its revision, a time and a new identity.
+    fn journal_of(entries: &[(u64, i64, u64)]) -> Journal {
+        let journal = Journal::default();
+        for &(index, time_ms, identity) in entries {
+            let applied = AppliedEntry {
+                index,
+                term: 1,
+                is_command: true,
+                mark: Some(TimeMark {
+                    time_ms,
+                    stepped_from_ms: 0,
+                    identity,
+                }),
+                digest: 0,
+                revision: index.cast_signed(),
+                key_changes_hash: 0,
+                user: bytes::Bytes::new(),
+                command: None,
+            };
+            journal.lock().add(&applied, local_time(), false);
+        }
+        journal
+    }
+
+    #[test]
+    fn the_time_before_a_new_identity_has_no_revision() {
+        let journal = journal_of(&[(1, 1000, 7), (2, 2000, 0), (3, 9000, 8), (4, 9500, 0)]);
+        let revisions = [1500, 5000, 9200].map(|time_ms| journal.revision_at(time_ms).revision);
+        assert_eq!(revisions, [1, 0, 3]);
     }
 }
