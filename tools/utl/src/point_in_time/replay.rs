@@ -126,6 +126,7 @@ impl<'a> Replay<'a> {
                 self.store.compact(self.state.compacted)?;
                 Ok(true)
             }
+            Some(Effect::AuthChanged(change)) if revokes_dropped_permission(change) => Ok(true),
             Some(Effect::AuthChanged(change)) => {
                 auth_command(change).map_or(Ok(false), |command| self.apply_auth(command))
             }
@@ -165,6 +166,13 @@ impl<'a> Replay<'a> {
         self.store
             .finish((self.state.applied_index, self.state.applied_term))
     }
+}
+
+/// A store that release 0.2.0 imported can have a permission with an empty key, which the import of the snapshot has dropped.
+fn revokes_dropped_permission(change: &AuthChanged) -> bool {
+    let permission = change.permission.as_ref();
+    change.action() == Action::RoleRevokePermission
+        && permission.is_some_and(|permission| permission.key.is_empty())
 }
 
 fn auth_command(change: &AuthChanged) -> Option<AuthCommand<'_>> {
@@ -209,4 +217,27 @@ fn auth_command(change: &AuthChanged) -> Option<AuthCommand<'_>> {
             }
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use reeve_api::authpb;
+
+    #[test]
+    fn only_the_revocation_of_an_empty_key_is_skipped() {
+        let is_skipped = |action: Action, key: &[u8]| {
+            revokes_dropped_permission(&AuthChanged {
+                action: action.into(),
+                permission: Some(authpb::Permission {
+                    key: key.to_vec().into(),
+                    ..authpb::Permission::default()
+                }),
+                ..AuthChanged::default()
+            })
+        };
+        assert!(is_skipped(Action::RoleRevokePermission, b""));
+        assert!(!is_skipped(Action::RoleRevokePermission, b"a"));
+        assert!(!is_skipped(Action::RoleGrantPermission, b""));
+    }
 }
