@@ -203,6 +203,15 @@ impl Composer<'_> {
                 (Value::Scalar(key, _), Value::Entries(merged)) if key == "<<" => {
                     entries.extend(merged);
                 }
+                // The first mapping of the list takes precedence, and the last of duplicate keys wins.
+                (Value::Scalar(key, _), Value::List(mappings)) if key == "<<" => {
+                    for mapping in mappings.into_iter().rev() {
+                        let Value::Entries(merged) = mapping else {
+                            return Err("a list after << must contain only mappings".to_owned());
+                        };
+                        entries.extend(merged);
+                    }
+                }
                 (Value::Scalar(key, _), value) => entries.push((key, value)),
                 _ => return Err("a key is not a scalar".to_owned()),
             }
@@ -315,6 +324,15 @@ mod tests {
         assert_eq!(integer("8.589934592e+09"), Some(8_589_934_592));
         assert_eq!(integer("089"), Some(89));
         assert_eq!(integer("1.5"), None);
+    }
+
+    #[test]
+    fn a_list_of_mappings_is_merged() {
+        assert_eq!(
+            read(b"<<: [{a: 1}, {a: 2, b: 3}]\nc: 4").unwrap(),
+            read(b"{a: 2, b: 3, a: 1, c: 4}").unwrap()
+        );
+        assert!(read(b"<<: [a]").is_err());
     }
 
     #[test]
