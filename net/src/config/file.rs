@@ -10,7 +10,10 @@ use super::{
     yaml::{self, Value},
 };
 use crate::log::Level;
-use std::{collections::BTreeMap, io::Read as _};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Read as _,
+};
 
 /// The size limit, far above any real configuration file.
 const MAX_BYTES: u64 = 1024 * 1024;
@@ -50,6 +53,7 @@ pub(super) fn apply(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Config, S
     let mut reader = Reader {
         config: Config::default(),
         notices,
+        dotted_keys: BTreeSet::new(),
     };
     match document.value {
         Value::Entries(entries) => reader.entries("", entries)?,
@@ -70,6 +74,8 @@ pub(super) fn apply(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Config, S
 struct Reader<'a> {
     config: Config,
     notices: &'a mut Vec<Notice>,
+    /// The keys that are written with a dot instead of being nested, in lowercase. etcd ignores them.
+    dotted_keys: BTreeSet<String>,
 }
 
 impl Reader<'_> {
@@ -83,7 +89,11 @@ impl Reader<'_> {
         // As in etcd, the last of duplicate keys wins. Among keys that differ only in case, the last in sort order wins.
         let mut last = BTreeMap::new();
         for (key, value) in entries {
+            let is_dotted = key.contains('.');
             let key = format!("{prefix}{key}");
+            if is_dotted {
+                self.dotted_keys.insert(key.to_ascii_lowercase());
+            }
             if last.insert(key.clone(), value).is_some() {
                 self.warn(
                     "duplicate key in the configuration file; using the last one",
@@ -147,7 +157,9 @@ impl Reader<'_> {
         }
         flag.set(&mut self.config, &text)?;
         let origins = &mut self.config.feature_gates.origins;
-        origins.record(Source::Key, key, &text);
+        // To etcd, a dotted key is as unknown as the flag's name at the top level.
+        let is_dotted = self.dotted_keys.contains(key);
+        origins.record(Source::Key, if is_dotted { flag.name } else { key }, &text);
         Ok(())
     }
 }

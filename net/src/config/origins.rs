@@ -196,6 +196,16 @@ mod tests {
             ("client-cert-auth: true".to_owned(), ClientCertAuth, "4567"),
             (format!("{tls}  {skip}"), PeerSan, "45"),
             (format!("{tls}peer-{skip}"), PeerSan, "4567"),
+            (
+                format!("{tls}peer-transport-security.{skip}"),
+                PeerSan,
+                "4567",
+            ),
+            (
+                "client-transport-security.client-cert-auth: true".to_owned(),
+                ClientCertAuth,
+                "4567",
+            ),
             (format!("{tls}experimental-peer-{skip}"), PeerSan, "457"),
         ] {
             let config = file::apply(text.as_bytes(), &mut Vec::new()).unwrap();
