@@ -54,6 +54,7 @@ pub(super) fn apply(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Config, S
         config: Config::default(),
         notices,
         dotted_keys: BTreeSet::new(),
+        restrictions: BTreeSet::new(),
     };
     match document.value {
         Value::Entries(entries) => reader.entries("", entries)?,
@@ -76,6 +77,8 @@ struct Reader<'a> {
     notices: &'a mut Vec<Notice>,
     /// The keys that are written with a dot instead of being nested, in lowercase. etcd ignores them.
     dotted_keys: BTreeSet<String>,
+    /// The flags for allowed certificate names that a key has set.
+    restrictions: BTreeSet<&'static str>,
 }
 
 impl Reader<'_> {
@@ -154,6 +157,10 @@ impl Reader<'_> {
         // An empty list of allowed names must not lift a restriction below `ClientTLSInfo` or `PeerTLSInfo`.
         if text.is_empty() && (flag.ignores_empty() || key.contains(".allowed")) {
             return Ok(());
+        }
+        // etcd 3.4 applies only one of the two keys, and later releases refuse them.
+        if key.contains(".allowed") && !self.restrictions.insert(flag.name) {
+            return Err("another key sets the same allowed names; remove one of them".to_owned());
         }
         flag.set(&mut self.config, &text)?;
         let origins = &mut self.config.feature_gates.origins;

@@ -168,6 +168,14 @@ mod tests {
     }
 
     #[test]
+    fn allowed_names_under_both_keys_are_refused() {
+        let text =
+            "ClientTLSInfo: {AllowedCN: good}\nclient-transport-security: {allowed-cn: [bad]}";
+        let error = file::apply(text.as_bytes(), &mut Vec::new()).unwrap_err();
+        assert!(error.contains("remove one of them"), "{error}");
+    }
+
+    #[test]
     fn restrictions_under_go_field_names_apply() {
         let fields = "{CRLFile: crl, AllowedCN: name, AllowedHostname: host}";
         let empty = "transport-security: {allowed-cn: [], allowed-hostname: []}";
