@@ -113,6 +113,8 @@ struct Client {
     lease: i64,
     /// The granted TTL, which may exceed the requested one.
     ttl: i64,
+    /// When the grant was sent. The TTL may begin at any time from then on, so a lease can expire before the response plus the TTL.
+    grant_sent_at: clock::Nanos,
     /// First key of the next page; empty at the start of a pass.
     cursor: Vec<u8>,
     found: bool,
@@ -215,7 +217,7 @@ impl MixSession {
         let length = entry.keys.length(state.index);
         let stamp = match entry.action {
             Action::LeaseGrant { .. } if !entry.stamped => {
-                Some(clock::now() + state.ttl.max(0).cast_unsigned() * clock::SECOND)
+                Some(state.grant_sent_at + state.ttl.max(0).cast_unsigned() * clock::SECOND)
             }
             _ => entry.stamped.then(clock::now),
         };
@@ -368,6 +370,7 @@ impl Session for MixSession {
             Action::TxnPut { operations } => self.send_txn_put(client, operations, caller),
             Action::TxnGet => self.send_txn_get(client, caller),
             Action::LeaseGrant { ttl, .. } => {
+                self.clients[client].grant_sent_at = clock::now();
                 caller.unary(Method::LeaseGrant, |out| requests::lease_grant(out, ttl));
             }
         }
