@@ -113,7 +113,8 @@ impl Builder {
         self.flag("listen-peer-urls", url)
     }
 
-    /// Enables authentication, with this password for the user `root`, before the first client is served.
+    /// Enables authentication, with this password for the user `root`, before the first client is served. If it is already enabled,
+    /// the stored password stays valid, and a different one is only logged as a warning.
     pub fn root_password(mut self, password: &str) -> Self {
         self.root_password = Some(password.to_owned());
         self
