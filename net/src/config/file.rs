@@ -155,7 +155,9 @@ impl Reader<'_> {
         };
         // An empty string overrides the default, except for the few keys that ignore it.
         // An empty list of allowed names must not lift a restriction below `ClientTLSInfo` or `PeerTLSInfo`.
-        if text.is_empty() && (flag.ignores_empty() || key.contains(".allowed")) {
+        let has_items = matches!(value, Value::List(items) if !items.is_empty());
+        let is_unrestricted = key.contains(".allowed") && !has_items;
+        if text.is_empty() && (flag.ignores_empty() || is_unrestricted) {
             return Ok(());
         }
         // etcd 3.4 applies only one of the two keys, and later releases refuse them.
@@ -163,11 +165,39 @@ impl Reader<'_> {
             return Err("another key sets the same allowed names; remove one of them".to_owned());
         }
         flag.set(&mut self.config, &text)?;
+        if let Some(names) = allowed_names(&mut self.config, flag.name) {
+            // The flag splits at commas and drops empty names, but etcd compares each of these as it is written.
+            match value {
+                Value::List(items) => *names = items.iter().filter_map(scalar).collect(),
+                _ if key.contains("tlsinfo.") => *names = vec![text.clone()],
+                _ => {}
+            }
+        }
         let origins = &mut self.config.feature_gates.origins;
         // To etcd, a dotted key is as unknown as the flag's name at the top level.
         let is_dotted = self.dotted_keys.contains(key);
         origins.record(Source::Key, if is_dotted { flag.name } else { key }, &text);
         Ok(())
+    }
+}
+
+/// The allowed certificate names that `flag` sets, if it is such a flag.
+fn allowed_names<'a>(config: &'a mut Config, flag: &str) -> Option<&'a mut Vec<String>> {
+    let clients = &mut config.client_transport_security;
+    let peers = &mut config.peer_transport_security;
+    match flag {
+        "client-transport-security.allowed-cn" => Some(&mut clients.allowed_names),
+        "client-cert-allowed-hostname" => Some(&mut clients.allowed_hostnames),
+        "peer-cert-allowed-cn" => Some(&mut peers.allowed_names),
+        "peer-cert-allowed-hostname" => Some(&mut peers.allowed_hostnames),
+        _ => None,
+    }
+}
+
+fn scalar(value: &Value) -> Option<String> {
+    match value {
+        Value::Scalar(written, _) => Some(written.clone()),
+        _ => None,
     }
 }
 

@@ -176,6 +176,16 @@ mod tests {
     }
 
     #[test]
+    fn allowed_names_in_a_file_are_kept_as_written() {
+        let text = "client-transport-security: {allowed-cn: ['a, Inc.'], allowed-hostname: ['']}\n\
+                    PeerTLSInfo: {AllowedCN: 'b, Inc.'}";
+        let config = file::apply(text.as_bytes(), &mut Vec::new()).unwrap();
+        assert_eq!(config.client_transport_security.allowed_names, ["a, Inc."]);
+        assert_eq!(config.client_transport_security.allowed_hostnames, [""]);
+        assert_eq!(config.peer_transport_security.allowed_names, ["b, Inc."]);
+    }
+
+    #[test]
     fn restrictions_under_go_field_names_apply() {
         let fields = "{CRLFile: crl, AllowedCN: name, AllowedHostname: host}";
         let empty = "transport-security: {allowed-cn: [], allowed-hostname: []}";
