@@ -168,7 +168,7 @@ fn try_start(
     let keys = config.tls_keys_that_etcd_ignores();
     if !keys.is_empty() {
         outcome.warnings.push(format!(
-            "etcd ignores these top-level keys, but Reeve applies them and may refuse other connections: {}. Remove them",
+            "etcd ignores these top-level keys, but Reeve applies them and may accept or refuse other connections: {}. Remove them",
             keys.join(", ")
         ));
     }

@@ -133,7 +133,7 @@ fn tls_keys_that_only_reeve_reads_are_reported() {
         &reeveutl,
         &[&flag],
         0,
-        &["applies them and may refuse other connections: peer-auto-tls. "],
+        &["applies them and may accept or refuse other connections: peer-auto-tls. "],
     );
 }
 
