@@ -43,13 +43,14 @@ impl Eq for Origins {}
 impl Origins {
     /// Records a setting that was applied.
     pub(super) fn record(&mut self, source: Source, name: &str, value: &str) {
-        use WiderAccess::{ClientCertAuth, EnableV2, PeerSan, Pprof};
+        use WiderAccess::{EnableV2, PeerSan, Pprof};
         let is_nested =
             |(key, flag): &(&str, &str)| *flag == name && key.contains("-transport-security.");
-        let is_tls = name.ends_with("-crl-file") || NESTED_KEYS.iter().any(is_nested);
+        let is_tls = !name.contains('.')
+            && (name.ends_with("-crl-file") || NESTED_KEYS.iter().any(is_nested));
         let is_set = !value.is_empty() && parse_bool(value) != Ok(false);
-        if source == Source::Key && !name.contains('.') && is_tls && is_set {
-            self.top_level_tls_keys.push(name.to_owned());
+        if source == Source::Key && is_tls && is_set {
+            return self.top_level_tls_keys.push(name.to_owned());
         }
         if name == "log-level" && value.parse() == Ok(Level::Debug) {
             return self.add(Pprof, &[5, 6, 7]);
@@ -59,7 +60,6 @@ impl Origins {
             (_, "enable-v2") => (EnableV2, &[4, 5]),
             (_, "enable-pprof") => (Pprof, ALL_VERSIONS),
             (_, "debug") => (Pprof, &[4]),
-            (Source::Key, "peer-skip-client-san-verification") => (PeerSan, &[]),
             (Source::Key, "experimental-peer-skip-client-san-verification") => (PeerSan, &[6]),
             (_, "experimental-peer-skip-client-san-verification") => (PeerSan, &[4, 5, 6]),
             (
@@ -67,8 +67,6 @@ impl Origins {
                 "peer-skip-client-san-verification"
                 | "peer-transport-security.skip-client-san-verification",
             ) => (PeerSan, &[6, 7]),
-            (Source::Key, "client-cert-auth") => (ClientCertAuth, &[]),
-            (_, "client-transport-security.client-cert-auth") => (ClientCertAuth, ALL_VERSIONS),
             _ => return,
         };
         // etcd does not start with a flag that it lacks, so such a flag was added for Reeve.
@@ -98,8 +96,8 @@ impl Config {
         &self.feature_gates.origins.top_level_tls_keys
     }
 
-    /// The access that these settings grant in Reeve, but not in etcd `release`. `has_users` is whether authentication is enabled.
-    pub(crate) fn access_beyond(&self, release: Version, has_users: bool) -> Vec<WiderAccess> {
+    /// The access that these settings grant in Reeve, but not in etcd `release`.
+    pub(crate) fn access_beyond(&self, release: Version) -> Vec<WiderAccess> {
         let peers = &self.peer_transport_security;
         let verifies_peers =
             peers.asks_for_certificates() && self.listen_peer_urls.iter().any(Url::is_secure);
@@ -107,9 +105,6 @@ impl Config {
             WiderAccess::EnableV2 => self.enable_v2,
             WiderAccess::PeerSan => verifies_peers && peers.skip_client_address_check,
             WiderAccess::Pprof => self.enable_pprof || self.log_level == Level::Debug,
-            WiderAccess::ClientCertAuth => {
-                has_users && self.client_transport_security.client_cert_auth
-            }
             _ => true,
         };
         let requested = self.feature_gates.origins.versions.iter();
@@ -125,13 +120,13 @@ impl Config {
 mod tests {
     use super::super::{Outcome, file, load};
     use super::*;
-    use WiderAccess::{ClientCertAuth, EnableV2, GrpcGateway, PeerSan, Pprof};
+    use WiderAccess::{EnableV2, GrpcGateway, PeerSan, Pprof};
 
     /// The minor versions of etcd from which a migration with this configuration would grant `access`.
     fn widened(config: &Config, access: WiderAccess) -> String {
         let widens = |minor: &char| {
             let release = Version::parse(&format!("3.{minor}")).unwrap();
-            config.access_beyond(release, true).contains(&access)
+            config.access_beyond(release).contains(&access)
         };
         "4567".chars().filter(widens).collect()
     }
@@ -204,6 +199,23 @@ mod tests {
     }
 
     #[test]
+    fn every_tls_flag_is_reported_as_a_top_level_or_dotted_key() {
+        let is_tls = |key: &str| key.contains("-transport-security.") || key.contains("tlsinfo.");
+        let keys = NESTED_KEYS
+            .iter()
+            .filter(|(key, flag)| is_tls(key) && !flag.contains('.'));
+        for (key, flag) in keys {
+            let reported = |text: String| {
+                let config = file::apply(text.as_bytes(), &mut Vec::new()).unwrap();
+                config.tls_keys_that_etcd_ignores().join(",")
+            };
+            assert_eq!(reported(format!("{flag}: true")), *flag);
+            assert_eq!(reported(format!("{key}: true")), *flag);
+            assert_eq!(reported(format!("{}: true", key.replace('.', ":\n  "))), "");
+        }
+    }
+
+    #[test]
     fn keys_widen_access_where_etcd_ignores_them() {
         let tls = "listen-peer-urls: https://127.0.0.1:1\npeer-transport-security:\n  trusted-ca-file: ca\n";
         let skip = "skip-client-san-verification: true";
@@ -211,19 +223,7 @@ mod tests {
             ("Enable-V2: yes".to_owned(), EnableV2, "67"),
             ("name: a".to_owned(), GrpcGateway, "4"),
             ("enable-grpc-gateway: true".to_owned(), GrpcGateway, ""),
-            ("client-cert-auth: true".to_owned(), ClientCertAuth, "4567"),
             (format!("{tls}  {skip}"), PeerSan, "45"),
-            (format!("{tls}peer-{skip}"), PeerSan, "4567"),
-            (
-                format!("{tls}peer-transport-security.{skip}"),
-                PeerSan,
-                "4567",
-            ),
-            (
-                "client-transport-security.client-cert-auth: true".to_owned(),
-                ClientCertAuth,
-                "4567",
-            ),
             (format!("{tls}experimental-peer-{skip}"), PeerSan, "457"),
         ] {
             let config = file::apply(text.as_bytes(), &mut Vec::new()).unwrap();

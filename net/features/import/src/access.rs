@@ -17,8 +17,8 @@ pub enum WiderAccess {
     PeerSan,
     /// etcd served no profiles with these settings.
     Pprof,
-    /// etcd ignored the setting that derives users from client certificates.
-    ClientCertAuth,
+    /// etcd ignored TLS settings at the top level of its configuration file.
+    TlsKeys,
     /// etcd's JSON gateway was off by default.
     GrpcGateway,
 }
@@ -41,7 +41,7 @@ impl WiderAccess {
         Self::EnableV2,
         Self::PeerSan,
         Self::Pprof,
-        Self::ClientCertAuth,
+        Self::TlsKeys,
         Self::GrpcGateway,
     ];
 
@@ -52,7 +52,7 @@ impl WiderAccess {
             Self::EnableV2 => "enable-v2",
             Self::PeerSan => "peer-san",
             Self::Pprof => "pprof",
-            Self::ClientCertAuth => "client-cert-auth",
+            Self::TlsKeys => "tls-keys",
             Self::GrpcGateway => "grpc-gateway",
         }
     }
@@ -77,9 +77,9 @@ impl WiderAccess {
             Self::Pprof => {
                 "this etcd version serves no /debug/pprof with this debug or log-level setting, but Reeve would (remove the setting)"
             }
-            Self::ClientCertAuth => {
-                "etcd ignores the key client-cert-auth outside client-transport-security, but Reeve would authenticate clients as \
-                 the users in their certificates (remove the key)"
+            Self::TlsKeys => {
+                "etcd reads TLS keys only below client-transport-security and peer-transport-security, but Reeve also applies them at \
+                 the top level of the file, where they can add a trusted CA or users from certificates (remove the keys)"
             }
             Self::GrpcGateway => {
                 "with a configuration file, etcd 3.4 serves no JSON gateway by default, but Reeve would (set the key \

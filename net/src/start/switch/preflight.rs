@@ -66,8 +66,13 @@ fn check_access(
     mut found: Vec<WiderAccess>,
 ) -> Result<(), Failure> {
     if let Some(release) = switch.etcd_release() {
-        found.extend(config.access_beyond(release, switch.has_authentication()));
+        found.extend(config.access_beyond(release));
+    }
+    let mut detail = String::new();
+    if let keys @ [_, ..] = config.tls_keys_that_etcd_ignores() {
+        found.push(WiderAccess::TlsKeys);
+        detail = format!(". The top-level TLS keys are: {}", keys.join(", "));
     }
     let checked = WiderAccess::check(found, &config.feature_gates.accepted_access);
-    checked.map_err(|error| Failure::Source(error.to_string()))
+    checked.map_err(|error| Failure::Source(format!("{error}{detail}")))
 }

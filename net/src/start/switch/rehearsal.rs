@@ -165,13 +165,6 @@ fn try_start(
         return Err(Failure::at(layout.member(), what));
     }
     drop(layout.lock()?);
-    let keys = config.tls_keys_that_etcd_ignores();
-    if !keys.is_empty() {
-        outcome.warnings.push(format!(
-            "etcd ignores these top-level keys, but Reeve applies them and may accept or refuse other connections: {}. Remove them",
-            keys.join(", ")
-        ));
-    }
     config.io.chosen().map_err(|error| refused(&error))?;
     RootPassword::from_environment(environment).map_err(|error| refused(&error))?;
     if config.memory_mlock {

@@ -122,18 +122,20 @@ fn stopped_with_file(program: PathBuf, keys: &str) -> (Server, String) {
 }
 
 #[test]
-fn tls_keys_that_only_reeve_reads_are_reported() {
+fn tls_keys_that_only_reeve_reads_are_a_blocker() {
     let _permit = scheduler::shared();
     let (Some(oracle), Some(reeveutl)) = (oracle("switch::tls_keys"), reeveutl()) else {
         return;
     };
     let keys = "client-cert-auth: false\npeer-auto-tls: true\nclient-transport-security:\n  auto-tls: true\n";
     let (_etcd, flag) = stopped_with_file(oracle.etcd(), keys);
+    let findings = ["--accept-wider-access=tls-keys ", "keys are: peer-auto-tls"];
+    assert_check(&reeveutl, &[&flag], BLOCKED, &findings);
     assert_check(
         &reeveutl,
-        &[&flag],
+        &[&flag, "--accept-wider-access=tls-keys"],
         0,
-        &["applies them and may accept or refuse other connections: peer-auto-tls. "],
+        &[],
     );
 }
 
