@@ -206,7 +206,7 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
     for victim in victims {
         let actual = run_script(programs::under_test(), victim);
         if !expected.differences(&actual).is_empty() {
-            // Run etcd again, because it is not deterministic either: a removed member may exit before it responds.
+            // etcd is not deterministic, so it gets a second run. The server under test does not.
             expected = run_script(oracle.etcd(), 0);
         }
         assert_same(
