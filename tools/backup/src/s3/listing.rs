@@ -1,5 +1,5 @@
 //! Removes the entries from an S3 listing that `object_store` cannot represent, such as `a//b` or a key with a control character.
-//! One such entry would fail the whole listing, and none of them can be a backup.
+//! One such entry would fail the whole listing, and none of them can be a backup. Also detects a listing that cannot be continued.
 
 use object_store::path::Path as Key;
 
@@ -10,6 +10,14 @@ const ENTRIES: [(&str, &str); 2] = [("Contents", "Key"), ("CommonPrefixes", "Pre
 pub(super) fn is_listing(uri: &http::Uri) -> bool {
     let mut parameters = uri.query().unwrap_or_default().split('&');
     parameters.any(|parameter| parameter == "list-type=2")
+}
+
+/// Whether more pages follow, but there is no token to request them with. A service without `ListObjectsV2` responds like this,
+/// and `object_store` would take the page for the whole listing.
+pub(super) fn lacks_continuation_token(body: &[u8]) -> bool {
+    let listing = String::from_utf8_lossy(body);
+    let text = |tag: &str| split_at_element(&listing, tag).map_or("", |(_, text, _)| text.trim());
+    text("IsTruncated") == "true" && text("NextContinuationToken").is_empty()
 }
 
 pub(super) fn without_invalid_keys(body: &[u8]) -> Vec<u8> {

@@ -279,6 +279,27 @@ async fn unrelated_keys_do_not_break_the_listing() {
 }
 
 #[tokio::test]
+async fn a_truncated_listing_without_a_continuation_token_is_refused() {
+    let mock = Mock::start();
+    let bucket = open(&mock, &KEYS).await.unwrap();
+    let page = |fields: &str| {
+        let listing = format!("<ListBucketResult>{fields}</ListBucketResult>");
+        Some((200, listing))
+    };
+    mock.inject(move |_| page("<IsTruncated>true</IsTruncated><NextMarker>a</NextMarker>"));
+    let refusal = bucket.list().await.unwrap_err().to_string();
+    assert!(refusal.contains("ListObjectsV2"), "{refusal}");
+
+    mock.inject(move |request| {
+        if request.query.contains_key("continuation-token") {
+            return page("<IsTruncated>false</IsTruncated>");
+        }
+        page("<IsTruncated>true</IsTruncated><NextContinuationToken>a</NextContinuationToken>")
+    });
+    assert!(names(&bucket).await.is_empty());
+}
+
+#[tokio::test]
 async fn a_web_identity_is_exchanged_over_verified_tls() {
     let (mock, certificate) = start_tls("127.0.0.1", |_| {});
     let directory = tempfile::tempdir().unwrap();

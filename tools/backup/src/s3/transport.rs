@@ -108,6 +108,10 @@ impl HttpService for Service {
             warn_of_versioning();
         }
         if is_listing {
+            if super::listing::lacks_continuation_token(&body) {
+                let reason = "the listing is truncated and has no continuation token: the service must support ListObjectsV2";
+                return Err(HttpError::new_boxed(HttpErrorKind::Decode, reason.into()));
+            }
             body = super::listing::without_invalid_keys(&body);
         }
         Ok(HttpResponse::from_parts(head, body.into()))
