@@ -98,6 +98,29 @@ impl Archive {
         Ok(history)
     }
 
+    /// As [`Archive::select_history`], but ignores the histories of other clusters if one with this identity contains `target`.
+    /// `--history` takes precedence. An identity of 0 is unknown, and prefers no history.
+    pub async fn select_history_preferring(
+        &mut self,
+        target: Target,
+        cluster_id: u64,
+        identity: u64,
+    ) -> Result<History, ArchiveError> {
+        if self.wanted_history.is_some() || identity == 0 {
+            return self.select_history(target).await;
+        }
+        let mut own = self.catalog().await?;
+        own.histories
+            .retain(|history| history.may_be_of(cluster_id, identity));
+        let selected = own.select(target, None);
+        if !selected.is_ok_and(|history| history.identity != 0) {
+            return self.select_history(target).await;
+        }
+        let history = self.locate(&own, target).await?.0.clone();
+        self.wanted_history = Some(history.id.to_string());
+        Ok(history)
+    }
+
     /// The one point that `target` stands for.
     async fn locate<'c>(
         &self,

@@ -84,6 +84,37 @@ fn after_a_wipe_a_restore_asks_for_the_history() {
 }
 
 #[test]
+fn undo_selects_the_history_of_its_cluster_in_a_shared_destination() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let clusters = ["production", "drill"].map(|name| (name, archived_server(&archive, &[])));
+    for (name, (_, store, _)) in &clusters {
+        assert_eq!(store.put("key", name), 2);
+        store.put("key", "mistake");
+    }
+    for (name, (server, store, archiver)) in clusters {
+        archiver.stop();
+        let undo = [
+            "undo",
+            "key",
+            "--yes",
+            "--to-revision=2",
+            "--from",
+            &archive.place,
+        ];
+        succeeds(reevectl([&server], &undo));
+        assert_eq!(store.contents(), [format!("key={name}")]);
+    }
+    assert_contains(
+        &archive.refusal(&["--to-revision=2"]),
+        &["select one with --history"],
+    );
+}
+
+#[test]
 fn a_copy_of_a_single_member_is_another_cluster_even_if_the_original_has_no_archiver() {
     if !has_programs() {
         return;

@@ -141,9 +141,11 @@ impl Past {
             .map(Target::Revision)
             .or(options.to_time.map(|time| Target::Time(time.0)));
         let mut target = target.unwrap_or(Target::Latest);
-        let history = archive.select_history(target).await?;
         let cluster_id = current_header(client, scope).await?.cluster_id;
         let identity = cluster_identity(client).await.unwrap_or(0);
+        let history = archive
+            .select_history_preferring(target, cluster_id, identity)
+            .await?;
         if !history.may_be_of(cluster_id, identity) && options.read.history.is_none() {
             return Err(Failure::error(format!(
                 "the backup is of another cluster, or of this one before it was restored. To use it anyway, for example after a restore, pass --history={}",
