@@ -106,7 +106,7 @@ pub fn import_auth(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), 
     })?;
     file.each(schema::AUTH_ROLES, |name, value| {
         let role = authpb::Role::decode(value).map_err(|_| file.unreadable("a role"))?;
-        let role = role_record(role).ok_or_else(|| file.unreadable("a permission"))?;
+        let role = role_record(role).map_err(|what| Failure::at(&file.path, what))?;
         store.change(|store| import_role(store, name, &role))
     })
 }
@@ -121,21 +121,32 @@ fn user_record(user: authpb::User) -> UserRecord {
     }
 }
 
-fn role_record(role: authpb::Role) -> Option<RoleRecord> {
+/// The error is a message for the operator.
+fn role_record(role: authpb::Role) -> Result<RoleRecord, String> {
     let mut permissions = Vec::new();
     for permission in role.key_permission {
         // Older etcd releases store a permission with an empty key. It grants nothing there, but would start at the first key here.
         if permission.key.is_empty() {
             continue;
         }
+        let number = u8::try_from(permission.perm_type).ok();
+        let Some(access) = number.and_then(Access::from_number) else {
+            return Err(format!(
+                "role {:?} has a permission of the unknown type {} for the key {:?}. Revoke it in etcd with `etcdctl role \
+                 revoke-permission`",
+                String::from_utf8_lossy(&role.name),
+                permission.perm_type,
+                String::from_utf8_lossy(&permission.key)
+            ));
+        };
         permissions.push(Permission {
-            access: Access::from_number(u8::try_from(permission.perm_type).ok()?)?,
+            access,
             key: permission.key.to_vec(),
             range_end: permission.range_end.to_vec(),
         });
     }
     permissions.sort_by(|a, b| (&a.key, &a.range_end).cmp(&(&b.key, &b.range_end)));
-    Some(RoleRecord { permissions })
+    Ok(RoleRecord { permissions })
 }
 
 #[cfg(test)]
@@ -156,5 +167,20 @@ mod tests {
         let permissions = role_record(role).unwrap().permissions;
         assert_eq!(permissions.len(), 1);
         assert_eq!(permissions[0].key, b"a");
+    }
+
+    #[test]
+    fn the_error_for_an_unknown_permission_type_names_the_role() {
+        let role = authpb::Role {
+            name: b"app".to_vec().into(),
+            key_permission: vec![authpb::Permission {
+                perm_type: 7,
+                key: b"a".to_vec().into(),
+                ..authpb::Permission::default()
+            }],
+        };
+        let error = role_record(role).err().unwrap();
+        let expected = r#"role "app" has a permission of the unknown type 7 for the key "a""#;
+        assert!(error.contains(expected), "{error}");
     }
 }
