@@ -7,6 +7,7 @@ use reeve_testing::ports;
 use reeve_testing::programs::built_program;
 use reeve_testing::server::{Launch, Server};
 use serde_json::{Value, json};
+use std::path::PathBuf;
 use std::process::Command;
 
 /// Changes whose replay depends on etcd's exact index: in-order keys, `prevIndex`, expiries and member changes.
@@ -128,8 +129,8 @@ fn v2_keys_are_imported_from_a_snapshot_and_the_wal() {
     }
 }
 
-#[test]
-fn a_missing_snapshot_file_is_refused() {
+/// Applies `change` to every `.snap` file of a stopped etcd, and asserts that a copy fails with the error `expected`.
+fn assert_snapshot_refused(change: fn(PathBuf) -> std::io::Result<()>, expected: &str) {
     let (Some(etcd), Some(reeveutl)) = (servers::etcd(), built_program("reeveutl")) else {
         return;
     };
@@ -142,7 +143,7 @@ fn a_missing_snapshot_file_is_refused() {
     for file in std::fs::read_dir(etcd.data_dir().join("member/snap")).unwrap() {
         let path = file.unwrap().path();
         if path.extension() == Some("snap".as_ref()) {
-            std::fs::remove_file(path).unwrap();
+            change(path).unwrap();
         }
     }
     let copy = servers::reeve();
@@ -151,7 +152,18 @@ fn a_missing_snapshot_file_is_refused() {
     command.arg("--data-dir").arg(copy.folder());
     let output = command.output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(errors.contains("snapshot file is missing"), "{output:?}");
+    assert!(errors.contains(expected), "{output:?}");
+}
+
+#[test]
+fn a_missing_snapshot_file_is_refused() {
+    assert_snapshot_refused(std::fs::remove_file, "snapshot file is missing");
+}
+
+#[test]
+fn a_corrupt_snapshot_file_is_refused_with_a_remedy() {
+    let expected = "snapshot file is corrupt. Start etcd with --snapshot-count=1";
+    assert_snapshot_refused(|path| std::fs::write(path, ""), expected);
 }
 
 #[test]

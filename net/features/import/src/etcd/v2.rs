@@ -18,6 +18,10 @@ use std::path::{Path, PathBuf};
 /// The maximum size of a `.snap` file, which is read into memory.
 const MAX_SNAP_BYTES: u64 = 1 << 30;
 
+/// etcd sets such a file aside, and replays its WAL from an older snapshot.
+const CORRUPT_SNAP: &str = "etcd's snapshot file is corrupt. Start etcd with --snapshot-count=1, write a few keys, and stop etcd with \
+                            SIGTERM. If etcd does not start, replace the member or restore a backup";
+
 /// The v2 store of a member.
 #[derive(Debug, Default)]
 pub struct V2Store {
@@ -130,7 +134,7 @@ impl V2Store {
             ));
         }
         let bytes = std::fs::read(&path).map_err(|error| Failure::at(&path, error))?;
-        let corrupt = || Failure::at(&path, "etcd's snapshot file is corrupt");
+        let corrupt = || Failure::at(&path, CORRUPT_SNAP);
         let file = SnapFile::decode(&bytes[..]).ok();
         let file = file
             .filter(|file| !file.data.is_empty() && crc32c::crc32c(&file.data) == file.checksum);
