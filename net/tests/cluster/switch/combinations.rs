@@ -143,8 +143,6 @@ impl Combination {
             ),
             ("v2-keys", is_strict && has_v2_keys && !self.keeps_v2_api),
             ("path components", self.has("deep v2")),
-            // The same key in a snapshot of the v2 store.
-            ("recursion limit", self.has("deep v2")),
             (
                 "link to another file system",
                 self.layout == DISTANT_DATABASE,

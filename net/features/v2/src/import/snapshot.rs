@@ -46,7 +46,8 @@ impl Store {
     /// [`ImportError::Snapshot`] or [`ImportError::Key`].
     pub fn from_snapshot(json: &[u8]) -> Result<Self, ImportError> {
         let invalid = |error: serde_json::Error| ImportError::Snapshot(error.to_string());
-        let mut saved: SavedStore = serde_json::from_slice(json).map_err(invalid)?;
+        let mut saved: SavedStore = serde_json::from_slice(json)
+            .map_err(|error| key_beyond_limit(json, error.column()).unwrap_or(invalid(error)))?;
         let mut store = Store {
             index: saved.current_index,
             ..Store::default()
@@ -75,6 +76,19 @@ impl Store {
     }
 }
 
+/// The error for the first ancestor that exceeds a limit, of the node in which parsing stopped at `offset`. The parser's recursion
+/// limit is only slightly above the limit on a key's depth. etcd writes the JSON as one line, and each node starts with its path.
+fn key_beyond_limit(json: &[u8], offset: usize) -> Option<ImportError> {
+    const FIELD: &[u8] = br#""Path":"#;
+    let mut windows = json.get(..offset)?.windows(FIELD.len());
+    let start = windows.rposition(|window| window == FIELD)? + FIELD.len();
+    let mut parser = serde_json::Deserializer::from_slice(&json[start..]);
+    let path = String::deserialize(&mut parser).ok()?;
+    let key = path.strip_prefix("/1")?;
+    key.match_indices('/')
+        .find_map(|(end, _)| parse_key(&key[..end]).err())
+}
+
 fn load(tree: &mut Tree, key: &str, node: SavedNode) -> Result<(), ImportError> {
     let invalid_time = || ImportError::Snapshot(format!("invalid expiration time of {key:?}"));
     let expiration = match &node.expire_time[..] {
@@ -99,4 +113,26 @@ fn load(tree: &mut Tree, key: &str, node: SavedNode) -> Result<(), ImportError> 
         load(tree, &format!("{key}/{name}"), child)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_for_a_deep_key_names_the_directory_to_delete() {
+        for depth in [61, 62, 200] {
+            let mut json = r#"{"Root":{"Children":{"1":{"Children":{"#.to_owned();
+            for level in 1..=depth {
+                let path = "/a".repeat(level);
+                json.extend([r#""a":{"Path":"/1"#, &path, r#"","Children":{"#]);
+            }
+            json.push_str(&"}".repeat(2 * depth + 5));
+            let error = Store::from_snapshot(json.as_bytes()).err();
+            assert!(
+                matches!(&error, Some(ImportError::Key { key, .. }) if *key == "/a".repeat(61)),
+                "{depth}: {error:?}"
+            );
+        }
+    }
 }
