@@ -69,6 +69,9 @@ pub(super) fn apply(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Config, S
     if !reader.config.given.contains("enable-grpc-gateway") {
         reader.config.feature_gates.origins.record_default_gateway();
     }
+    let has_mode = reader.config.given.contains("auto-compaction-mode");
+    let origins = &mut reader.config.feature_gates.origins;
+    origins.file_lacks_compaction_mode = !has_mode;
     Ok(reader.config)
 }
 

@@ -29,6 +29,8 @@ pub(super) struct Origins {
     versions: BTreeMap<WiderAccess, BTreeSet<u32>>,
     /// The TLS keys that are set at the top level of the file, where etcd does not look for them.
     top_level_tls_keys: Vec<String>,
+    /// Whether a configuration file leaves `auto-compaction-mode` unset.
+    pub(super) file_lacks_compaction_mode: bool,
 }
 
 /// Two configurations with the same values are equal, wherever the values were written.
@@ -96,6 +98,13 @@ impl Config {
         &self.feature_gates.origins.top_level_tls_keys
     }
 
+    /// Whether these settings compact in Reeve, but not in etcd `release`. Before 3.6, the mode has no default in a file.
+    pub(crate) fn compacts_unlike(&self, release: Version) -> bool {
+        self.feature_gates.origins.file_lacks_compaction_mode
+            && release.minor() < 6
+            && matches!(self.auto_compaction(), Ok(Some(_)))
+    }
+
     /// The access that these settings grant in Reeve, but not in etcd `release`.
     pub(crate) fn access_beyond(&self, release: Version) -> Vec<WiderAccess> {
         let peers = &self.peer_transport_security;
@@ -159,6 +168,22 @@ mod tests {
                 panic!("{settings} is refused");
             };
             assert_eq!(widened(&loaded.config, access), expected, "{settings}");
+        }
+    }
+
+    #[test]
+    fn a_retention_without_a_mode_compacts_only_since_3_6() {
+        let retention = "auto-compaction-retention: '1'";
+        let with_mode = format!("{retention}\nauto-compaction-mode: periodic");
+        for (text, release, expected) in [
+            (retention, "3.5", true),
+            (retention, "3.6", false),
+            (with_mode.as_str(), "3.5", false),
+            ("name: a", "3.5", false),
+        ] {
+            let config = file::apply(text.as_bytes(), &mut Vec::new()).unwrap();
+            let release = Version::parse(release).unwrap();
+            assert_eq!(config.compacts_unlike(release), expected, "{text}");
         }
     }
 

@@ -176,6 +176,12 @@ fn try_start(
     let mut switch = Switch::open_for_rehearsal(layout, scratch)?;
     preflight::configure(&mut switch, config);
     outcome.database_bytes = switch.database_bytes();
+    let release = switch.etcd_release();
+    if release.is_some_and(|release| config.compacts_unlike(release)) {
+        let what = "this etcd version ignores the key auto-compaction-retention without auto-compaction-mode, but Reeve will compact \
+                    periodically. Remove the key if you need the whole history";
+        outcome.warnings.push(what.to_owned());
+    }
     let v2 = preflight::check_data(config, &mut switch, &standby);
     check_peers(config, &switch, &client, &standby, is_running, outcome);
     let v2 = v2?;

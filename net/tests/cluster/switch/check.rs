@@ -88,7 +88,7 @@ fn the_checks_flags_override_a_configuration_file() {
     else {
         return;
     };
-    let (_etcd, flag) = stopped_with_file(program, "");
+    let (_etcd, flag) = stopped_with_file(program, "auto-compaction-retention: '1'\n");
     assert_check(
         &reeveutl,
         &[&flag],
@@ -100,7 +100,10 @@ fn the_checks_flags_override_a_configuration_file() {
         &reeveutl,
         &[&flag, accept],
         0,
-        &["assumed --accept-wider-access=grpc-gateway"],
+        &[
+            "assumed --accept-wider-access=grpc-gateway",
+            "Reeve will compact",
+        ],
     );
     let flags = [&flag, accept, "--quota-backend-bytes=1000"];
     assert_check(
