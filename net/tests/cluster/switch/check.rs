@@ -11,7 +11,7 @@ use super::{ctl, data_flag, oracle, tool};
 use reeve_testing::http1::Http;
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::small_disk::SmallDisk;
-use reeve_testing::{programs, scheduler};
+use reeve_testing::{ports, programs, scheduler};
 
 pub(super) const BLOCKED: i32 = 3;
 
@@ -217,6 +217,29 @@ fn a_stopped_voter_and_an_http_proxy_are_blockers() {
     for flag in [from_flag(server), data_flag(server.data_dir())] {
         assert_check(&reeveutl, &[&flag], BLOCKED, &findings);
     }
+}
+
+#[test]
+fn a_member_that_cannot_be_dialed_is_reported() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::check_own_url"), reeveutl()) else {
+        return;
+    };
+    let cluster = etcd_cluster(&oracle, 3);
+    let server = &cluster.members[0];
+    let members = ctl(&oracle, server, "member list");
+    let own = members.lines().find(|line| line.contains(", m1, "));
+    let (id, _) = own.and_then(|line| line.split_once(',')).expect("a member");
+    let url = format!("http://127.0.0.1:{}", ports::free());
+    ctl(
+        &oracle,
+        server,
+        &format!("member update {id} --peer-urls={url}"),
+    );
+    // A linearizable read, so that a peer has applied the change.
+    ctl(&oracle, &cluster.members[1], "get key");
+    let flag = data_flag(server.data_dir());
+    assert_check(&reeveutl, &[&flag], 0, &["at its own peer URL"]);
 }
 
 #[test]
