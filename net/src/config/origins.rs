@@ -45,7 +45,7 @@ impl Eq for Origins {}
 impl Origins {
     /// Records a setting that was applied.
     pub(super) fn record(&mut self, source: Source, name: &str, value: &str) {
-        use WiderAccess::{EnableV2, PeerSan, Pprof};
+        use WiderAccess::{EnableV2, HttpUrls, PeerSan, Pprof};
         let is_nested =
             |(key, flag): &(&str, &str)| *flag == name && key.contains("-transport-security.");
         let is_tls = !name.contains('.')
@@ -58,6 +58,8 @@ impl Origins {
             return self.add(Pprof, &[5, 6, 7]);
         }
         let (access, versions): (_, &[u32]) = match (source, name) {
+            // Later patch releases of 3.4 and 3.5 have it too, but the files do not record the patch release.
+            (_, "listen-client-http-urls") => (HttpUrls, &[6, 7]),
             _ if parse_bool(value) != Ok(true) => return,
             (_, "enable-v2") => (EnableV2, &[4, 5]),
             (_, "enable-pprof") => (Pprof, ALL_VERSIONS),
@@ -110,10 +112,15 @@ impl Config {
         let peers = &self.peer_transport_security;
         let verifies_peers =
             peers.asks_for_certificates() && self.listen_peer_urls.iter().any(Url::is_secure);
+        let is_new_address = |http: &Url| {
+            let mut urls = self.listen_client_urls.iter();
+            !urls.any(|url| url.scheme == http.scheme && url.host == http.host)
+        };
         let is_granted = |access: &WiderAccess| match access {
             WiderAccess::EnableV2 => self.enable_v2,
             WiderAccess::PeerSan => verifies_peers && peers.skip_client_address_check,
             WiderAccess::Pprof => self.enable_pprof || self.log_level == Level::Debug,
+            WiderAccess::HttpUrls => self.listen_client_http_urls.iter().any(is_new_address),
             _ => true,
         };
         let requested = self.feature_gates.origins.versions.iter();
@@ -129,7 +136,7 @@ impl Config {
 mod tests {
     use super::super::{Outcome, file, load};
     use super::*;
-    use WiderAccess::{EnableV2, GrpcGateway, PeerSan, Pprof};
+    use WiderAccess::{EnableV2, GrpcGateway, HttpUrls, PeerSan, Pprof};
 
     /// The minor versions of etcd from which a migration with this configuration would grant `access`.
     fn widened(config: &Config, access: WiderAccess) -> String {
@@ -144,11 +151,18 @@ mod tests {
     fn flags_and_variables_widen_access_where_etcd_ignores_them() {
         let old = "ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION";
         let new = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION";
+        let http = "http://127.0.0.1:2";
         let tls = "--listen-peer-urls=https://127.0.0.1:1 --peer-trusted-ca-file=ca";
         for (settings, access, expected) in [
             ("ETCD_ENABLE_V2=true".to_owned(), EnableV2, "67"),
             ("ETCD_ENABLE_V2=false".to_owned(), EnableV2, ""),
             ("--enable-v2".to_owned(), EnableV2, ""),
+            (
+                format!("ETCD_LISTEN_CLIENT_HTTP_URLS={http}"),
+                HttpUrls,
+                "45",
+            ),
+            (format!("--listen-client-http-urls={http}"), HttpUrls, ""),
             ("ETCD_DEBUG=1".to_owned(), Pprof, "567"),
             ("ETCD_DEBUG=1 --log-level=info".to_owned(), Pprof, ""),
             ("ETCD_DEBUG=1 --enable-pprof".to_owned(), Pprof, ""),
@@ -243,10 +257,14 @@ mod tests {
     #[test]
     fn keys_widen_access_where_etcd_ignores_them() {
         let tls = "listen-peer-urls: https://127.0.0.1:1\npeer-transport-security:\n  trusted-ca-file: ca\n";
+        let http = "listen-client-urls: https://127.0.0.1:1\nlisten-client-http-urls:";
         let skip = "skip-client-san-verification: true";
         for (text, access, expected) in [
             ("Enable-V2: yes".to_owned(), EnableV2, "67"),
             ("name: a".to_owned(), GrpcGateway, "4"),
+            (format!("{http} http://127.0.0.1:2"), HttpUrls, "45"),
+            (format!("{http} https://0.0.0.0:2"), HttpUrls, "45"),
+            (format!("{http} https://127.0.0.1:2"), HttpUrls, ""),
             ("enable-grpc-gateway: true".to_owned(), GrpcGateway, ""),
             (format!("{tls}  {skip}"), PeerSan, "45"),
             (format!("{tls}experimental-peer-{skip}"), PeerSan, "457"),

@@ -21,6 +21,8 @@ pub enum WiderAccess {
     TlsKeys,
     /// etcd's JSON gateway was off by default.
     GrpcGateway,
+    /// etcd may have ignored the setting that opens separate HTTP listeners.
+    HttpUrls,
 }
 
 /// The migration would widen access in ways that the operator has not accepted.
@@ -35,7 +37,7 @@ pub enum WiderAccess {
 pub struct NotAccepted(Vec<WiderAccess>);
 
 impl WiderAccess {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::V2Auth,
         Self::V2Keys,
         Self::EnableV2,
@@ -43,6 +45,7 @@ impl WiderAccess {
         Self::Pprof,
         Self::TlsKeys,
         Self::GrpcGateway,
+        Self::HttpUrls,
     ];
 
     fn name(self) -> &'static str {
@@ -54,6 +57,7 @@ impl WiderAccess {
             Self::Pprof => "pprof",
             Self::TlsKeys => "tls-keys",
             Self::GrpcGateway => "grpc-gateway",
+            Self::HttpUrls => "http-urls",
         }
     }
 
@@ -84,6 +88,10 @@ impl WiderAccess {
             Self::GrpcGateway => {
                 "with a configuration file, etcd 3.4 serves no JSON gateway by default, but Reeve would (set the key \
                  enable-grpc-gateway to true or false)"
+            }
+            Self::HttpUrls => {
+                "early patch releases of etcd 3.4 and 3.5 ignore the variable or key with which listen-client-http-urls is set, but \
+                 Reeve would serve clients on those URLs (remove the setting, unless etcd listens on them)"
             }
         }
     }
