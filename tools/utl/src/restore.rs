@@ -181,6 +181,9 @@ fn fill(
     let mut replayed = String::new();
     if let PostImport::ReplayWal(member) = post_import {
         let outcome = member.replay(&mut store)?;
+        if outcome.is_corrupt {
+            return Err(Failure::Source(crate::migrate::CORRUPT_ALARM.to_owned()));
+        }
         imported.revision = outcome.revision;
         outcome.warnings.iter().for_each(|warning| warn(warning));
         if outcome.requests > 0 {

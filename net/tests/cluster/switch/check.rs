@@ -243,6 +243,29 @@ fn a_member_that_cannot_be_dialed_is_reported() {
 }
 
 #[test]
+fn a_copy_refuses_a_corrupt_alarm() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::copy_alarm"), reeveutl()) else {
+        return;
+    };
+    let mut etcd = Launch::program(oracle.etcd()).start();
+    let alarm = r#"{"action":"ACTIVATE","memberID":"5","alarm":"CORRUPT"}"#;
+    let raised =
+        Http::connect(&etcd.endpoint()).request("POST", "/v3/maintenance/alarm", &[], alarm);
+    assert_eq!(raised.status, 200);
+    let folder = etcd.data_dir().to_owned();
+    let assert_refused = |name: &str, flags: &[&str]| {
+        let data = data_flag(&folder.with_file_name(name));
+        let command = ["migrate", &data];
+        let (succeeded, printed) = tool(&reeveutl, &[&command, flags].concat());
+        assert!(!succeeded && printed.contains("CORRUPT alarm"), "{printed}");
+    };
+    assert_refused("running", &[&from_flag(&etcd), "--cut-over"]);
+    etcd.terminate();
+    assert_refused("stopped", &[&format!("--from={}", folder.display())]);
+}
+
+#[test]
 fn a_copy_with_a_new_token_keeps_the_peer_url() {
     let _permit = scheduler::shared();
     let (Some(oracle), Some(reeveutl)) = (oracle("switch::token"), reeveutl()) else {

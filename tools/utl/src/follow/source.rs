@@ -104,13 +104,22 @@ impl Source {
         Ok(readable)
     }
 
+    async fn status(&self) -> Result<pb::StatusResponse, Status> {
+        let request = pb::StatusRequest::default();
+        self.client
+            .call_decoded(maintenance_methods::STATUS, &request)
+            .await
+    }
+
+    /// Whether any member has a CORRUPT alarm.
+    pub(super) async fn has_corrupt_alarm(&self) -> Result<bool, Status> {
+        let errors = self.status().await?.errors;
+        Ok(errors.iter().any(|error| error.contains("alarm:CORRUPT")))
+    }
+
     /// Whether etcd is older than 3.6, which removed the v2 API.
     pub(super) async fn may_have_v2_keys(&self) -> Result<bool, Status> {
-        let request = pb::StatusRequest::default();
-        let status: pb::StatusResponse = self
-            .client
-            .call_decoded(maintenance_methods::STATUS, &request)
-            .await?;
+        let status = self.status().await?;
         let minor = status
             .version
             .strip_prefix("3.")
