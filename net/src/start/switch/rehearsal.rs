@@ -250,8 +250,8 @@ fn check_peers(
         } else if !responds && is_running && !survey.etcd.is_empty() {
             // Not a blocker, because some networks only keep a host from reaching its own address.
             outcome.warnings.push(format!(
-                "this member does not respond at its own peer URL [{}]. If the other members cannot reach it either, writes fail \
-                 during the switch: fix the network, or change the URL with `etcdctl member update`",
+                "this member does not respond at its own peer URL [{}]. If the other members cannot reach it either, they may not be \
+                 ready during the switch: fix the network, or change the URL with `etcdctl member update`",
                 urls.join(",")
             ));
         }
