@@ -376,6 +376,42 @@ fn a_namespace_comes_back_before_and_after_a_compaction() {
     }
 }
 
+#[test]
+fn a_stopped_archive_is_not_trusted_to_have_the_last_deletion_of_a_namespace() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (server, store, archiver) = archived_server(&archive, &[]);
+    let create_and_delete = |value: &str| {
+        store.put("/registry/namespaces/shop", r#"{"metadata":{}}"#);
+        let revision = store.put("/registry/secrets/shop/token", value);
+        store.delete_prefix("/registry/");
+        revision
+    };
+    let undo = |flags: &[&str]| {
+        let args = [
+            "undo",
+            "--kubernetes-namespace=shop",
+            "--dry-run",
+            "--from",
+            &archive.place,
+        ];
+        reevectl([&server], &[&args[..], flags].concat())
+    };
+    let flag = format!("--to-revision={}", create_and_delete("old"));
+    archiver.stop();
+    store.put("other", "value");
+    assert_contains(&succeeds(undo(&[])), &["2 to create"]);
+
+    create_and_delete("new");
+    assert_contains(&fails(undo(&[])), &["deleted again", &flag]);
+    store.compact(store.put("other", "value"));
+    assert_contains(&fails(undo(&[])), &["deleted again", &flag]);
+    assert_contains(&succeeds(undo(&[&flag])), &["2 to create"]);
+}
+
 /// A copy of an archive. Its archiver may rename files meanwhile, so the copy is repeated until it succeeds.
 fn copy_of(place: &str) -> Option<tempfile::TempDir> {
     (0..10).find_map(|_| {

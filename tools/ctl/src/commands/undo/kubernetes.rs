@@ -150,6 +150,29 @@ impl Namespace {
         };
         Ok(replay(client, request, last_revision, observe).await?.0)
     }
+
+    /// Whether the Namespace object was created after `revision`, or a compaction leaves that unknown.
+    pub(super) async fn may_be_created_after(
+        &self,
+        client: &Client,
+        revision: i64,
+        current_revision: i64,
+    ) -> Result<bool, Failure> {
+        if revision >= current_revision {
+            return Ok(false);
+        }
+        let request = pb::WatchCreateRequest {
+            key: self.key.clone(),
+            start_revision: revision + 1,
+            ..pb::WatchCreateRequest::default()
+        };
+        let observe = |is_created: &mut bool, event: &Event| {
+            *is_created |= event.kv.as_ref().is_some_and(|kv| kv.version == 1);
+        };
+        let (is_created, first_revision) =
+            replay(client, request, current_revision, observe).await?;
+        Ok(is_created || first_revision > revision + 1)
+    }
 }
 
 /// What the versions of a Namespace object say about its last deletion.

@@ -25,6 +25,8 @@ pub(super) struct Past {
     pub(super) history: Option<HistoryId>,
     pub(super) keys: BTreeMap<Bytes, KeyValue>,
     bytes: usize,
+    /// The revision at which that history ended when it was selected.
+    archived_revision: i64,
 }
 
 fn size(kv: &KeyValue) -> usize {
@@ -60,13 +62,17 @@ impl Past {
                 }
                 Ok(())
             };
-            scope
-                .read(
-                    client,
-                    current_revision(client, scope).await?,
-                    refuse_if_live,
-                )
-                .await?;
+            let (end, current) = (
+                past.archived_revision,
+                current_revision(client, scope).await?,
+            );
+            scope.read(client, current, refuse_if_live).await?;
+            // --history may name another cluster, whose revisions cannot be compared with this one's.
+            if options.read.history.is_none()
+                && namespace.may_be_created_after(client, end, current).await?
+            {
+                return Err(may_be_deleted_again(namespace, &past));
+            }
         }
         let is_intact = |namespace: &&Namespace| {
             let object = past.keys.get(&namespace.key);
@@ -197,6 +203,7 @@ impl Past {
                 .try_for_each(|kv| past.set(kv))?;
         }
         (past.revision, past.history) = (reader.position().revision, Some(history.id));
+        past.archived_revision = history.end.revision;
         Ok(past)
     }
 }
@@ -225,6 +232,13 @@ fn exists_again(namespace: &Namespace, revision: i64) -> Failure {
     let name = &namespace.name;
     Failure::error(format!(
         "namespace {name} exists again. To replace its objects with those from before its last deletion, pass --to-revision={revision}"
+    ))
+}
+
+fn may_be_deleted_again(namespace: &Namespace, past: &Past) -> Failure {
+    let (name, end, revision) = (&namespace.name, past.archived_revision, past.revision);
+    Failure::error(format!(
+        "the archive ends at revision {end}, and namespace {name} may have been created and deleted again since. To restore its objects from before the last deletion in the archive, pass --to-revision={revision}"
     ))
 }
 
