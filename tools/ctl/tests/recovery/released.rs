@@ -5,10 +5,13 @@ use crate::tools::{
     Archive, Archiver, assert_contains, directory, has_programs, now, reeveutl, succeeds,
     wait_until,
 };
+use reeve_api::etcdserverpb::{PutRequest, kv_methods};
 use reeve_api::journalpb::{RevisionTimesRequest, RevisionTimesResponse, journal_methods};
 use reeve_testing::programs::{fetched, under_test};
 use reeve_testing::server::Server;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 fn released(name: &str) -> Option<PathBuf> {
     fetched(&format!("released/dc5831dd/{name}")).filter(|_| has_programs())
@@ -42,6 +45,68 @@ fn an_archive_of_0_2_0_restores() {
     let store_of = |flags| Store::new(&archive.restore(flags).0).contents();
     assert_eq!(store_of(&[]), ["a=4", "b=1"]);
     assert_eq!(store_of(&["--to-time=2026-12-30T21:56:11.857Z"]), ["a=1"]);
+}
+
+/// Runs `action` while `store` receives puts of new keys below `prefix`. Returns the keys whose puts were acknowledged.
+fn under_load(store: &Store, prefix: usize, action: impl FnOnce() + Send) -> Vec<String> {
+    let count = AtomicUsize::new(0);
+    let await_puts = || {
+        let target = count.load(Relaxed) + 10;
+        wait_until("more puts", || count.load(Relaxed) >= target);
+    };
+    std::thread::scope(|scope| {
+        let operator = scope.spawn(|| {
+            await_puts();
+            action();
+            await_puts();
+        });
+        let is_acknowledged = |key: &String| {
+            std::thread::sleep(Duration::from_millis(5));
+            let request = PutRequest {
+                key: key.clone().into(),
+                ..PutRequest::default()
+            };
+            let is_ok = store.try_call::<()>(kv_methods::PUT, &request).is_ok();
+            count.fetch_add(is_ok.into(), Relaxed);
+            is_ok
+        };
+        let numbers = (0..).take_while(|_| !operator.is_finished());
+        let keys = numbers.map(|number| format!("{prefix}/{number}"));
+        keys.filter(is_acknowledged).collect()
+    })
+}
+
+#[test]
+fn a_rolling_upgrade_under_load_loses_no_write_in_the_members_or_the_archive() {
+    let (Some(old_server), Some(old_ctl)) = (released("reeve"), released("reevectl")) else {
+        return;
+    };
+    let mut old = three_members_from(|| launch().with_program(&old_server));
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let archiver = Archiver::with_program(&old_ctl, &old, &archive, &[]);
+    archiver.wait_for_output("Snapshot stored");
+    let (mut upgraded, mut acknowledged) = (Vec::new(), Vec::new());
+    for number in 0..3 {
+        let store = Store::new(&old[(number + 1) % 3]);
+        acknowledged.extend(under_load(&store, number, || {
+            old[number].terminate();
+            upgraded.push(old[number].launch().with_program(&under_test()).start());
+        }));
+        archive.wait_for(store.range(0).header.unwrap().revision);
+    }
+    let last = Store::new(&upgraded[0]).put("last", "");
+    archive.wait_for(last);
+    archiver.stop();
+    let (restored, _) = archive.restore(&[]);
+    for server in upgraded.iter().chain([&restored]) {
+        let contents = Store::new(server).contents();
+        let mut keys = acknowledged.iter();
+        assert_eq!(
+            keys.find(|key| !contents.contains(&format!("{key}="))),
+            None
+        );
+    }
 }
 
 #[test]
