@@ -114,7 +114,9 @@ impl Config {
             peers.asks_for_certificates() && self.listen_peer_urls.iter().any(Url::is_secure);
         let is_new_address = |http: &Url| {
             let mut urls = self.listen_client_urls.iter();
-            !urls.any(|url| url.scheme == http.scheme && url.host == http.host)
+            !urls.any(|url| {
+                (url.scheme, &url.host, &url.path) == (http.scheme, &http.host, &http.path)
+            })
         };
         let is_granted = |access: &WiderAccess| match access {
             WiderAccess::EnableV2 => self.enable_v2,
@@ -265,6 +267,11 @@ mod tests {
             (format!("{http} http://127.0.0.1:2"), HttpUrls, "45"),
             (format!("{http} https://0.0.0.0:2"), HttpUrls, "45"),
             (format!("{http} https://127.0.0.1:2"), HttpUrls, ""),
+            (
+                "listen-client-urls: unix://a:1\nlisten-client-http-urls: unix://b:1".to_owned(),
+                HttpUrls,
+                "45",
+            ),
             ("enable-grpc-gateway: true".to_owned(), GrpcGateway, ""),
             (format!("{tls}  {skip}"), PeerSan, "45"),
             (format!("{tls}experimental-peer-{skip}"), PeerSan, "457"),
