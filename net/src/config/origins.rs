@@ -54,6 +54,7 @@ impl Origins {
         if source == Source::Key && is_tls && is_set {
             return self.top_level_tls_keys.push(name.to_owned());
         }
+        self.record_allowed_names(source, name, value);
         if name == "log-level" && value.parse() == Ok(Level::Debug) {
             return self.add(Pprof, &[5, 6, 7]);
         }
@@ -82,6 +83,26 @@ impl Origins {
                 versions
             },
         );
+    }
+
+    /// Records a list of allowed names that etcd reads differently. Nested keys are not affected, because Reeve keeps their items.
+    fn record_allowed_names(&mut self, source: Source, name: &str, value: &str) {
+        let is_certificate = source != Source::Key && name.contains("-cert-allowed-");
+        if !is_certificate && name != "host-whitelist" {
+            return;
+        }
+        let is_changed = |item: &str| item != item.trim() || (is_certificate && item.is_empty());
+        let agreeing: &[u32] = if value.split(',').any(is_changed) {
+            &[]
+        } else if is_certificate && value.contains(',') {
+            &[6, 7]
+        } else {
+            return;
+        };
+        // Each list restricts access by itself, so a version must read all of them as Reeve does.
+        let versions = self.versions.entry(WiderAccess::AllowedNames);
+        let versions = versions.or_insert_with(|| agreeing.iter().copied().collect());
+        versions.retain(|version| agreeing.contains(version));
     }
 
     /// Records that a configuration file leaves `enable-grpc-gateway` at its default.
@@ -184,6 +205,29 @@ mod tests {
                 panic!("{settings} is refused");
             };
             assert_eq!(widened(&loaded.config, access), expected, "{settings}");
+        }
+    }
+
+    #[test]
+    fn lists_of_allowed_names_widen_access_where_etcd_reads_them_differently() {
+        for (flags, expected) in [
+            ("--peer-cert-allowed-cn=a b", ""),
+            ("--peer-cert-allowed-cn=", "4567"),
+            ("--peer-cert-allowed-cn=a, Inc.", "4567"),
+            ("--peer-cert-allowed-hostname=a,b", "45"),
+            (
+                "--client-cert-allowed-hostname=,;--peer-cert-allowed-cn=a,b",
+                "4567",
+            ),
+            ("--host-whitelist=a,b", ""),
+            ("--host-whitelist=a, b", "4567"),
+        ] {
+            let arguments: Vec<String> = flags.split(';').map(str::to_owned).collect();
+            let Ok(Outcome::Run(loaded)) = load(&arguments, &BTreeMap::new()) else {
+                panic!("{flags} is refused");
+            };
+            let found = widened(&loaded.config, WiderAccess::AllowedNames);
+            assert_eq!(found, expected, "{flags}");
         }
     }
 

@@ -23,6 +23,8 @@ pub enum WiderAccess {
     GrpcGateway,
     /// etcd may have ignored the setting that opens separate HTTP listeners.
     HttpUrls,
+    /// etcd read a list of allowed names differently.
+    AllowedNames,
 }
 
 /// The migration would widen access in ways that the operator has not accepted.
@@ -37,7 +39,7 @@ pub enum WiderAccess {
 pub struct NotAccepted(Vec<WiderAccess>);
 
 impl WiderAccess {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::V2Auth,
         Self::V2Keys,
         Self::EnableV2,
@@ -46,6 +48,7 @@ impl WiderAccess {
         Self::TlsKeys,
         Self::GrpcGateway,
         Self::HttpUrls,
+        Self::AllowedNames,
     ];
 
     fn name(self) -> &'static str {
@@ -58,6 +61,7 @@ impl WiderAccess {
             Self::TlsKeys => "tls-keys",
             Self::GrpcGateway => "grpc-gateway",
             Self::HttpUrls => "http-urls",
+            Self::AllowedNames => "allowed-names",
         }
     }
 
@@ -92,6 +96,11 @@ impl WiderAccess {
             Self::HttpUrls => {
                 "early patch releases of etcd 3.4 and 3.5 ignore the variable or key with which listen-client-http-urls is set, but \
                  Reeve would serve clients on those URLs (remove the setting, unless etcd listens on them)"
+            }
+            Self::AllowedNames => {
+                "in peer-cert-allowed-cn, peer-cert-allowed-hostname, client-cert-allowed-hostname or host-whitelist, etcd compares \
+                 spaces and empty names as they are written, and early patch releases of 3.4 and 3.5 do not split certificate names \
+                 at commas, but Reeve trims, drops and splits them (check the list, and remove its spaces and empty names)"
             }
         }
     }
