@@ -4,6 +4,7 @@ mod bootstrap;
 mod compaction;
 mod defaults;
 mod described;
+mod etcd_versions;
 mod file;
 mod file_keys;
 mod flags;

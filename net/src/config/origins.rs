@@ -4,8 +4,10 @@
 //! setting that has had no effect for years could therefore take effect at a migration.
 
 use super::defaults::Config;
+use super::etcd_versions;
 use super::file_keys::NESTED_KEYS;
 use super::flags::parse_bool;
+use super::load::variable_name;
 use super::url::Url;
 use crate::log::Level;
 use reeve_import::Version;
@@ -21,7 +23,7 @@ pub(super) enum Source {
     Key,
 }
 
-const ALL_VERSIONS: &[u32] = &[4, 5, 6, 7];
+pub(super) const ALL_VERSIONS: &[u32] = &[4, 5, 6, 7];
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Origins {
@@ -29,6 +31,8 @@ pub(super) struct Origins {
     versions: BTreeMap<WiderAccess, BTreeSet<u32>>,
     /// The TLS keys that are set at the top level of the file, where etcd does not look for them.
     top_level_tls_keys: Vec<String>,
+    /// Each variable and key that is set, with the minor versions of etcd that read it.
+    readers: BTreeMap<String, &'static [u32]>,
     /// Whether a configuration file leaves `auto-compaction-mode` unset.
     pub(super) file_lacks_compaction_mode: bool,
 }
@@ -53,6 +57,15 @@ impl Origins {
         let is_set = !value.is_empty() && parse_bool(value) != Ok(false);
         if source == Source::Key && is_tls && is_set {
             return self.top_level_tls_keys.push(name.to_owned());
+        }
+        if is_set && source != Source::Flag {
+            let written = if source == Source::Key {
+                name.to_owned()
+            } else {
+                variable_name(name)
+            };
+            self.readers
+                .insert(written, etcd_versions::reading(source, name));
         }
         self.record_allowed_names(source, name, value);
         if name == "log-level" && value.parse() == Ok(Level::Debug) {
@@ -119,6 +132,13 @@ impl Config {
     /// The TLS keys of the configuration file that have an effect only in Reeve.
     pub(crate) fn tls_keys_that_etcd_ignores(&self) -> &[String] {
         &self.feature_gates.origins.top_level_tls_keys
+    }
+
+    /// The variables and keys that Reeve applies, but that etcd `release` or its early patch releases ignore.
+    pub(crate) fn settings_unknown_to(&self, release: Version) -> Vec<&str> {
+        let readers = self.feature_gates.origins.readers.iter();
+        let unknown = readers.filter(|(_, versions)| !versions.contains(&release.minor()));
+        unknown.map(|(name, _)| name.as_str()).collect()
     }
 
     /// Whether these settings compact in Reeve, but not in etcd `release`. Before 3.6, the mode has no default in a file.
@@ -229,6 +249,30 @@ mod tests {
             let found = widened(&loaded.config, WiderAccess::AllowedNames);
             assert_eq!(found, expected, "{flags}");
         }
+    }
+
+    #[test]
+    fn settings_of_other_versions_are_reported() {
+        let unknown = |config: &Config, release: &str| {
+            let release = Version::parse(release).unwrap();
+            config.settings_unknown_to(release).join(",")
+        };
+        let text = "name: a\nunsafe-no-fsync: true\nmemory-mlock: false\nexperimental-enable-distributed-tracing: true";
+        let config = file::apply(text.as_bytes(), &mut Vec::new()).unwrap();
+        let tracing = "experimental-enable-distributed-tracing";
+        assert_eq!(
+            unknown(&config, "3.4"),
+            format!("{tracing},unsafe-no-fsync")
+        );
+        assert_eq!(unknown(&config, "3.5"), "");
+        assert_eq!(unknown(&config, "3.7"), tracing);
+
+        let variables = BTreeMap::from([("ETCD_MAX_LEARNERS".to_owned(), "2".to_owned())]);
+        let Ok(Outcome::Run(loaded)) = load(&["--memory-mlock".to_owned()], &variables) else {
+            panic!("the settings are refused");
+        };
+        assert_eq!(unknown(&loaded.config, "3.5"), "ETCD_MAX_LEARNERS");
+        assert_eq!(unknown(&loaded.config, "3.6"), "");
     }
 
     #[test]

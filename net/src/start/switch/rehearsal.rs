@@ -182,6 +182,12 @@ fn try_start(
                     periodically. Remove the key if you need the whole history";
         outcome.warnings.push(what.to_owned());
     }
+    let unknown = release.map(|release| config.settings_unknown_to(release).join(", "));
+    if let Some(names) = unknown.filter(|names| !names.is_empty()) {
+        outcome.warnings.push(format!(
+            "this etcd version, or its early patch releases, ignores these settings, but Reeve will apply them: {names}"
+        ));
+    }
     let v2 = preflight::check_data(config, &mut switch, &standby);
     check_peers(config, &switch, &client, &standby, is_running, outcome);
     let v2 = v2?;

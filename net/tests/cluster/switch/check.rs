@@ -88,7 +88,8 @@ fn the_checks_flags_override_a_configuration_file() {
     else {
         return;
     };
-    let (_etcd, flag) = stopped_with_file(program, "auto-compaction-retention: '1'\n");
+    let keys = "auto-compaction-retention: '1'\nmax-learners: 2\n";
+    let (_etcd, flag) = stopped_with_file(program, keys);
     assert_check(
         &reeveutl,
         &[&flag],
@@ -103,6 +104,7 @@ fn the_checks_flags_override_a_configuration_file() {
         &[
             "assumed --accept-wider-access=grpc-gateway",
             "Reeve will compact",
+            "Reeve will apply them: max-learners",
         ],
     );
     let flags = [&flag, accept, "--quota-backend-bytes=1000"];
