@@ -15,7 +15,7 @@ use reeve_cli::AtomicFile;
 use reeve_cli::client::{Client, Connection, describe_status, save_snapshot};
 use reeve_import::Version;
 use reeve_import::export::write_for_version;
-use reeve_import::rollback::FREEZE_MEMBER_ID;
+use reeve_import::rollback::{EMPTY_V2_WARNING, FREEZE_MEMBER_ID};
 use reeve_import::switch::size::is_near_quota;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -82,7 +82,7 @@ pub(crate) fn save(
             );
         }
         if has_v2_keys {
-            text += "warning: etcd's v2 API will be empty until you run `reeveutl rollback --copy-v2-keys`, which needs etcd 3.4 or 3.5\n";
+            text += EMPTY_V2_WARNING;
         }
         Ok(text + &restore_flags(&members.members, &hash))
     })

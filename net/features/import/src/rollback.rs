@@ -19,7 +19,9 @@ use crate::new_store::NewStore;
 use crate::switch::Switch;
 use crate::version::Version;
 use reeve_engine::apply::Applier;
+use reeve_engine::command::RangeRequest;
 use reeve_engine::members::MemberTable;
+use reeve_engine::mvcc::{Budget, RangeTask, Step};
 use reeve_engine::wal::Replay;
 use reeve_raft::EntryKind;
 use std::path::Path;
@@ -28,6 +30,10 @@ use std::path::Path;
 /// also refuse deletions, lease revocations and auth changes, because the saved snapshot would lack them.
 #[doc(hidden)]
 pub const FREEZE_MEMBER_ID: u64 = u64::MAX;
+
+/// The line that both forms of the rollback print if the store has v2 keys.
+#[doc(hidden)]
+pub const EMPTY_V2_WARNING: &str = "warning: etcd's v2 API will be empty until you run `reeveutl rollback --copy-v2-keys`, which needs etcd 3.4 or 3.5\n";
 
 /// Converts a data directory so that etcd can start on it. Returns a message for the operator.
 pub fn roll_back(
@@ -60,19 +66,20 @@ pub fn roll_back(
             if exported.is_err() {
                 files::remove(&draft)?;
             }
-            let revision = exported?;
+            let (revision, needs_v2_copy) = exported?;
             files::rename(&draft, &layout.member.join(ROLLBACK))?;
             let installed = install(&layout)?;
             let bytes = layout.database().metadata().map_or(0, |found| found.len());
+            let warning = if needs_v2_copy { EMPTY_V2_WARNING } else { "" };
             Ok(format!(
-                "wrote revision {revision} for etcd {version}, whose --quota-backend-bytes must be more than {bytes}\n{installed}"
+                "wrote revision {revision} for etcd {version}, whose --quota-backend-bytes must be more than {bytes}\n{warning}{installed}"
             ))
         }
     }
 }
 
-/// Writes etcd's database, snapshot file and WAL segment to a new directory. Returns the revision.
-fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, Failure> {
+/// Writes etcd's database, snapshot file and WAL segment to a new directory. Returns the revision, and whether there are v2 keys.
+fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<(i64, bool), Failure> {
     if exists(&draft.with_file_name(CORRUPTION_MARKER)) {
         return Err(Failure::at(
             &member.pages,
@@ -141,7 +148,27 @@ fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, F
         &wal::segment_after(&metadata, &snapshot),
     )?;
     wal.close(&mut disk);
-    Ok(state.revision)
+    Ok((state.revision, has_v2_keys(&mut store)?))
+}
+
+fn has_v2_keys(store: &mut NewStore<'_>) -> Result<bool, Failure> {
+    let end = format!("{}0", reeve_v2::PREFIX.trim_end_matches('/'));
+    let request = RangeRequest {
+        key: reeve_v2::PREFIX.as_bytes(),
+        range_end: end.as_bytes(),
+        limit: 1,
+        keys_only: true,
+        ..RangeRequest::default()
+    };
+    let mut task = RangeTask::new(request).without_total();
+    let mut is_found = false;
+    loop {
+        let budget = &mut Budget::unlimited();
+        let step = store.read(|view| task.step(view, budget, &mut |_| is_found = true))?;
+        if !matches!(step, Step::Yield) {
+            return Ok(is_found);
+        }
+    }
 }
 
 /// Swaps Reeve's files with the etcd files in `member/reeve.rollback`. Every step is idempotent.

@@ -162,7 +162,8 @@ fn v2_keys_are_copied_back_into_the_v2_store() {
         "{printed}"
     );
     reeve.terminate();
-    assert!(tool(&reeveutl, &["rollback", &data_flag(etcd.data_dir())]).0);
+    let (succeeded, printed) = tool(&reeveutl, &["rollback", &data_flag(etcd.data_dir())]);
+    assert!(succeeded && printed.contains("will be empty"), "{printed}");
     let etcd = etcd.launch().start();
     await_true("the v2 API", || request("GET", "old", "").status == 404);
     let from = format!("--from={}", etcd.client_url());
@@ -297,6 +298,7 @@ fn data_that_exceeds_the_quota_in_etcds_format_is_reported() {
         .expect("a database")
         .len();
     assert!(bytes > 1_000_000);
+    assert!(!printed.contains("will be empty"), "{printed}");
     assert!(
         succeeded && printed.contains(&format!("more than {bytes}")),
         "{printed}"
