@@ -14,10 +14,6 @@ use reeve_import::{Version, rollback};
 
 pub(crate) const NO_ETCD_DATA: &str = "no etcd data here: --from must be the data directory of a stopped etcd, or the URL of a running one (http://...)";
 
-/// The copy would drop the alarm, and could be made from the member that has lost data.
-pub(crate) const CORRUPT_ALARM: &str =
-    "etcd has a CORRUPT alarm: replace the corrupt member and disarm the alarm with etcd first";
-
 pub(crate) fn missing_source() -> Failure {
     let what =
         "--from is missing: the data directory of a stopped etcd, or the URL of a running one";

@@ -17,6 +17,10 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+/// The copy would drop the alarm, and could be made from the member that has lost data.
+pub(crate) const CORRUPT_ALARM: &str =
+    "etcd has a CORRUPT alarm: replace the corrupt member and disarm the alarm with etcd first";
+
 /// 2026-01-01T00:00:00Z, in seconds since the Unix epoch.
 const TERM_EPOCH_SECONDS: u64 = 1_767_225_600;
 
@@ -182,7 +186,7 @@ fn fill(
     if let PostImport::ReplayWal(member) = post_import {
         let outcome = member.replay(&mut store)?;
         if outcome.is_corrupt {
-            return Err(Failure::Source(crate::migrate::CORRUPT_ALARM.to_owned()));
+            return Err(Failure::Source(CORRUPT_ALARM.to_owned()));
         }
         imported.revision = outcome.revision;
         outcome.warnings.iter().for_each(|warning| warn(warning));

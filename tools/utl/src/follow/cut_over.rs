@@ -37,7 +37,7 @@ impl Replication<'_, '_> {
     /// Completes the copy. Returns `None` if etcd was written to in the meantime.
     pub(super) async fn cut_over(&mut self) -> Result<Option<VerifiedState>, FollowError> {
         if self.source.has_corrupt_alarm().await? {
-            return Err(Failure::Source(crate::migrate::CORRUPT_ALARM.to_owned()).into());
+            return Err(Failure::Source(crate::restore::CORRUPT_ALARM.to_owned()).into());
         }
         let revision = self.copy.revision();
         self.sync_auth().await?;
