@@ -1,5 +1,5 @@
 //! Removes the entries from an S3 listing that `object_store` cannot represent, such as `a//b` or a key with a control character.
-//! One such entry would fail the whole listing, and none of them can be a backup. Also detects a listing that cannot be continued.
+//! One such entry would fail the whole listing, and none of them can be a backup. Also detects a page that would end the listing early.
 
 use object_store::path::Path as Key;
 
@@ -10,6 +10,13 @@ const ENTRIES: [(&str, &str); 2] = [("Contents", "Key"), ("CommonPrefixes", "Pre
 pub(super) fn is_listing(uri: &http::Uri) -> bool {
     let mut parameters = uri.query().unwrap_or_default().split('&');
     parameters.any(|parameter| parameter == "list-type=2")
+}
+
+/// Whether the body is another document, such as an error with status 200 or a gateway's HTML page. `object_store` would take it for
+/// an empty last page. Some services give the root element another name, so `IsTruncated` counts too.
+pub(super) fn is_other_document(body: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(body);
+    !text.contains("<ListBucketResult") && !text.contains("<IsTruncated>")
 }
 
 /// Whether more pages follow, but there is no token to request them with. A service without `ListObjectsV2` responds like this,

@@ -300,6 +300,27 @@ async fn a_truncated_listing_without_a_continuation_token_is_refused() {
 }
 
 #[tokio::test]
+async fn another_document_with_status_200_does_not_end_a_listing() {
+    let mock = Mock::start();
+    let bucket = open(&mock, &KEYS).await.unwrap();
+    let objects = ["a", "b"].map(|name| (bucket.key(name).to_string(), vec![0]));
+    mock.state().objects.extend(objects);
+    mock.state().page_size = Some(1);
+    assert_eq!(bucket.list().await.unwrap().len(), 2);
+    for body in [
+        "<Error><Code>InternalError</Code></Error>",
+        "<html><body>Maintenance</body></html>",
+    ] {
+        mock.inject(move |request| {
+            let is_later_page = request.query.contains_key("continuation-token");
+            is_later_page.then(|| (200, body.to_owned()))
+        });
+        let refusal = bucket.list().await.unwrap_err().to_string();
+        assert!(refusal.contains("not an S3 listing"), "{refusal}");
+    }
+}
+
+#[tokio::test]
 async fn a_web_identity_is_exchanged_over_verified_tls() {
     let (mock, certificate) = start_tls("127.0.0.1", |_| {});
     let directory = tempfile::tempdir().unwrap();

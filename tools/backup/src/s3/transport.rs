@@ -108,6 +108,10 @@ impl HttpService for Service {
             warn_of_versioning();
         }
         if is_listing {
+            if head.status.is_success() && super::listing::is_other_document(&body) {
+                let reason = "the response is not an S3 listing: check the endpoint and any proxy in front of it";
+                return Err(HttpError::new_boxed(HttpErrorKind::Decode, reason.into()));
+            }
             if super::listing::lacks_continuation_token(&body) {
                 let reason = "the listing is truncated and has no continuation token: the service must support ListObjectsV2";
                 return Err(HttpError::new_boxed(HttpErrorKind::Decode, reason.into()));
