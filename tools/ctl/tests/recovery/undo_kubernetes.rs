@@ -1,7 +1,8 @@
 //! `reevectl undo` with Kubernetes objects. `tools/testing/suites/kubernetes_undo.py` tests it with the real controllers.
 
+use crate::archive::archived_server;
 use crate::cluster::{Store, launch};
-use crate::tools::{assert_contains, fails, has_programs, reevectl, succeeds};
+use crate::tools::{Archive, assert_contains, directory, fails, has_programs, reevectl, succeeds};
 use reeve_testing::server::Server;
 use serde_json::json;
 use std::process::Command;
@@ -205,6 +206,40 @@ fn dependents_of_an_owner_that_another_undo_restored_need_a_restart_too() {
     renew("second")(&store);
     succeeds(run(CLAIM));
     assert_eq!(keys_in_write_order(&store), [SET, CLAIM]);
+}
+
+#[test]
+fn the_revisions_of_another_cluster_do_not_prove_that_an_owner_was_never_deleted() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (_predecessor, store, archiver) = archived_server(&archive, &[]);
+    store.put("other", "value");
+    store.put(SET, &object("set", &[]));
+    let revision = store.put(CLAIM, &object("claim", &["set"]));
+    archiver.stop();
+    let histories = archive.histories();
+    let history = format!("--history={}", histories[0]["history"].as_str().unwrap());
+    let from = format!("--from={}", archive.place);
+
+    let server = launch().start();
+    let store = Store::new(&server);
+    let run = |key| {
+        undo(
+            &server,
+            revision,
+            &[key, &from, &history, "--verify-after=0s"],
+        )
+    };
+    succeeds(run(SET));
+    assert!(store.range(0).kvs[0].create_revision < revision);
+    renew("first")(&store);
+    let output = meanwhile(&server, renew("first"), || fails(run(CLAIM)));
+    assert_contains(&output, &["Restart its leader (first)"]);
+    renew("second")(&store);
+    succeeds(run(CLAIM));
 }
 
 #[test]

@@ -24,8 +24,8 @@ pub(super) struct Untouched {
     ids: HashSet<String>,
     /// Those that a step's object may own.
     dependents: Vec<(Bytes, Object)>,
-    /// The keys, by ID, of those that were created after the earlier state. If that state names one as an owner, another undo has
-    /// brought it back.
+    /// The keys, by ID, of those that may have been created after the earlier state. If that state names one as an owner, another
+    /// undo may have brought it back.
     newer: HashMap<String, Bytes>,
 }
 

@@ -23,6 +23,8 @@ pub(super) struct Past {
     pub(super) revision: i64,
     /// Set if the keys come from an archive.
     pub(super) history: Option<HistoryId>,
+    /// The history lacks this cluster's identity, so its revisions may not be comparable with this cluster's.
+    pub(super) may_be_foreign: bool,
     pub(super) keys: BTreeMap<Bytes, KeyValue>,
     bytes: usize,
     /// The revision at which that history ended when it was selected.
@@ -204,6 +206,7 @@ impl Past {
         }
         (past.revision, past.history) = (reader.position().revision, Some(history.id));
         past.archived_revision = history.end.revision;
+        past.may_be_foreign = identity == 0 || history.identity != identity;
         Ok(past)
     }
 }

@@ -63,8 +63,14 @@ impl Plan {
         let (steps, root) = (&mut plan.steps, &rules.root);
         steps.sort_by(|a, b| a.key.cmp(&b.key));
         if !options.ignore_garbage_collector {
+            // Any object may be newer than a state of another cluster.
+            let earlier_revision = if past.may_be_foreign {
+                0
+            } else {
+                past.revision
+            };
             let mut untouched =
-                owners::read_untouched(client, root, past.revision, revision, steps).await?;
+                owners::read_untouched(client, root, earlier_revision, revision, steps).await?;
             plan.skipped
                 .extend(owners::remove_harmful(steps, &mut untouched));
             plan.precondition = owners::precondition(steps, &untouched, root);
