@@ -410,6 +410,32 @@ fn a_stopped_archive_is_not_trusted_to_have_the_last_deletion_of_a_namespace() {
     store.compact(store.put("other", "value"));
     assert_contains(&fails(undo(&[])), &["deleted again", &flag]);
     assert_contains(&succeeds(undo(&[&flag])), &["2 to create"]);
+    let histories = archive.histories();
+    let own = ["--history", histories[0]["history"].as_str().unwrap()];
+    assert_contains(&fails(undo(&own)), &["deleted again", &flag]);
+}
+
+#[test]
+fn a_stopped_archive_is_not_trusted_after_a_terminating_namespace_was_revived() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (server, store, archiver) = archived_server(&archive, &[]);
+    let key = "/registry/namespaces/shop";
+    let terminating = r#"{"metadata":{"deletionTimestamp":"2026-01-01T00:00:00Z"}}"#;
+    let from = format!("--from={}", archive.place);
+    let args = ["undo", "--kubernetes-namespace=shop", "--dry-run", &from];
+    store.put(key, r#"{"metadata":{}}"#);
+    store.put(key, terminating);
+    archiver.stop();
+    store.put(key, terminating);
+    assert_contains(&succeeds(reevectl([&server], &args)), &["1 to change"]);
+
+    store.put(key, r#"{"metadata":{}}"#);
+    store.delete_prefix(key);
+    assert_contains(&fails(reevectl([&server], &args)), &["deleted again"]);
 }
 
 /// A copy of an archive. Its archiver may rename files meanwhile, so the copy is repeated until it succeeds.

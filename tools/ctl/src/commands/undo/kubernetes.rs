@@ -151,8 +151,9 @@ impl Namespace {
         Ok(replay(client, request, last_revision, observe).await?.0)
     }
 
-    /// Whether the Namespace object was created after `revision`, or a compaction leaves that unknown.
-    pub(super) async fn may_be_created_after(
+    /// Whether the Namespace object got an intact version after `revision`, or a compaction leaves that unknown. An undo of a
+    /// terminating namespace writes one without creating the key.
+    pub(super) async fn may_be_intact_after(
         &self,
         client: &Client,
         revision: i64,
@@ -166,12 +167,14 @@ impl Namespace {
             start_revision: revision + 1,
             ..pb::WatchCreateRequest::default()
         };
-        let observe = |is_created: &mut bool, event: &Event| {
-            *is_created |= event.kv.as_ref().is_some_and(|kv| kv.version == 1);
+        let observe = |was_intact: &mut bool, event: &Event| {
+            let is_intact =
+                |kv: &KeyValue| kv.version > 0 && is_terminating(&kv.value) != Some(true);
+            *was_intact |= event.kv.as_ref().is_some_and(is_intact);
         };
-        let (is_created, first_revision) =
+        let (was_intact, first_revision) =
             replay(client, request, current_revision, observe).await?;
-        Ok(is_created || first_revision > revision + 1)
+        Ok(was_intact || first_revision > revision + 1)
     }
 }
 

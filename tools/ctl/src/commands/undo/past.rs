@@ -70,9 +70,8 @@ impl Past {
             );
             scope.read(client, current, refuse_if_live).await?;
             // --history may name another cluster, whose revisions cannot be compared with this one's.
-            if options.read.history.is_none()
-                && namespace.may_be_created_after(client, end, current).await?
-            {
+            let is_comparable = options.read.history.is_none() || !past.may_be_foreign;
+            if is_comparable && namespace.may_be_intact_after(client, end, current).await? {
                 return Err(may_be_deleted_again(namespace, &past));
             }
         }
