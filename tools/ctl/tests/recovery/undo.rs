@@ -438,6 +438,20 @@ fn a_stopped_archive_is_not_trusted_after_a_terminating_namespace_was_revived() 
     assert_contains(&fails(reevectl([&server], &args)), &["deleted again"]);
 }
 
+#[test]
+fn the_final_delete_of_an_encrypted_namespace_is_not_the_start_of_its_deletion() {
+    if !has_programs() {
+        return;
+    }
+    let server = launch().start();
+    let store = Store::new(&server);
+    store.put("/registry/namespaces/shop", "k8s:enc:aescbc:v1:key:");
+    store.compact(store.put("other", "value"));
+    store.delete_prefix("/registry/");
+    let args = ["undo", "--kubernetes-namespace=shop", "--dry-run"];
+    assert_contains(&fails(reevectl([&server], &args)), &["encrypted at rest"]);
+}
+
 /// A copy of an archive. Its archiver may rename files meanwhile, so the copy is repeated until it succeeds.
 fn copy_of(place: &str) -> Option<tempfile::TempDir> {
     (0..10).find_map(|_| {

@@ -54,6 +54,13 @@ impl Past {
             Some(place) => Past::from_archive(place, client, scope, namespace, options).await?,
             None => Past::from_cluster(context, client, scope, namespace, options).await?,
         };
+        // After a compaction or a gap, the search may have seen only the final delete of an encrypted object.
+        if let Some(namespace) = namespace.filter(|_| options.to_time.is_none())
+            && let Some(kv) = past.keys.get(&namespace.key)
+            && is_terminating(&kv.value).is_none()
+        {
+            return Err(unknown_start_of_deletion(namespace));
+        }
         if let Some(namespace) =
             namespace.filter(|_| options.from.is_some() && options.to_time.is_none())
         {
@@ -216,18 +223,22 @@ fn before_deletion(
     deletion: Deletion,
     options: &Undo,
 ) -> Result<Option<i64>, Failure> {
-    let name = &namespace.name;
     match (deletion.last_intact_revision, options.to_time) {
         (Some(_), _) if deletion.is_in_effect && deletion.is_unreadable => {
-            Err(Failure::error(format!(
-                "namespace {name} is encrypted at rest, so the start of its deletion is unknown: pass a --to-time before it"
-            )))
+            Err(unknown_start_of_deletion(namespace))
         }
         (Some(revision), _) if deletion.is_in_effect => Ok(Some(revision)),
         (_, Some(_)) => Ok(None),
         (Some(revision), None) => Err(exists_again(namespace, revision)),
         (None, None) => Err(no_intact_version(namespace, options)),
     }
+}
+
+fn unknown_start_of_deletion(namespace: &Namespace) -> Failure {
+    let name = &namespace.name;
+    Failure::error(format!(
+        "namespace {name} is encrypted at rest, so the start of its deletion is unknown: pass a --to-time before it"
+    ))
 }
 
 fn exists_again(namespace: &Namespace, revision: i64) -> Failure {
