@@ -50,7 +50,7 @@ pub(super) async fn run(context: &Context, options: &Audit) -> Result<(), Failur
     let is_mixed = options.read.history.is_none() && catalog.lineages().len() > 1;
     if is_mixed {
         print_stderr(
-            "Warning: the archive has the changes of several clusters, such as a restored one and its predecessor. --history selects one",
+            "Warning: the archive has the changes of several clusters, such as a restored one and its predecessor. One can hide a gap or the end of another: --history selects one",
         );
     }
     if display.format != Format::Json {

@@ -282,6 +282,7 @@ fn audit_separates_the_changes_of_two_clusters() {
         wait_until("the last change", || audit().contains(&last));
         let output = audit();
         assert_eq!(output.contains("several clusters"), is_mixed, "{output}");
+        assert_eq!(output.contains("can hide a gap"), is_mixed, "{output}");
         assert_eq!(output.contains("Changes of history"), is_mixed, "{output}");
     }
 }
@@ -363,7 +364,7 @@ fn a_namespace_comes_back_before_and_after_a_compaction() {
             let stale = copy_of(&archive.place).expect("failed to copy the archive");
             succeeds(undo(&["--from", &archive.place]));
             let again = undo(&["--from", &stale.path().to_string_lossy()]);
-            assert_contains(&fails(again), &["exists again"]);
+            assert_contains(&fails(again), &["exists again", "may lack later ones"]);
         } else {
             succeeds(undo(&[]));
         }

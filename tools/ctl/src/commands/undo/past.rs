@@ -67,7 +67,7 @@ impl Past {
             // The archive may end before the namespace was created again.
             let refuse_if_live = |kv: KeyValue| {
                 if kv.key == namespace.key && is_terminating(&kv.value) != Some(true) {
-                    return Err(exists_again(namespace, past.revision));
+                    return Err(exists_again(namespace, past.revision, options));
                 }
                 Ok(())
             };
@@ -229,7 +229,7 @@ fn before_deletion(
         }
         (Some(revision), _) if deletion.is_in_effect => Ok(Some(revision)),
         (_, Some(_)) => Ok(None),
-        (Some(revision), None) => Err(exists_again(namespace, revision)),
+        (Some(revision), None) => Err(exists_again(namespace, revision, options)),
         (None, None) => Err(no_intact_version(namespace, options)),
     }
 }
@@ -241,10 +241,17 @@ fn unknown_start_of_deletion(namespace: &Namespace) -> Failure {
     ))
 }
 
-fn exists_again(namespace: &Namespace, revision: i64) -> Failure {
+fn exists_again(namespace: &Namespace, revision: i64, options: &Undo) -> Failure {
     let name = &namespace.name;
+    let (when, deletion) = match options.from {
+        Some(_) => (
+            ", or did when the archive ended",
+            "the last deletion in the archive, which may lack later ones",
+        ),
+        None => ("", "its last deletion"),
+    };
     Failure::error(format!(
-        "namespace {name} exists again. To replace its objects with those from before its last deletion, pass --to-revision={revision}"
+        "namespace {name} exists again{when}. To replace its objects with those from before {deletion}, pass --to-revision={revision}"
     ))
 }
 
