@@ -9,6 +9,7 @@ use reeve_import::election::Report;
 use reeve_import::origin::Origin;
 use reeve_import::switch::Status;
 use reeve_node::MemberRecord;
+use std::net::IpAddr;
 
 /// The responses of the other members of this cluster.
 #[derive(Debug, Default)]
@@ -113,8 +114,24 @@ impl Survey {
             record(own).filter(|own| own.learner)?;
             record(*peer).filter(|peer| !peer.learner)
         });
-        let urls = voters.flat_map(|voter| &voter.client_urls);
-        urls.filter_map(|url| Url::parse(url).ok()).collect()
+        voters.flat_map(|voter| self.client_urls(voter)).collect()
+    }
+
+    /// The client URLs to which this host may forward for `member`. A URL such as `localhost:2379` can lead to another cluster, so it
+    /// counts only if the member is on this host and no other member advertises it.
+    fn client_urls(&self, member: &MemberRecord) -> Vec<Url> {
+        let mut peer_urls = member.peer_urls.iter();
+        let is_on_this_host = peer_urls.any(|url| Url::parse(url).is_ok_and(|url| is_local(&url)));
+        let is_shared = |text: &String| {
+            let lists = self.etcd.iter().chain(&self.reeve);
+            let mut listed = lists.flat_map(|(_, list)| list);
+            listed.any(|other| other.id != member.id && other.client_urls.contains(text))
+        };
+        let usable = |text: &String| {
+            let url = Url::parse(text).ok()?;
+            (!is_local(&url) || (is_on_this_host && !is_shared(text))).then_some(url)
+        };
+        member.client_urls.iter().filter_map(usable).collect()
     }
 
     /// The voters that run etcd, if they are a majority.
@@ -134,9 +151,17 @@ impl Survey {
     /// The client URLs of the voters that run etcd; empty if etcd has no quorum.
     pub(super) fn etcd_client_urls(&self) -> Vec<Url> {
         let voters = self.etcd_quorum().unwrap_or_default();
-        let urls = voters.into_iter().flat_map(|voter| &voter.client_urls);
-        urls.filter_map(|url| Url::parse(url).ok()).collect()
+        let urls = voters.into_iter().flat_map(|voter| self.client_urls(voter));
+        urls.collect()
     }
+}
+
+/// Whether a URL leads to the host that dials it.
+fn is_local(url: &Url) -> bool {
+    let address = url.host.parse::<IpAddr>();
+    url.is_unix()
+        || url.host.eq_ignore_ascii_case("localhost")
+        || address.is_ok_and(|address| address.is_loopback() || address.is_unspecified())
 }
 
 fn fetch_members(peer: &MemberRecord, client: &PeerClient) -> Result<PeerResponse, String> {
@@ -148,4 +173,38 @@ fn fetch_members(peer: &MemberRecord, client: &PeerClient) -> Result<PeerRespons
         }
     }
     Err(last_error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The URLs to forward to, for two etcd members with these peer hosts and client addresses.
+    fn forwarded(members: [(&str, &str); 2]) -> String {
+        let record = |((peer, client), id): ((&str, &str), u64)| MemberRecord {
+            peer_urls: vec![format!("http://{peer}:{id}")],
+            client_urls: vec![format!("http://{client}")],
+            ..MemberRecord::bare(id)
+        };
+        let list: Vec<MemberRecord> = members.into_iter().zip(1..).map(record).collect();
+        let survey = Survey {
+            etcd: vec![(1, list.clone()), (2, list)],
+            ..Survey::default()
+        };
+        let urls = survey.etcd_client_urls();
+        let urls: Vec<String> = urls.iter().map(Url::to_string).collect();
+        urls.join(",")
+    }
+
+    #[test]
+    fn a_local_url_is_used_only_for_the_one_member_on_this_host_that_advertises_it() {
+        for local in ["localhost:7", "127.0.0.1:7", "0.0.0.0:7", "[::1]:7"] {
+            assert_eq!(forwarded([("a", local), ("b", "b:7")]), "http://b:7");
+            assert_eq!(forwarded([("localhost", local), ("localhost", local)]), "");
+        }
+        assert_eq!(
+            forwarded([("127.0.0.1", "127.0.0.1:7"), ("localhost", "localhost:8")]),
+            "http://127.0.0.1:7,http://localhost:8"
+        );
+    }
 }
