@@ -94,22 +94,36 @@ async fn find_reeve_member(
     endpoints: &[String],
 ) -> Result<Client, Failure> {
     let (mut urls, mut reasons) = (endpoints.to_vec(), Vec::new());
+    let mut cluster = None;
     while let Some(url) = urls.get(reasons.len()).cloned() {
         let client = Client::new(connection, std::slice::from_ref(&url));
         let client = client.map_err(|error| Failure::Source(error.to_string()))?;
+        let is_endpoint = reasons.len() < endpoints.len();
         // etcd does not have this service, and the read is linearizable.
         let read = client
             .call(journal_methods::READ, &JournalRequest::default())
             .await;
         let reason = match read {
-            Ok(_) => return Ok(client),
+            Ok(_) if is_endpoint => return Ok(client),
+            // From this host, an advertised URL such as localhost:2379 can lead to another cluster.
+            Ok(_) => {
+                let header = members(&client).await.map_err(failed)?.header;
+                if header.is_some_and(|header| Some(header.cluster_id) == cluster) {
+                    return Ok(client);
+                }
+                "another cluster serves it".to_owned()
+            }
             Err(status) if status.code() == Code::Unimplemented => "etcd serves it".to_owned(),
             Err(status) => describe_status(&status),
         };
         reasons.push(format!("{url}: {reason}"));
-        if reasons.len() <= endpoints.len() {
-            let listed = members(&client).await.unwrap_or_default().members;
-            for url in listed.into_iter().flat_map(|member| member.client_ur_ls) {
+        if is_endpoint && let Ok(listed) = members(&client).await {
+            let header = listed.header.unwrap_or_default();
+            cluster = cluster.or(Some(header.cluster_id));
+            // This member has been asked. Its URL could lead to a cluster with the same ID, as all default configurations have.
+            let others = listed.members.into_iter();
+            let others = others.filter(|member| member.id != header.member_id);
+            for url in others.flat_map(|member| member.client_ur_ls) {
                 if !urls.contains(&url) {
                     urls.push(url);
                 }

@@ -8,6 +8,7 @@ use super::old_etcd::old_etcd;
 use super::rolling::{FORWARDING, await_serving, etcd_cluster, replace};
 use super::split_brain::await_success;
 use super::{as_reeve, await_log, await_true, ctl, data_flag, oracle, tool, try_ctl};
+use crate::members::Plan;
 use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::http1::Http;
 use reeve_testing::programs::Oracle;
@@ -93,6 +94,29 @@ fn the_snapshot_has_every_write_and_etcd_can_be_upgraded_afterwards() {
     for minor in 4..=6 {
         restore_and_upgrade(&oracle, minor, &file(minor));
     }
+}
+
+#[test]
+fn an_advertised_url_that_leads_to_another_cluster_is_not_used() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::other_cluster"), reeveutl()) else {
+        return;
+    };
+    let other = Launch::under_test().start();
+    let advertised = format!("--advertise-client-urls={}", other.client_url());
+    let plan = Plan::new(3).program(oracle.etcd()).without_proxies();
+    let cluster = plan.start_with(|_, launch| launch.argument(advertised.clone()));
+    await_success(&oracle, &cluster.members[0], "put a 1");
+    let folder = tempfile::tempdir().expect("a directory");
+    let output = format!("--output-snapshot={}/back.db", folder.path().display());
+    let from = format!("--from={}", cluster.members[0].client_url());
+    let flags = ["rollback", &from, "--target-version=3.7", &output];
+    let (succeeded, printed) = tool(&reeveutl, &flags);
+    assert!(
+        !succeeded && printed.contains("another cluster serves it"),
+        "{printed}"
+    );
+    ctl(&oracle, &other, "put not frozen");
 }
 
 fn restore_and_upgrade(oracle: &Oracle, minor: u64, file: &str) {
