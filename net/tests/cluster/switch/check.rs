@@ -50,6 +50,20 @@ fn from_flag(server: &Server) -> String {
     format!("--from=http://{}", server.endpoint())
 }
 
+#[test]
+fn the_snapshot_of_another_cluster_is_refused() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::check_other"), reeveutl()) else {
+        return;
+    };
+    let other = Launch::program(oracle.etcd()).start();
+    let advertised = format!("--advertise-client-urls={}", other.client_url());
+    let etcd = Launch::program(oracle.etcd()).argument(advertised).start();
+    let data = data_flag(etcd.data_dir());
+    assert_check(&reeveutl, &[&data], 1, &["the snapshot came from cluster"]);
+    assert_check(&reeveutl, &[&data, &from_flag(&etcd)], 0, &[]);
+}
+
 /// etcd 3.4 reports its quota only as a metric, and has the v2 API.
 #[test]
 fn the_size_and_v2_keys_are_reported_for_a_running_and_a_stopped_member() {

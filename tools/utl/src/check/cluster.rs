@@ -32,11 +32,11 @@ pub(super) fn check(
     trial.import(&file, findings)
 }
 
-fn with_client(
+fn with_client<T>(
     connection: &Connection,
     endpoints: &[String],
-    work: impl AsyncFnOnce(Client) -> Result<(), String>,
-) -> Result<(), Failure> {
+    work: impl AsyncFnOnce(Client) -> Result<T, String>,
+) -> Result<T, Failure> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Arguments(error.to_string()))?;
@@ -47,15 +47,20 @@ fn with_client(
     done.map_err(|what| Failure::Source(format!("etcd at {}: {what}", endpoints.join(","))))
 }
 
+/// Saves a snapshot. Returns the ID of its cluster, if the endpoint reports one.
 pub(super) fn download(
     connection: &Connection,
     endpoints: &[String],
     path: &Path,
-) -> Result<(), Failure> {
+) -> Result<Option<u64>, Failure> {
     with_client(connection, endpoints, async |client| {
+        let request = pb::StatusRequest::default();
+        let status = client.call_decoded(maintenance_methods::STATUS, &request);
+        let status: Option<pb::StatusResponse> = status.await.ok();
+        let header = status.and_then(|status| status.header);
         let saved = save_snapshot(&client.without_timeout(), path, |_, _| {}).await;
         saved
-            .map(drop)
+            .map(|_| header.map(|header| header.cluster_id))
             .map_err(|what| format!("cannot download a snapshot: {what}"))
     })
 }

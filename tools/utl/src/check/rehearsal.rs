@@ -94,12 +94,13 @@ pub(super) fn rehearse(
     drop(file);
     let trial = Trial::new()?;
     trial.check_space(bytes, &[&member.data_dir, &member.wal_dir])?;
-    let scratch = Scratch {
+    let mut scratch = Scratch {
         directory: trial.path().to_owned(),
         snapshot: is_running.then(|| trial.snapshot()),
+        cluster: None,
     };
     if let Some(snapshot) = &scratch.snapshot {
-        download(options, &member, snapshot)?;
+        scratch.cluster = download(options, &member, snapshot)?;
     }
     let user = settings.user.clone();
     let user = user.map_or_else(|| settings::owner(&member.data_dir.join("member")), Ok)?;
@@ -149,8 +150,8 @@ fn check_same_directory(
     Ok(())
 }
 
-/// Saves a snapshot of the running member. The connection defaults to the member's own URLs and TLS files.
-fn download(options: &Migrate, member: &MemberPaths, path: &Path) -> Result<(), Failure> {
+/// Saves a snapshot of the running member, and returns the cluster ID. The connection defaults to the member's own URLs and TLS files.
+fn download(options: &Migrate, member: &MemberPaths, path: &Path) -> Result<Option<u64>, Failure> {
     let mut connection = options.connection.settings()?;
     connection.cacert = connection.cacert.or(member.ca_file.clone());
     connection.identity = connection.identity.or(member.identity.clone());

@@ -45,7 +45,8 @@ pub(crate) enum Extent {
     /// Only the segments that determine the log position and the membership. The v2 store may then be incomplete.
     Recent,
     /// All segments of a running etcd, whose database is a snapshot that was taken earlier.
-    Running,
+    /// The value is the ID of the snapshot's cluster, if known.
+    Running(Option<u64>),
 }
 
 /// The validated files of an etcd member. This value holds a lock on the database, which keeps etcd from starting.
@@ -91,6 +92,16 @@ impl EtcdMember {
         file.bucket(schema::KEY)?;
         let mut applied = file.meta_number(schema::CONSISTENT_INDEX)?;
         let mut wal = read_wal(layout, &file, applied, extent)?;
+        if let Extent::Running(Some(other)) = extent
+            && other != wal.metadata.cluster
+        {
+            let what = format!(
+                "the snapshot came from cluster {other:x}, but this member is in cluster {:x}: correct its --advertise-client-urls, \
+                 or pass a URL of this member as --from",
+                wal.metadata.cluster
+            );
+            return Err(Failure::at(database, what));
+        }
         let received_snapshot = layout
             .snap()
             .join(format!("{:016x}.snap.db", wal.snapshot.index));
@@ -244,7 +255,7 @@ fn read_wal(
         }
     }
     let mut wal = read_from(0)?;
-    if extent == Extent::Running {
+    if matches!(extent, Extent::Running(_)) {
         wal.snapshots.retain(|snapshot| snapshot.index <= applied);
         let newest = wal.snapshots.iter().max_by_key(|snapshot| snapshot.index);
         wal.snapshot = newest.cloned().unwrap_or_default();

@@ -17,6 +17,8 @@ pub struct Scratch {
     pub directory: PathBuf,
     /// If etcd is running, a snapshot that takes the place of its database, which cannot be read while it changes.
     pub snapshot: Option<PathBuf>,
+    /// The ID of the cluster that the snapshot came from, if known.
+    pub cluster: Option<u64>,
 }
 
 /// A user and its groups.
@@ -84,7 +86,7 @@ pub struct MemberPaths {
 impl Scratch {
     pub(super) fn read(&self, layout: &Layout) -> Result<EtcdMember, Failure> {
         match &self.snapshot {
-            Some(snapshot) => EtcdMember::read(layout, snapshot, Extent::Running),
+            Some(snapshot) => EtcdMember::read(layout, snapshot, Extent::Running(self.cluster)),
             None => EtcdMember::open(layout),
         }
     }
