@@ -250,6 +250,17 @@ def recover(cluster: Cluster) -> None:
     cluster.scale(2)
 
 
+def skip_continuous_restore(cluster: Cluster) -> None:
+    """The init container skips the restore after an upgrade. With bootstrap=true, the kubelet restarts only the member's container."""
+    lose_volumes(cluster, [0])
+    restore = ",bootstrap=true,restoreContinuous.enabled=true,restoreContinuous.existingClaim=archive"
+    cluster.objects = render(1, upgrade=True, values=restore)
+    log = cluster.root / "db-0.log"
+    log.unlink()
+    cluster.start(0)
+    wait_until("no empty cluster replaces the restore", lambda: log.read_text().count("delete this pod") > 3)
+
+
 def main():
     run(f"helm lint {HERE}/reeve --set {VALUES}")
     binaries = Path(sys.argv[1]).resolve()
@@ -259,6 +270,7 @@ def main():
             run_hook_before_install(cluster)
             live_through(cluster)
             recover(cluster)
+            skip_continuous_restore(cluster)
         except BaseException:
             for log in sorted(Path(root).glob("*.log")):
                 print(log.name, *log.read_text().splitlines()[-15:], sep="\n")

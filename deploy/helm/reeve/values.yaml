@@ -99,6 +99,8 @@ continuousBackup:
     requests: { cpu: 50m, memory: 256Mi }
 
 # Creates the cluster from a continuous backup when the chart is installed. Needs replicas: 1; disable it when you scale up.
+# An existing data claim is used as it is. To retry a failed restore after `helm upgrade`, set bootstrap: true and delete the pod.
+# Set bootstrap back to null once the pod is ready.
 restoreContinuous:
   enabled: false
   # s3://BUCKET/PREFIX, or empty to read the archive in existingClaim.

@@ -88,7 +88,10 @@ while :; do
     if ! members=$(ctl member list --consistency=s 2>/dev/null); then
         # A member with data may still be starting. Bootstrapping beside it would reuse an ID whose votes are lost.
         if all_founders_resolve; then silent_rounds=$((silent_rounds + 1)); else silent_rounds=0; fi
-        if may_bootstrap; then
+        if [ -n "${RESTORE_CONTINUOUS:-}" ]; then
+            # The init container has skipped the restore, and does not run again when this container restarts with another ConfigMap.
+            log "restoreContinuous has not restored the backup; to restore it, set the chart's value bootstrap=true and delete this pod"
+        elif may_bootstrap; then
             [ "$silent_rounds" -lt 3 ] || start new "$founders"
             log "waiting for the other members"
         else

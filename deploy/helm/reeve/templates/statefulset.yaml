@@ -93,6 +93,9 @@ spec:
             - { name: ETCD_INIT_SNAPSHOTS_DIR, value: /init-snapshot }
             - { name: ETCD_INIT_SNAPSHOT_FILENAME, value: {{ quote . }} }
             {{- end }}
+            {{- if (.Values.restoreContinuous | default dict).enabled }}
+            - { name: RESTORE_CONTINUOUS, value: "true" }
+            {{- end }}
             {{- range $name, $value := .Values.env }}
             {{- /* A number from a values file would otherwise be printed with an exponent. */}}
             - { name: {{ quote $name }}, value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }} }
