@@ -451,6 +451,9 @@ fn the_final_delete_of_an_encrypted_namespace_is_not_the_start_of_its_deletion()
     store.delete_prefix("/registry/");
     let args = ["undo", "--kubernetes-namespace=shop", "--dry-run"];
     assert_contains(&fails(reevectl([&server], &args)), &["encrypted at rest"]);
+    let time = format!("--to-time={}", now());
+    let args = ["undo", "--kubernetes-namespace=shop", "--dry-run", &time];
+    assert_contains(&fails(reevectl([&server], &args)), &["encrypted at rest"]);
 }
 
 /// A copy of an archive. Its archiver may rename files meanwhile, so the copy is repeated until it succeeds.

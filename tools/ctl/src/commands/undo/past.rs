@@ -29,6 +29,8 @@ pub(super) struct Past {
     bytes: usize,
     /// The revision at which that history ended when it was selected.
     archived_revision: i64,
+    /// The revision was found by searching for the start of a namespace's deletion.
+    precedes_deletion: bool,
 }
 
 fn size(kv: &KeyValue) -> usize {
@@ -55,7 +57,8 @@ impl Past {
             None => Past::from_cluster(context, client, scope, namespace, options).await?,
         };
         // After a compaction or a gap, the search may have seen only the final delete of an encrypted object.
-        if let Some(namespace) = namespace.filter(|_| options.to_time.is_none())
+        if let Some(namespace) = namespace
+            && (options.to_time.is_none() || past.precedes_deletion)
             && let Some(kv) = past.keys.get(&namespace.key)
             && is_terminating(&kv.value).is_none()
         {
@@ -126,12 +129,15 @@ impl Past {
             (None, Some(Time(time_ms))) => revision_at(context, time_ms).await?,
             (None, None) => current_revision(client, scope).await?,
         };
+        let mut last_intact = None;
         if let Some(namespace) = namespace {
             let deletion = namespace.deletion(client, revision).await?;
-            revision = before_deletion(namespace, deletion, options)?.unwrap_or(revision);
+            last_intact = before_deletion(namespace, deletion, options)?;
+            revision = last_intact.unwrap_or(revision);
         }
         let mut past = Past {
             revision,
+            precedes_deletion: last_intact.is_some(),
             ..Past::default()
         };
         match scope.read(client, revision, |kv| past.set(&kv)).await {
@@ -173,6 +179,7 @@ impl Past {
                 history.id
             )));
         }
+        let mut last_intact = None;
         if let Some(namespace) = namespace
             && let Some(mut reader) = archive.changes_since(&history, 0, target)
         {
@@ -186,8 +193,8 @@ impl Past {
                     .filter(|kv| kv.key == namespace.key)
                     .for_each(|kv| deletion.observe(kv));
             }
-            target =
-                before_deletion(namespace, deletion, options)?.map_or(target, Target::Revision);
+            last_intact = before_deletion(namespace, deletion, options)?;
+            target = last_intact.map_or(target, Target::Revision);
         }
         let copy = tempfile::tempfile().map_err(|error| {
             Failure::file(format!("failed to create a temporary file: {error}"))
@@ -212,6 +219,7 @@ impl Past {
         }
         (past.revision, past.history) = (reader.position().revision, Some(history.id));
         past.archived_revision = history.end.revision;
+        past.precedes_deletion = last_intact.is_some();
         past.may_be_foreign = identity == 0 || history.identity != identity;
         Ok(past)
     }
