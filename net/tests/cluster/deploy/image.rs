@@ -118,4 +118,16 @@ fn the_root_password_of_the_image_applies_with_any_tls_settings() {
         assert_eq!(exit.code, Some(2), "{}", exit.stderr);
         assert!(exit.stderr.contains(error), "{}", exit.stderr);
     }
+
+    let empty = tempfile::tempdir_in(folder.path()).expect("failed to create a temp dir");
+    let config = empty.path().join("etcd.yaml");
+    std::fs::write(&config, "data-dir: /elsewhere\n").expect("failed to write the file");
+    let config = config.display().to_string();
+    let variables = [
+        ("ETCD_START_FROM_SNAPSHOT", "yes"),
+        ("ETCD_CONFIG_FILE", config.as_str()),
+    ];
+    let exit = start_script(empty.path(), &variables).run_until_exit();
+    assert_eq!(exit.code, Some(2), "{}", exit.stderr);
+    assert!(exit.stderr.contains("the same path"), "{}", exit.stderr);
 }
