@@ -9,6 +9,7 @@ use crate::reactor;
 use crate::storage::{DataDirectory, FatalError, fence};
 use crate::tls::Credentials;
 use reeve_datadir::layout::{Layout, MEMBER};
+use std::path::Path;
 use std::sync::Arc;
 
 /// Everything that a member needs to start.
@@ -71,6 +72,7 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     let fresh = DataDirectory::is_fresh(&data, wal);
     if fresh {
         check_no_pending_rebuild(&data)?;
+        check_no_pending_restore(&data)?;
     }
     let mut config = config.clone();
     let wiped = Wiped::find(&layout);
@@ -115,6 +117,18 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
         bootstrap,
         credentials,
     })
+}
+
+/// A service that starts after a killed restore would otherwise serve an empty store in place of the backup.
+fn check_no_pending_restore(data: &Path) -> Result<(), OpenError> {
+    let staging = data.join("member.restoring");
+    if !staging.exists() {
+        return Ok(());
+    }
+    Err(OpenError::Refused(format!(
+        "{} is an incomplete restore: wait for it or run it again, or remove that directory to start with an empty store",
+        staging.display()
+    )))
 }
 
 /// Bootstraps a member whose data directory is empty.

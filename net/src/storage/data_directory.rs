@@ -12,6 +12,7 @@
 //!         reeve-wal.lock      a separate lock, because two data directories may name the same --wal-dir
 //!     reeve-wal, reeve.pages  what earlier releases look for; see `old_layout`
 //! <data-dir>/member.migrating/ the copy that `reeveutl migrate` makes of a running etcd, until the cutover
+//! <data-dir>/member.restoring/ the new directory while `reeveutl snapshot restore` is in progress
 //! <data-dir>/member.new/      the new directory while `reeve rebuild` is in progress
 //! <data-dir>/member.damaged-<time>/
 //! <wal-dir>/damaged-<time>/   the old data that `reeve rebuild` has quarantined

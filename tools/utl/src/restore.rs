@@ -83,7 +83,13 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
         .then(|| point_in_time::removable_work_directory(&std::env::temp_dir(), &unfinished));
     let rehearsal = rehearsal.transpose()?;
     let directory = match &rehearsal {
-        Some(work) => NewDirectory::new(work.path(), None, "restoring")?,
+        Some(work) => {
+            // A dry run next to a running member is useful, so this is not an error.
+            if let Err(refusal) = NewDirectory::new(&data, wal, "restoring") {
+                warn(&format!("the restore itself would fail: {refusal}"));
+            }
+            NewDirectory::new(work.path(), None, "restoring")?
+        }
         None => NewDirectory::new(&data, wal, "restoring")?,
     };
     let filled = complete(&directory, &unfinished, || {

@@ -143,3 +143,28 @@ fn neither_a_dry_run_nor_a_terminated_restore_leaves_data() {
         assert_eq!((status.code(), count(directory)), (Some(143), 0));
     }
 }
+
+#[test]
+fn a_killed_restore_does_not_become_an_empty_cluster() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (_server, store, archiver) = archived_server(&archive, &[]);
+    store.put("key", "value");
+    archiver.stop();
+    let launch = launch();
+    succeeds(archive.restore_command(&launch, &[]));
+    let dry_run = archive.restore_command(&launch, &["--dry-run"]).output();
+    let warning = String::from_utf8(dry_run.unwrap().stderr).unwrap();
+    assert_contains(&warning, &["the restore itself would fail", "not empty"]);
+
+    let member = launch.folder().join("member");
+    fs::rename(&member, member.with_extension("restoring")).unwrap();
+    let exit = launch.clone().run_until_exit();
+    assert_eq!(exit.code, Some(1), "{}", exit.stderr);
+    assert_contains(&exit.stderr, &["is an incomplete restore"]);
+    succeeds(archive.restore_command(&launch, &[]));
+    assert_eq!(Store::new(&launch.start()).contents(), ["key=value"]);
+}
