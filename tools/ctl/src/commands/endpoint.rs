@@ -61,7 +61,7 @@ pub(super) async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<St
 }
 
 /// A client of one endpoint, with a short connection timeout because it may be down.
-async fn client(context: &Context, endpoint: &str) -> Result<Client, Failure> {
+pub(super) async fn client(context: &Context, endpoint: &str) -> Result<Client, Failure> {
     let client = Client::new(&context.globals, &[endpoint.to_owned()]).await?;
     Ok(client.with_connect_timeout(context.globals.dial_timeout.0))
 }

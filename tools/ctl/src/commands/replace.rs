@@ -11,6 +11,7 @@ use crate::options::Replace;
 use crate::output::{print, print_stderr};
 use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
+use reeve_cli::join_all;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -226,6 +227,16 @@ async fn progress(context: &Context, client: &Client, member: &pb::Member) -> St
     }
 }
 
+/// Whether the member list at `url` lacks the member `id`. From this host, an advertised URL can lead to another cluster. That may
+/// even have the same cluster ID and old member IDs, but not the ID of a new member, which depends on the time of its addition.
+async fn lacks_member(context: &Context, url: &str, id: u64) -> Result<bool, Failure> {
+    let client = endpoint::client(context, url).await?;
+    let request = pb::MemberListRequest::default();
+    let response = client.call(cluster_methods::MEMBER_LIST, &request).await?;
+    let list: pb::MemberListResponse = response.read()?;
+    Ok(list.members.iter().all(|member| member.id != id))
+}
+
 /// Removes the old member. If it is the leader, leadership is first transferred to the new one.
 async fn remove(
     context: &Context,
@@ -234,10 +245,12 @@ async fn remove(
     new: u64,
 ) -> Result<(), Failure> {
     let all = list(client).await?;
-    let urls: Vec<String> = all
-        .iter()
-        .flat_map(|member| member.client_ur_ls.clone())
-        .collect();
+    let advertised = all.iter().flat_map(|member| &member.client_ur_ls);
+    let checks = advertised.map(|url| async move {
+        let is_foreign = lacks_member(context, url, new).await.unwrap_or(false);
+        (!is_foreign).then(|| url.clone())
+    });
+    let mut urls: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
     if let Some((leader, id)) = endpoint::find_leader_among(context, &urls).await
         && id == old.id
     {
@@ -255,10 +268,13 @@ async fn remove(
         }
     }
     // Send the removal to the other members, because the configured endpoints may belong to the old member.
-    let others = all.iter().filter(|member| member.id != old.id);
-    let urls: Vec<String> = others
-        .flat_map(|member| member.client_ur_ls.clone())
-        .collect();
+    urls.retain(|url| {
+        let mut others = all.iter().filter(|member| member.id != old.id);
+        others.any(|member| member.client_ur_ls.contains(url))
+    });
+    if urls.is_empty() {
+        urls.clone_from(&context.globals.endpoints);
+    }
     let client = Client::new(&context.globals, &urls).await?;
     let request = pb::MemberRemoveRequest { id: old.id };
     change_membership(&client, cluster_methods::MEMBER_REMOVE, &request).await?;

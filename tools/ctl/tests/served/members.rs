@@ -59,6 +59,44 @@ fn member_replace_resumes_after_an_interruption() {
     programs().iter().for_each(check_replacement);
 }
 
+/// Starts m1, and m2 as a learner that advertises the URL of another cluster. Also returns m2's `--peer-urls` flag.
+fn misadvertised_learner(program: &Program) -> ([Server; 3], String) {
+    let (first, other) = (Server::start(program), Server::start(program));
+    first.process.wait_for_etcd_versions();
+    let peer = free_url();
+    let urls = format!("--peer-urls={peer}");
+    let added = first.ctl(&format!("member add m2 --learner {urls}"));
+    let mut lines = added.lines();
+    let cluster = lines.find(|line| line.contains("ETCD_INITIAL_CLUSTER="));
+    let launch = program
+        .member("m2", &peer, cluster.unwrap().split('"').nth(1).unwrap())
+        .argument("--initial-cluster-state=existing")
+        .argument(format!("--advertise-client-urls={}", other.client));
+    let second = Server::spawn(launch);
+    reeve_testing::wait_until!(
+        TIMEOUT,
+        first.ctl("member list").contains(&other.client),
+        "m2 did not publish its URL"
+    );
+    ([first, second, other], urls)
+}
+
+#[test]
+fn member_replace_sends_no_removal_to_another_cluster() {
+    for program in programs().iter().filter(|program| program.name != "etcd") {
+        let ([old, new, _other], urls) = misadvertised_learner(program);
+        // The old member may stop before it responds, so the exit code varies.
+        let output = old
+            .command(&["member", "replace", "m1", "m2", &urls])
+            .output();
+        reeve_testing::wait_until!(
+            TIMEOUT,
+            new.run(&["member", "list"]).stdout.lines().count() == 1,
+            "m1 was not removed: {output:?}"
+        );
+    }
+}
+
 /// The concatenated contents of an archive.
 fn unpacked(archive: &Path) -> String {
     let mut tar = command("tar");
