@@ -73,7 +73,13 @@ async fn query_member(
         (observed.endpoint, observed.status) = (endpoint.clone(), Ok(status.clone()));
     } else {
         for url in member.client_ur_ls {
-            observed.status = status(context, &url).await;
+            let found = status(context, &url).await;
+            observed.status = found.and_then(|found| match found.header {
+                Some(header) if header.member_id != member.id => Err(format!(
+                    "{url} belongs to another member: add a URL of this member to --endpoints"
+                )),
+                _ => Ok(found),
+            });
             observed.endpoint = url;
             if observed.status.is_ok() {
                 break;

@@ -97,6 +97,18 @@ fn member_replace_sends_no_removal_to_another_cluster() {
     }
 }
 
+#[test]
+fn an_advertised_url_of_another_cluster_is_reported() {
+    for program in programs().iter().filter(|program| program.name != "etcd") {
+        let (servers, _) = misadvertised_learner(program);
+        let output = servers[0].run(&["doctor"]);
+        assert!(
+            output.stdout.contains("belongs to another member"),
+            "{output:?}"
+        );
+    }
+}
+
 /// The concatenated contents of an archive.
 fn unpacked(archive: &Path) -> String {
     let mut tar = command("tar");
