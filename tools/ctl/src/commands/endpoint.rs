@@ -45,8 +45,16 @@ pub(super) async fn run(
 
 /// The endpoints from the flags, or those of all members with `--cluster`.
 pub(super) async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<String>, Failure> {
+    Ok(endpoints_and_cluster_id(context, cluster).await?.0)
+}
+
+/// Like [`endpoints`], with the cluster ID if the endpoints come from a member list that has one.
+async fn endpoints_and_cluster_id(
+    context: &Context,
+    cluster: bool,
+) -> Result<(Vec<String>, Option<u64>), Failure> {
     if !cluster {
-        return Ok(context.globals.endpoints.clone());
+        return Ok((context.globals.endpoints.clone(), None));
     }
     let (client, _) = context.connect().await?;
     let request = pb::MemberListRequest { linearizable: true };
@@ -57,7 +65,21 @@ pub(super) async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<St
     })?;
     let list: pb::MemberListResponse = response.read()?;
     let members = list.members.into_iter();
-    Ok(members.flat_map(|member| member.client_ur_ls).collect())
+    let urls = members.flat_map(|member| member.client_ur_ls).collect();
+    Ok((urls, list.header.map(|header| header.cluster_id)))
+}
+
+/// Fails if the client's endpoint is not in the `expected` cluster, as can happen with an advertised URL such as `localhost:2379`.
+async fn check_cluster_id(client: &Client, expected: u64) -> Result<(), Failure> {
+    let request = pb::StatusRequest::default();
+    let response = client.call(maintenance_methods::STATUS, &request).await?;
+    let status: pb::StatusResponse = response.read()?;
+    match status.header.map(|header| header.cluster_id) {
+        Some(found) if found != expected => Err(Failure::error(format!(
+            "the URL leads to another cluster, {found:x}: use --endpoints instead of --cluster"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// A client of one endpoint, with a short connection timeout because it may be down.
@@ -397,11 +419,18 @@ async fn hash(context: &Context, cluster: bool, revision: i64) -> Result<(), Fai
 
 pub(super) async fn defragment(context: &Context, cluster: bool) -> Result<(), Failure> {
     let mut failures = 0;
-    for endpoint in endpoints(context, cluster).await? {
+    let (urls, cluster_id) = endpoints_and_cluster_id(context, cluster).await?;
+    for endpoint in urls {
         let client = client(context, &endpoint).await?;
         let started = Instant::now();
         let request = pb::DefragmentRequest::default();
-        let done = client.call(maintenance_methods::DEFRAGMENT, &request).await;
+        let done = async {
+            if let Some(expected) = cluster_id {
+                check_cluster_id(&client, expected).await?;
+            }
+            client.call(maintenance_methods::DEFRAGMENT, &request).await
+        };
+        let done = done.await;
         let took = reeve_duration::format_duration(started.elapsed());
         match done {
             Ok(_) => print(format!(

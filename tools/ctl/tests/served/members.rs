@@ -101,6 +101,11 @@ fn member_replace_sends_no_removal_to_another_cluster() {
 fn an_advertised_url_of_another_cluster_is_reported() {
     for program in programs().iter().filter(|program| program.name != "etcd") {
         let (servers, _) = misadvertised_learner(program);
+        let output = servers[0].run(&["defrag", "--cluster"]);
+        assert!(
+            output.stderr.contains("leads to another cluster"),
+            "{output:?}"
+        );
         let output = servers[0].run(&["doctor"]);
         assert!(
             output.stdout.contains("belongs to another member"),
