@@ -130,9 +130,15 @@ async fn find_reeve_member(
             }
         }
     }
+    let reasons = reasons.join("; ");
+    // Without a member list, as from a learner, nothing is known about the other members.
+    if cluster.is_none() {
+        return Err(Failure::Source(format!(
+            "no endpoint lists the members ({reasons}). Pass the URL of a running voter as --from"
+        )));
+    }
     Err(Failure::Source(format!(
-        "no member runs Reeve with a quorum ({}). If a majority still runs etcd, it has all writes: start etcd on the others again",
-        reasons.join("; ")
+        "no member runs Reeve with a quorum ({reasons}). If a majority still runs etcd, it has all writes: start etcd on the others again"
     )))
 }
 

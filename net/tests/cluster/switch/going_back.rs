@@ -90,6 +90,11 @@ fn the_snapshot_has_every_write_and_etcd_can_be_upgraded_afterwards() {
     await_success(&oracle, &cluster.members[0], "put c later");
     assert_eq!(ctl(&oracle, &cluster.members[0], "del a"), "1\n");
     drop(cluster);
+    let (succeeded, printed) = go_back(7);
+    assert!(
+        !succeeded && printed.contains("a running voter"),
+        "{printed}"
+    );
 
     for minor in 4..=6 {
         restore_and_upgrade(&oracle, minor, &file(minor));
