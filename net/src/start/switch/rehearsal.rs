@@ -269,7 +269,12 @@ fn check_peers(
         outcome.blockers.push(error.to_string());
     }
     if survey.etcd_has_quorum() {
-        let unserved = standby.forward_to(&survey.etcd_client_urls()).unserved;
+        let urls = survey.etcd_client_urls();
+        let unserved = if urls.is_empty() {
+            Some(super::reminder::explain(switch.report(), &survey, &members))
+        } else {
+            standby.forward_to(&urls).unserved
+        };
         let warn = |reason| {
             format!("until a majority runs Reeve, this member will not be ready: {reason}")
         };

@@ -64,6 +64,31 @@ fn the_snapshot_of_another_cluster_is_refused() {
     assert_check(&reeveutl, &[&data, &from_flag(&etcd)], 0, &[]);
 }
 
+#[test]
+fn unusable_advertised_urls_are_named_as_the_cause_of_unreadiness() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::check_advertised"), reeveutl()) else {
+        return;
+    };
+    let advertised = format!("--advertise-client-urls=http://localhost:{}", ports::free());
+    let plan = crate::members::Plan::new(3)
+        .program(oracle.etcd())
+        .without_proxies();
+    let cluster = plan.start_with(|_, launch| launch.argument(advertised.clone()));
+    for member in &cluster.members {
+        super::split_brain::await_success(&oracle, member, "put a 1");
+    }
+    let urls: Vec<String> = cluster.members.iter().map(Server::client_url).collect();
+    let from = format!("--from={}", urls.join(","));
+    let data = data_flag(cluster.members[0].data_dir());
+    assert_check(
+        &reeveutl,
+        &[&data, &from],
+        0,
+        &["none of its advertised client URLs"],
+    );
+}
+
 /// etcd 3.4 reports its quota only as a metric, and has the v2 API.
 #[test]
 fn the_size_and_v2_keys_are_reported_for_a_running_and_a_stopped_member() {
