@@ -131,3 +131,29 @@ fn the_root_password_of_the_image_applies_with_any_tls_settings() {
     assert_eq!(exit.code, Some(2), "{}", exit.stderr);
     assert!(exit.stderr.contains("the same path"), "{}", exit.stderr);
 }
+
+#[test]
+fn the_image_serves_no_other_cluster_in_place_of_a_snapshot() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("the_image_serves_no_other_cluster_in_place_of_a_snapshot") {
+        return;
+    }
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
+    let assert_refused = |variable: (&str, &str), error: &str| {
+        let variables = [("ETCD_START_FROM_SNAPSHOT", "yes"), variable];
+        let exit = start_script(folder.path(), &variables).run_until_exit();
+        assert_eq!(exit.code, Some(2), "{}", exit.stderr);
+        assert!(exit.stderr.contains(error), "{}", exit.stderr);
+    };
+    let (data, config) = (folder.path().join("data"), folder.path().join("etcd.yaml"));
+    let members = "name: a\ninitial-cluster: a=http://127.0.0.1:1,b=http://127.0.0.1:2";
+    let text = format!("data-dir: {}\n{members}\n", data.display());
+    std::fs::write(&config, text).expect("failed to write the file");
+    let config = config.display().to_string();
+    assert_refused(("ETCD_CONFIG_FILE", &config), "of one member");
+    assert_refused(("ETCD_DISCOVERY_TOKEN", "token"), "of one member");
+
+    std::fs::create_dir_all(data.join("member/snap")).expect("failed to create the directory");
+    assert_refused(("ETCD_NAME", "a"), "holds no data");
+}
