@@ -261,8 +261,20 @@ def skip_continuous_restore(cluster: Cluster) -> None:
     wait_until("no empty cluster replaces the restore", lambda: log.read_text().count("delete this pod") > 3)
 
 
+def refuse_two_restores() -> None:
+    """An earlier restore's restoreContinuous would otherwise take precedence over the file."""
+    both = ",restore.existingClaim=a,restore.file=b,restoreContinuous.enabled=true,restoreContinuous.existingClaim=c"
+    try:
+        render(1, upgrade=False, values=both)
+    except subprocess.CalledProcessError as error:
+        assert "set only one of" in error.stderr, error.stderr
+    else:
+        raise AssertionError("the chart accepts two sources for a restore")
+
+
 def main():
     run(f"helm lint {HERE}/reeve --set {VALUES}")
+    refuse_two_restores()
     binaries = Path(sys.argv[1]).resolve()
     with tempfile.TemporaryDirectory(dir=binaries) as root:
         cluster = Cluster(Path(root), binaries)

@@ -20,6 +20,7 @@ selfRepair: true
 forceNewCluster: ""
 
 # Creates the cluster from this backup file in this PersistentVolumeClaim. Needs replicas: 1.
+# An existing data claim is used as it is, so delete all data claims first.
 restore:
   existingClaim: ""
   file: ""

@@ -4,6 +4,7 @@
 {{- $restore := .Values.restoreContinuous | default dict -}}
 {{- if $restore.enabled -}}
 {{- if ne (int .Values.replicas) 1 }}{{ fail "restoreContinuous needs replicas=1; disable it when you scale up" }}{{ end -}}
+{{- if (.Values.restore | default dict).file }}{{ fail "set only one of restore.file and restoreContinuous.enabled" }}{{ end -}}
 {{- if not (or $restore.source $restore.existingClaim) }}{{ fail "restoreContinuous.enabled needs restoreContinuous.source or restoreContinuous.existingClaim" }}{{ end -}}
 {{- $name := printf "%s-0" (include "reeve.name" .) -}}
 {{- $url := printf "%s://%s.%s:2380" (include "reeve.scheme" .) $name (include "reeve.domain" .) -}}
