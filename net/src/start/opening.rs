@@ -9,6 +9,7 @@ use crate::reactor;
 use crate::storage::{DataDirectory, FatalError, fence};
 use crate::tls::Credentials;
 use reeve_datadir::layout::{Layout, MEMBER};
+use reeve_import::restore_marker;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -101,6 +102,11 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     let directory = DataDirectory::open_to_serve(&data, wal).map_err(|error| error.to_string())?;
     if let (Some(wiped), Some(successor)) = (wiped, &new_member) {
         wiped.replace_with(successor, directory.layout())?;
+    }
+    if !fresh {
+        restore_marker::check(directory.layout())
+            .and_then(|()| restore_marker::remove(directory.layout()))
+            .map_err(|error| error.to_string())?;
     }
     fence::check(directory.member())?;
     let bootstrap = match new_member {

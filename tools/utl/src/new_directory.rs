@@ -6,6 +6,7 @@ use crate::initial_cluster::InitialCluster;
 use crate::member_files::{LOG, MEMBER, create_wal};
 use reeve_engine::disk::FileDisk;
 use reeve_import::layout::{Layout, WAL};
+use reeve_import::restore_marker;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -151,7 +152,8 @@ impl NewDirectory {
             initial_cluster
                 .members()
                 .initialize_wal_in_term(wal, min_term)
-        })
+        })?;
+        restore_marker::write(&layout)
     }
 
     /// Durably renames the directories to their final paths. On failure, the WAL's rename is undone.

@@ -18,6 +18,7 @@ pub mod history;
 pub mod member_files;
 pub mod new_store;
 pub mod origin;
+pub mod restore_marker;
 pub mod rollback;
 pub mod snapshot_file;
 pub mod switch;

@@ -4,6 +4,7 @@ pub use reeve_datadir::layout::{FENCED, LOG, MEMBER, MEMBER_LOCK, PAGES, WAL_LOC
 
 use crate::failure::Failure;
 use crate::layout::Layout;
+use crate::restore_marker;
 use crate::volume::{DEFAULT_REQUEST_BYTES, Volume};
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
 use reeve_engine::disk::{Disk as _, FileDisk};
@@ -69,6 +70,7 @@ impl MemberFiles {
             lock(layout.member(), MEMBER_LOCK, in_use)?,
             lock(&log, WAL_LOCK, in_use)?,
         ];
+        restore_marker::check(&layout)?;
         Ok(MemberFiles {
             pages,
             log,

@@ -16,6 +16,7 @@ use crate::member_files::{
     FENCED as CORRUPTION_MARKER, LOG, MEMBER_LOCK, MemberFiles, PAGES, WAL_LOCK, disk,
 };
 use crate::new_store::NewStore;
+use crate::restore_marker;
 use crate::switch::Switch;
 use crate::version::Version;
 use reeve_engine::apply::Applier;
@@ -229,6 +230,7 @@ fn move_reeve_files(layout: &Layout, staging: &Path) -> Result<(), Failure> {
     };
     files::move_entries(&layout.member, staging, is_data)?;
     files::remove(&layout.snap().join(ORIGIN))?;
+    restore_marker::remove(layout)?;
     files::remove(&wal.join(FIRST_ETCD_SEGMENT))?;
     let wal = layout.etcd_wal();
     if layout.wal_dir.is_none() && !has_old_wal && files::can_rename_between(&wal, staging) {

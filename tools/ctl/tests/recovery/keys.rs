@@ -168,3 +168,37 @@ fn a_killed_restore_does_not_become_an_empty_cluster() {
     succeeds(archive.restore_command(&launch, &[]));
     assert_eq!(Store::new(&launch.start()).contents(), ["key=value"]);
 }
+
+#[test]
+fn a_restored_member_does_not_replay_the_old_wal() {
+    if !has_programs() {
+        return;
+    }
+    let (place, disk) = (directory(), directory());
+    let archive = Archive::at(place.path());
+    let wal = disk.path().join("wal");
+    let wal_flag = format!("--wal-dir={}", wal.display());
+    let launch = launch().argument(wal_flag.clone());
+    let mut server = launch.clone().start();
+    let archiver = Archiver::start([&server], &archive, &[]);
+    archiver.wait_for_output("Snapshot stored");
+    let store = Store::new(&server);
+    store.put("key", "value");
+    archiver.stop();
+    store.put("key", "mistake");
+    server.terminate();
+
+    let other_flag = format!("--wal-dir={}/other", disk.path().display());
+    for flags in [vec![], vec![other_flag.as_str()]] {
+        fs::remove_dir_all(launch.folder()).unwrap();
+        succeeds(archive.restore_command(&launch, &flags));
+        let exit = launch.clone().run_until_exit();
+        assert_eq!(exit.code, Some(1), "{}", exit.stderr);
+        assert_contains(&exit.stderr, &["was not created by the restore"]);
+    }
+
+    fs::remove_dir_all(launch.folder()).unwrap();
+    fs::remove_dir_all(&wal).unwrap();
+    succeeds(archive.restore_command(&launch, &[&wal_flag]));
+    assert_eq!(Store::new(&launch.start()).contents(), ["key=value"]);
+}
