@@ -85,7 +85,8 @@ fn list_directory(directory: &Path) -> io::Result<Vec<(String, u64)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        match fs::metadata(entry.path()) {
+        // A dangling symbolic link is listed, so that reading it fails instead of the archive seeming to end before it.
+        match fs::metadata(entry.path()).or_else(|_| entry.metadata()) {
             Ok(metadata) => files.push((
                 entry.file_name().to_string_lossy().into_owned(),
                 metadata.len(),

@@ -448,6 +448,24 @@ fn a_restarted_archiver_replaces_a_corrupt_snapshot() {
 }
 
 #[test]
+fn a_dangling_link_is_not_the_end_of_an_archive() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (_server, store, archiver) = archived_server(&archive, &[]);
+    store.put("key", "value");
+    archiver.stop();
+    for file in archive.files("changes") {
+        fs::remove_file(&file).unwrap();
+        std::os::unix::fs::symlink("unmounted", &file).unwrap();
+    }
+    assert_contains(&archive.refusal(&[]), &[".changes"]);
+    fails(archive.ctl(&["backup", "verify"], &[]));
+}
+
+#[test]
 fn audit_reports_a_missing_first_file_and_undo_another_cluster() {
     if !has_programs() {
         return;
