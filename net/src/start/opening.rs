@@ -9,6 +9,7 @@ use crate::reactor;
 use crate::storage::{DataDirectory, FatalError, fence};
 use crate::tls::Credentials;
 use reeve_datadir::layout::{Layout, MEMBER};
+use reeve_import::failure::Failure;
 use reeve_import::restore_marker;
 use std::path::Path;
 use std::sync::Arc;
@@ -103,11 +104,7 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     if let (Some(wiped), Some(successor)) = (wiped, &new_member) {
         wiped.replace_with(successor, directory.layout())?;
     }
-    if !fresh {
-        restore_marker::check(directory.layout())
-            .and_then(|()| restore_marker::remove(directory.layout()))
-            .map_err(|error| error.to_string())?;
-    }
+    check_restore_marker(directory.layout(), fresh).map_err(|error| error.to_string())?;
     fence::check(directory.member())?;
     let bootstrap = match new_member {
         Some(bootstrap) => {
@@ -123,6 +120,18 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
         bootstrap,
         credentials,
     })
+}
+
+/// The markers stay as long as the restored data, because any later start may be the first one with the old WAL.
+fn check_restore_marker(layout: &Layout, fresh: bool) -> Result<(), Failure> {
+    if !fresh {
+        restore_marker::check(layout)
+    } else if layout.pages().exists() {
+        // Opening the page file reports the missing WAL.
+        Ok(())
+    } else {
+        restore_marker::remove(layout)
+    }
 }
 
 /// A service that starts after a killed restore would otherwise serve an empty store in place of the backup.

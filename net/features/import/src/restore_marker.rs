@@ -1,4 +1,4 @@
-//! Ties a restored or copied page file to the WAL that `reeveutl` created for it, until the member's first start.
+//! Ties a restored or copied page file to the WAL that `reeveutl` created for it.
 //!
 //! A restore with the old cluster token repeats the old cluster and member IDs, so the old WAL would pass for the member's own, and
 //! its entries would be applied again on top of the backup.
@@ -37,8 +37,8 @@ pub fn check(layout: &Layout) -> Result<(), Failure> {
     };
     if !fs::read(wal.join(MARKER)).is_ok_and(|found| found == expected) {
         let what = format!(
-            "this WAL was not created by the restore of {}, or its file {MARKER} is missing or unreadable. Move both directories \
-             away, and restore again with the member's --wal-dir",
+            "this WAL was not created by the restore of {}, or its file {MARKER} is missing or unreadable. Use the WAL \
+             directory of that restore with all its files, or move both directories away and restore again with the member's --wal-dir",
             layout.member().display()
         );
         return Err(Failure::at(&wal, what));

@@ -197,6 +197,18 @@ fn a_restored_member_does_not_replay_the_old_wal() {
         assert_contains(&exit.stderr, &["was not created by the restore"]);
     }
 
+    // A start with the restore's own WAL does not end the check.
+    let (old, other) = (disk.path().join("old"), disk.path().join("other"));
+    fs::rename(&wal, &old).unwrap();
+    fs::rename(&other, &wal).unwrap();
+    let mut restored = launch.clone().start();
+    restored.terminate();
+    fs::rename(&wal, &other).unwrap();
+    fs::rename(&old, &wal).unwrap();
+    let exit = launch.clone().run_until_exit();
+    assert_eq!(exit.code, Some(1), "{}", exit.stderr);
+    assert_contains(&exit.stderr, &["was not created by the restore"]);
+
     fs::remove_dir_all(launch.folder()).unwrap();
     fs::remove_dir_all(&wal).unwrap();
     succeeds(archive.restore_command(&launch, &[&wal_flag]));
