@@ -85,8 +85,11 @@ fn key_beyond_limit(json: &[u8], offset: usize) -> Option<ImportError> {
     let mut parser = serde_json::Deserializer::from_slice(&json[start..]);
     let path = String::deserialize(&mut parser).ok()?;
     let key = path.strip_prefix("/1")?;
-    key.match_indices('/')
-        .find_map(|(end, _)| parse_key(&key[..end]).err())
+    let mut ends = key
+        .match_indices('/')
+        .map(|(end, _)| end)
+        .chain([key.len()]);
+    ends.find_map(|end| parse_key(&key[..end]).err())
 }
 
 fn load(tree: &mut Tree, key: &str, node: SavedNode) -> Result<(), ImportError> {
