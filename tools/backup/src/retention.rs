@@ -17,7 +17,9 @@ impl Inventory {
         for (name, cluster) in names().filter_map(Name::read_marker) {
             markers.entry(name).or_default().push(cluster);
         }
-        let backups = names().filter_map(Name::read).collect();
+        // An empty file or a dangling link must not count toward `--keep` in place of a good backup.
+        let stored = listing.iter().filter(|(_, bytes)| *bytes > 0);
+        let backups = stored.filter_map(|(name, _)| Name::read(name)).collect();
         Inventory { backups, markers }
     }
 
@@ -105,6 +107,13 @@ mod tests {
             time: OffsetDateTime::from_unix_timestamp(seconds).unwrap(),
             revision,
         }
+    }
+
+    #[test]
+    fn an_empty_file_is_not_a_backup() {
+        let listing = [(name(1, 1).to_string(), 0), (name(2, 2).to_string(), 9)];
+        let inventory = Inventory::new(&listing);
+        assert_eq!(Vec::from_iter(inventory.backups()), [&name(2, 2)]);
     }
 
     #[test]

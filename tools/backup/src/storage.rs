@@ -85,15 +85,14 @@ fn list_directory(directory: &Path) -> io::Result<Vec<(String, u64)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        // A dangling symbolic link is listed, so that reading it fails instead of the archive seeming to end before it.
-        match fs::metadata(entry.path()).or_else(|_| entry.metadata()) {
-            Ok(metadata) => files.push((
-                entry.file_name().to_string_lossy().into_owned(),
-                metadata.len(),
-            )),
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
+        let bytes = match fs::metadata(entry.path()) {
+            Ok(metadata) => metadata.len(),
+            // A dangling link is listed, so that reading it fails instead of an archive seeming to end before it.
+            Err(_) if entry.path().is_symlink() => 0,
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
             Err(error) => return Err(error),
-        }
+        };
+        files.push((entry.file_name().to_string_lossy().into_owned(), bytes));
     }
     Ok(files)
 }
