@@ -38,7 +38,8 @@ pub fn check(layout: &Layout) -> Result<(), Failure> {
     if !fs::read(wal.join(MARKER)).is_ok_and(|found| found == expected) {
         let what = format!(
             "this WAL was not created by the restore of {}, or its file {MARKER} is missing or unreadable. Use the WAL \
-             directory of that restore with all its files, or move both directories away and restore again with the member's --wal-dir",
+             directory of that restore with all its files. If that is lost and the restored cluster is running, run `reeve rebuild`. \
+             If the cluster has never served clients, move both directories away and restore again with the member's --wal-dir",
             layout.member().display()
         );
         return Err(Failure::at(&wal, what));

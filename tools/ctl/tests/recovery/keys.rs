@@ -208,6 +208,7 @@ fn a_restored_member_does_not_replay_the_old_wal() {
     let exit = launch.clone().run_until_exit();
     assert_eq!(exit.code, Some(1), "{}", exit.stderr);
     assert_contains(&exit.stderr, &["was not created by the restore"]);
+    assert_contains(&exit.stderr, &["reeve rebuild", "has never served"]);
 
     fs::remove_dir_all(launch.folder()).unwrap();
     fs::remove_dir_all(&wal).unwrap();
