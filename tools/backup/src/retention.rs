@@ -7,6 +7,8 @@ use time::OffsetDateTime;
 /// The backups in a listing, and the clusters that their markers name.
 pub(crate) struct Inventory {
     backups: BTreeSet<Name>,
+    /// The backups that are empty files or dangling links. They must not count toward `--keep` in place of a good one.
+    empty: BTreeSet<Name>,
     markers: BTreeMap<Name, Vec<ClusterLabel>>,
 }
 
@@ -17,10 +19,14 @@ impl Inventory {
         for (name, cluster) in names().filter_map(Name::read_marker) {
             markers.entry(name).or_default().push(cluster);
         }
-        // An empty file or a dangling link must not count toward `--keep` in place of a good backup.
-        let stored = listing.iter().filter(|(_, bytes)| *bytes > 0);
-        let backups = stored.filter_map(|(name, _)| Name::read(name)).collect();
-        Inventory { backups, markers }
+        let backups = names().filter_map(Name::read).collect();
+        let empty = listing.iter().filter(|(_, bytes)| *bytes == 0);
+        let empty = empty.filter_map(|(name, _)| Name::read(name)).collect();
+        Inventory {
+            backups,
+            empty,
+            markers,
+        }
     }
 
     /// All backups, oldest first.
@@ -82,7 +88,9 @@ impl Inventory {
     }
 
     pub(crate) fn expired(&self, cluster: &ClusterLabel, keep: u32, created: &Name) -> Vec<Name> {
-        expired(self.own(cluster), keep, created)
+        let mut names = self.own(cluster);
+        names.retain(|name| !self.empty.contains(name));
+        expired(names, keep, created)
     }
 }
 
@@ -110,10 +118,14 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_file_is_not_a_backup() {
-        let listing = [(name(1, 1).to_string(), 0), (name(2, 2).to_string(), 9)];
-        let inventory = Inventory::new(&listing);
-        assert_eq!(Vec::from_iter(inventory.backups()), [&name(2, 2)]);
+    fn an_empty_file_does_not_count_toward_keep() {
+        let cluster = ClusterLabel::of_identity(1);
+        let files =
+            |(name, bytes): (Name, u64)| [(name.to_string(), bytes), (name.marker(&cluster), 0)];
+        let listing = [(name(1, 1), 9), (name(2, 2), 0), (name(3, 3), 9)].map(files);
+        let inventory = Inventory::new(listing.as_flattened());
+        assert_eq!(inventory.expired(&cluster, 2, &name(3, 3)), []);
+        assert_eq!(inventory.expired(&cluster, 1, &name(3, 3)), [name(1, 1)]);
     }
 
     #[test]
