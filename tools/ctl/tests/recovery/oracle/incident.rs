@@ -1,6 +1,7 @@
 //! What happens to a site between two recorded states. Each incident begins with an archive that has caught up.
 
-use super::site::Site;
+use super::model::By;
+use super::site::{Site, toggle_user};
 use crate::cluster::{Store, launch};
 use crate::identity::copy_data_dir;
 use crate::tools::directory;
@@ -43,6 +44,8 @@ pub enum Incident {
     Copy,
     /// The cluster is replaced by a restore of an earlier point.
     Restore,
+    /// The same twice, to points that have one revision but different users.
+    RestoreTwice,
     DamagedFile,
 }
 
@@ -53,7 +56,7 @@ const STEPS: [i64; 6] = [2, -2, 3600, -3600, 30 * 86_400, -86_400];
 const IDLE: Duration = Duration::from_secs(11);
 
 impl Incident {
-    pub const ALL: [Incident; 18] = [
+    pub const ALL: [Incident; 19] = [
         Incident::Idle,
         Incident::GracefulRestart,
         Incident::ArchiverRestart,
@@ -71,6 +74,7 @@ impl Incident {
         Incident::Drill,
         Incident::Copy,
         Incident::Restore,
+        Incident::RestoreTwice,
         Incident::DamagedFile,
     ];
 
@@ -117,6 +121,7 @@ impl Incident {
             Incident::Copy if site.members.len() == 1 => copy(site),
             Incident::Drill | Incident::Copy => drill(site),
             Incident::Restore => restore(site),
+            Incident::RestoreTwice => restore_twice(site),
             Incident::DamagedFile => damage(site),
         }
     }
@@ -245,9 +250,16 @@ fn wipe(site: &mut Site) {
     for member in &site.members {
         fs::remove_dir_all(member.data_dir()).unwrap();
     }
+    let lost = site.model.latest.take();
     site.begin_generation();
     site.start_members();
     site.settle();
+    // The operator wants the lost data, so a restore must not silently select the empty cluster.
+    if !site.model.is_damaged {
+        let current = std::mem::replace(&mut site.model.latest, lost);
+        site.model.check_latest(&site.archive);
+        site.model.latest = current;
+    }
 }
 
 fn drill(site: &mut Site) {
@@ -281,15 +293,50 @@ fn archive_other_cluster(site: &mut Site, server: &Server) {
 }
 
 fn restore(site: &mut Site) {
-    let Some(mut server) = site.model.check_any(&site.archive, &mut site.random) else {
+    if let Some(server) = site.model.check_any(&site.archive, &mut site.random) {
+        replace_cluster(site, server);
+        site.settle();
+    }
+}
+
+fn restore_twice(site: &mut Site) {
+    let store = site.store();
+    let [earlier, later] = [(); 2].map(|()| {
+        toggle_user(&store, "twice".to_owned());
+        site.record(&store)
+    });
+    site.settle();
+    let Some(first) = site.model.check(&site.archive, later, By::Time) else {
         return;
     };
+    replace_cluster(site, first);
+    // A write would tell the two restored clusters apart.
+    let revision = site.store().state().revision;
+    site.await_archived(site.model.generation, revision);
     site.archiver.take().unwrap().stop();
-    server.terminate();
-    site.members = vec![site.on_host(0, server.launch()).start()];
+    site.members[0].terminate();
+    // The same URLs give the same cluster ID.
+    let data = site.folder.path().join(site.model.generation.to_string());
+    site.model.target = Some(site.members[0].launch().data_dir(data));
+    let second = site.model.check(&site.archive, earlier, By::Time);
+    site.model.target = None;
+    if let Some(second) = second {
+        replace_cluster(site, second);
+    } else {
+        site.start_members();
+        site.start_archiver();
+    }
+    site.settle();
+}
+
+fn replace_cluster(site: &mut Site, mut restored: Server) {
+    if let Some(archiver) = site.archiver.take() {
+        archiver.stop();
+    }
+    restored.terminate();
+    site.members = vec![site.on_host(0, restored.launch()).start()];
     site.begin_generation();
     site.start_archiver();
-    site.settle();
 }
 
 /// Flips a bit in a file, truncates it, or returns `None` to delete it.
@@ -340,7 +387,7 @@ fn damage_file(site: &mut Site) {
 
 fn damage(site: &mut Site) {
     damage_file(site);
-    site.model.forget_restorable();
+    site.model.record_damage();
     if site.model.has_short_retention {
         site.settle();
         let was_restorable = site.model.check_latest(&site.archive);

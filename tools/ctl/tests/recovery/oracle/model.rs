@@ -3,7 +3,7 @@
 use crate::cluster::{State, Store, launch};
 use crate::tools::Archive;
 use reeve_testing::random::Random;
-use reeve_testing::server::Server;
+use reeve_testing::server::{Launch, Server};
 use std::collections::BTreeMap;
 
 /// Counts the clusters of a site. Every wipe and restore creates another.
@@ -31,7 +31,7 @@ struct Point {
 
 /// How an operator selects a point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum By {
+pub enum By {
     Time,
     Revision,
 }
@@ -46,7 +46,10 @@ pub struct Model {
     pub identities: Vec<String>,
     /// The state at the end of the archive.
     pub latest: Option<State>,
+    /// The member to restore to, instead of a new one.
+    pub target: Option<Launch>,
     pub tally: Tally,
+    pub is_damaged: bool,
     drills: usize,
     points: Vec<Point>,
     /// The cluster that each history was written from.
@@ -61,7 +64,7 @@ impl Model {
         self.events.push(event);
     }
 
-    pub fn record(&mut self, time: String, state: State) {
+    pub fn record(&mut self, time: String, state: State) -> usize {
         let (number, revision) = (self.points.len(), state.revision);
         self.log(format!("point {number}: revision {revision} at {time}"));
         let generation = self.generation;
@@ -70,6 +73,7 @@ impl Model {
             time,
             state,
         });
+        number
     }
 
     /// The generation of a history. One that is new belongs to `writer`.
@@ -83,7 +87,8 @@ impl Model {
         Generation::MAX - self.drills
     }
 
-    pub fn forget_restorable(&mut self) {
+    pub fn record_damage(&mut self) {
+        self.is_damaged = true;
         self.restorable.clear();
     }
 
@@ -103,7 +108,7 @@ impl Model {
         expected: &State,
         by: By,
     ) -> Result<Server, String> {
-        let launch = launch();
+        let launch = self.target.clone().unwrap_or_else(launch);
         let mut command = archive.restore_command(&launch, flags);
         let output = command.args(&self.identities).output().unwrap();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -131,7 +136,7 @@ impl Model {
     }
 
     /// Restores a point as an operator would: with `--history` only after a refusal.
-    fn check(&mut self, archive: &Archive, number: usize, by: By) -> Option<Server> {
+    pub fn check(&mut self, archive: &Archive, number: usize, by: By) -> Option<Server> {
         let point = &self.points[number];
         let target = match by {
             By::Time => format!("--to-time={}", point.time),

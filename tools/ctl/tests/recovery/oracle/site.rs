@@ -138,8 +138,9 @@ impl Site {
         }
     }
 
-    pub fn record(&mut self, store: &Store) {
-        self.model.record(self.clocks[0].read(), store.state());
+    /// Returns the number of the point.
+    pub fn record(&mut self, store: &Store) -> usize {
+        self.model.record(self.clocks[0].read(), store.state())
     }
 
     /// Writes, and records the state, twice.
@@ -194,7 +195,7 @@ impl Site {
     }
 }
 
-fn toggle_user(store: &Store, name: String) {
+pub fn toggle_user(store: &Store, name: String) {
     let add = pb::AuthUserAddRequest {
         name: name.clone(),
         password: "password".into(),
