@@ -304,12 +304,16 @@ fn a_point_in_two_histories_must_be_chosen() {
         select(Target::Latest, None),
         Err(ArchiveError::Ambiguous { .. })
     ));
-    assert_eq!(select(Target::Revision(55), None).unwrap(), second);
+    let wanted = second.to_string();
+    assert_eq!(select(Target::Revision(55), Some(&wanted)).unwrap(), second);
     assert_eq!(select(Target::Time(40_000), None).unwrap(), first);
-    assert!(matches!(
-        select(Target::Revision(40), None),
-        Err(ArchiveError::Ambiguous { .. })
-    ));
+    // The second cluster may have lost the files of revision 20, and the first may have reached 55 without archiving it.
+    for revision in [20, 40, 55] {
+        assert!(matches!(
+            select(Target::Revision(revision), None),
+            Err(ArchiveError::Ambiguous { .. })
+        ));
+    }
     assert_eq!(
         select(Target::Revision(40), Some(&first.to_string())).unwrap(),
         first
@@ -337,7 +341,7 @@ fn a_point_beyond_one_cluster_does_not_select_another_that_ran_with_it() {
     ] {
         assert!(matches!(
             catalog.select(target, None),
-            Err(ArchiveError::SharedDestination { .. })
+            Err(ArchiveError::SharedDestination { .. } | ArchiveError::Ambiguous { .. })
         ));
         let selected = catalog.select(target, Some(&staging.to_string()));
         assert_eq!(selected.unwrap().id, staging);

@@ -52,7 +52,7 @@ pub enum ArchiveError {
     },
     #[error("{target} is not in the archive. {available}")]
     OutOfRange { target: String, available: String },
-    #[error("{target} is in more than one history: select one with --history. {available}")]
+    #[error("{target} may be in more than one history: select one with --history. {available}")]
     Ambiguous { target: String, available: String },
     #[error(
         "the archive has the histories of clusters that ran at the same time: select one with --history. {available}"

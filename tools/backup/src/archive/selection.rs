@@ -64,18 +64,17 @@ fn points(history: &History, target: Target) -> Vec<Point> {
     points
 }
 
-/// Whether a cluster existed at the target, even if its archive has a gap there.
+/// Whether a cluster may have existed at the target, even if its archive has a gap there.
 fn spans(lineage: &[&History], target: Target) -> bool {
-    let (value, of): (i64, fn(&Position) -> i64) = match target {
-        Target::Latest => return true,
-        Target::Revision(revision) => (revision, |position| position.revision),
-        Target::Time(time_ms) => (time_ms, |position| position.time_ms),
+    // Any cluster may have had a revision: before its oldest remaining file, or after the last one that it archived.
+    let Target::Time(time_ms) = target else {
+        return true;
     };
     let any = |is_true: &dyn Fn(&History) -> bool| lineage.iter().any(|history| is_true(history));
     // The archive does not show how long each copy of a forked cluster lasted.
     any(&|history| !points(history, target).is_empty())
-        || (any(&|history| of(&history.start()) <= value)
-            && any(&|history| history.is_forked || of(&history.end) >= value))
+        || (any(&|history| history.start().time_ms <= time_ms)
+            && any(&|history| history.is_forked || history.end.time_ms >= time_ms))
 }
 
 /// Whether two of the clusters were archived at the same time, so that neither is the successor of the other.

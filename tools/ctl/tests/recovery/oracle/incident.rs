@@ -1,4 +1,4 @@
-//! What happens to a site between two recorded states. Each incident begins with an archive that has caught up.
+//! What happens to a site between two recorded states. Each incident but the first begins with an archive that has caught up.
 
 use super::model::By;
 use super::site::{Site, toggle_user};
@@ -94,7 +94,8 @@ impl Incident {
             Incident::GracefulRestart => restart(site, Signal::TERM, 0),
             Incident::Crash => restart(site, Signal::KILL, 0),
             Incident::ClockStepWhileDown => {
-                let seconds = *site.random.pick(&STEPS);
+                // The downtime could reduce a step of -2 s to less than the second that is evened out.
+                let seconds = *site.random.pick(&STEPS[2..]);
                 restart(site, Signal::TERM, seconds);
             }
             Incident::ArchiverRestart => {
