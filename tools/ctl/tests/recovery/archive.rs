@@ -381,14 +381,15 @@ fn a_restored_cluster_with_the_same_id_starts_a_new_history() {
         "the cluster IDs must be equal"
     );
     assert_eq!(revisions[0], 3);
-    assert_eq!(
-        Store::new(&archive.restore(&["--to-revision=3"]).0).contents(),
-        ["key=first"]
-    );
-    assert_contains(
-        &archive.refusal(&[]),
-        &["select one with --history", &ids[0], &ids[1]],
-    );
+    // Both clusters had revision 3, although only the first one archived it.
+    for target in [&[][..], &["--to-revision=3"]] {
+        assert_contains(
+            &archive.refusal(target),
+            &["select one with --history", &ids[0], &ids[1]],
+        );
+    }
+    let (restored, _) = archive.restore(&["--to-revision=3", "--history", &ids[0]]);
+    assert_eq!(Store::new(&restored).contents(), ["key=first"]);
     let (restored, _) = archive.restore(&["--history", &ids[1]]);
     assert_eq!(Store::new(&restored).state(), store.state());
 }
