@@ -41,9 +41,12 @@ impl Connection {
         let backlog = &self.backlog;
         let mut is_late = false;
         for (call, number) in ready.into_iter().zip(1_usize..) {
-            is_late = is_late
-                || number.is_multiple_of(CALLS_PER_CHECK)
-                    && started_at.elapsed() > INLINE_TIME_SLICE;
+            if !is_late && number.is_multiple_of(CALLS_PER_CHECK) {
+                // Simulated time advances only at yield points.
+                #[cfg(feature = "simulation")]
+                crate::simulation::yield_point();
+                is_late = started_at.elapsed() > INLINE_TIME_SLICE;
+            }
             let (needs_memory, bytes) = match &call {
                 ReadyCall::Unary { request, .. } => {
                     (request.needs_memory(), request.serving_bytes())
