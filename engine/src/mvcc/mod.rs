@@ -63,7 +63,9 @@ pub use import::{HistoryImport, ImportedState, load_bump, save_bump};
 pub use key_value::KeyValue;
 pub use key_values::KeyValues;
 pub use layout_migration::LayoutMigrationTask;
-pub use prefetch::{missing_pages, missing_pages_of_key, prefetch_keys, warm_cache};
+pub use prefetch::{
+    missing_pages, missing_pages_counting_rows, missing_pages_of_key, prefetch_keys, warm_cache,
+};
 pub use range::{RangeSummary, RangeTask, Values};
 pub use response::{MAX_RESPONSE_BYTES, ResponseMode};
 pub use revision::Revision;

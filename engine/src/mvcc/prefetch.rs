@@ -59,11 +59,26 @@ pub fn warm_cache<'c>(store: &Store, commands: impl Iterator<Item = &'c [u8]>) -
 
 /// Appends the missing pages of the rows that a command will read first.
 pub fn missing_pages(view: &impl View, command: &[u8], faults: &mut Vec<PageFault>) {
+    missing_pages_counting_rows(view, command, faults);
+}
+
+/// Like [`missing_pages`], and returns the number of rows that it looked up.
+#[doc(hidden)]
+pub fn missing_pages_counting_rows(
+    view: &impl View,
+    command: &[u8],
+    faults: &mut Vec<PageFault>,
+) -> usize {
+    let mut rows = 0;
     // A malformed command is reported when it is applied.
-    let _ = prefetch_keys(command, &mut |tree, key| match tree {
-        TreeId::Keys => missing_pages_of_key(view, key, faults),
-        _ => collect_faults(view, tree, key, faults),
+    let _ = prefetch_keys(command, &mut |tree, key| {
+        rows += 1;
+        match tree {
+            TreeId::Keys => missing_pages_of_key(view, key, faults),
+            _ => collect_faults(view, tree, key, faults),
+        }
     });
+    rows
 }
 
 /// Appends the missing page, if any, on the path to a key's row or metadata.

@@ -6,15 +6,16 @@
 use crate::NodeError;
 use bytes::Bytes;
 use reeve_engine::btree::Store;
-use reeve_engine::mvcc::missing_pages;
+use reeve_engine::mvcc::missing_pages_counting_rows;
 use reeve_engine::pages::{Outcome, PageFault, PageSpace};
 use reeve_raft::{Entry, EntryKind};
 
 /// Approximate number of pages per batch: few enough to be still resident when they are needed.
 const MAX_PAGES: usize = 64;
 
-/// Maximum number of commands that are inspected for one batch.
-const MAX_COMMANDS: usize = 512;
+/// No further command is inspected for a batch after this many rows were looked up. The search does not yield, and one transaction
+/// can name hundreds of rows.
+const MAX_ROWS: usize = 1024;
 
 /// Inspection stops after this many consecutive commands without a missing page.
 const MAX_CONSECUTIVE_HITS: usize = 32;
@@ -30,6 +31,8 @@ pub(crate) struct Prefetcher {
     entries_left: u32,
     /// Missing pages found since the last turn.
     page_faults: Vec<PageFault>,
+    /// Rows looked up since the last turn.
+    rows: usize,
 }
 
 impl Prefetcher {
@@ -43,11 +46,12 @@ impl Prefetcher {
         if self.entries_left == 0
             || entry.kind != EntryKind::Command
             || self.page_faults.len() >= MAX_PAGES
+            || self.rows >= MAX_ROWS
         {
             return;
         }
         let before = self.page_faults.len();
-        missing_pages(store, &entry.data, &mut self.page_faults);
+        self.rows += missing_pages_counting_rows(store, &entry.data, &mut self.page_faults);
         self.entries_left = if self.page_faults.len() > before {
             ACTIVE_ENTRIES
         } else {
@@ -62,6 +66,7 @@ impl Prefetcher {
 
     /// Takes the pages to prefetch.
     pub(crate) fn take(&mut self) -> Vec<PageFault> {
+        self.rows = 0;
         std::mem::take(&mut self.page_faults)
     }
 }
@@ -72,13 +77,13 @@ pub(crate) fn add_upcoming<'a>(
     commands: impl Iterator<Item = &'a Bytes>,
     faults: &mut Vec<PageFault>,
 ) {
-    let mut hits = 0;
-    for command in commands.take(MAX_COMMANDS) {
-        if faults.len() >= MAX_PAGES || hits == MAX_CONSECUTIVE_HITS {
+    let (mut hits, mut rows) = (0, 0);
+    for command in commands {
+        if faults.len() >= MAX_PAGES || rows >= MAX_ROWS || hits == MAX_CONSECUTIVE_HITS {
             return;
         }
         let before = faults.len();
-        missing_pages(store, command, faults);
+        rows += missing_pages_counting_rows(store, command, faults);
         hits = if faults.len() > before { 0 } else { hits + 1 };
     }
 }

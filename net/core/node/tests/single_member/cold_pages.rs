@@ -2,7 +2,7 @@
 
 use super::{Member, new_device};
 use reeve_engine::apply::Applied;
-use reeve_engine::command::{Body, Compact, Interval, Put};
+use reeve_engine::command::{Body, Compact, Interval, Operation, Put, RangeRequest, Txn};
 use reeve_engine::mvcc::{Budget, HashKvTask, WatchScan, missing_pages};
 use reeve_engine::pages::PageAccessError;
 
@@ -75,6 +75,37 @@ fn pages_are_prefetched_during_the_wal_fsync() {
     let before = member.faults;
     member.settle();
     assert!(member.faults - before <= 2);
+}
+
+#[test]
+fn a_turn_looks_ahead_by_a_bounded_number_of_rows() {
+    let mut member = filled_member();
+    propose(&mut member, 7..8);
+    member.settle();
+    member.turn.results_mut().clear();
+    // One missing page, then thousands of rows that are in memory, then many missing pages.
+    propose(&mut member, 1050..1051);
+    let resident = key(7);
+    let get = Operation::Range(RangeRequest {
+        key: &resident,
+        ..RangeRequest::default()
+    });
+    for _ in 0..20 {
+        member.propose(&Body::Txn(Txn {
+            failure: vec![get.clone(); 128],
+            ..Txn::default()
+        }));
+    }
+    propose(&mut member, (0..KEYS).step_by(100));
+    member.node.turn(member.now_ms, &mut member.turn).unwrap();
+    assert_eq!(member.turn.early_faults.len(), 1, "when appending");
+    let (waits, pages) = (member.faults, member.faulted_pages);
+    while member.faults == waits {
+        assert!(member.run_turn());
+    }
+    assert_eq!(member.faulted_pages - pages, 1, "when applying");
+    member.settle();
+    assert_eq!(member.turn.results().len(), 41);
 }
 
 #[test]
