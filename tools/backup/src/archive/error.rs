@@ -50,6 +50,10 @@ pub enum ArchiveError {
         end: Position,
         file: String,
     },
+    #[error(
+        "{file} may be a backup of another cluster than the continuous backup. Restore that file, or pass --history={history}"
+    )]
+    ForeignBackup { history: HistoryId, file: String },
     #[error("{target} is not in the archive. {available}")]
     OutOfRange { target: String, available: String },
     #[error("{target} may be in more than one history: select one with --history. {available}")]

@@ -8,10 +8,11 @@ use super::name::HistoryId;
 use super::selection::Point;
 use super::snapshot::Snapshot;
 use super::storage::Storage;
-use crate::name::Name;
+use crate::name::{ClusterLabel, Name};
 use crate::{Identities, print_stderr};
 use prost::Message as _;
 use reeve_api::journalpb::entry::Effect;
+use std::collections::HashSet;
 use std::fs::File;
 use std::path::PathBuf;
 
@@ -90,6 +91,28 @@ impl Archive {
         }
     }
 
+    /// Fails if another cluster has stored a snapshot backup in the same destination, unless `--history` has selected the history.
+    /// That cluster may have had any revision too.
+    async fn check_is_only_cluster(&self, history: &History) -> Result<(), ArchiveError> {
+        if self.wanted_history.is_some() {
+            return Ok(());
+        }
+        let listing = self.storage.list().await?;
+        let names = || listing.iter().map(|(name, _)| name.as_str());
+        let backups: HashSet<&str> = names().collect();
+        let own = ClusterLabel::of_identity(history.identity);
+        let foreign = names()
+            .filter_map(Name::read_marker)
+            .filter(|(name, cluster)| *cluster != own && backups.contains(&*name.to_string()));
+        match foreign.max() {
+            Some((name, _)) => Err(ArchiveError::ForeignBackup {
+                history: history.id,
+                file: self.storage.path(name),
+            }),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the history that contains `target`, and restricts later reads to it.
     pub async fn select_history(&mut self, target: Target) -> Result<History, ArchiveError> {
         let catalog = self.catalog().await?;
@@ -159,8 +182,10 @@ impl Archive {
     ) -> Result<(Snapshot, ChangeReader<'_>), ArchiveError> {
         let catalog = self.catalog().await?;
         let (history, point) = self.locate(&catalog, target).await?;
-        if target == Target::Latest {
-            self.check_is_latest(history).await?;
+        match target {
+            Target::Latest => self.check_is_latest(history).await?,
+            Target::Revision(_) => self.check_is_only_cluster(history).await?,
+            Target::Time(_) => {}
         }
         let mut snapshots = history
             .snapshots

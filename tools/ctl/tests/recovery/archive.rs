@@ -251,6 +251,33 @@ fn a_later_snapshot_backup_is_newer_whatever_its_revision() {
     }
 }
 
+#[test]
+fn a_revision_needs_the_history_if_another_cluster_has_a_snapshot_backup() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (mut server, store, archiver) = archived_server(&archive, &[]);
+    archive.wait_for(store.put("key", "first"));
+    archiver.stop();
+    let restored = |args: &[&str]| Store::new(&archive.restore(args).0).contents();
+    succeeds(reevectl([&server], &["backup", &archive.place]));
+    assert_eq!(restored(&["--to-revision=2"]), ["key=first"]);
+
+    server.kill();
+    fs::remove_dir_all(server.data_dir()).unwrap();
+    server.restart();
+    let store = Store::new(&server);
+    store.put("key", "second");
+    store.put("key", "third");
+    succeeds(reevectl([&server], &["backup", &archive.place]));
+    let refusal = archive.refusal(&["--to-revision=2"]);
+    assert_contains(&refusal, &["-r3.db may be a backup of another cluster"]);
+    let history = refusal.split_whitespace().last().unwrap();
+    assert_eq!(restored(&["--to-revision=2", history]), ["key=first"]);
+}
+
 /// An archive in format 1, which every later release must read.
 fn sample() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recovery/format-1")
