@@ -51,7 +51,7 @@ pub enum ArchiveError {
         file: String,
     },
     #[error(
-        "{file} may be a backup of another cluster than the continuous backup. Restore that file, or pass --history={history}"
+        "{file} may be a backup of another cluster than the continuous backup. To use the continuous backup, pass --history={history}"
     )]
     ForeignBackup { history: HistoryId, file: String },
     #[error("{target} is not in the archive. {available}")]

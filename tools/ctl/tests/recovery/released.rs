@@ -2,8 +2,8 @@
 
 use crate::cluster::{Store, launch, three_members_from};
 use crate::tools::{
-    Archive, Archiver, assert_contains, directory, has_programs, now, reeveutl, succeeds,
-    wait_until,
+    Archive, Archiver, assert_contains, directory, fails, has_programs, now, reevectl, reeveutl,
+    succeeds, wait_until,
 };
 use reeve_api::etcdserverpb::{PutRequest, kv_methods};
 use reeve_api::journalpb::{RevisionTimesRequest, RevisionTimesResponse, journal_methods};
@@ -131,10 +131,7 @@ fn one_history_lasts_through_a_rolling_upgrade_of_members_and_archiver() {
             // Members of the earlier release now apply marked commands.
             if !Store::new(&servers[0]).is_leader() {
                 let id = Store::new(&servers[0]).range(0).header.unwrap().member_id;
-                succeeds(crate::tools::reevectl(
-                    &servers,
-                    &["move-leader", &format!("{id:x}")],
-                ));
+                succeeds(reevectl(&servers, &["move-leader", &format!("{id:x}")]));
             }
         }
         let revision = Store::new(&servers[2]).put("key", &"compressed ".repeat(1000 + number));
@@ -149,6 +146,18 @@ fn one_history_lasts_through_a_rolling_upgrade_of_members_and_archiver() {
         servers.iter().all(|server| identity(server) != 0)
     });
     old_archiver.stop();
+    // Until the archive records the identity, it could be that of a predecessor with the same cluster ID.
+    let target = format!("--to-revision={}", points[0].0);
+    let undo = [
+        "undo",
+        "key",
+        "--dry-run",
+        &target,
+        "--from",
+        &archive.place,
+    ];
+    let refusal = fails(reevectl(&servers, &undo));
+    assert_contains(&refusal, &["does not record the cluster's identity"]);
     let archiver = Archiver::start(&servers, &archive, &[]);
     archiver.wait_for_output("Continuing history");
     wait_until("the archive to record the identity", || {
@@ -157,6 +166,7 @@ fn one_history_lasts_through_a_rolling_upgrade_of_members_and_archiver() {
     let last = Store::new(&servers[0]).put("key", "last");
     archiver.stop();
     assert_eq!(archive.histories().len(), 1);
+    succeeds(reevectl(&servers, &undo));
     assert_restores(&archive, &[], last);
     for (revision, time) in points {
         assert_restores(&archive, &["--to-time", &time], revision);

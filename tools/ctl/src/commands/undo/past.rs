@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::options::{Time, Undo};
 use bytes::Bytes;
 use reeve_api::mvccpb::KeyValue;
-use reeve_backup::archive::{Archive, ArchiveError, HistoryId, Target};
+use reeve_backup::archive::{Archive, ArchiveError, History, HistoryId, Target};
 use std::collections::BTreeMap;
 
 /// The selected keys and values are held in memory, up to this size.
@@ -166,18 +166,8 @@ impl Past {
         let history = archive
             .select_history_preferring(target, cluster_id, identity)
             .await?;
-        if !history.may_be_of(cluster_id, identity) && options.read.history.is_none() {
-            return Err(Failure::error(format!(
-                "the backup is of another cluster, or of this one before it was restored. To use it anyway, for example after a restore, pass --history={}",
-                history.id
-            )));
-        }
-        // Cluster IDs repeat, and a namespace proxy shows other keys than the archive has under the same names.
-        if identity == 0 && history.identity != 0 && options.read.history.is_none() {
-            return Err(Failure::error(format!(
-                "cannot check that the backup is of this cluster, because the endpoint does not report the cluster's identity. If it is a proxy, connect to a member. To use the backup anyway, pass --history={}",
-                history.id
-            )));
+        if options.read.history.is_none() {
+            check_is_own(&history, cluster_id, identity)?;
         }
         let mut last_intact = None;
         if let Some(namespace) = namespace
@@ -223,6 +213,29 @@ impl Past {
         past.may_be_foreign = identity == 0 || history.identity != identity;
         Ok(past)
     }
+}
+
+/// Fails unless the history is of the cluster with this ID and identity, as far as that can be checked. An identity of 0 is unknown.
+fn check_is_own(history: &History, cluster_id: u64, identity: u64) -> Result<(), Failure> {
+    if !history.may_be_of(cluster_id, identity) {
+        return Err(Failure::error(format!(
+            "the backup is of another cluster, or of this one before it was restored. To use it anyway, for example after a restore, pass --history={}",
+            history.id
+        )));
+    }
+    // Cluster IDs repeat, and a namespace proxy shows other keys than the archive has under the same names.
+    if (identity == 0) != (history.identity == 0) {
+        let cause = if identity == 0 {
+            "the endpoint does not report the cluster's identity. If it is a proxy, connect to a member"
+        } else {
+            "it does not record the cluster's identity: Reeve 0.2.0 wrote it"
+        };
+        return Err(Failure::error(format!(
+            "cannot check that the backup is of this cluster, because {cause}. To use the backup anyway, pass --history={}",
+            history.id
+        )));
+    }
+    Ok(())
 }
 
 /// The revision before the namespace's deletion began, or `None` if the namespace was intact at `--to-time`.
