@@ -79,10 +79,13 @@ func TestRegression(t *testing.T) {
 
 func runScenario(t *testing.T, scenario scenarios.TestScenario) {
 	if scenario.Failpoint == failpoint.BlackholeUntilSnapshot {
-		scenario.Failpoint = snapshotTransfer{scenario.Failpoint}
+		scenario.Failpoint = snapshotTransfer{partition{Failpoint: scenario.Failpoint, untilSnapshot: true}}
 	} else {
 		// The validators need the whole Raft log, and Reeve's short WAL segments would be released within a scenario.
 		scenario.Cluster.ServerConfig.SnapshotCatchUpEntries = 1_000_000
+	}
+	if scenario.Failpoint == failpoint.BlackholePeerNetwork {
+		scenario.Failpoint = partition{Failpoint: scenario.Failpoint}
 	}
 	t.Run(scenario.Name+"/"+scenario.Failpoint.Name(), func(t *testing.T) {
 		logger := zaptest.NewLogger(t)
