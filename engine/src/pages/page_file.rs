@@ -58,7 +58,7 @@ pub enum OpenError {
         error: MetaError,
     },
     /// The WAL does not continue from any checkpoint in the file.
-    #[error("{}: the WAL does not continue from any checkpoint: newest is {} at index {}", path.display(), newest.generation, newest.applied_index)]
+    #[error("{}: the WAL does not continue from any checkpoint: newest is {} at index {}. Check that the WAL directory belongs to this data directory", path.display(), newest.generation, newest.applied_index)]
     NotContinued {
         /// The page file.
         path: PathBuf,

@@ -356,6 +356,14 @@ impl Wal {
         self.log.term_of(index)
     }
 
+    /// Whether replaying this WAL continues a state whose last applied entry has this index and term. The WAL must hold all later
+    /// entries. Another term at that index reveals another Raft log, such as that of a restored cluster with the same ID.
+    #[must_use]
+    pub fn continues_from(&self, index: u64, term: u64) -> bool {
+        (self.first_index() - 1..=self.last_index()).contains(&index)
+            && self.term_of(index).is_none_or(|known| known == term)
+    }
+
     /// The first index and term of each run of entries with the same term.
     pub fn term_runs(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.log.term_runs()

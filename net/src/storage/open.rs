@@ -232,8 +232,7 @@ fn open_pages(
             foreign_identity = Some(summary.identity);
             return false;
         }
-        // The WAL must contain all entries after the checkpoint.
-        summary.applied_index + 1 >= wal.first_index() && summary.applied_index <= wal.last_index()
+        wal.continues_from(summary.applied_index, summary.applied_term)
     };
     let opened = Store::open(disk, path, Box::new(source), &options, usable);
     if let (Err(_), Some([cluster, found])) = (&opened, foreign_identity) {

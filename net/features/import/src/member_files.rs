@@ -87,20 +87,15 @@ impl MemberFiles {
         Wal::open(disk, &self.log, options).map_err(|error| with_path(&error))
     }
 
-    /// Opens the page file at the newest checkpoint from which the WAL can be replayed without a gap.
+    /// Opens the page file at the newest checkpoint that the WAL continues, as the server does.
     pub fn open_pages(&self, disk: &mut FileDisk, wal: &Wal) -> Result<OpenedStore, Failure> {
-        let is_covered_by_wal = |checkpoint: &CheckpointSummary| {
-            checkpoint.applied_index + 1 >= wal.first_index()
-                && checkpoint.applied_index <= wal.last_index()
+        let owner = wal.identity();
+        let is_usable = |checkpoint: &CheckpointSummary| {
+            checkpoint.identity == [owner.cluster_id, owner.member_id]
+                && wal.continues_from(checkpoint.applied_index, checkpoint.applied_term)
         };
         let source = source(&self.pages)?;
-        let opened = Store::open(
-            disk,
-            &self.pages,
-            source,
-            &sizes(&self.pages),
-            is_covered_by_wal,
-        );
+        let opened = Store::open(disk, &self.pages, source, &sizes(&self.pages), is_usable);
         opened.map_err(|error| Failure::at(&self.pages, error))
     }
 }

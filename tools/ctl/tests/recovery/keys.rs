@@ -215,3 +215,46 @@ fn a_restored_member_does_not_replay_the_old_wal() {
     succeeds(archive.restore_command(&launch, &[&wal_flag]));
     assert_eq!(Store::new(&launch.start()).contents(), ["key=value"]);
 }
+
+#[test]
+fn the_old_data_is_not_opened_with_the_wal_of_a_restored_member() {
+    if !has_programs() {
+        return;
+    }
+    let (place, disk) = (directory(), directory());
+    let archive = Archive::at(place.path());
+    let [wal, old, restored] = ["wal", "old", "restored"].map(|name| disk.path().join(name));
+    let wal_flag = format!("--wal-dir={}", wal.display());
+    let launch = launch().argument(wal_flag.clone());
+    let mut server = launch.clone().start();
+    let archiver = Archiver::start([&server], &archive, &[]);
+    archiver.wait_for_output("Snapshot stored");
+    archiver.stop();
+    Store::new(&server).put("old", "value");
+    server.terminate();
+
+    fs::rename(launch.folder(), &old).unwrap();
+    fs::remove_dir_all(&wal).unwrap();
+    succeeds(archive.restore_command(&launch, &[&wal_flag]));
+    let mut server = launch.clone().start();
+    let store = Store::new(&server);
+    // The new WAL must reach the index of the old checkpoint.
+    for number in 0..=20 {
+        store.put("new", &number.to_string());
+    }
+    server.kill();
+
+    fs::rename(launch.folder(), &restored).unwrap();
+    fs::rename(&old, launch.folder()).unwrap();
+    let data_flag = format!("--data-dir={}", server.data_dir().display());
+    for command in ["verify", "defrag", "rollback"] {
+        let refusal = fails(reeveutl(&[command, &data_flag, &wal_flag]));
+        assert_contains(&refusal, &["the WAL does not continue"]);
+    }
+    let exit = launch.clone().run_until_exit();
+    assert_contains(&exit.stderr, &["the WAL does not continue"]);
+
+    fs::remove_dir_all(launch.folder()).unwrap();
+    fs::rename(&restored, launch.folder()).unwrap();
+    assert_eq!(Store::new(&launch.start()).contents(), ["new=20"]);
+}

@@ -294,9 +294,9 @@ impl Member {
             reserve_bytes: 1 << 20,
             cache_bytes: CACHE_BYTES,
         };
-        let (first, last) = (log.wal.first_index(), log.wal.last_index());
         let usable = |checkpoint: &CheckpointSummary| {
-            checkpoint.applied_index + 1 >= first && checkpoint.applied_index <= last
+            log.wal
+                .continues_from(checkpoint.applied_index, checkpoint.applied_term)
         };
         let opened = Store::open(
             &mut disk,

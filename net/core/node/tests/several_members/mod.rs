@@ -160,13 +160,15 @@ fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
     }
     recover_page_files(&mut disk, &log.wal, Path::new("/pages")).unwrap();
     let source = SimulatedSource::new(device, "/pages".into(), 64 << 20).unwrap();
-    let (first, last) = (log.wal.first_index(), log.wal.last_index());
     let opened = Store::open(
         &mut disk,
         Path::new("/pages"),
         Box::new(source),
         &StoreOptions::default(),
-        |checkpoint| checkpoint.applied_index + 1 >= first && checkpoint.applied_index <= last,
+        |checkpoint| {
+            log.wal
+                .continues_from(checkpoint.applied_index, checkpoint.applied_term)
+        },
     )
     .unwrap();
     let space = Arc::clone(opened.store.space());

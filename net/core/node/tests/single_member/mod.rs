@@ -309,9 +309,8 @@ fn open_pages(
         reserve_bytes: 1 << 20,
         cache_bytes: CACHE_BYTES,
     };
-    let (first, last) = (wal.first_index(), wal.last_index());
     let usable = |checkpoint: &CheckpointSummary| {
-        checkpoint.applied_index + 1 >= first && checkpoint.applied_index <= last
+        wal.continues_from(checkpoint.applied_index, checkpoint.applied_term)
     };
     Store::open(disk, Path::new(PAGES), Box::new(source), &options, usable).unwrap()
 }

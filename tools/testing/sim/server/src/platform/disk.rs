@@ -161,9 +161,9 @@ impl Drive {
             reserve_bytes: 1 << 20,
             cache_bytes: options.storage.cache_bytes,
         };
-        let (first, last) = (log.wal.first_index(), log.wal.last_index());
         let usable = |checkpoint: &CheckpointSummary| {
-            checkpoint.applied_index + 1 >= first && checkpoint.applied_index <= last
+            log.wal
+                .continues_from(checkpoint.applied_index, checkpoint.applied_term)
         };
         let store = Store::open(&mut disk, pages, Box::new(source), &sizes, usable);
         Ok(Storage {
