@@ -119,6 +119,17 @@ fn one_history_lasts_through_a_rolling_upgrade_of_members_and_archiver() {
     let archive = Archive::at(place.path());
     let old_archiver = Archiver::with_program(&old_ctl, &servers, &archive, &[]);
     old_archiver.wait_for_output("Snapshot stored");
+    // Two unknown identities do not prove that the cluster is the same.
+    let undo = [
+        "undo",
+        "key",
+        "--dry-run",
+        "--to-revision=1",
+        "--from",
+        &archive.place,
+    ];
+    let refusal = fails(reevectl(&servers, &undo));
+    assert_contains(&refusal, &["does not report the cluster's identity"]);
     // The launches own the data directories.
     let mut stopped = Vec::new();
     let mut points = Vec::new();

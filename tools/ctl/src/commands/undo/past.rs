@@ -215,7 +215,7 @@ impl Past {
     }
 }
 
-/// Fails unless the history is of the cluster with this ID and identity, as far as that can be checked. An identity of 0 is unknown.
+/// Fails unless the history is of the cluster with this ID and identity. An identity of 0 is unknown.
 fn check_is_own(history: &History, cluster_id: u64, identity: u64) -> Result<(), Failure> {
     if !history.may_be_of(cluster_id, identity) {
         return Err(Failure::error(format!(
@@ -224,7 +224,7 @@ fn check_is_own(history: &History, cluster_id: u64, identity: u64) -> Result<(),
         )));
     }
     // Cluster IDs repeat, and a namespace proxy shows other keys than the archive has under the same names.
-    if (identity == 0) != (history.identity == 0) {
+    if identity == 0 || history.identity == 0 {
         let cause = if identity == 0 {
             "the endpoint does not report the cluster's identity. If it is a proxy, connect to a member"
         } else {
