@@ -43,17 +43,17 @@ impl Inventory {
     }
 
     /// A name that two clusters claim belongs to neither.
-    fn belongs_to(&self, name: &Name, cluster: &ClusterLabel) -> bool {
+    pub(crate) fn belongs_to(&self, name: &Name, cluster: &ClusterLabel) -> bool {
         self.markers
             .get(name)
             .is_some_and(|claims| claims == &[*cluster])
     }
 
-    /// The cluster's backups, oldest first.
+    /// The cluster's backups that are not empty, oldest first.
     fn own(&self, cluster: &ClusterLabel) -> Vec<Name> {
         let backups = self.backups.iter().copied();
         backups
-            .filter(|name| self.belongs_to(name, cluster))
+            .filter(|name| self.belongs_to(name, cluster) && !self.empty.contains(name))
             .collect()
     }
 
@@ -88,9 +88,7 @@ impl Inventory {
     }
 
     pub(crate) fn expired(&self, cluster: &ClusterLabel, keep: u32, created: &Name) -> Vec<Name> {
-        let mut names = self.own(cluster);
-        names.retain(|name| !self.empty.contains(name));
-        expired(names, keep, created)
+        expired(self.own(cluster), keep, created)
     }
 }
 
@@ -118,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_file_does_not_count_toward_keep() {
+    fn an_empty_file_does_not_count_as_a_backup() {
         let cluster = ClusterLabel::of_identity(1);
         let files =
             |(name, bytes): (Name, u64)| [(name.to_string(), bytes), (name.marker(&cluster), 0)];
@@ -126,6 +124,8 @@ mod tests {
         let inventory = Inventory::new(listing.as_flattened());
         assert_eq!(inventory.expired(&cluster, 2, &name(3, 3)), []);
         assert_eq!(inventory.expired(&cluster, 1, &name(3, 3)), [name(1, 1)]);
+        let latest = inventory.latest_time(&cluster, name(2, 2).time);
+        assert_eq!(latest, Some(name(1, 1).time));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::selection::Point;
 use super::snapshot::Snapshot;
 use super::storage::Storage;
 use crate::name::{ClusterLabel, Name};
+use crate::retention::Inventory;
 use crate::{Identities, print_stderr};
 use prost::Message as _;
 use reeve_api::journalpb::entry::Effect;
@@ -74,14 +75,19 @@ impl Archive {
             return Ok(());
         }
         let (listing, end) = (self.storage.list().await?, history.end);
-        let backups = listing.iter().filter_map(|(name, _)| Name::read(name));
-        let is_newer = |name: &Name| {
+        let inventory = Inventory::new(&listing);
+        let own = ClusterLabel::of_identity(history.identity);
+        let is_newer = |name: &&Name| {
+            // Within one cluster, revisions are ordered whatever the clock of the backup's host showed.
+            if name.revision > end.revision && inventory.belongs_to(name, &own) {
+                return true;
+            }
             // A restored cluster can have a lower revision, and changes of users, roles and leases have none.
             let is_same = name.revision == end.revision;
             let lag_ms = if is_same { MAX_IDLE_LAG_MS } else { 0 };
             name.time.unix_timestamp() * 1000 > end.time_ms.saturating_add(lag_ms)
         };
-        match backups.filter(is_newer).max() {
+        match inventory.backups().filter(is_newer).max().copied() {
             Some(name) => Err(ArchiveError::NewerBackup {
                 history: history.id,
                 end,

@@ -252,6 +252,24 @@ fn a_later_snapshot_backup_is_newer_whatever_its_revision() {
 }
 
 #[test]
+fn a_snapshot_backup_with_a_higher_revision_is_newer_whatever_its_time() {
+    if !has_programs() || crate::fake_clock::library().is_none() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (server, store, archiver) = archived_server(&archive, &[]);
+    archiver.stop();
+    assert_eq!(store.put("key", "value"), 2);
+    let mut clock = crate::fake_clock::Clock::new();
+    clock.step(-3600);
+    let mut backup = reevectl([&server], &["backup", &archive.place]);
+    backup.envs(clock.environment());
+    succeeds(backup);
+    assert_contains(&archive.refusal(&[]), &["-r2.db is newer"]);
+}
+
+#[test]
 fn a_revision_needs_the_history_if_another_cluster_has_a_snapshot_backup() {
     if !has_programs() {
         return;
