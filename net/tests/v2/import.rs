@@ -100,11 +100,14 @@ fn import(etcd: Launch, filler: usize) {
         let copy = servers::reeve();
         let mut command = Command::new(reeveutl);
         command.args(["migrate", "--from"]).arg(etcd.data_dir());
-        let output = command
-            .arg("--data-dir")
-            .arg(copy.folder())
-            .output()
-            .unwrap();
+        command.arg("--data-dir").arg(copy.folder());
+        let accept = "--accept-wider-access=v2-keys";
+        let refusal = command.output().unwrap();
+        assert!(
+            String::from_utf8_lossy(&refusal.stderr).contains(accept),
+            "{refusal:?}"
+        );
+        let output = command.arg(accept).output().unwrap();
         assert_success!(output.status.code(), "{output:?}");
         check(&copy.start(), &expected, last_index);
     }

@@ -7,7 +7,7 @@ use crate::initial_cluster::InitialCluster;
 use crate::member_flags::MemberFlags;
 use crate::options::{ConnectionFlags, Membership, Migrate, Rollback};
 use crate::restore::{PostImport, create_data_directory};
-use reeve_import::access::WiderAccess;
+use reeve_import::access::{V2Clients, WiderAccess};
 use reeve_import::etcd::EtcdMember;
 use reeve_import::layout::{Kind, Layout};
 use reeve_import::{Version, rollback};
@@ -41,11 +41,10 @@ pub(crate) fn migrate(options: &Migrate) -> Result<String, Failure> {
                     stop etcd with SIGTERM and run this command again. Nothing was changed";
         return Err(Failure::at(from, what));
     }
-    // The new cluster's settings are not known, and the import warns that the v2 keys become v3 keys.
-    let serves_v2 = true;
     let accepted = WiderAccess::parse_list(options.accept_wider_access.as_deref().unwrap_or(""));
     let checked = WiderAccess::check(
-        WiderAccess::of_v2_store(&member.v2.summary()?, serves_v2),
+        // etcd's settings are not known.
+        WiderAccess::of_v2_store(&member.v2.summary()?, V2Clients::Restricted),
         &accepted.map_err(Failure::Arguments)?,
     );
     checked.map_err(|error| Failure::at(from, error))?;

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 pub enum WiderAccess {
     /// etcd's v2 API required authentication, and its users and roles are not imported.
     V2Auth,
-    /// etcd's v2 API was off, and its keys become v3 keys.
+    /// etcd's v2 API was not open to every gRPC client, and its keys become v3 keys.
     V2Keys,
     /// etcd ignored the setting that enables the v2 API.
     EnableV2,
@@ -25,6 +25,17 @@ pub enum WiderAccess {
     HttpUrls,
     /// etcd read a list of allowed names differently.
     AllowedNames,
+}
+
+/// The clients that could reach etcd's v2 API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum V2Clients {
+    /// The API was off.
+    None,
+    /// Possibly not every client that can reach the gRPC API.
+    Restricted,
+    /// Every client that can reach the gRPC API.
+    All,
 }
 
 /// The migration would widen access in ways that the operator has not accepted.
@@ -72,8 +83,8 @@ impl WiderAccess {
                  protect the v2 keys and members API (enable it first, with roles for /_etcd/v2/)"
             }
             Self::V2Keys => {
-                "etcd has v2 keys that no client can read without --enable-v2, and v3 clients could read them below /_etcd/v2/ \
-                 (delete them first if they are secret)"
+                "etcd has v2 keys, which become v3 keys below /_etcd/v2/, so gRPC clients gain access to them if etcd runs without \
+                 --enable-v2, or with --listen-client-http-urls or --host-whitelist (delete them first if they are secret)"
             }
             Self::EnableV2 => {
                 "this etcd version ignores ETCD_ENABLE_V2 and the key enable-v2, but Reeve would serve the v2 API (remove the setting)"
@@ -116,11 +127,11 @@ impl WiderAccess {
         names.filter(|name| !name.is_empty()).map(parse).collect()
     }
 
-    /// The widenings that the import of this v2 store causes. `serves_v2` is `--enable-v2`.
+    /// The widenings that the import of this v2 store causes.
     #[must_use]
-    pub fn of_v2_store(v2: &V2Summary, serves_v2: bool) -> Vec<Self> {
-        let loses_users = v2.has_authentication && (serves_v2 || v2.nodes > 0);
-        let exposes_keys = v2.nodes > 0 && !serves_v2;
+    pub fn of_v2_store(v2: &V2Summary, clients: V2Clients) -> Vec<Self> {
+        let loses_users = v2.has_authentication && (clients != V2Clients::None || v2.nodes > 0);
+        let exposes_keys = v2.nodes > 0 && clients != V2Clients::All;
         let found = [
             loses_users.then_some(Self::V2Auth),
             exposes_keys.then_some(Self::V2Keys),

@@ -6,7 +6,7 @@ use crate::auth::Authentication;
 use crate::config::Config;
 use crate::peer::http::PeerClient;
 use crate::tls::Credentials;
-use reeve_import::access::WiderAccess;
+use reeve_import::access::{V2Clients, WiderAccess};
 use reeve_import::etcd::V2Summary;
 use reeve_import::failure::Failure;
 use reeve_import::switch::Switch;
@@ -37,11 +37,7 @@ pub(super) fn check_data(
     standby: &Standby,
 ) -> Result<V2Summary, Failure> {
     let v2 = switch.check_v2_store()?;
-    check_access(
-        config,
-        switch,
-        WiderAccess::of_v2_store(&v2, config.enable_v2),
-    )?;
+    check_access(config, switch, &v2)?;
     let has_users = switch.has_authentication() || v2.has_authentication;
     // A bridged client would lose the user in its certificate, and etcd does not apply the host whitelist to TLS connections.
     let has_certificate_users = has_users && config.client_transport_security.client_cert_auth;
@@ -49,22 +45,25 @@ pub(super) fn check_data(
     Ok(v2)
 }
 
-/// Like [`check_data`], for a member that discards its data. Its v2 API may be the only one that etcd's v2 users protected.
+/// Like [`check_data`], for a member that discards its data. Its settings may be the only ones that protected the v2 keys.
 pub(super) fn check_joining(config: &Config, switch: &mut Switch) -> Result<(), Failure> {
-    let loses_users = config.enable_v2
-        && switch
-            .check_v2_store()
-            .is_ok_and(|v2| v2.has_authentication);
-    let found = loses_users.then_some(WiderAccess::V2Auth);
-    check_access(config, switch, found.into_iter().collect())
+    let v2 = switch.check_v2_store().unwrap_or_default();
+    check_access(config, switch, &v2)
 }
 
-/// Checks that the settings grant nothing that etcd refused with them. `found` are the widenings that the data causes.
-fn check_access(
-    config: &Config,
-    switch: &Switch,
-    mut found: Vec<WiderAccess>,
-) -> Result<(), Failure> {
+fn v2_clients(config: &Config) -> V2Clients {
+    if !config.enable_v2 {
+        V2Clients::None
+    } else if config.listen_client_http_urls.is_empty() && config.host_whitelist.contains("*") {
+        V2Clients::All
+    } else {
+        V2Clients::Restricted
+    }
+}
+
+/// Checks that neither the settings nor the import of the v2 store grant anything that etcd refused.
+fn check_access(config: &Config, switch: &Switch, v2: &V2Summary) -> Result<(), Failure> {
+    let mut found = WiderAccess::of_v2_store(v2, v2_clients(config));
     if let Some(release) = switch.etcd_release() {
         found.extend(config.access_beyond(release));
     }

@@ -188,15 +188,50 @@ fn a_variable_that_etcd_ignores_takes_effect_only_if_it_is_accepted() {
 }
 
 #[test]
-fn the_last_member_does_not_open_a_protected_v2_api() {
+fn v2_keys_that_only_http_clients_could_reach_block_the_migration() {
+    let _permit = scheduler::shared();
+    let (Some(_), Some(_), Some(reeveutl)) = (oracle("switch::http_v2"), old_etcd(), reeveutl())
+    else {
+        return;
+    };
+    let listener = format!(
+        "--listen-client-http-urls=http://127.0.0.1:{}",
+        ports::free()
+    );
+    for flag in [&listener[..], "--host-whitelist=127.0.0.1"] {
+        let mut etcd = Launch::program(etcd_program(5, "etcd"))
+            .argument("--enable-v2")
+            .start();
+        assert_eq!(
+            v2(&etcd.endpoint(), "", "PUT", "keys/secret", "value=1").status,
+            201
+        );
+        etcd.terminate();
+        let remedy = "--accept-wider-access=v2-keys ";
+        // As on Debian, the file does not name the data directory.
+        let file = etcd.data_dir().with_file_name("etcd.env");
+        std::fs::write(&file, format!("DAEMON_ARGS=\"--enable-v2 {flag}\"\n")).expect("a file");
+        let flags = [
+            &format!("--env-file={}", file.display())[..],
+            &data_flag(etcd.data_dir()),
+        ];
+        assert_check(&reeveutl, &flags, BLOCKED, &[remedy]);
+        assert_exits(as_reeve(&etcd).argument(flag), remedy);
+        assert_unfenced(&etcd);
+    }
+}
+
+/// Migrates two of three members, whose `--enable-v2` differs from the third's, and expects that one to be blocked.
+fn assert_last_member_is_blocked(last_serves_v2: bool, prepare: fn(&str), name: &str) {
     let _permit = scheduler::shared();
     let (Some(_), Some(program)) = (oracle("switch::last_v2"), old_etcd()) else {
         return;
     };
     let plan = Plan::new(3).program(program).without_proxies();
-    let mut cluster =
-        plan.start_with(|member, launch| launch.argument(format!("--enable-v2={}", member == 2)));
-    enable_v2_auth(&cluster.members[2].endpoint());
+    let mut cluster = plan.start_with(|member, launch| {
+        launch.argument(format!("--enable-v2={}", (member == 2) == last_serves_v2))
+    });
+    prepare(&cluster.members[if last_serves_v2 { 2 } else { 0 }].endpoint());
     for member in 0..2 {
         replace(&mut cluster, member, &programs::under_test());
     }
@@ -204,6 +239,24 @@ fn the_last_member_does_not_open_a_protected_v2_api() {
     cluster.kill(2);
     assert_exits(
         as_reeve(&cluster.members[2]),
-        "--accept-wider-access=v2-auth ",
+        &format!("--accept-wider-access={name} "),
     );
+}
+
+#[test]
+fn the_last_member_does_not_open_a_protected_v2_api() {
+    assert_last_member_is_blocked(true, enable_v2_auth, "v2-auth");
+}
+
+#[test]
+fn the_last_member_does_not_expose_v2_keys() {
+    // An entry is known to be committed only once a later one is in the WAL.
+    let write = |endpoint: &str| {
+        for _ in 0..3 {
+            await_true("a v2 write", || {
+                v2(endpoint, "", "PUT", "keys/secret", "value=1").status < 300
+            });
+        }
+    };
+    assert_last_member_is_blocked(false, write, "v2-keys");
 }

@@ -29,7 +29,14 @@ pub(super) fn find(
     } else if let Some(path) = &source.manifest {
         Settings::of_manifest(path)?
     } else if let Some(path) = &source.env_file {
-        Settings::of_environment_file(path)?
+        let mut settings = Settings::of_environment_file(path)?;
+        // Debian sets this variable in the unit instead of the file.
+        let has_flag = settings.flags.iter().any(|flag| flag.contains("-data-dir"));
+        if let Some(data) = data.filter(|_| !has_flag) {
+            let variable = settings.environment.entry("ETCD_DATA_DIR".to_owned());
+            variable.or_insert(data.display().to_string());
+        }
+        settings
     } else if let Some(path) = &source.config_file {
         Settings {
             flags: vec![format!("--config-file={}", path.display())],
