@@ -8,6 +8,7 @@ use super::{check_may_force, preflight, probe};
 use crate::config::{self, Config, RootPassword, Url, is_unset};
 use crate::log::Level;
 use crate::peer::http::PeerClient;
+use reeve_import::Version;
 use reeve_import::access::WiderAccess;
 use reeve_import::failure::Failure;
 use reeve_import::layout::{Kind, Layout};
@@ -187,6 +188,11 @@ fn try_start(
         outcome.warnings.push(format!(
             "this etcd version, or its early patch releases, ignores these settings, but Reeve will apply them: {names}"
         ));
+    }
+    if switch.has_authentication() && release.is_some_and(|release| release < Version::NEWEST) {
+        let what = "as in etcd 3.7, compaction will need the root role, and member list, status and lease requests will need \
+                    credentials. Early patch releases of this etcd version allow them without";
+        outcome.warnings.push(what.to_owned());
     }
     let v2 = preflight::check_data(config, &mut switch, &standby);
     check_peers(config, &switch, &client, &standby, is_running, outcome);

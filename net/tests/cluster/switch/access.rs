@@ -137,7 +137,8 @@ fn access_widens_only_if_it_is_accepted_by_name() {
         }
         let before = granted(&oracle, &etcd, &metrics);
         let flags = [&data_flag(etcd.data_dir())[..], "--user=root:v3"];
-        let expected: Vec<&str> = name.into_iter().collect();
+        let warning = has_v3_auth.then_some("compaction will need the root role");
+        let expected: Vec<&str> = name.into_iter().chain(warning).collect();
         assert_check(&reeveutl, &flags, name.map_or(0, |_| BLOCKED), &expected);
         etcd.terminate();
         let mut reeve = as_reeve(&etcd);

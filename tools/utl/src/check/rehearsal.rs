@@ -165,7 +165,7 @@ fn download(options: &Migrate, member: &MemberPaths, path: &Path) -> Result<Opti
     let endpoints = options.endpoints().unwrap_or(member.client_urls.clone());
     cluster::download(&connection, &endpoints, path).map_err(|failure| {
         Failure::Source(format!(
-            "{failure}. etcd is running on this directory: pass its client URL as --from, with credentials that may save a snapshot"
+            "{failure}. etcd is running on this directory: pass its client URL as --from (a voter's if it is a learner), with credentials that may save a snapshot"
         ))
     })
 }
