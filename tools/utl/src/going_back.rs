@@ -215,8 +215,15 @@ async fn save_current(client: &Client, path: &Path) -> Result<(SnapshotFile, i64
 fn restore_flags(members: &[pb::Member], hash: &[u8]) -> String {
     let started = members.iter().filter(|member| !member.name.is_empty());
     let urls = started.flat_map(|member| {
+        // `--initial-cluster` would merge members with the same name into one.
+        let is_namesake = |other: &pb::Member| other.name == member.name && other.id != member.id;
+        let name = if members.iter().any(is_namesake) {
+            format!("{}-{:x}", member.name, member.id)
+        } else {
+            member.name.clone()
+        };
         let urls = member.peer_ur_ls.iter();
-        urls.map(|url| format!("{}={url}", member.name))
+        urls.map(move |url| format!("{name}={url}"))
     });
     let cluster = reeve_cli::escape_controls(&urls.collect::<Vec<_>>().join(","));
     let token = hash.iter().take(16).fold(String::new(), |mut token, byte| {
@@ -227,4 +234,21 @@ fn restore_flags(members: &[pb::Member], hash: &[u8]) -> String {
         "Stop all members, and restore the file on each with etcd's own tool and these flags:\n\
          --initial-cluster={cluster}\n--initial-cluster-token={token}\n"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_with_the_same_name_stay_separate() {
+        let members = [(1, "a"), (2, "a"), (3, "b")].map(|(id, name)| pb::Member {
+            id,
+            name: name.to_owned(),
+            peer_ur_ls: vec![format!("url{id}")],
+            ..pb::Member::default()
+        });
+        let flags = restore_flags(&members, &[]);
+        assert!(flags.contains("=a-1=url1,a-2=url2,b=url3\n"), "{flags}");
+    }
 }
