@@ -45,7 +45,9 @@ pub(super) enum Output {
 impl Output {
     /// Opens an entry of `--log-outputs`.
     pub(super) fn open(name: &str, rotation: Option<Rotation>) -> io::Result<Output> {
-        let opened = match (name, rotation) {
+        // etcd's logger also accepts file URLs.
+        let target = name.strip_prefix("file://").unwrap_or(name);
+        let opened = match (target, rotation) {
             ("default" | "stderr", _) => Ok(Output::Stderr),
             ("stdout", _) => Ok(Output::Stdout),
             ("systemd/journal", _) => {

@@ -19,7 +19,7 @@ fn the_log_goes_to_the_configured_outputs() {
     let _permit = scheduler::shared();
     let folder = folder();
     let file = folder.path().join("reeve.log");
-    let outputs = format!("--log-outputs=stderr,{}", file.display());
+    let outputs = format!("--log-outputs=stderr,file://{}", file.display());
     let mut server = Launch::under_test().argument(outputs).start();
     server.terminate();
     let (written, printed) = (
