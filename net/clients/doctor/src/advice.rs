@@ -246,7 +246,7 @@ impl Findings {
             self.add(
                 Severity::Note,
                 text,
-                "Its disk latency and clock were not checked.",
+                "Its disk latency, clock, history growth, peer certificates and CAs were not checked.",
             );
         }
     }
