@@ -4,6 +4,7 @@ use super::builder::initial_cluster_entries;
 use super::{Builder, Error, Server};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// How long the start waits for one member before it checks whether another has failed.
@@ -43,6 +44,14 @@ impl Cluster {
     /// The first error of any member, or the number of members is not between 1 and [`MAX_MEMBERS`](Self::MAX_MEMBERS). All
     /// members have then stopped.
     pub fn start(builders: impl IntoIterator<Item = Builder>) -> Result<Cluster, Error> {
+        Self::start_unless(builders, &AtomicBool::new(false))
+    }
+
+    /// As [`start`](Self::start), but fails with [`Error::Stopped`] once `is_canceled` is set.
+    pub(crate) fn start_unless(
+        builders: impl IntoIterator<Item = Builder>,
+        is_canceled: &AtomicBool,
+    ) -> Result<Cluster, Error> {
         let builders: Vec<Builder> = builders.into_iter().take(Self::MAX_MEMBERS + 1).collect();
         if !(1..=Self::MAX_MEMBERS).contains(&builders.len()) {
             let reason = format!("a cluster needs 1 to {} members", Self::MAX_MEMBERS);
@@ -68,12 +77,12 @@ impl Cluster {
             member.config.initial_cluster = entries.join(",");
             cluster.members.push(Server::spawn(Arc::new(member))?);
         }
-        cluster.wait_ready(timeout.unwrap_or_default())?;
+        cluster.wait_ready(timeout.unwrap_or_default(), is_canceled)?;
         Ok(cluster)
     }
 
     /// Waits for all members, but reports a failure at once, because the others might wait for the failed member forever.
-    fn wait_ready(&self, timeout: Duration) -> Result<(), Error> {
+    fn wait_ready(&self, timeout: Duration, is_canceled: &AtomicBool) -> Result<(), Error> {
         let started_at = Instant::now();
         loop {
             let mut is_ready = true;
@@ -85,6 +94,9 @@ impl Cluster {
             }
             if is_ready {
                 return Ok(());
+            }
+            if is_canceled.load(Ordering::Relaxed) {
+                return Err(Error::Stopped);
             }
             if started_at.elapsed() >= timeout {
                 return Err(Error::Timeout(timeout));

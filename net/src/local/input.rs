@@ -2,6 +2,7 @@
 
 use nix::sys::signal::{SigSet, Signal};
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
@@ -11,6 +12,9 @@ const MAX_LINE_BYTES: u64 = 256;
 
 /// How often a background job tries to read the terminal, in case it has been moved to the foreground.
 const BACKGROUND_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Set by a signal. It ends the start of the cluster, during which no events are read.
+pub(super) static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 pub(super) enum Event {
     Line(String),
@@ -29,7 +33,12 @@ pub(super) fn listen() -> io::Result<Receiver<Event>> {
     // Without a buffer, a signal waits behind one command at most.
     let (events, receiver) = sync_channel(0);
     let quit = events.clone();
-    let wait = move || drop(signals.wait().map(|_| quit.send(Event::Quit)));
+    let wait = move || {
+        if signals.wait().is_ok() {
+            IS_INTERRUPTED.store(true, Ordering::Relaxed);
+            drop(quit.send(Event::Quit));
+        }
+    };
     let named = |name: &str| thread::Builder::new().name(name.to_owned());
     named("signals").spawn(wait)?;
     named("commands").spawn(move || read_lines(&events))?;

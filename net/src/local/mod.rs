@@ -79,7 +79,11 @@ fn run_cluster(options: &Options) -> Result<(), LocalError> {
     let ca_file = options.tls.then(|| certificates::create(&path));
     let ca_file = ca_file.transpose()?;
     let builders = (1..=options.members).map(|number| builder(options, &path, number));
-    let cluster = Cluster::start(builders.collect::<Result<Vec<_>, _>>()?)?;
+    let builders = builders.collect::<Result<Vec<_>, _>>()?;
+    let cluster = match Cluster::start_unless(builders, &input::IS_INTERRUPTED) {
+        Err(embed::Error::Stopped) => return Ok(()),
+        started => started?,
+    };
     let variables = session::variables(&cluster, ca_file.as_deref());
     // A script that waits for this file must not find it empty.
     let (partial, complete) = (path.join("env.partial"), path.join("env"));

@@ -29,6 +29,12 @@ fn command(parent: &Path, flags: &[&str]) -> Command {
 
 impl Local {
     fn start(flags: &[&str]) -> Local {
+        let mut local = Local::spawn(flags);
+        local.expect("(also Ctrl-C)");
+        local
+    }
+
+    fn spawn(flags: &[&str]) -> Local {
         // The printed variables must survive the shell.
         let parent = TempDir::with_prefix("it's $HOME ").unwrap();
         let mut command = command(parent.path(), &[&["--port=0"], flags].concat());
@@ -43,14 +49,12 @@ impl Local {
                 .try_for_each(|line| sender.send(line))
         });
         let output = String::new();
-        let mut local = Local {
+        Local {
             child,
             lines,
             output,
             parent,
-        };
-        local.expect("(also Ctrl-C)");
-        local
+        }
     }
 
     /// Returns the next line that contains `text`.
@@ -206,4 +210,15 @@ fn bad_input_gets_an_error_and_leaves_no_files() {
         assert!(stderr.contains(expected), "{stderr}");
         assert_eq!(parent.path().read_dir().unwrap().count(), 0);
     }
+}
+
+#[test]
+fn a_signal_stops_a_cluster_that_never_becomes_ready() {
+    let local = Local::spawn(&["--members=3", "--tls", "--", "--peer-cert-allowed-cn=other"]);
+    eventually("the directory", || {
+        local.parent.path().read_dir().unwrap().next()?.ok()
+    });
+    let pid = rustix::process::Pid::from_child(&local.child);
+    rustix::process::kill_process(pid, Signal::TERM).unwrap();
+    local.assert_cleans_up();
 }
