@@ -152,10 +152,10 @@ impl Cluster {
             if let Ok(Some(status)) = member.process.try_wait() {
                 let log = fs::read(&member.log).unwrap_or_default();
                 let log = String::from_utf8_lossy(&log);
-                let mut lines = Vec::from_iter(log.lines().rev().take(QUOTED_LOG_LINES));
-                lines.reverse();
+                // Only errors are logged, and the last lines may be a stack trace.
+                let lines = Vec::from_iter(log.lines().take(QUOTED_LOG_LINES));
                 return Err(BenchError::Unreachable(format!(
-                    "{} failed to start ({status}); its log ends with:\n{}",
+                    "{} failed to start ({status}); its log begins with:\n{}",
                     self.name,
                     lines.join("\n")
                 )));

@@ -109,7 +109,7 @@ fn bad_input_is_reported_and_leaves_nothing_behind() {
     let busy = TcpListener::bind(("127.0.0.1", ports::free())).unwrap();
     let port = busy.local_addr().unwrap().port();
     // It fails after etcd has started.
-    let script = "#!/bin/sh\n[ $1 = --version ] && echo 'Reeve Version: 9' && exit\necho 'disk on fire'; exit 1\n";
+    let script = "#!/bin/sh\n[ $1 = --version ] && echo 'Reeve Version: 9' && exit\necho 'disk on fire'; seq 9; exit 1\n";
     fs::write(host.path("broken"), script).unwrap();
     fs::set_permissions(host.path("broken"), fs::Permissions::from_mode(0o755)).unwrap();
     let assert_fails = |flags: &str, code, text: &str| {
