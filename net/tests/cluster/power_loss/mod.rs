@@ -156,21 +156,28 @@ fn a_member_without_fsync_loses_writes() {
     }
 }
 
-/// Waits until a member stores a snapshot from the leader. Returns `false` if the installation has ended unnoticed.
-fn await_installation(server: &Server) -> bool {
+fn has_installed(server: &Server) -> bool {
+    server
+        .stderr
+        .lines_so_far()
+        .concat()
+        .contains("installed a snapshot")
+}
+
+/// Waits until a member stores a snapshot from the leader. The installation may end unnoticed.
+fn await_installation(server: &Server) {
     let (folder, started) = (server.data_dir().join("member/snap"), Instant::now());
     loop {
         let mut files = folder.read_dir().expect("readdir failed").flatten();
-        if files.any(|file| file.file_name().to_string_lossy().contains(".snapshot-")) {
-            return true;
-        }
-        let log = server.stderr.lines_so_far().concat();
-        if log.contains("installed a snapshot") {
-            return false;
+        if files.any(|file| file.file_name().to_string_lossy().contains(".snapshot-"))
+            || has_installed(server)
+        {
+            return;
         }
         assert!(
             started.elapsed() < Duration::from_secs(60),
-            "the member received no snapshot:\n{log}"
+            "the member received no snapshot:\n{}",
+            server.stderr.lines_so_far().concat()
         );
         thread::sleep(Duration::from_millis(1));
     }
@@ -230,8 +237,9 @@ fn a_cluster_on_both_file_systems() {
             drop(writers);
             run(defragment(cluster.members[(member + 1) % 3].endpoint()));
             cluster.respawn(member);
-            interrupted += u64::from(await_installation(&cluster.members[member]));
+            await_installation(&cluster.members[member]);
             cut_members(&mut cluster, &mut disks, &[member], 5, &mut random);
+            interrupted += u64::from(!has_installed(&cluster.members[member]));
             cluster.respawn(member);
             done += 1;
         }
@@ -250,7 +258,7 @@ fn a_cluster_on_both_file_systems() {
                 panic!("after cut {done}: {reason}\n{}", cluster.printed())
             });
         }
-        if done >= cuts() && (interrupted > 0 || round >= 10) {
+        if done >= cuts() && (interrupted > 0 || round >= 30) {
             break;
         }
     }
