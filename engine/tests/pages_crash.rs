@@ -197,7 +197,7 @@ fn a_crash_during_startup_loses_no_checkpoint() {
             let after_crash = unreadable_images(&script.rig.device).pop();
             for image in after_crash.into_iter().chain([script.rig.device.copy()]) {
                 images += crash_startups(&script, &image, u64::MAX, 2);
-                // Also start from the older checkpoint, as a node does if its WAL cannot be replayed from the newer one.
+                // Also start from the older checkpoint, as a node does if the newer one is unreadable.
                 let oldest = script.rig.store.oldest_checkpoint().applied_index;
                 if script.open_and_check(&image.copy(), oldest).is_some() {
                     images += crash_startups(&script, &image, oldest, 2);
@@ -252,7 +252,7 @@ fn a_killed_startup_followed_by_a_crash_loses_no_checkpoint() {
             }
             let image = script.rig.device.copy();
             images += kill_startups(&script, &image, u64::MAX);
-            // Also start from the older checkpoint, as a node does if its WAL cannot be replayed from the newer one.
+            // Also start from the older checkpoint, as a node does if the newer one is unreadable.
             let oldest = script.rig.store.oldest_checkpoint().applied_index;
             images += kill_startups(&script, &image, oldest);
         }
@@ -282,7 +282,7 @@ fn a_store_keeps_working_after_a_crash() {
             let chosen = script.random.below(images.len() as u64) as usize;
             let image = images.swap_remove(chosen);
             let index = script.check_image(&image.copy());
-            // Sometimes open the previous checkpoint, as a node does if its WAL cannot be replayed from the newest one.
+            // Sometimes open the previous checkpoint, as a node does if the newer one is unreadable.
             let limit = index.saturating_sub(u64::from(script.random.below(4) == 0));
             let rig = Rig::open(&image, CACHE_BYTES, |applied| applied <= limit)
                 .or_else(|_| Rig::open(&image, CACHE_BYTES, |_| true))

@@ -15,7 +15,7 @@ use reeve_engine::pages::{
 use reeve_engine::wal::{
     Identity, Notice, Recovered, SHORT_SEGMENT_BYTES, Wal, WalError, WalOptions,
 };
-use reeve_node::{PageFiles, recover_page_files};
+use reeve_node::{PageFiles, recover_page_files, usable_checkpoints};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -227,12 +227,13 @@ fn open_pages(
     })?;
     let options = sizes(path);
     let mut foreign_identity = None;
+    let mut is_usable = usable_checkpoints(wal);
     let usable = |summary: &CheckpointSummary| {
         if summary.identity != [identity.cluster_id, identity.member_id] {
             foreign_identity = Some(summary.identity);
             return false;
         }
-        wal.continues_from(summary.applied_index, summary.applied_term)
+        is_usable(summary)
     };
     let opened = Store::open(disk, path, Box::new(source), &options, usable);
     if let (Err(_), Some([cluster, found])) = (&opened, foreign_identity) {

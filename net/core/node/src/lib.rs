@@ -30,6 +30,7 @@ mod prefetch;
 mod reads;
 mod recent_digests;
 mod restored;
+mod usable_checkpoints;
 mod writes;
 
 pub use apply::{CommandResult, LongEntry};
@@ -53,6 +54,7 @@ pub use node_message::{NodeMessage, NodeMessageError};
 pub use planted::Planted;
 pub use reeve_engine::members::{AgreedVersion, MemberRecord, MemberTable};
 pub use restored::RestoredMembers;
+pub use usable_checkpoints::usable_checkpoints;
 
 #[doc(hidden)]
 pub use applied_entries::AppliedEntry;

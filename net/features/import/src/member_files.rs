@@ -9,8 +9,9 @@ use crate::volume::{DEFAULT_REQUEST_BYTES, Volume};
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
 use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::mvcc::State;
-use reeve_engine::pages::{CheckpointSummary, MappedSource, PageAccessError};
+use reeve_engine::pages::{MappedSource, PageAccessError};
 use reeve_engine::wal::{AppendError, Identity, Recovered, Wal, WalOptions};
+use reeve_node::usable_checkpoints;
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 
@@ -87,15 +88,16 @@ impl MemberFiles {
         Wal::open(disk, &self.log, options).map_err(|error| with_path(&error))
     }
 
-    /// Opens the page file at the newest checkpoint that the WAL continues, as the server does.
+    /// Opens the page file as the server does. Fails unless the WAL continues its newest readable checkpoint.
     pub fn open_pages(&self, disk: &mut FileDisk, wal: &Wal) -> Result<OpenedStore, Failure> {
-        let owner = wal.identity();
-        let is_usable = |checkpoint: &CheckpointSummary| {
-            checkpoint.identity == [owner.cluster_id, owner.member_id]
-                && wal.continues_from(checkpoint.applied_index, checkpoint.applied_term)
-        };
         let source = source(&self.pages)?;
-        let opened = Store::open(disk, &self.pages, source, &sizes(&self.pages), is_usable);
+        let opened = Store::open(
+            disk,
+            &self.pages,
+            source,
+            &sizes(&self.pages),
+            usable_checkpoints(wal),
+        );
         opened.map_err(|error| Failure::at(&self.pages, error))
     }
 }

@@ -17,3 +17,4 @@ mod tools;
 mod undo;
 mod undo_kubernetes;
 mod undo_random;
+mod wrong_wal;

@@ -12,14 +12,12 @@ use reeve_engine::disk::{Action, SimulatedDevice, SimulatedDisk};
 use reeve_engine::mvcc::{
     Budget, Event, HashTask, RangeSummary, RangeTask, ScanSummary, Step, WatchScan,
 };
-use reeve_engine::pages::{
-    CheckpointSummary, Outcome, PageAccessError, PageSpace, SimulatedSource, create_page_file,
-};
+use reeve_engine::pages::{Outcome, PageAccessError, PageSpace, SimulatedSource, create_page_file};
 use reeve_engine::rows::run_to_end;
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_node::{
     AutoCompaction, CheckpointOptions, MemberRecord, Node, NodeOptions, SimulatedPageFiles, Turn,
-    recover_page_files,
+    recover_page_files, usable_checkpoints,
 };
 use reeve_raft::MemberId;
 use std::cell::{Cell, RefCell};
@@ -294,10 +292,7 @@ impl Member {
             reserve_bytes: 1 << 20,
             cache_bytes: CACHE_BYTES,
         };
-        let usable = |checkpoint: &CheckpointSummary| {
-            log.wal
-                .continues_from(checkpoint.applied_index, checkpoint.applied_term)
-        };
+        let usable = usable_checkpoints(&log.wal);
         let opened = Store::open(
             &mut disk,
             Path::new(PAGES),

@@ -6,10 +6,10 @@ use crate::{random, report};
 use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::disk::simulated::{self, Delay, IoOutcome, Request};
 use reeve_engine::disk::{Action, Completion, Disk, Operation, SimulatedDevice, SimulatedDisk};
-use reeve_engine::pages::{CheckpointSummary, SimulatedSource, create_page_file};
+use reeve_engine::pages::{SimulatedSource, create_page_file};
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_net::simulation::Storage;
-use reeve_node::{NodeOptions, SimulatedPageFiles, recover_page_files};
+use reeve_node::{NodeOptions, SimulatedPageFiles, recover_page_files, usable_checkpoints};
 use reeve_sim_interpose::outside;
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -161,10 +161,7 @@ impl Drive {
             reserve_bytes: 1 << 20,
             cache_bytes: options.storage.cache_bytes,
         };
-        let usable = |checkpoint: &CheckpointSummary| {
-            log.wal
-                .continues_from(checkpoint.applied_index, checkpoint.applied_term)
-        };
+        let usable = usable_checkpoints(&log.wal);
         let store = Store::open(&mut disk, pages, Box::new(source), &sizes, usable);
         Ok(Storage {
             store: store.map_err(text)?,
