@@ -47,7 +47,12 @@ pub(super) fn check_data(
 
 /// Like [`check_data`], for a member that discards its data. Its settings may be the only ones that protected the v2 keys.
 pub(super) fn check_joining(config: &Config, switch: &mut Switch) -> Result<(), Failure> {
-    let v2 = switch.check_v2_store().unwrap_or_default();
+    // A store that cannot be read does not keep the member from joining, but it may have had keys and users.
+    let v2 = switch.check_v2_store().unwrap_or(V2Summary {
+        nodes: 1,
+        bytes: 0,
+        has_authentication: config.enable_v2,
+    });
     check_access(config, switch, &v2)
 }
 

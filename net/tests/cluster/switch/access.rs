@@ -230,7 +230,9 @@ fn assert_last_member_is_blocked(last_serves_v2: bool, prepare: fn(&str), name: 
     };
     let plan = Plan::new(3).program(program).without_proxies();
     let mut cluster = plan.start_with(|member, launch| {
-        launch.argument(format!("--enable-v2={}", (member == 2) == last_serves_v2))
+        launch
+            .argument("--snapshot-count=2")
+            .argument(format!("--enable-v2={}", (member == 2) == last_serves_v2))
     });
     prepare(&cluster.members[if last_serves_v2 { 2 } else { 0 }].endpoint());
     for member in 0..2 {
@@ -238,10 +240,14 @@ fn assert_last_member_is_blocked(last_serves_v2: bool, prepare: fn(&str), name: 
     }
     await_serving(&mut cluster, &[0, 1]);
     cluster.kill(2);
-    assert_exits(
-        as_reeve(&cluster.members[2]),
-        &format!("--accept-wider-access={name} "),
+    let (last, remedy) = (
+        &cluster.members[2],
+        format!("--accept-wider-access={name} "),
     );
+    assert_exits(as_reeve(last), &remedy);
+    // A v2 store that cannot be read must not count as empty.
+    crate::data_directory::shell(last.data_dir(), "rm member/snap/*.snap");
+    assert_exits(as_reeve(last), &remedy);
 }
 
 #[test]

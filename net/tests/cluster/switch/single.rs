@@ -211,7 +211,10 @@ fn a_directory_of_etcd_3_4_is_imported() {
         .unpack(&data)
         .expect("an archive");
     let from = format!("--from={}", data.display());
-    let (succeeded, printed) = tool(&reeveutl, &["migrate", &from, &data_flag(&copy)]);
+    let (target, accept) = (data_flag(&copy), "--accept-wider-access=v2-keys");
+    let (succeeded, printed) = tool(&reeveutl, &["migrate", "--check", &from, &target]);
+    assert!(!succeeded && printed.contains(accept), "{printed}");
+    let (succeeded, printed) = tool(&reeveutl, &["migrate", &from, &target, accept]);
     assert!(succeeded, "{printed}");
     for data in [&copy, &data] {
         let reeve = Launch::under_test()

@@ -66,11 +66,13 @@ fn default_settings(
                 --config-file";
     findings.warnings.push(what.to_owned());
     findings.has_default_settings = true;
-    // Without the flag, the v2 keys of a member that serves them would count as newly readable.
-    let mut flags = vec![
-        format!("--data-dir={}", data.display()),
-        "--enable-v2".to_owned(),
-    ];
+    let mut flags = vec![format!("--data-dir={}", data.display())];
+    // Without the flag, the v2 keys of a member that serves them would count as newly readable. In a copy, they always do.
+    let is_copy = options
+        .data_dir
+        .as_ref()
+        .is_some_and(|target| target != data);
+    flags.extend((!is_copy).then(|| "--enable-v2".to_owned()));
     flags.extend(wal.map(|wal| format!("--wal-dir={}", wal.display())));
     if let Some(endpoints) = options.endpoints() {
         cluster::check_members(&options.connection.settings()?, &endpoints, findings)?;
