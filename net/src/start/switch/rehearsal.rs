@@ -70,7 +70,8 @@ fn run(
     let directory = scratch.directory.clone();
     match try_start(config, environment, scratch, outcome) {
         Err(Failure::At { path, what }) if path.starts_with(directory) => {
-            return Err(format!("{}: {what}", path.display()));
+            let remedy = "Set TMPDIR to a directory that has free space and that the member's user can enter";
+            return Err(format!("{}: {what}. {remedy}", path.display()));
         }
         result => outcome
             .blockers
@@ -172,6 +173,7 @@ fn try_start(
         let what = "--memory-mlock was not tried: the server needs CAP_IPC_LOCK or an unlimited RLIMIT_MEMLOCK";
         outcome.warnings.push(what.to_owned());
     }
+    outcome.warnings.extend(check_log_outputs(config));
     let (client, standby) = preflight::start(&with_free_ports(config)).map_err(Failure::Source)?;
     let is_running = scratch.snapshot.is_some();
     let mut switch = Switch::open_for_rehearsal(layout, scratch)?;
@@ -212,6 +214,21 @@ fn try_start(
     outcome.warnings.extend(replayed.warnings);
     outcome.imported_bytes = Some(used);
     Ok(())
+}
+
+/// These are not blockers, because the check may run without the member's log volume.
+fn check_log_outputs(config: &Config) -> impl Iterator<Item = String> {
+    let names = config.log_outputs.iter().map(String::as_str);
+    let files =
+        names.filter(|name| !matches!(*name, "default" | "stderr" | "stdout" | "systemd/journal"));
+    files.filter_map(|name| {
+        let file = Path::new(".").join(name.strip_prefix("file://").unwrap_or(name));
+        let path = if file.exists() { &file } else { file.parent()? };
+        let error = rustix::fs::access(path, rustix::fs::Access::WRITE_OK).err()?;
+        Some(format!(
+            "Reeve will not start unless it can write the log file {name}: {error}"
+        ))
+    })
 }
 
 /// Reports what would keep this member in standby, or cost etcd its quorum before Reeve has one.

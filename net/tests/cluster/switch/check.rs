@@ -193,7 +193,7 @@ fn a_leftover_force_new_cluster_is_a_blocker() {
     let server = &cluster.members[0];
     let file = server.data_dir().with_file_name("etcd.env");
     let text = format!(
-        "ETCD_DATA_DIR={}\nETCD_FORCE_NEW_CLUSTER=true\n",
+        "ETCD_DATA_DIR={}\nETCD_FORCE_NEW_CLUSTER=true\nETCD_LOG_OUTPUTS=missing/etcd.log\n",
         server.data_dir().display()
     );
     std::fs::write(&file, text).expect("a file");
@@ -201,7 +201,12 @@ fn a_leftover_force_new_cluster_is_a_blocker() {
         &format!("--env-file={}", file.display())[..],
         &from_flag(server),
     ];
-    assert_check(&reeveutl, &flags, BLOCKED, &["Start without the flag"]);
+    assert_check(
+        &reeveutl,
+        &flags,
+        BLOCKED,
+        &["Start without the flag", "log file missing/etcd.log"],
+    );
 }
 
 #[test]
