@@ -11,7 +11,7 @@ use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::mvcc::State;
 use reeve_engine::pages::{MappedSource, PageAccessError};
 use reeve_engine::wal::{AppendError, Identity, Recovered, Wal, WalOptions};
-use reeve_node::usable_checkpoints;
+use reeve_node::{recover_page_files, usable_checkpoints};
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 
@@ -90,6 +90,8 @@ impl MemberFiles {
 
     /// Opens the page file as the server does. Fails unless the WAL continues its newest readable checkpoint.
     pub fn open_pages(&self, disk: &mut FileDisk, wal: &Wal) -> Result<OpenedStore, Failure> {
+        recover_page_files(disk, wal, &self.pages)
+            .map_err(|error| Failure::at(&self.pages, error))?;
         let source = source(&self.pages)?;
         let opened = Store::open(
             disk,
@@ -152,4 +154,47 @@ pub fn lock(directory: &Path, name: &str, in_use: &str) -> Result<File, Failure>
         .open(&path);
     let file = opened.map_err(|error| Failure::at(&path, error))?;
     crate::lock::acquire(file, &path, in_use)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::new_store::NewStore;
+    use reeve_engine::pages::create_page_file;
+    use reeve_engine::wal::{Record, SnapshotPoint};
+
+    #[test]
+    fn an_interrupted_snapshot_installation_is_completed() {
+        let data = tempfile::tempdir().unwrap();
+        let [snap, wal] = ["member/snap", "member/wal"].map(|name| data.path().join(name));
+        let (mut disk, installed) = (disk().unwrap(), snap.join("db.snapshot-2-7"));
+        for directory in [&snap, &wal] {
+            std::fs::create_dir_all(directory).unwrap();
+        }
+        for file in [&snap.join("db"), &installed] {
+            create_page_file(&mut disk, file, [1, 1]).unwrap();
+        }
+        NewStore::open(&mut disk, &installed)
+            .unwrap()
+            .finish((7, 2))
+            .unwrap();
+        let point = SnapshotPoint {
+            index: 7,
+            term: 2,
+            data: "\x01db.snapshot-2-7".into(),
+        };
+        let identity = Identity {
+            cluster_id: 1,
+            member_id: 1,
+        };
+        create_wal(&mut disk, &wal, identity, |wal| {
+            wal.append(Record::SnapshotPoint(point)).map(drop)
+        })
+        .unwrap();
+
+        let files = MemberFiles::lock(data.path(), None).unwrap();
+        let log = files.open_log(&mut disk).unwrap();
+        let opened = files.open_pages(&mut disk, &log.wal).unwrap();
+        assert_eq!(opened.checkpoint.applied_index, 7);
+    }
 }
