@@ -48,12 +48,19 @@ pub(super) fn check_data(
 /// Like [`check_data`], for a member that discards its data. Its settings may be the only ones that protected the v2 keys.
 pub(super) fn check_joining(config: &Config, switch: &mut Switch) -> Result<(), Failure> {
     // A store that cannot be read does not keep the member from joining, but it may have had keys and users.
-    let v2 = switch.check_v2_store().unwrap_or(V2Summary {
+    let assumed = V2Summary {
         nodes: 1,
         bytes: 0,
         has_authentication: config.enable_v2,
-    });
-    check_access(config, switch, &v2)
+    };
+    match switch.check_v2_store() {
+        Ok(v2) => check_access(config, switch, &v2),
+        Err(cause) => check_access(config, switch, &assumed).map_err(|error| {
+            Failure::Source(format!(
+                "{error}. The v2 store is assumed to have keys, because it cannot be read: {cause}"
+            ))
+        }),
+    }
 }
 
 fn v2_clients(config: &Config) -> V2Clients {

@@ -247,7 +247,7 @@ fn assert_last_member_is_blocked(last_serves_v2: bool, prepare: fn(&str), name: 
     assert_exits(as_reeve(last), &remedy);
     // A v2 store that cannot be read must not count as empty.
     crate::data_directory::shell(last.data_dir(), "rm member/snap/*.snap");
-    assert_exits(as_reeve(last), &remedy);
+    assert_exits(as_reeve(last), "is assumed to have keys");
 }
 
 #[test]
