@@ -17,6 +17,9 @@ const DEVICE_BYTES: u64 = 2 << 30;
 /// The unit that a device writes atomically.
 const SECTOR_BYTES: usize = 512;
 const BLOCK_BYTES: usize = 4096;
+/// The two sectors of ext4's superblock. They share a checksum that the kernel verifies before it replays the journal, so only
+/// `e2fsck` could recover from tearing them.
+const EXT4_SUPERBLOCK: [u64; 2] = [1024, 1536];
 const ATTRIBUTE_TTL: Duration = Duration::from_secs(3600);
 
 /// The contents of a device. Blocks of zeros are not stored.
@@ -90,8 +93,14 @@ impl State {
                     let sectors = (offset..)
                         .step_by(SECTOR_BYTES)
                         .zip(data.chunks(SECTOR_BYTES));
-                    for (offset, sector) in sectors.filter(|_| random.chance(70)) {
-                        image.write(offset, sector);
+                    let mut survives = false;
+                    for (offset, sector) in sectors {
+                        if offset != EXT4_SUPERBLOCK[1] {
+                            survives = random.chance(70);
+                        }
+                        if survives {
+                            image.write(offset, sector);
+                        }
                     }
                 }
                 _ => {}
@@ -204,4 +213,19 @@ impl Filesystem for Device {
         }
         reply.ok();
     }
+}
+
+#[test]
+fn a_cut_tears_blocks_but_not_the_ext4_superblock() {
+    let is_torn = |seed, sectors: [u64; 2]| {
+        let mut state = State {
+            cached: vec![(0, vec![1; 2 * BLOCK_BYTES])],
+            ..State::default()
+        };
+        let image = state.surviving_image(&mut Random::new(seed));
+        image.read(sectors[0], 1) != image.read(sectors[1], 1)
+    };
+    let in_next_block = EXT4_SUPERBLOCK.map(|offset| offset + BLOCK_BYTES as u64);
+    assert!((0..200).any(|seed| is_torn(seed, in_next_block)));
+    assert!(!(0..200).any(|seed| is_torn(seed, EXT4_SUPERBLOCK)));
 }
