@@ -57,8 +57,8 @@ pub enum OpenError {
         /// The unsupported property.
         error: MetaError,
     },
-    /// The WAL does not continue from any checkpoint in the file.
-    #[error("{}: the WAL does not continue from any checkpoint: newest is {} at index {}. Check that the WAL directory belongs to this data directory", path.display(), newest.generation, newest.applied_index)]
+    /// The WAL does not continue from the newest checkpoint in the file.
+    #[error("{}: the WAL does not continue from the newest checkpoint, {} at index {}. Check that the WAL directory belongs to this data directory, and is not an older copy", path.display(), newest.generation, newest.applied_index)]
     NotContinued {
         /// The page file.
         path: PathBuf,
