@@ -13,7 +13,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use reeve_raft::MemberId;
-use xxhash_rust::xxh3::xxh3_64;
+use twox_hash::XxHash3_64;
 
 /// The version of the envelope.
 const VERSION: u8 = 1;
@@ -66,7 +66,7 @@ pub(crate) fn encode_node_message(kind: u8, body: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(HEADER_BYTES + body.len() + CHECKSUM_BYTES);
     bytes.put_slice(&[VERSION, kind, 0, 0]);
     bytes.put_slice(body);
-    let checksum = xxh3_64(&bytes);
+    let checksum = XxHash3_64::oneshot(&bytes);
     bytes.put_u64_le(checksum);
     bytes.freeze()
 }
@@ -82,7 +82,7 @@ pub(crate) fn open(bytes: &Bytes) -> Result<(u8, Bytes), NodeMessageError> {
             "the message is shorter than its header",
         ));
     };
-    if bytes[end..] != xxh3_64(&bytes[..end]).to_le_bytes() {
+    if bytes[end..] != XxHash3_64::oneshot(&bytes[..end]).to_le_bytes() {
         return Err(NodeMessageError::Checksum);
     }
     let (version, flags) = (bytes[0], u16::from_le_bytes([bytes[2], bytes[3]]));
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn a_newer_version_is_reported() {
         let mut later = vec![VERSION + 1, 7, 0, 0];
-        later.extend_from_slice(&xxh3_64(&later).to_le_bytes());
+        later.extend_from_slice(&XxHash3_64::oneshot(&later).to_le_bytes());
         let refusal = open(&later.into());
         assert!(matches!(
             refusal,

@@ -4,7 +4,7 @@
 //! and checksum (8). The checksum is the XXH3 of the content, seeded with the preceding 8 header bytes.
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use twox_hash::XxHash3_64;
 
 /// The size of a frame header.
 pub const HEADER_BYTES: usize = 16;
@@ -112,7 +112,7 @@ pub(crate) fn header_start(kind: FrameKind, length: u32) -> [u8; 8] {
 
 /// The checksum of a frame.
 pub(crate) fn checksum(start: [u8; 8], content: &[u8]) -> u64 {
-    xxh3_64_with_seed(content, u64::from_le_bytes(start))
+    XxHash3_64::oneshot_with_seed(u64::from_le_bytes(start), content)
 }
 
 #[derive(Clone, Copy, Debug)]

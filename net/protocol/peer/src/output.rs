@@ -3,8 +3,9 @@
 use crate::frame::{FrameKind, HEADER_BYTES, checksum, header_start};
 use bytes::{Buf as _, Bytes, BytesMut};
 use std::collections::VecDeque;
+use std::hash::Hasher as _;
 use std::io::IoSlice;
-use xxhash_rust::xxh3::Xxh3;
+use twox_hash::XxHash3_64;
 
 /// Payloads of at least this size are referenced instead of copied.
 const ZERO_COPY_BYTES: usize = 8 << 10;
@@ -91,10 +92,10 @@ impl Output {
         head: &[u8],
         data: impl Iterator<Item = &'a Bytes> + Clone,
     ) {
-        let mut sum = Xxh3::with_seed(u64::from_le_bytes(start));
-        sum.update(head);
-        data.clone().for_each(|data| sum.update(data));
-        self.tail.extend_from_slice(&sum.digest().to_le_bytes());
+        let mut sum = XxHash3_64::with_seed(u64::from_le_bytes(start));
+        sum.write(head);
+        data.clone().for_each(|data| sum.write(data));
+        self.tail.extend_from_slice(&sum.finish().to_le_bytes());
         self.tail.extend_from_slice(head);
         for data in data {
             if data.len() < ZERO_COPY_BYTES {

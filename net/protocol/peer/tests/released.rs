@@ -283,3 +283,18 @@ fn the_wire_format_matches_released_builds() {
         }
     }
 }
+
+/// Earlier releases computed checksums with `xxhash-rust`. XXH3 has a separate algorithm for each of several ranges of lengths, and
+/// large payloads are hashed in parts.
+#[test]
+fn checksums_of_all_sizes_equal_those_of_the_releases() {
+    let data: Bytes = (0..70_000_u64).map(|at| (at * at / 7) as u8).collect();
+    for length in (0..=1100).chain(8100..=9300).chain([70_000]) {
+        let mut output = Output::default();
+        output.push_frame(FrameKind::Parcel, &data.slice(..length));
+        let frame = output.to_vec();
+        let seed = u64::from_le_bytes(frame[..8].try_into().unwrap());
+        let expected = xxhash_rust::xxh3::xxh3_64_with_seed(&data[..length], seed);
+        assert_eq!(frame[8..16], expected.to_le_bytes(), "{length} bytes");
+    }
+}
