@@ -23,8 +23,12 @@ pub(crate) fn verify(data_dir: &Path, wal_dir: Option<&Path>) -> Result<String, 
     };
     // Operators compare this position to find the most up-to-date member.
     let term = log.wal.term_of(last).unwrap_or(state.applied_term);
+    // Opening has rewritten that page, so the server will not report it.
+    let warning = opened.passed_over.as_ref().map_or_else(String::new, |error| {
+        format!("warning: replaced an unreadable meta page, which is expected only after a crash: {error}\n")
+    });
     let summary = format!(
-        "{} is OK: {} bytes in use, revision {} at entry {}\n{} is OK: {entries}\nlast Raft entry: term {term}, index {last}\n",
+        "{warning}{} is OK: {} bytes in use, revision {} at entry {}\n{} is OK: {entries}\nlast Raft entry: term {term}, index {last}\n",
         files.pages.display(),
         opened.store.used_bytes(),
         state.revision,

@@ -241,6 +241,32 @@ fn the_wal_directory_can_be_anywhere() {
     }
 }
 
+#[test]
+fn verify_reports_a_meta_page_that_it_replaces() {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, data) = (directory.path().join("db"), directory.path().join("data"));
+    std::fs::write(&file, empty_snapshot()).unwrap();
+    let (file, flag) = (
+        file.to_str().unwrap(),
+        format!("--data-dir={}", data.display()),
+    );
+    let restored = reeveutl(&["snapshot", "restore", file, "--skip-hash-check", &flag]);
+    assert_eq!(restored.code, Some(0), "{}", restored.stderr);
+    let warns = || {
+        let response = reeveutl(&["verify", &flag]);
+        assert_eq!(response.code, Some(0), "{}", response.stderr);
+        response.stdout.contains("unreadable meta page")
+    };
+    assert!(!warns());
+
+    let pages = data.join("member/snap/db");
+    let mut bytes = std::fs::read(&pages).unwrap();
+    bytes[reeve_engine::pages::PAGE_BYTES + 100] ^= 1;
+    std::fs::write(&pages, bytes).unwrap();
+    assert!(warns());
+    assert!(!warns());
+}
+
 /// etcd's end-to-end tests, and scripts, search the output for these phrases.
 #[test]
 fn messages_contain_etcdutls_phrases() {
