@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::configuration::ConfigurationState;
 use crate::entry::{Entry, EntryKind, LogPoint};
-use crate::output::SnapshotPoint;
 use crate::{MemberId, ProposalId};
 
 /// Terms and indexes above this are rejected. No cluster reaches them, and arithmetic below this value cannot overflow.
@@ -178,4 +178,13 @@ impl Body {
                 | Self::NewerTerm
         )
     }
+}
+
+/// The metadata of a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotPoint {
+    /// The last entry whose effect the snapshot contains.
+    pub point: LogPoint,
+    /// The configuration as of that entry.
+    pub configuration: ConfigurationState,
 }

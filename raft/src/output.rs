@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use crate::configuration::ConfigurationState;
-use crate::entry::{Entry, LogPoint};
-use crate::message::Message;
+use crate::entry::Entry;
+use crate::message::{Message, SnapshotPoint};
 use crate::{MemberId, ProposalId, ReadId};
 
 /// The state that must survive a crash besides the log (Raft paper, figure 2).
@@ -17,15 +16,6 @@ pub struct HardState {
     /// The commit index, capped at the last log index that earlier storage writes have persisted. After a crash, the recovered
     /// value may be lower than the last one in memory.
     pub commit: u64,
-}
-
-/// The metadata of a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SnapshotPoint {
-    /// The last entry whose effect the snapshot contains.
-    pub point: LogPoint,
-    /// The configuration as of that entry.
-    pub configuration: ConfigurationState,
 }
 
 /// A member's Raft role.

@@ -1,14 +1,13 @@
 //! Exports the history as the records of etcd's `key` bucket, for snapshots that etcd's tools can read.
 
 use super::compact::DeadRowLookup;
-use super::hash::{revision_of, survives_compaction};
-use super::history::{changed_key, created_version, decode_revision_row};
+use super::history::{changed_key, created_version, decode_revision_row, revision_of};
 use super::key_value::KeyValue;
 use super::pieces::{next_change, seek_change};
 use super::prefetch::with_blob_prefetch;
 use super::revision::Revision;
 use super::state::State;
-use super::superseded_set::SupersededSet;
+use super::superseded_set::{SupersededSet, survives_compaction};
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};

@@ -13,7 +13,7 @@ use super::compact::DeadRowLookup;
 use super::count::Count;
 use super::history::{
     ReadPoint, changed_key, common_key_row, created_version, current_version, decode_key_row,
-    decode_revision_row,
+    decode_revision_row, revision_of,
 };
 use super::import::load_bump;
 use super::key_row::with_value;
@@ -23,12 +23,12 @@ use super::prefetch::with_blob_prefetch;
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, RevisionRow};
 use super::state::{CompactionProgress, State};
-use super::superseded_set::SupersededSet;
+use super::superseded_set::{SupersededSet, survives_compaction};
 use super::walk::WalkSpec;
 use crate::btree::{Record, TreeId, View};
 use crate::command::Interval;
 use crate::pages::Outcome;
-use crate::rows::{Budget, Refusal, Step, bad_record};
+use crate::rows::{Budget, Refusal, Step};
 use std::borrow::Cow;
 
 /// The range of all keys.
@@ -229,13 +229,6 @@ impl HashKvTask {
     }
 }
 
-pub(super) fn revision_of(key: &[u8]) -> Outcome<Revision> {
-    match Revision::from_key(key) {
-        Some(revision) => Ok(revision),
-        None => bad_record(TreeId::Revisions, key, "the key is not a revision"),
-    }
-}
-
 /// Computes a hash of the replicated state: the replicated trees, the current revision and the compacted revision.
 ///
 /// The task runs in slices (bounded steps), which must all see the same state of the store. Pin that state if the first slice does
@@ -420,19 +413,6 @@ fn row_survives_compaction<V: View>(
         }
         _ => Ok(true),
     }
-}
-
-/// Whether a change survives compaction. A change after the compacted revision always does. Any other change survives if it is its
-/// key's latest as of the compacted revision, unless it is a tombstone before that revision.
-pub(super) fn survives_compaction(
-    revision: Revision,
-    change: &RevisionRow<'_>,
-    state: &State,
-    superseded: &SupersededSet,
-) -> bool {
-    // A tombstone at exactly the compacted revision stays, unless the same transaction put the key again.
-    let is_gone = change.kind == ChangeKind::Delete && revision.main < state.compacted;
-    revision.main > state.compacted || (!is_gone && !superseded.contains(revision))
 }
 
 #[cfg(test)]

@@ -335,6 +335,18 @@ pub(crate) fn version_from<V: View>(
     Ok(created_version(revision, record, &change))
 }
 
+/// Reads again the version that an earlier slice found at `revision`.
+pub(crate) fn found_version<V: View>(
+    view: &V,
+    revision: Revision,
+    compacted: i64,
+) -> Outcome<Version<'_>> {
+    match version_from(view, revision, compacted)? {
+        Some(version) => Ok(version),
+        None => bad_record(TreeId::Revisions, &revision.key(), "it is missing"),
+    }
+}
+
 /// The version that the change in this record created, or `None` if it deleted the key.
 pub(crate) fn created_version<'v>(
     revision: Revision,
@@ -359,6 +371,13 @@ pub(crate) fn revision_row<V: View>(
         return Ok(None);
     };
     Ok(Some((record, decode_revision_row(revision, record)?)))
+}
+
+pub(super) fn revision_of(key: &[u8]) -> Outcome<Revision> {
+    match Revision::from_key(key) {
+        Some(revision) => Ok(revision),
+        None => bad_record(TreeId::Revisions, key, "the key is not a revision"),
+    }
 }
 
 pub(crate) fn decode_revision_row(

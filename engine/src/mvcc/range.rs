@@ -1,16 +1,16 @@
 //! Range requests: reading a key or a key range at the current or an older revision, in slices (bounded steps).
 
 use super::count::Count;
-use super::history::{ReadPoint, Version, version_from};
+use super::history::ReadPoint;
 use super::key_value::KeyValue;
 use super::prefetch::{PREFETCH_ROWS, add_prefetch_faults, collect_faults_of, has_enough_faults};
 use super::sorted::RangeSorter;
 use super::state::State;
-use super::walk::{Flow, Walk, WalkSpec, single_version};
-use crate::btree::{TreeId, View};
+use super::walk::{Flow, Walk, WalkCounts, WalkSpec, emit_key_value, single_version};
+use crate::btree::View;
 use crate::command::{Interval, RangeRequest, SortOrder, SortTarget};
 use crate::pages::{Outcome, PageAccessError};
-use crate::rows::{Budget, Refusal, Step, bad_record};
+use crate::rows::{Budget, Refusal, Step};
 
 /// The fields of a range response other than its key-values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -145,17 +145,6 @@ enum Stage {
     },
     /// Counting the keys beyond the limit.
     Count { count: Count, more: bool },
-}
-
-/// The counters of a walk over the keys of the range.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct WalkCounts {
-    /// Keys that existed at the revision.
-    pub(crate) visited: i64,
-    /// Keys that also passed the filters.
-    pub(crate) matched: i64,
-    /// Whether the walk stopped before the end of the range.
-    pub(crate) stopped_early: bool,
 }
 
 impl RangeProgress {
@@ -417,37 +406,4 @@ fn with_value_prefetch<V: View>(
             })
         });
     })
-}
-
-/// Passes the key-value to `sink` in the form that the request asks for.
-pub(crate) fn emit_key_value<'v, V: View>(
-    view: &'v V,
-    request: &RangeRequest<'_>,
-    max_value_bytes: u64,
-    key: &[u8],
-    version: &Version<'v>,
-    sink: &mut dyn FnMut(KeyValue<'_>),
-) -> Outcome<()> {
-    let value;
-    let mut pair = version.key_value(key);
-    if request.keys_only {
-        pair.value_length = 0;
-    } else if (1..=max_value_bytes).contains(&pair.value_length) {
-        value = version.value(view)?;
-        pair.value = &value;
-    }
-    sink(pair);
-    Ok(())
-}
-
-/// Reads again the version that an earlier slice found at `revision`.
-pub(crate) fn found_version<V: View>(
-    view: &V,
-    revision: super::Revision,
-    compacted: i64,
-) -> Outcome<Version<'_>> {
-    match version_from(view, revision, compacted)? {
-        Some(version) => Ok(version),
-        None => bad_record(TreeId::Revisions, &revision.key(), "it is missing"),
-    }
 }

@@ -7,11 +7,10 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::VecDeque;
 
-use super::history::Version;
+use super::history::{Version, found_version};
 use super::key_value::KeyValue;
-use super::range::{WalkCounts, emit_key_value, found_version};
 use super::revision::Revision;
-use super::walk::{Flow, Walk, WalkSpec};
+use super::walk::{Flow, Walk, WalkCounts, WalkSpec, emit_key_value};
 use crate::btree::View;
 use crate::command::{RangeRequest, SortOrder, SortTarget};
 use crate::pages::Outcome;

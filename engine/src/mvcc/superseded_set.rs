@@ -4,11 +4,10 @@
 //! predecessor, so one sequential scan of those changes finds everything that has been superseded since. The alternative, looking
 //! up the key of each change, would read the whole `keys` tree in random order.
 
-use super::hash::revision_of;
-use super::history::decode_revision_row;
+use super::history::{decode_revision_row, revision_of};
 use super::pieces::{next_change, seek_change};
 use super::revision::Revision;
-use super::revision_row::ChangeKind;
+use super::revision_row::{ChangeKind, RevisionRow};
 use super::state::{CompactionProgress, State};
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
@@ -97,6 +96,19 @@ fn bit_index(revision: Revision) -> Option<u64> {
     fits.then(|| {
         revision.sub.cast_unsigned() * MAIN_LIMIT.cast_unsigned() + revision.main.cast_unsigned()
     })
+}
+
+/// Whether a change survives compaction. A change after the compacted revision always does. Any other change survives if it is its
+/// key's latest as of the compacted revision, unless it is a tombstone before that revision.
+pub(super) fn survives_compaction(
+    revision: Revision,
+    change: &RevisionRow<'_>,
+    state: &State,
+    superseded: &SupersededSet,
+) -> bool {
+    // A tombstone at exactly the compacted revision stays, unless the same transaction put the key again.
+    let is_gone = change.kind == ChangeKind::Delete && revision.main < state.compacted;
+    revision.main > state.compacted || (!is_gone && !superseded.contains(revision))
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Iterates over the keys of a range as of a revision. Such a *walk* runs in slices (bounded steps).
 
 use super::history::{ReadPoint, Version, current_version, decode_key_row, key_row, version_at};
+use super::key_value::KeyValue;
 use crate::btree::{Cursor, Entry, TreeId, View};
-use crate::command::Interval;
+use crate::command::{Interval, RangeRequest};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
 use std::borrow::Cow;
@@ -26,6 +27,17 @@ pub(crate) struct WalkSpec<'r> {
     /// The main revision to read at.
     pub(crate) at: i64,
     pub(crate) point: ReadPoint,
+}
+
+/// The counters of a walk over the keys of the range.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WalkCounts {
+    /// Keys that existed at the revision.
+    pub(crate) visited: i64,
+    /// Keys that also passed the filters.
+    pub(crate) matched: i64,
+    /// Whether the walk stopped before the end of the range.
+    pub(crate) stopped_early: bool,
 }
 
 impl WalkSpec<'_> {
@@ -193,4 +205,25 @@ pub(crate) fn single_version<'v, V: View>(
         None => Ok(None),
         Some(row) => version_at(view, key, &row, at, point.compacted),
     }
+}
+
+/// Passes the key-value to `sink` in the form that the request asks for.
+pub(crate) fn emit_key_value<'v, V: View>(
+    view: &'v V,
+    request: &RangeRequest<'_>,
+    max_value_bytes: u64,
+    key: &[u8],
+    version: &Version<'v>,
+    sink: &mut dyn FnMut(KeyValue<'_>),
+) -> Outcome<()> {
+    let value;
+    let mut pair = version.key_value(key);
+    if request.keys_only {
+        pair.value_length = 0;
+    } else if (1..=max_value_bytes).contains(&pair.value_length) {
+        value = version.value(view)?;
+        pair.value = &value;
+    }
+    sink(pair);
+    Ok(())
 }

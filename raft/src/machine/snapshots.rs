@@ -3,8 +3,8 @@
 use super::Raft;
 use crate::MemberId;
 use crate::entry::Entry;
-use crate::message::Body;
-use crate::output::{PeerPhase, Role, SnapshotPoint};
+use crate::message::{Body, SnapshotPoint};
+use crate::output::{PeerPhase, Role};
 
 impl Raft {
     /// Discards the log up to `index`, but not beyond what is applied and durable here. Peers that need discarded entries get a
