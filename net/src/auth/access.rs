@@ -1,7 +1,7 @@
 //! Authorizes each request against the same version of the store (root) from which the request is served.
 
-use super::authentication::{Authentication, CallerIdentity};
-use super::credentials::CallCredentials;
+use super::authentication::Authentication;
+use super::credentials::{CallCredentials, CallerIdentity};
 use crate::grpc::RequestContext;
 use reeve_engine::auth::{AuthRefusal, AuthState, Caller, Need, PermissionCache, PermissionCheck};
 use reeve_engine::btree::View;

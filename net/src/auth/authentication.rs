@@ -1,8 +1,9 @@
 //! The authentication state that all reactors share: the tokens and the password hashing thread.
 
-use super::credentials::CallCredentials;
+use super::credentials::{CallCredentials, CallerIdentity};
 use super::hashing::{Busy, HashingThread};
-use super::jwt::{JwtError, JwtTokens};
+use super::jwt::JwtTokens;
+use super::jwt_keys::JwtError;
 use super::simple::SimpleTokens;
 use crate::config::RootPassword;
 use reeve_engine::auth::{AuthRefusal, AuthState, Secret, TokenChange};
@@ -81,17 +82,6 @@ enum Tokens {
     Simple(SimpleTokens),
     Jwt(Box<JwtTokens>),
     None,
-}
-
-/// The authenticated sender of a request.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CallerIdentity {
-    /// The user name; empty for an anonymous caller.
-    pub(crate) user: Vec<u8>,
-    /// The auth revision at which the credentials are valid; 0 for an anonymous caller.
-    pub(crate) revision: u64,
-    /// When the credentials expire, if they carry an expiry.
-    pub(crate) expires_at: Option<SystemTime>,
 }
 
 #[derive(Debug)]

@@ -1,6 +1,7 @@
-//! Extracts the credentials from a request.
+//! Extracts the credentials from a request, and defines the identity that they prove.
 
 use crate::grpc::RequestContext;
+use std::time::SystemTime;
 
 /// The optional prefix of a token.
 const BEARER: &[u8] = b"Bearer ";
@@ -37,4 +38,15 @@ impl<'a> CallCredentials<'a> {
             _ => CallCredentials::None,
         }
     }
+}
+
+/// The authenticated sender of a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CallerIdentity {
+    /// The user name; empty for an anonymous caller.
+    pub(crate) user: Vec<u8>,
+    /// The auth revision at which the credentials are valid; 0 for an anonymous caller.
+    pub(crate) revision: u64,
+    /// When the credentials expire, if they carry an expiry.
+    pub(crate) expires_at: Option<SystemTime>,
 }

@@ -2,9 +2,8 @@
 //!
 //! The header and claims are the same as etcd's, so each server accepts the other's tokens.
 
-use super::authentication::CallerIdentity;
-use super::jwt_keys::{KeyFiles, Keys};
-use super::signatures::KeyError;
+use super::credentials::CallerIdentity;
+use super::jwt_keys::{JwtError, KeyFiles, Keys};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use reeve_engine::auth::Secret;
@@ -15,26 +14,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The token lifetime unless the `ttl` option is set.
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
-
-/// An error in the token configuration.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum JwtError {
-    /// An option is invalid.
-    #[error("auth: invalid auth options: {0}")]
-    Option(String),
-    /// A key file cannot be read.
-    #[error("auth: invalid auth options: cannot read {}: {source}", path.display())]
-    File {
-        path: PathBuf,
-        source: std::io::Error,
-    },
-    /// The keys are invalid.
-    #[error("auth: {0}")]
-    Key(#[from] KeyError),
-    /// The password thread or the key reload thread cannot be started.
-    #[error("cannot start an authentication thread: {0}")]
-    Thread(std::io::Error),
-}
 
 /// Signs and verifies JWTs.
 #[derive(Debug)]

@@ -1,7 +1,6 @@
 //! The JWT keys, reloaded when their files change so that rotation needs no restart.
 
-use super::jwt::JwtError;
-use super::signatures::Signatures;
+use super::signatures::{KeyError, Signatures};
 use reeve_engine::auth::Secret;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,6 +10,26 @@ use std::time::Duration;
 
 /// How often the files are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An error in the token configuration.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum JwtError {
+    /// An option is invalid.
+    #[error("auth: invalid auth options: {0}")]
+    Option(String),
+    /// A key file cannot be read.
+    #[error("auth: invalid auth options: cannot read {}: {source}", path.display())]
+    File {
+        path: PathBuf,
+        source: std::io::Error,
+    },
+    /// The keys are invalid.
+    #[error("auth: {0}")]
+    Key(#[from] KeyError),
+    /// The password thread or the key reload thread cannot be started.
+    #[error("cannot start an authentication thread: {0}")]
+    Thread(std::io::Error),
+}
 
 /// The signing method and the key files. One of the files may be omitted.
 #[derive(Clone, Debug)]

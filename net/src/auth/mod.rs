@@ -20,4 +20,5 @@ mod signatures;
 mod simple;
 
 pub(crate) use access::{Access, Proposer};
-pub(crate) use authentication::{Authentication, CallerIdentity, PasswordError};
+pub(crate) use authentication::{Authentication, PasswordError};
+pub(crate) use credentials::CallerIdentity;

@@ -3,7 +3,6 @@
 use super::{
     call::{CallId, CallTransport, RequestStream, Responder, ResponseSink},
     context::RequestContext,
-    router::Method,
     status::{Code, Status},
 };
 use crate::reactor;
@@ -16,6 +15,17 @@ use std::{
 };
 
 type UnaryFuture = Pin<Box<dyn Future<Output = Result<Bytes, Status>>>>;
+type UnaryHandler = Box<dyn Fn(RequestContext, Bytes, Responder)>;
+pub(super) type StreamingFuture = Pin<Box<dyn Future<Output = Result<(), Status>>>>;
+type StreamingHandler = Box<dyn Fn(RequestContext, RequestStream, ResponseSink) -> StreamingFuture>;
+
+/// The handler of a method.
+pub(crate) enum Method {
+    /// One request, one response.
+    Unary(UnaryHandler),
+    /// The request, the response or both are streams.
+    Streaming(StreamingHandler),
+}
 
 /// Polls `future` once, and moves it to its own task if it is pending.
 pub(super) fn run_unary(mut future: UnaryFuture, responder: Responder) {

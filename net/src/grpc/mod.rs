@@ -32,10 +32,10 @@ pub(crate) use call::{CallId, CallTransport, ResponseSlot, check_length};
 pub(crate) use compression::{GZIP, compress, decompress};
 pub(crate) use context::ConnectionInfo;
 pub(crate) use decode::{decode, decode_streamed};
-pub(crate) use dispatch::start_streaming;
+pub(crate) use dispatch::{Method, start_streaming};
 pub(crate) use framing::message_failure;
 pub(crate) use retained::{ServingCharge, charge_retained};
-pub(crate) use router::{Method, MethodIndex};
+pub(crate) use router::MethodIndex;
 pub(crate) use slow::{BeginTrace, CallOutcome, SlowCall, SlowCalls};
 pub(crate) use timeout::parse_timeout;
 

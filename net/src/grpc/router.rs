@@ -5,7 +5,7 @@ use super::{
     client_version::check_client_version,
     context::RequestContext,
     decode::decode,
-    dispatch,
+    dispatch::{self, Method, StreamingFuture},
     retained::ServingCharge,
     slow::{SlowCalls, Timer},
     status::Status,
@@ -15,21 +15,8 @@ use bytes::Bytes;
 use std::{
     collections::HashMap,
     future::{Future, ready},
-    pin::Pin,
     rc::Rc,
 };
-
-type UnaryHandler = Box<dyn Fn(RequestContext, Bytes, Responder)>;
-type StreamingFuture = Pin<Box<dyn Future<Output = Result<(), Status>>>>;
-type StreamingHandler = Box<dyn Fn(RequestContext, RequestStream, ResponseSink) -> StreamingFuture>;
-
-/// The handler of a method.
-pub(crate) enum Method {
-    /// One request, one response.
-    Unary(UnaryHandler),
-    /// The request, the response or both are streams.
-    Streaming(StreamingHandler),
-}
 
 /// The index of a method in its router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

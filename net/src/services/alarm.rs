@@ -3,7 +3,7 @@
 //! CORRUPT and all alarms raised by clients are replicated in the store, so they are the same on every member. In addition, a
 //! member reports a local NOSPACE alarm for as long as it rejects writes for lack of space.
 
-use super::kv::check_leader;
+use super::require_leader::check_leader;
 use crate::auth::Proposer;
 use crate::grpc::{Code, RequestContext, Status};
 use crate::reactor::Priority;

@@ -1,7 +1,7 @@
 //! Authorizes each call before its handler runs, and gives handlers the permission checks that depend on the request.
 
 use super::errors;
-use super::kv::check_leader;
+use super::require_leader::check_leader;
 use crate::grpc::{Method, RequestContext, Router, Status};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_if_needed};

@@ -3,7 +3,7 @@
 
 use super::command_format::wait_for_format;
 use super::errors;
-use super::kv::check_leader;
+use super::require_leader::check_leader;
 use crate::auth::Proposer;
 use crate::config::CLUSTER_VERSION;
 use crate::grpc::{Code, RequestContext, Status};

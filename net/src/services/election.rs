@@ -2,8 +2,8 @@
 
 mod leaders;
 
-use super::kv::{check_leader, with_leader};
 use super::queues::{LockElectionContext, Queue, charge_name, is_delete};
+use super::require_leader::{check_leader, with_leader};
 use super::watch::{InternalWatch, WatchedKeys};
 use crate::grpc::{
     Code, RequestContext, RequestStream, ResponseSink, Router, ServingCharge, Status, decode,

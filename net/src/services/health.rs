@@ -1,6 +1,6 @@
 //! The `grpc.health.v1` service, and the member state behind the HTTP health endpoints.
 
-use super::kv::check_leader;
+use super::require_leader::check_leader;
 use super::{alarm, readings};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
 use crate::endpoints::{Check, Endpoints, Health, HealthRequest, Source, SourceFuture, Versions};

@@ -4,7 +4,7 @@
 //! arrived are renewed as one batch, and several batches are in flight at once. Responses keep the order of the requests.
 
 use super::errors;
-use super::kv::check_leader;
+use super::require_leader::check_leader;
 use crate::grpc::{RequestContext, RequestStream, ResponseSink, Status, decode_streamed};
 use crate::metrics::{Count, count};
 use crate::planted::{Bug, is_planted};

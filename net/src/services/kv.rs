@@ -2,6 +2,7 @@
 
 use super::nested_txn::decode_txn;
 use super::operations::{Operations, count_txn};
+use super::require_leader::check_leader;
 use super::write_message::WriteMessage;
 use super::write_response::{WriteRequest as _, admit};
 use super::{convert, encode, errors, range};
@@ -41,36 +42,6 @@ pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
         compact(Rc::clone(&compact_handle), context, message)
     });
     range::register(router, handle);
-}
-
-/// Rejects a call that requires a leader (`hasleader` metadata) while there is none.
-pub(crate) fn check_leader(
-    handle: &SequencerHandle,
-    context: &RequestContext,
-) -> Result<(), Status> {
-    let wants_leader = context.metadata().get("hasleader") == Some("true");
-    if wants_leader && handle.published.leader() == 0 {
-        Err(errors::no_leader())
-    } else {
-        Ok(())
-    }
-}
-
-/// Serves a stream. If the client requires a leader (`hasleader` metadata), the stream fails once this member has had no leader for
-/// some time.
-pub(crate) async fn with_leader(
-    handle: &SequencerHandle,
-    context: &RequestContext,
-    stream: impl Future<Output = Result<(), Status>>,
-) -> Result<(), Status> {
-    if context.metadata().get("hasleader") != Some("true") {
-        return stream.await;
-    }
-    let leaderless = async {
-        handle.leaderless().await;
-        Err(errors::no_leader())
-    };
-    futures_lite::future::or(stream, leaderless).await
 }
 
 /// Decodes the request of a call with a [`Responder`]. On failure, sends the error and returns `None`.

@@ -1,7 +1,8 @@
 //! The Lease service.
 
 use super::keep_alive::{header, keep_alive, leader_error, query_leader};
-use super::kv::{check_leader, unexpected, with_leader};
+use super::kv::unexpected;
+use super::require_leader::{check_leader, with_leader};
 use super::{encode, errors};
 use crate::auth::Proposer;
 use crate::grpc::{RequestContext, Router, Status, decode};

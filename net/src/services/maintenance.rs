@@ -4,7 +4,7 @@ mod defragment;
 mod permit;
 mod snapshot;
 
-use super::kv::check_leader;
+use super::require_leader::check_leader;
 use super::{alarm, downgrade, errors};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
 use crate::grpc::{RequestContext, Router, Status};

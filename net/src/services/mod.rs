@@ -26,6 +26,7 @@ mod pinned_read;
 mod queues;
 mod range;
 mod readings;
+mod require_leader;
 mod slow;
 mod survey;
 mod watch;

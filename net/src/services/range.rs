@@ -14,7 +14,8 @@ pub(super) use txn::read_only_txn;
 
 use super::estimate::{estimate, is_sorted};
 use super::pinned_read::PinnedRead;
-use super::{convert, encode, errors, kv, slow, watch};
+use super::require_leader::check_leader;
+use super::{convert, encode, errors, slow, watch};
 use crate::budget::{Reservation, UNRESERVED_BYTES, budget};
 use crate::grpc::{RequestContext, Responder, ResponseSlot, Router, Status, decode};
 use crate::metrics::{Count, count};
@@ -64,7 +65,7 @@ fn range(
     if !request.serializable && handle.published.is_learner() {
         return responder.finish(Err(errors::learner()));
     }
-    if let Err(status) = kv::check_leader(handle, context) {
+    if let Err(status) = check_leader(handle, context) {
         return responder.finish(Err(status));
     }
     count(Count::Ranges, 1);

@@ -6,6 +6,7 @@ mod launch;
 mod member;
 mod memory;
 mod notify;
+mod open_error;
 mod opening;
 mod proxy;
 mod self_repair;
@@ -25,7 +26,8 @@ pub use launch::{
 pub use launch::{PoolUsage, SimulatedProcess};
 pub use member::Member;
 pub use memory::{configure_allocator, fit_into_memory, lock_memory};
-pub use opening::{OpenError, Opened, open};
+pub use open_error::OpenError;
+pub use opening::{Opened, open};
 pub use proxy::run_proxy;
 pub use self_repair::{repair_if_due, restart_for_repair};
 pub(crate) use serve::{check_listeners, serve};

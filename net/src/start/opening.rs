@@ -1,12 +1,13 @@
 //! Locks the data directory and determines the member's identity.
 
+use super::open_error::OpenError;
 use super::{notify, switch};
 use crate::bootstrap::{
     Bootstrap, Wiped, check_no_pending_rebuild, find_by_srv, finish_interrupted,
 };
 use crate::config::{ClusterState, Config};
 use crate::reactor;
-use crate::storage::{DataDirectory, FatalError, fence};
+use crate::storage::{DataDirectory, fence};
 use crate::tls::Credentials;
 use reeve_datadir::layout::{Layout, MEMBER};
 use reeve_import::failure::Failure;
@@ -25,35 +26,6 @@ pub struct Opened {
     pub bootstrap: Bootstrap,
     /// The TLS credentials for peer connections.
     pub credentials: Arc<Credentials>,
-}
-
-/// Why a member cannot start.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OpenError {
-    /// Startup failed, with this message for the operator.
-    #[error("{0}")]
-    Refused(String),
-    /// The member's data is corrupt or lost: a restart cannot help.
-    #[error("{0}")]
-    NeedsRepair(String),
-    /// This signal arrived while the member was waiting for its peers.
-    #[error("stopped by signal {0}")]
-    Stopped(i32),
-}
-
-impl From<String> for OpenError {
-    fn from(why: String) -> Self {
-        OpenError::Refused(why)
-    }
-}
-
-impl From<FatalError> for OpenError {
-    fn from(error: FatalError) -> Self {
-        match error {
-            FatalError::NeedsRepair(reason) => OpenError::NeedsRepair(reason),
-            FatalError::Other(reason) => OpenError::Refused(reason),
-        }
-    }
 }
 
 /// Determines this member's identity and locks its data directory. Blocks; discovery may take indefinitely.

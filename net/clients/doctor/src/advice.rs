@@ -1,34 +1,13 @@
 //! The checks, and the advice that goes with each finding.
 
 use super::certificates::Certificate;
+use super::finding::{Finding, Severity};
 use super::state::{ClusterState, Member};
 use super::{history, metrics};
 use reeve_api::etcdserverpb::{self as pb, AlarmType};
 use reeve_client::{escape_controls, human_bytes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
-
-/// The severity of a finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Severity {
-    /// Something is failing, or will fail after one more fault.
-    Problem,
-    /// Needs attention soon.
-    Warning,
-    /// Information only.
-    Note,
-}
-
-/// The result of a check that did not pass.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
-    /// Its severity.
-    pub severity: Severity,
-    /// What was observed.
-    pub text: String,
-    /// What to do about it.
-    pub advice: String,
-}
 
 /// A member that lags by this many entries gets a warning.
 const MAX_LAG_ENTRIES: u64 = 5_000;

@@ -1,6 +1,6 @@
 //! Checks the age of the continuous backup, which archivers report to the members.
 
-use crate::advice::{Finding, Severity};
+use crate::finding::{Finding, Severity};
 use crate::metrics;
 use crate::state::ClusterState;
 

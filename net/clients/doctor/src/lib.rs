@@ -3,11 +3,13 @@
 mod advice;
 mod backup;
 pub mod certificates;
+mod finding;
 mod history;
 pub mod metrics;
 mod state;
 
-pub use advice::{Finding, Severity, findings};
+pub use advice::findings;
+pub use finding::{Finding, Severity};
 #[doc(hidden)]
 pub use history::HISTORY_METRICS;
 pub use state::{ClusterState, Member};

@@ -1,9 +1,10 @@
 //! The TLS options that all client programs share.
 
-use crate::config::{Loader, Peer, Settings, Verification};
+use crate::config::{Loader, Peer, Settings};
 use crate::error_text::describe;
 use crate::files::FileError;
 use crate::protocol::Protocol;
+use crate::verifier::Verification;
 use crate::x509::Certificate;
 use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;

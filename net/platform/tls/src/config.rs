@@ -3,7 +3,7 @@
 use crate::error_text::Reason;
 use crate::files::{self, FileCache, FileError, Registry};
 use crate::protocol::Protocol;
-use crate::verifier::{AnyCertificate, Policy, Verifier};
+use crate::verifier::{AnyCertificate, Policy, Verification, Verifier};
 use crate::x509::{Certificate, TrustStore};
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
@@ -45,21 +45,6 @@ pub enum Peer {
     Unverified,
     /// The other side must present a valid certificate.
     Verified(Verification),
-}
-
-/// The requirements for the other side's certificate.
-#[derive(Clone, Debug, Default)]
-pub struct Verification {
-    /// The file with the trusted CAs. If `None`, the system's CAs are trusted.
-    pub ca_file: Option<PathBuf>,
-    /// The certificate revocation list. As in etcd, only serial numbers are compared.
-    pub crl_file: Option<PathBuf>,
-    /// The common name must be one of these, unless the list is empty.
-    pub allowed_names: Vec<String>,
-    /// The certificate must be valid for one of these hosts, unless the list is empty.
-    pub allowed_hostnames: Vec<String>,
-    /// The prefix, such as `--peer-`, that error messages put before the flag names `cert-allowed-cn` and `cert-allowed-hostname`.
-    pub flag_prefix: &'static str,
 }
 
 /// Loads the files of [`Settings`], and reloads those that have changed. All loaders in a process share the last valid contents of

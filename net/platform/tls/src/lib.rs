@@ -15,9 +15,9 @@ mod verifier;
 mod x509;
 
 pub use client::ClientOptions;
-pub use config::{Loader, Peer, Settings, Tls, Verification};
+pub use config::{Loader, Peer, Settings, Tls};
 pub use error_text::{Reason, describe, describe_io, with_description};
 pub use files::{FileError, SelfSigned, pem, read_certificates};
 pub use protocol::{Protocol, ProtocolError, Version, provider};
-pub use verifier::AnyCertificate;
+pub use verifier::{AnyCertificate, Verification};
 pub use x509::{Certificate, Rejection};

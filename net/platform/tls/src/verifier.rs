@@ -1,6 +1,5 @@
 //! The certificate verifiers that rustls calls during a handshake.
 
-use crate::config::Verification;
 use crate::error_text::Reason;
 use crate::protocol::provider;
 use crate::x509::{Certificate, Purpose, Rejection, TrustStore};
@@ -12,6 +11,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
 };
 use std::collections::HashSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The CA names in a certificate request must fit in one handshake message of 64 KiB. A longer list is omitted.
@@ -30,6 +30,21 @@ const SCHEMES: [SignatureScheme; 10] = [
     SignatureScheme::RSA_PKCS1_SHA384,
     SignatureScheme::RSA_PKCS1_SHA512,
 ];
+
+/// The requirements for the other side's certificate.
+#[derive(Clone, Debug, Default)]
+pub struct Verification {
+    /// The file with the trusted CAs. If `None`, the system's CAs are trusted.
+    pub ca_file: Option<PathBuf>,
+    /// The certificate revocation list. As in etcd, only serial numbers are compared.
+    pub crl_file: Option<PathBuf>,
+    /// The common name must be one of these, unless the list is empty.
+    pub allowed_names: Vec<String>,
+    /// The certificate must be valid for one of these hosts, unless the list is empty.
+    pub allowed_hostnames: Vec<String>,
+    /// The prefix, such as `--peer-`, that error messages put before the flag names `cert-allowed-cn` and `cert-allowed-hostname`.
+    pub flag_prefix: &'static str,
+}
 
 /// A [`Verification`] with its files loaded.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use super::{errors, load_store_and_auth_state};
 use crate::grpc::{RequestContext, Router, Status};
 use crate::reactor::yield_if_needed;
 use crate::sequencer::SequencerHandle;
-use crate::services::kv::check_leader;
+use crate::services::require_leader::check_leader;
 use reeve_api::authpb;
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
 use reeve_engine::auth::{

@@ -10,7 +10,8 @@ pub(crate) use root_password::require_authentication;
 
 use super::command_format::wait_for_format;
 use super::errors;
-use super::kv::{check_leader, unexpected};
+use super::kv::unexpected;
+use super::require_leader::check_leader;
 use crate::auth::{PasswordError, Proposer};
 use crate::grpc::{Code, RequestContext, Router, Status};
 use crate::reactor::Priority;

@@ -10,7 +10,7 @@ mod reconfiguration;
 pub(crate) use promotion::refusal;
 
 use super::errors;
-use super::kv::check_leader;
+use super::require_leader::check_leader;
 use crate::config::{Config, Url};
 use crate::grpc::{RequestContext, Router, Status};
 use crate::log::RepeatedLines;

@@ -10,7 +10,8 @@ use crate::budget::Reservation;
 use crate::grpc::{RequestContext, RequestStream, ResponseSink, Status, decode};
 use crate::sequencer::SequencerHandle;
 use crate::services::pinned_read::PinnedRead;
-use crate::services::{convert, encode, kv};
+use crate::services::require_leader::check_leader;
+use crate::services::{convert, encode};
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::auth::Need;
 use reeve_engine::command::{RangeRequest, check};
@@ -27,7 +28,7 @@ pub(super) async fn range_stream(
     requests: RequestStream,
     sink: ResponseSink,
 ) -> Result<(), Status> {
-    kv::check_leader(&handle, &context)?;
+    check_leader(&handle, &context)?;
     let request: pb::RangeRequest = decode(requests.single().await?)?;
     let converted = convert::range(&request);
     check::range(&converted)?;

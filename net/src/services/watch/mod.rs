@@ -19,7 +19,7 @@ pub(super) use hub::report_read;
 pub(crate) use index::WatchedKeys;
 pub(crate) use internal::InternalWatch;
 
-use super::kv::{check_leader, with_leader};
+use super::require_leader::{check_leader, with_leader};
 use super::watch_guard::WatchGuard;
 use crate::grpc::{
     Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode_streamed,

@@ -28,7 +28,7 @@ mod survey;
 pub(super) use joining::JoiningMember;
 pub use rehearsal::rehearse;
 
-use super::opening::OpenError;
+use super::open_error::OpenError;
 use crate::bootstrap::Bootstrap;
 use crate::config::Config;
 use crate::peer::http::PeerClient;
