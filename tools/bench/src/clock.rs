@@ -28,6 +28,12 @@ pub fn nanos(duration: Duration) -> Nanos {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
+/// Nanoseconds as microseconds.
+#[must_use]
+pub fn micros(nanos: u64) -> f64 {
+    nanos as f64 / 1e3
+}
+
 /// Parses a duration in Go's syntax, such as `500ms` or `1m30s`. It also accepts a bare number of seconds, and `min` for minutes.
 ///
 /// # Errors

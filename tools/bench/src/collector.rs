@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Serializer, V2DeflateSerializer};
 
-use super::clock::{Nanos, SECOND};
+use super::clock::{Nanos, SECOND, micros};
 use super::meter::{Interval, histogram};
-use super::result::{Point, micros};
+use super::result::Point;
 
 #[allow(deprecated)]
 pub use crate::deprecated::Glimpse;

@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use super::clock::nanos;
+use super::clock::{micros, nanos};
 use super::error::{BenchError, BenchResult};
 use super::meter::{histogram, record};
-use super::result::micros;
 
 /// The host properties needed to interpret a result.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -7,7 +7,6 @@ use hdrhistogram::Histogram;
 
 use super::clock::Nanos;
 use super::process::ThreadUsage;
-use super::worker::Finish;
 
 /// Significant decimal digits of every histogram.
 const DIGITS: u8 = 3;
@@ -83,6 +82,19 @@ impl Interval {
     pub fn completed(&self) -> u64 {
         self.latencies.iter().flatten().map(Histogram::len).sum()
     }
+}
+
+/// A driver's final state.
+#[derive(Debug, Default)]
+pub struct Finish {
+    /// Why the driver stopped early, if it did.
+    pub failure: Option<String>,
+    /// Failure counts by error message.
+    pub errors: BTreeMap<String, u64>,
+    /// Workload-specific counters.
+    pub counters: Vec<(String, u64)>,
+    /// Leases that are still held and must be revoked.
+    pub leases: Vec<i64>,
 }
 
 /// A worker's message to the collector.

@@ -7,17 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use super::environment::Environment;
 
+pub use super::clock::micros;
+
 /// Version of this format.
 pub const FORMAT: u32 = 1;
 
 /// The name of the counter for the open-loop requests that the latencies omit.
 pub(crate) const UNANSWERED: &str = "requests that were due but had no response when the run ended";
-
-/// Nanoseconds as microseconds.
-#[must_use]
-pub fn micros(nanos: u64) -> f64 {
-    nanos as f64 / 1e3
-}
 
 /// The result of one run.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use hdrhistogram::Histogram;
 
-use super::clock::{Nanos, SECOND, nanos, now};
+use super::clock::{Nanos, SECOND, micros, nanos, now};
 use super::collector::Collector;
 use super::compactions::{CompactionStats, compact_during};
 use super::environment::Environment;
@@ -21,9 +21,7 @@ use super::options::RunOptions;
 use super::plan::{Plan, WorkerContext, clients, share, warm_up};
 use super::process::{ThreadUsage, own_cpu_seconds};
 use super::report::live::LiveLine;
-use super::result::{
-    FORMAT, GeneratorCost, Latency, OperationResult, RunResult, Shape, curve, micros,
-};
+use super::result::{FORMAT, GeneratorCost, Latency, OperationResult, RunResult, Shape, curve};
 use super::servers::Servers;
 use super::worker::Worker;
 

@@ -4,7 +4,6 @@
 //! new requests in one batch. It waits in epoll and uses a timerfd for deadlines, because epoll's timeout has millisecond
 //! resolution and an open loop needs microseconds.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mio::event::Event as Readiness;
@@ -23,6 +22,8 @@ use super::pool::{ConnectionId, ConnectionPool};
 use super::pooled_connection::{ReadOutcome, State};
 use super::process::{ThreadUsage, thread_times};
 use super::target::Target;
+
+pub use super::meter::Finish;
 
 const TIMER: Token = Token(usize::MAX);
 const READ_BUFFER: usize = 256 << 10;
@@ -107,19 +108,6 @@ pub trait Driver: Send {
 
     /// Sends the last interval to the collector and returns the driver's final state.
     fn finish(&mut self, now: Nanos) -> Finish;
-}
-
-/// A driver's final state.
-#[derive(Debug, Default)]
-pub struct Finish {
-    /// Why the driver stopped early, if it did.
-    pub failure: Option<String>,
-    /// Failure counts by error message.
-    pub errors: BTreeMap<String, u64>,
-    /// Workload-specific counters.
-    pub counters: Vec<(String, u64)>,
-    /// Leases that are still held and must be revoked.
-    pub leases: Vec<i64>,
 }
 
 impl Driver for Box<dyn Driver> {

@@ -1,7 +1,7 @@
 //! The initial membership of a new cluster, from etcd's bootstrap flags.
 
 use crate::failure::Failure;
-use crate::options::Membership;
+use crate::member_flags::Membership;
 use reeve_engine::members::MemberRecord;
 use reeve_engine::wal::Identity;
 use reeve_node::{RestoredMembers, identity};

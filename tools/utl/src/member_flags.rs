@@ -1,7 +1,34 @@
-//! The membership flags of `migrate`. Unlike those of `snapshot restore`, they default to the values of etcd's only member.
+//! The membership flags of `snapshot restore` and `migrate`. Those of `migrate` default to the values of etcd's only member.
 
-use crate::options::Membership;
 use clap::Args;
+
+/// The bootstrap flags of a new cluster. All members must use the same initial cluster and token.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub(crate) struct Membership {
+    /// The name of this member.
+    #[arg(long, default_value = "default")]
+    pub(crate) name: String,
+    /// The members of the new cluster.
+    #[arg(long, default_value = "default=http://localhost:2380")]
+    pub(crate) initial_cluster: String,
+    /// Bootstrap token that distinguishes clusters with the same initial membership.
+    #[arg(long, default_value = "etcd-cluster")]
+    pub(crate) initial_cluster_token: String,
+    /// Peer URLs of this member.
+    #[arg(long, default_value = "http://localhost:2380")]
+    pub(crate) initial_advertise_peer_urls: String,
+}
+
+impl Default for Membership {
+    fn default() -> Self {
+        Membership {
+            name: "default".to_owned(),
+            initial_cluster: "default=http://localhost:2380".to_owned(),
+            initial_cluster_token: "etcd-cluster".to_owned(),
+            initial_advertise_peer_urls: "http://localhost:2380".to_owned(),
+        }
+    }
+}
 
 /// The bootstrap flags of the new cluster.
 #[derive(Clone, Debug, Default, Args)]

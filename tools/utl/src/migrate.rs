@@ -4,8 +4,8 @@
 use crate::failure::Failure;
 use crate::follow::follow;
 use crate::initial_cluster::InitialCluster;
-use crate::member_flags::MemberFlags;
-use crate::options::{ConnectionFlags, Membership, Migrate, Rollback};
+use crate::member_flags::{MemberFlags, Membership};
+use crate::options::{ConnectionFlags, Migrate, Rollback};
 use crate::restore::{PostImport, create_data_directory};
 use reeve_import::access::{V2Clients, WiderAccess};
 use reeve_import::etcd::EtcdMember;

@@ -1,7 +1,7 @@
 //! The command line: a superset of etcdutl 3.7's.
 
 use crate::failure::Failure;
-use crate::member_flags::MemberFlags;
+use crate::member_flags::{MemberFlags, Membership};
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use reeve_backup::archive::{ReadOptions, parse_time};
 use reeve_cli::Shell;
@@ -188,34 +188,6 @@ impl TreeName {
             TreeName::Meta => TreeId::Meta,
             TreeName::Dead => TreeId::Dead,
             TreeName::Facts => TreeId::Facts,
-        }
-    }
-}
-
-/// The bootstrap flags of a new cluster. All members must use the same initial cluster and token.
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub(crate) struct Membership {
-    /// The name of this member.
-    #[arg(long, default_value = "default")]
-    pub(crate) name: String,
-    /// The members of the new cluster.
-    #[arg(long, default_value = "default=http://localhost:2380")]
-    pub(crate) initial_cluster: String,
-    /// Bootstrap token that distinguishes clusters with the same initial membership.
-    #[arg(long, default_value = "etcd-cluster")]
-    pub(crate) initial_cluster_token: String,
-    /// Peer URLs of this member.
-    #[arg(long, default_value = "http://localhost:2380")]
-    pub(crate) initial_advertise_peer_urls: String,
-}
-
-impl Default for Membership {
-    fn default() -> Self {
-        Membership {
-            name: "default".to_owned(),
-            initial_cluster: "default=http://localhost:2380".to_owned(),
-            initial_cluster_token: "etcd-cluster".to_owned(),
-            initial_advertise_peer_urls: "http://localhost:2380".to_owned(),
         }
     }
 }

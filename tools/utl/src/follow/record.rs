@@ -1,8 +1,8 @@
 //! The record of a migration in progress: the source cluster's ID and the new member's identity.
 
 use crate::failure::Failure;
+use crate::member_flags::Membership;
 use crate::new_directory::sync;
-use crate::options::Membership;
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::io::{self, Write as _};

@@ -6,8 +6,8 @@
 use super::archive_failure;
 use crate::failure::Failure;
 use crate::initial_cluster::InitialCluster;
+use crate::member_flags::Membership;
 use crate::new_store::NewStore;
-use crate::options::Membership;
 use crate::snapshot_file::SnapshotFile;
 use reeve_api::journalpb::AuthChanged;
 use reeve_api::journalpb::auth_changed::Action;

@@ -1,6 +1,7 @@
 //! Checks that every revision has a cause.
 
-use crate::model::{describe, evaluate};
+use crate::ledger::describe;
+use crate::model::evaluate;
 use crate::{Leases, Ledger, StateAtRequest, Violation};
 use reeve_api::etcdserverpb::TxnRequest;
 use reeve_api::mvccpb::Event;

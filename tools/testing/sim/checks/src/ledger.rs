@@ -1,7 +1,6 @@
 //! The history of the store: the events of every revision, and the versions of every key. It is never compacted.
 
 use crate::Violation;
-use crate::model::describe;
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::mvccpb::event::EventType;
@@ -191,4 +190,16 @@ impl Ledger {
             versions.retain(|(at, _)| *at <= revision);
         }
     }
+}
+
+/// A short description of events, without their values.
+pub(crate) fn describe<'a>(events: impl IntoIterator<Item = &'a Event>) -> String {
+    let describe = |event: &Event| {
+        let pair = event.kv.clone().unwrap_or_default();
+        let previous = event.prev_kv.as_ref().map(|pair| pair.mod_revision);
+        let (kind, key, revision) = (event.r#type(), pair.key, pair.mod_revision);
+        format!("{kind:?} {key:?} at {revision} after {previous:?}")
+    };
+    let texts: Vec<String> = events.into_iter().take(5).map(describe).collect();
+    format!("[{}]", texts.join(", "))
 }

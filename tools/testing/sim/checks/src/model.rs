@@ -207,15 +207,3 @@ fn holds_for(compare: &pb::Compare, pair: &KeyValue) -> bool {
         CompareResult::Less => order.is_lt(),
     }
 }
-
-/// A short description of events, without their values.
-pub(crate) fn describe<'a>(events: impl IntoIterator<Item = &'a Event>) -> String {
-    let describe = |event: &Event| {
-        let pair = event.kv.clone().unwrap_or_default();
-        let previous = event.prev_kv.as_ref().map(|pair| pair.mod_revision);
-        let (kind, key, revision) = (event.r#type(), pair.key, pair.mod_revision);
-        format!("{kind:?} {key:?} at {revision} after {previous:?}")
-    };
-    let texts: Vec<String> = events.into_iter().take(5).map(describe).collect();
-    format!("[{}]", texts.join(", "))
-}

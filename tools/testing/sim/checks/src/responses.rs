@@ -1,6 +1,7 @@
 //! Verifies KV responses against the ledger. Every request is represented as a transaction.
 
-use crate::model::{branch, describe, evaluate, with_nested};
+use crate::ledger::describe;
+use crate::model::{branch, evaluate, with_nested};
 use crate::{Ledger, Violation};
 use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::response_op::Response;

@@ -3,8 +3,7 @@
 //! Each response must contain exactly the ledger's matching events from the watcher's next revision up to the response's last
 //! revision. That makes events ordered, unique, reliable, atomic and resumable.
 
-use crate::ledger::contains;
-use crate::model::describe;
+use crate::ledger::{contains, describe};
 use crate::{Ledger, Violation};
 use reeve_api::etcdserverpb::WatchCreateRequest;
 use reeve_api::mvccpb::Event;
