@@ -4,12 +4,12 @@ use crate::cluster::launch;
 use reeve_backup::archive::format_time;
 use reeve_testing::programs::built_program;
 use reeve_testing::server::{Launch, Log, Server};
-use reeve_testing::{etcdctl, process, timeouts};
+use reeve_testing::{etcdctl, process, timeouts, wait};
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 pub const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -26,11 +26,7 @@ pub fn directory() -> tempfile::TempDir {
 
 #[track_caller]
 pub fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !is_done() {
-        assert!(Instant::now() < end, "timed out waiting for {what}");
-        sleep(Duration::from_millis(100));
-    }
+    wait::until_ok(TIMEOUT, || is_done().then_some(()).ok_or(what));
 }
 
 /// A time that is later than everything before this call, and earlier than everything after it.
