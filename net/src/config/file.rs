@@ -55,6 +55,7 @@ pub(super) fn apply(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Config, S
         notices,
         dotted_keys: BTreeSet::new(),
         restrictions: BTreeSet::new(),
+        assigned: BTreeMap::new(),
     };
     match document.value {
         Value::Entries(entries) => reader.entries("", entries)?,
@@ -82,6 +83,8 @@ struct Reader<'a> {
     dotted_keys: BTreeSet<String>,
     /// The flags for allowed certificate names that a key has set.
     restrictions: BTreeSet<&'static str>,
+    /// The key that last set each flag, and its value.
+    assigned: BTreeMap<&'static str, (String, String)>,
 }
 
 impl Reader<'_> {
@@ -167,6 +170,21 @@ impl Reader<'_> {
         if key.contains(".allowed") && !self.restrictions.insert(flag.name) {
             return Err("another key sets the same allowed names; remove one of them".to_owned());
         }
+        if let Some((earlier_key, earlier_text)) = self.assigned.get(flag.name).cloned()
+            && earlier_key != key
+            && earlier_text != text
+        {
+            // Templates leave nested keys empty, which must not remove a CA or a CRL that another key sets.
+            if text.is_empty() && !has_items {
+                return Ok(());
+            }
+            let message =
+                "ignoring a key in the configuration file, because another key sets the same flag";
+            let fields = vec![("key", earlier_key), ("used-key", key.to_owned())];
+            self.notices.push(notice(Level::Warn, message, fields));
+        }
+        self.assigned
+            .insert(flag.name, (key.to_owned(), text.clone()));
         flag.set(&mut self.config, &text)?;
         if let Some(names) = allowed_names(&mut self.config, flag.name) {
             // The flag splits at commas and drops empty names, but etcd compares each of these as it is written.

@@ -274,3 +274,31 @@ fn a_top_level_key_does_not_replace_a_nested_tls_setting() {
         assert_eq!(security.trusted_ca_file, Path::new("ca.pem"));
     }
 }
+
+#[test]
+fn an_empty_nested_key_does_not_remove_a_ca_or_a_crl() {
+    let text = "trusted-ca-file: ca.pem\npeer-trusted-ca-file: ca.pem\n\
+                client-crl-file: crl.pem\npeer-crl-file: crl.pem\n\
+                client-transport-security:\n  trusted-ca-file: ''\n\
+                peer-transport-security:\n  trusted-ca-file: ''\n\
+                ClientTLSInfo:\n  CRLFile: ''\nPeerTLSInfo:\n  CRLFile: ''\n";
+    let config = load_file(text).unwrap().config;
+    for security in [
+        config.client_transport_security,
+        config.peer_transport_security,
+    ] {
+        assert_eq!(security.trusted_ca_file, Path::new("ca.pem"));
+        assert_eq!(security.revocation_list_file, Path::new("crl.pem"));
+    }
+}
+
+#[test]
+fn a_key_that_a_nested_key_overrides_is_logged() {
+    for (nested, is_logged) in [("ca.pem", false), ("other.pem", true)] {
+        let text = format!(
+            "trusted-ca-file: ca.pem\nclient-transport-security:\n  trusted-ca-file: {nested}\n"
+        );
+        let warnings = warnings(&load_file(&text).unwrap()).join("\n");
+        assert_eq!(warnings.contains("another key"), is_logged, "{warnings}");
+    }
+}
