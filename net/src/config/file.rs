@@ -253,6 +253,8 @@ fn text(kind: Kind, value: &Value) -> Result<Option<String>, String> {
             Ok(Some(match (kind, scalar_type, scalar_type.as_integer()) {
                 (Kind::Number(_), _, Some(number)) => number.to_string(),
                 (Kind::Bool(_), yaml::ScalarType::Bool(switch), _) => switch.to_string(),
+                // YAML 1.1 tools rewrite `proxy: off` as `proxy: false`.
+                (Kind::Unsupported, yaml::ScalarType::Bool(false), _) => String::new(),
                 _ => written.clone(),
             }))
         }

@@ -249,6 +249,10 @@ fn apply_environment(
             conflict = conflict.or_else(|| Some(name.clone()));
         } else if !value.is_empty() {
             let value = unquoted(flag, name, value, notices);
+            // The empty flag allows no host, whereas the empty variable is unset.
+            if value.is_empty() && flag.name == "host-whitelist" {
+                continue;
+            }
             let refused = |reason| {
                 ConfigError::Invalid(format!("invalid value {value:?} for {name}: {reason}"))
             };

@@ -302,3 +302,12 @@ fn a_key_that_a_nested_key_overrides_is_logged() {
         assert_eq!(warnings.contains("another key"), is_logged, "{warnings}");
     }
 }
+
+#[test]
+fn values_that_mean_off_survive_an_env_file_and_a_yaml_tool() {
+    let defaults = values(&load(&[], &[]).unwrap());
+    let quoted = Source::Variables.load(&[("host-whitelist", "\"\"")]);
+    assert_eq!(values(&quoted.unwrap()), defaults);
+    assert!(load_file("proxy: false").is_ok());
+    assert!(load_file("proxy: true").is_err());
+}
