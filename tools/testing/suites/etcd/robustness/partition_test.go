@@ -7,6 +7,7 @@ import (
 	"math/rand"
 	"os"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,13 +47,25 @@ func (p partition) Inject(ctx context.Context, t *testing.T, _ *zap.Logger, clus
 		total += closed
 		select {
 		case err := <-ended:
-			if err == nil && total == 0 {
+			if err == nil && total == 0 && !peersOpenedReverseLinks(cluster, member) {
 				err = errors.New("found no connection that the member has dialed")
 			}
 			return nil, err
 		case <-time.After(disconnectInterval):
 		}
 	}
+}
+
+// peersOpenedReverseLinks reports whether the member may have only accepted connections, all of which the framework blocks. That
+// happens if it starts first: the framework's proxy leaves a connection unanswered if its target is not listening yet.
+func peersOpenedReverseLinks(cluster *e2e.EtcdProcessCluster, member e2e.EtcdProcess) bool {
+	for _, peer := range cluster.Procs {
+		log := strings.Join(peer.Logs().Lines(), "")
+		if peer != member && !strings.Contains(log, "receiving over a connection that this member opened") {
+			return false
+		}
+	}
+	return true
 }
 
 // closeConnections shuts down the connections of a process to the given remote ports, and returns their number.
