@@ -150,13 +150,15 @@ impl World {
     }
 
     fn run_phases(&mut self) -> SimResult {
-        let end = self.options.fault_phase;
-        self.run_until(end)?;
+        self.run_until(self.options.fault_phase)?;
         self.stop_faults()?;
+        // A start on a slow disk advances that disk's clock, which stalls the disk until then.
+        let disk_clocks = self.members.values().map(|member| member.device.now());
+        let end = disk_clocks.fold(self.now, u64::max);
         self.run_until(end + RECOVERY_PHASE / 2)?;
         self.clients.stopped = true;
         self.run_until(end + RECOVERY_PHASE)?;
-        self.check_recovery()?;
+        self.check_recovery(end)?;
         self.summary
             .count_many("revisions", self.ledger.revision().unsigned_abs());
         let requests = &self.clients.requests;
@@ -383,7 +385,7 @@ impl World {
 
     /// Checks that there is exactly one leader, that all members have applied everything and have equal stores, and that requests
     /// succeed again.
-    fn check_recovery(&mut self) -> SimResult {
+    fn check_recovery(&mut self, faults_ended_at: u64) -> SimResult {
         let committed = self.checks.committed_index();
         let mut leaders = 0;
         let member_ids = self.configuration();
@@ -417,7 +419,7 @@ impl World {
         // transfer, the leader retries only after this timeout. The follower never responds to requests whose entries that snapshot
         // covers. A learner may also need this long to catch up if messages are small and many are lost.
         let timeout = self.options.snapshots.patience_ticks * TICK;
-        let recovered_by = self.options.fault_phase + 5 * SECOND + timeout;
+        let recovered_by = faults_ended_at + 5 * SECOND + timeout;
         let late =
             |request: &&history::Request| request.sent_at > recovered_by && !request.was_behind;
         let requests = self.clients.requests.iter().filter(late);

@@ -123,6 +123,14 @@ fn invariants_hold_under_faults() {
     }
 }
 
+/// With this seed, one member's start on a slow disk lasts until 38 s after the fault phase.
+#[test]
+fn the_recovery_phase_begins_after_a_slow_start() {
+    if let Err(finding) = run(&Options::of_seed(912_310_121)) {
+        panic!("{finding}");
+    }
+}
+
 /// Checks that the runs exercised every fault and feature.
 fn check_coverage(total: &Summary, seeds: u64) {
     assert!(total.of("answered") > 1000 * seeds);
