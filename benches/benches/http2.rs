@@ -9,6 +9,7 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 use httlib_hpack::Encoder;
 use reeve_http2::grpc::Messages;
 use reeve_http2::{Config, Connection, Event, PREFACE, StreamHandle};
+use reeve_testing::http2::frame;
 
 /// Calls per connection.
 const CALLS: u32 = 2_000;
@@ -34,14 +35,6 @@ const STYLES: [(&str, HeaderStyle); 4] = [
     ("timeouts", HeaderStyle::Timeouts),
     ("literals", HeaderStyle::Literals),
 ];
-
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let mut bytes = (payload.len() as u32).to_be_bytes()[1..].to_vec();
-    bytes.extend([kind, flags]);
-    bytes.extend(stream.to_be_bytes());
-    bytes.extend(payload);
-    bytes
-}
 
 fn block(encoder: &mut Encoder<'_>, style: HeaderStyle, call: u32) -> Vec<u8> {
     const HUFFMAN: u8 = Encoder::HUFFMAN_NAME | Encoder::HUFFMAN_VALUE;

@@ -46,7 +46,12 @@ fn assert_tolerated(per_second: u32, mut attack: impl FnMut(u32) -> Vec<u8>) {
 fn rapid_reset() {
     let attack = |round| {
         let stream = 2 * round + 1;
-        let open = frame(HEADERS, END_HEADERS | END_STREAM, stream, &block(&CALL));
+        let open = frame(
+            HEADERS,
+            END_HEADERS | END_STREAM,
+            stream,
+            &header_block(&CALL),
+        );
         [open, frame(RST_STREAM, 0, stream, &8_u32.to_be_bytes())].concat()
     };
     let (rounds, error) = until_closed(&mut Client::new(), 20_000, attack);
@@ -107,7 +112,7 @@ fn made_you_reset() {
             frame(DATA, 0, stream, &[0; 9])
         }),
         ("HEADERS after END_STREAM", |stream| {
-            frame(HEADERS, END_HEADERS, stream, &block(&[]))
+            frame(HEADERS, END_HEADERS, stream, &header_block(&[]))
         }),
         ("PRIORITY of 4 bytes", |stream| {
             frame(PRIORITY, 0, stream, &[0; 4])
@@ -124,7 +129,12 @@ fn made_you_reset() {
     for (name, fault) in faults {
         let attack = |round: u32| {
             let stream = 2 * round + 1;
-            let open = frame(HEADERS, END_HEADERS | END_STREAM, stream, &block(&CALL));
+            let open = frame(
+                HEADERS,
+                END_HEADERS | END_STREAM,
+                stream,
+                &header_block(&CALL),
+            );
             [open, fault(stream)].concat()
         };
         let (rounds, error) = until_closed(&mut Client::new(), 10_000, attack);
@@ -136,7 +146,7 @@ fn made_you_reset() {
             HEADERS,
             END_HEADERS | END_STREAM,
             2 * round + 1,
-            &block(&[("a", "b")]),
+            &header_block(&[("a", "b")]),
         )
     };
     let (rounds, _) = until_closed(&mut Client::new(), 10_000, malformed);
@@ -147,7 +157,7 @@ fn made_you_reset() {
 fn continuation_flood() {
     for piece in [&[][..], &[0; 1_000], &[0; 16_384]] {
         let mut client = Client::new();
-        client.ok(&frame(HEADERS, 0, 1, &block(&CALL)));
+        client.ok(&frame(HEADERS, 0, 1, &header_block(&CALL)));
         let (rounds, error) =
             until_closed(&mut client, 10_000, |_| frame(CONTINUATION, 0, 1, piece));
         assert!(rounds <= limits::MAX_CONTINUATION_FRAMES);
@@ -158,7 +168,7 @@ fn continuation_flood() {
 #[test]
 fn slow_header_block() {
     let mut client = Client::new();
-    client.ok(&frame(HEADERS, 0, 1, &block(&CALL)));
+    client.ok(&frame(HEADERS, 0, 1, &header_block(&CALL)));
     for _ in 0..9 {
         client.now += Duration::from_secs(1);
         assert_eq!(client.connection.tick(client.now), Ok(()));
@@ -281,7 +291,7 @@ fn small_messages_are_not_a_flood() {
 fn hpack_bomb() {
     // Add a field that almost fills the table, then send blocks in which every byte references it.
     let value = "v".repeat(3_900);
-    let mut first = block(&CALL);
+    let mut first = header_block(&CALL);
     first.extend([0x40, 1, b'x', 127]);
     first.extend([(3_900 - 127) as u8 | 0x80, ((3_900 - 127) >> 7) as u8]);
     first.extend(value.as_bytes());
@@ -293,7 +303,7 @@ fn hpack_bomb() {
     let field = head.metadata()[0].clone();
     assert_eq!(field.value().len(), 3_900);
 
-    let mut bomb = block(&CALL);
+    let mut bomb = header_block(&CALL);
     bomb.extend([0xbe; 10]);
     let events = client.ok(&frame(HEADERS, END_HEADERS | END_STREAM, 3, &bomb));
     let [Event::Request { head, .. }] = &events[..] else {
@@ -320,7 +330,7 @@ fn hpack_bomb() {
 #[test]
 fn too_many_fields() {
     let many = |count: usize| {
-        let mut fields = block(&CALL);
+        let mut fields = header_block(&CALL);
         for _ in 0..count {
             fields.extend([0, 1, b'a', 0]);
         }
@@ -342,7 +352,12 @@ fn header_memory_is_bounded_and_identical_headers_are_shared() {
     for round in 0..600 {
         let name = format!("x-{round}");
         let fields = [&CALL[..], &[(&*name, &*value)]].concat();
-        client.ok(&frame(HEADERS, END_HEADERS, 2 * round + 1, &block(&fields)));
+        client.ok(&frame(
+            HEADERS,
+            END_HEADERS,
+            2 * round + 1,
+            &header_block(&fields),
+        ));
         refused += client
             .output()
             .iter()
@@ -373,7 +388,7 @@ fn too_many_streams_are_refused() {
     let first = client.call(1, true);
     client.call(3, false);
     client.call(5, false);
-    let fourth = frame(HEADERS, END_HEADERS, 7, &block(&CALL));
+    let fourth = frame(HEADERS, END_HEADERS, 7, &header_block(&CALL));
     assert_eq!(client.expect_reset(&fourth), ErrorCode::REFUSED_STREAM);
     assert!(
         client.ok(&frame(DATA, END_STREAM, 7, &[0; 9])).is_empty(),
@@ -381,7 +396,7 @@ fn too_many_streams_are_refused() {
     );
     assert_eq!(client.connection.respond_unary(first, &[]), Ok(true));
     client.call(9, true);
-    let attack = |round| frame(HEADERS, END_HEADERS, 2 * round + 11, &block(&CALL));
+    let attack = |round| frame(HEADERS, END_HEADERS, 2 * round + 11, &header_block(&CALL));
     let (rounds, _) = until_closed(&mut client, 10_000, attack);
     assert!(rounds <= limits::CONTROL_FRAMES.burst);
 }
@@ -447,7 +462,7 @@ fn hpack_table_churn_stays_within_the_size_limit() {
     let mut client = Client::new();
     for round in 0..2_000_u32 {
         let mut fields = vec![0x3f, 0xe1, 0x1f, 0x20, 0x3f, 0xe1, 0x1f];
-        fields.extend(block(&CALL));
+        fields.extend(header_block(&CALL));
         for at in 0..100_u8 {
             fields.extend([0x40, 2, b'a', b'a' + at % 26, 4]);
             fields.extend(round.to_be_bytes().map(|byte| b' ' + byte % 64));

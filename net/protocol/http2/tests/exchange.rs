@@ -5,7 +5,7 @@ use bytes::Bytes;
 use reeve_http2::{Config, ContentKind, ErrorCode, Event, FieldKind, Method, StreamClosed};
 
 fn unary(stream: u32, payload: &[u8]) -> Vec<u8> {
-    let headers = frame(HEADERS, END_HEADERS, stream, &block(&CALL));
+    let headers = frame(HEADERS, END_HEADERS, stream, &header_block(&CALL));
     [headers, frame(DATA, END_STREAM, stream, &message(payload))].concat()
 }
 
@@ -117,7 +117,7 @@ fn equal_requests_share_one_head_whatever_their_timeout() {
     let mut client = Client::new();
     let mut heads = Vec::new();
     for (stream, timeout) in [(1, "1S"), (3, "1S"), (5, "2S")] {
-        let block = block(&[&CALL[..], &[("grpc-timeout", timeout)]].concat());
+        let block = header_block(&[&CALL[..], &[("grpc-timeout", timeout)]].concat());
         let events = client.ok(&frame(HEADERS, END_HEADERS, stream, &block));
         let [
             Event::Request {
@@ -207,7 +207,7 @@ fn plain_requests_are_delivered_as_well() {
         HEADERS,
         END_HEADERS | END_STREAM,
         1,
-        &block(&fields),
+        &header_block(&fields),
     ));
     let [
         Event::Request {
@@ -248,7 +248,7 @@ fn an_early_response_resets_the_request() {
     assert_eq!((frames[1].kind, frames[1].number()), (RST_STREAM, 0));
     // Data and trailers that were already in flight are not errors.
     assert!(client.ok(&frame(DATA, 0, 1, &[0; 100])).is_empty());
-    let trailers = block(&[("x", "y")]);
+    let trailers = header_block(&[("x", "y")]);
     assert!(
         client
             .ok(&frame(HEADERS, END_HEADERS | END_STREAM, 1, &trailers))
@@ -260,7 +260,7 @@ fn an_early_response_resets_the_request() {
 fn request_trailers_end_the_request() {
     let mut client = Client::new();
     let handle = client.call(1, false);
-    let trailers = block(&[("x-checksum", "1")]);
+    let trailers = header_block(&[("x-checksum", "1")]);
     let events = client.ok(&frame(HEADERS, END_HEADERS | END_STREAM, 1, &trailers));
     let [
         Event::Data {
@@ -331,7 +331,7 @@ fn graceful_shutdown_serves_requests_in_flight() {
     );
     assert!(
         client
-            .ok(&frame(HEADERS, END_HEADERS, 5, &block(&CALL)))
+            .ok(&frame(HEADERS, END_HEADERS, 5, &header_block(&CALL)))
             .is_empty()
     );
     assert!(client.ok(&frame(DATA, END_STREAM, 5, &[0; 9])).is_empty());

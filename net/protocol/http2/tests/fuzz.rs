@@ -195,7 +195,7 @@ fn frames(random: &mut Random) -> Vec<Vec<u8>> {
         frames.push(match random.below(14) {
             0..5 => {
                 next += 2;
-                let fields = header_block(random);
+                let fields = random_header_block(random);
                 let flags = END_HEADERS | (random.next() as u8 & END_STREAM);
                 if random.below(6) == 0 {
                     let (head, tail) = fields.split_at(random.below(fields.len()));
@@ -230,11 +230,11 @@ fn frames(random: &mut Random) -> Vec<Vec<u8>> {
     frames
 }
 
-fn header_block(random: &mut Random) -> Vec<u8> {
+fn random_header_block(random: &mut Random) -> Vec<u8> {
     let mut block = match random.below(3) {
         0 => vec![0x83, 0x86, 0x84, 0xbe],
         1 => vec![0x83, 0x86, 0x44, 1, b'/'],
-        _ => block(&CALL),
+        _ => header_block(&CALL),
     };
     for _ in 0..random.below(6) {
         match random.below(6) {

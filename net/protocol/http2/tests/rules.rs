@@ -30,7 +30,7 @@ fn settings_come_first() {
     let first_frames = [
         frame(PING, 0, 0, &[0; 8]),
         frame(SETTINGS, ACK, 0, &[]),
-        frame(HEADERS, END_HEADERS | END_STREAM, 1, &block(&CALL)),
+        frame(HEADERS, END_HEADERS | END_STREAM, 1, &header_block(&CALL)),
         frame(DATA, 0, 1, &[]),
     ];
     for first in first_frames {
@@ -55,12 +55,12 @@ fn connection_errors_close_the_connection() {
         ("DATA on an even stream", frame(DATA, 0, 2, &[0]), PROTOCOL),
         (
             "HEADERS on stream 0",
-            frame(HEADERS, END_HEADERS, 0, &block(&CALL)),
+            frame(HEADERS, END_HEADERS, 0, &header_block(&CALL)),
             PROTOCOL,
         ),
         (
             "HEADERS on an even stream",
-            frame(HEADERS, END_HEADERS, 4, &block(&CALL)),
+            frame(HEADERS, END_HEADERS, 4, &header_block(&CALL)),
             PROTOCOL,
         ),
         (
@@ -216,7 +216,7 @@ fn data_padding_is_checked() {
 fn stream_ids_must_increase() {
     let mut client = Client::new();
     client.call(5, false);
-    let late = frame(HEADERS, END_HEADERS, 3, &block(&CALL));
+    let late = frame(HEADERS, END_HEADERS, 3, &header_block(&CALL));
     assert_eq!(client.expect_close(&late), PROTOCOL);
 }
 
@@ -245,7 +245,7 @@ fn stream_errors_reset_only_their_stream() {
         ),
         (
             "trailers without END_STREAM",
-            frame(HEADERS, END_HEADERS, 1, &block(&[])),
+            frame(HEADERS, END_HEADERS, 1, &header_block(&[])),
             PROTOCOL,
         ),
         (
@@ -254,13 +254,18 @@ fn stream_errors_reset_only_their_stream() {
                 HEADERS,
                 END_HEADERS | END_STREAM,
                 1,
-                &block(&[(":path", "/")]),
+                &header_block(&[(":path", "/")]),
             ),
             PROTOCOL,
         ),
         (
             "upper case in trailers",
-            frame(HEADERS, END_HEADERS | END_STREAM, 1, &block(&[("Ab", "/")])),
+            frame(
+                HEADERS,
+                END_HEADERS | END_STREAM,
+                1,
+                &header_block(&[("Ab", "/")]),
+            ),
             PROTOCOL,
         ),
     ];
@@ -292,7 +297,12 @@ fn stream_errors_reset_only_their_stream() {
 fn frames_after_end_stream_are_an_error() {
     for bytes in [
         frame(DATA, 0, 1, &[0; 9]),
-        frame(HEADERS, END_HEADERS | END_STREAM, 1, &block(&[("x", "y")])),
+        frame(
+            HEADERS,
+            END_HEADERS | END_STREAM,
+            1,
+            &header_block(&[("x", "y")]),
+        ),
     ] {
         let mut client = Client::new();
         client.call(1, true);
@@ -313,7 +323,7 @@ fn frames_after_a_client_reset_are_an_error() {
     client.ok(&frame(RST_STREAM, 0, 1, &[0; 4]));
     assert_eq!(client.expect_reset(&frame(DATA, 0, 1, &[0; 9])), CLOSED);
     assert_eq!(
-        client.expect_close(&frame(HEADERS, END_HEADERS, 1, &block(&CALL))),
+        client.expect_close(&frame(HEADERS, END_HEADERS, 1, &header_block(&CALL))),
         CLOSED
     );
 }
@@ -336,7 +346,7 @@ fn late_control_frames_on_ended_streams_are_ignored() {
 
 #[test]
 fn header_blocks_are_not_interrupted() {
-    let whole = block(&CALL);
+    let whole = header_block(&CALL);
     let (head, tail) = whole.split_at(20);
     let begun = frame(HEADERS, END_STREAM, 1, head);
     for other in [
@@ -374,7 +384,7 @@ fn header_blocks_are_not_interrupted() {
 #[test]
 fn padding_and_priority_of_headers_are_stripped() {
     let mut payload = vec![3, 0x80, 0, 0, 11, 200];
-    payload.extend(block(&CALL));
+    payload.extend(header_block(&CALL));
     payload.extend([0; 3]);
     let flags = END_HEADERS | PADDED | WITH_PRIORITY;
     let mut client = Client::new();
@@ -388,7 +398,7 @@ fn padding_and_priority_of_headers_are_stripped() {
 }
 
 fn request(fields: &[(&str, &str)]) -> Vec<u8> {
-    frame(HEADERS, END_HEADERS | END_STREAM, 1, &block(fields))
+    frame(HEADERS, END_HEADERS | END_STREAM, 1, &header_block(fields))
 }
 
 #[test]

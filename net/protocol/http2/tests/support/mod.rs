@@ -2,6 +2,7 @@
 #![allow(
     dead_code,
     unreachable_pub,
+    unused_imports,
     clippy::unwrap_used,
     reason = "each test binary includes it and uses its own part"
 )]
@@ -9,24 +10,11 @@
 use reeve_http2::{Config, Connection, ConnectionError, ErrorCode, Event, StreamHandle};
 use std::time::Duration;
 
-pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-
-pub const DATA: u8 = 0;
-pub const HEADERS: u8 = 1;
-pub const PRIORITY: u8 = 2;
-pub const RST_STREAM: u8 = 3;
-pub const SETTINGS: u8 = 4;
-pub const PUSH_PROMISE: u8 = 5;
-pub const PING: u8 = 6;
-pub const GOAWAY: u8 = 7;
-pub const WINDOW_UPDATE: u8 = 8;
-pub const CONTINUATION: u8 = 9;
-
-pub const END_STREAM: u8 = 1;
-pub const ACK: u8 = 1;
-pub const END_HEADERS: u8 = 4;
-pub const PADDED: u8 = 8;
-pub const WITH_PRIORITY: u8 = 0x20;
+pub use reeve_testing::http2::{
+    ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PADDED, PING, PREFACE,
+    PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS, WINDOW_UPDATE, WITH_PRIORITY, frame,
+    header_block, message,
+};
 
 /// A frame as the client sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,44 +37,8 @@ impl Frame {
     }
 }
 
-pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let mut bytes = (payload.len() as u32).to_be_bytes()[1..].to_vec();
-    bytes.extend([kind, flags]);
-    bytes.extend(stream.to_be_bytes());
-    bytes.extend(payload);
-    bytes
-}
-
 pub fn setting(name: u16, value: u32) -> Vec<u8> {
     [&name.to_be_bytes()[..], &value.to_be_bytes()].concat()
-}
-
-/// A header block of literals without indexing.
-pub fn block(fields: &[(&str, &str)]) -> Vec<u8> {
-    let mut block = Vec::new();
-    for (name, value) in fields {
-        block.push(0);
-        for text in [name, value] {
-            string(text.as_bytes(), &mut block);
-        }
-    }
-    block
-}
-
-fn string(text: &[u8], into: &mut Vec<u8>) {
-    let mut length = text.len();
-    if length < 127 {
-        into.push(length as u8);
-    } else {
-        into.push(127);
-        length -= 127;
-        while length >= 128 {
-            into.push(length as u8 | 0x80);
-            length >>= 7;
-        }
-        into.push(length as u8);
-    }
-    into.extend_from_slice(text);
 }
 
 pub const PUT: &str = "/etcdserverpb.KV/Put";
@@ -102,12 +54,7 @@ pub const CALL: [(&str, &str); 6] = [
 
 /// `CALL` with more fields.
 pub fn call_with(more: &[(&'static str, &'static str)]) -> Vec<u8> {
-    block(&[&CALL[..], more].concat())
-}
-
-/// A gRPC message.
-pub fn message(bytes: &[u8]) -> Vec<u8> {
-    [&[0][..], &(bytes.len() as u32).to_be_bytes(), bytes].concat()
+    header_block(&[&CALL[..], more].concat())
 }
 
 pub struct Client {
@@ -192,7 +139,7 @@ impl Client {
     /// Opens a gRPC call.
     pub fn call(&mut self, stream: u32, end_stream: bool) -> StreamHandle {
         let flags = END_HEADERS | u8::from(end_stream);
-        let events = self.ok(&frame(HEADERS, flags, stream, &block(&CALL)));
+        let events = self.ok(&frame(HEADERS, flags, stream, &header_block(&CALL)));
         match events[..] {
             [
                 Event::Request {
