@@ -1,4 +1,7 @@
 //! A model of a set of keys and their history, which predicts the responses to reads.
+//!
+//! The simulators' model keeps every value of every revision, so it would grow throughout a soak test. This one drops old history and
+//! stores only each value's position in the pool.
 
 use std::ops::Range;
 
