@@ -13,15 +13,16 @@
 //! *Unsettled* pages, mostly index pages, are soon replaced, and *settled* pages stay. If the two kinds alternated in the file, the
 //! freed pages would be isolated, and a checkpoint would need one disk request for each. So unsettled pages claim whole *extents*
 //! of 64 pages, which is one bitmap word. A claim only guides placement: it ends when space is scarce, and with each checkpoint.
+//!
+//! Every search restarts at the beginning of the file when a checkpoint has freed pages. Single pages then fill the low gaps, and the
+//! free pages above them merge into runs. A search that only moved on would cut up every free run, and the file would keep growing.
 
 use super::bitmap::Bitmap;
 use super::identity::PageNumber;
 use super::zone;
 use crate::planted::{PlantedBug, is_planted};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The number of free extents that are examined before a multi-page run is allocated at the end of the file instead.
-const RUN_SEARCH_LIMIT: u32 = 1024;
 
 const EXTENT_PAGES: u32 = u64::BITS;
 
@@ -64,15 +65,17 @@ pub(crate) struct Allocator {
     limit: u32,
     /// Where the next search in `free` starts.
     cursor: u32,
+    /// Where the next search for a run of each length starts, so that gaps that are too short are passed once per checkpoint.
+    run_cursors: BTreeMap<u32, u32>,
     /// Where the next search in `claimed_free` starts.
     claimed_cursor: u32,
     /// The extent at which the next search for a claim starts.
     next_extent: u32,
     /// Allocate the lowest free page first, so that the file can shrink.
     lowest_first: bool,
-    /// Where the search for multi-page runs starts while `lowest_first` is set.
+    /// Where the search for multi-page runs starts; 0 unless `lowest_first` is set.
     runs_from: u32,
-    /// Growing the file has failed before, so a run allocation searches the whole bitmap before it fails.
+    /// Growing the file has failed before, so no extents are claimed.
     has_growth_failed: bool,
 }
 
@@ -94,6 +97,7 @@ impl Allocator {
             fixed_past_end: 0,
             limit,
             cursor: 0,
+            run_cursors: BTreeMap::new(),
             claimed_cursor: 0,
             next_extent: 0,
             lowest_first: false,
@@ -216,15 +220,19 @@ impl Allocator {
         self.free.count() + self.claimed_free.count()
     }
 
-    /// Where a run of `count` pages would be allocated below the high-water mark in lowest-first mode.
+    /// Where a run of `count` pages would be allocated below the high-water mark. For a single page, this holds in lowest-first mode.
     pub(crate) fn lowest(&self, count: u32) -> Option<u32> {
-        let from = if count == 1 { 0 } else { self.runs_from };
-        self.free.next_run(from, count, RUN_SEARCH_LIMIT)
+        if count == 1 {
+            return self.free.next(0);
+        }
+        let cursor = self.run_cursors.get(&count).copied();
+        self.free.next_run(cursor.unwrap_or(self.runs_from), count)
     }
 
     /// Turns lowest-first allocation on or off. In that mode, the search for multi-page runs starts at `runs_from`.
     pub(crate) fn set_lowest_first(&mut self, lowest_first: bool, runs_from: u32) {
         self.end_claims();
+        self.run_cursors.clear();
         (self.lowest_first, self.runs_from) = (lowest_first, runs_from);
     }
 
@@ -326,34 +334,24 @@ impl Allocator {
         self.claims = Bitmap::default();
     }
 
-    /// Allocates `count` contiguous pages.
+    /// Allocates `count` contiguous pages: the lowest free run, or else at the end of the file.
     pub(crate) fn take_run(&mut self, count: u32) -> Option<PageNumber> {
         if count == 1 {
             return self.take();
         }
-        let from = if self.lowest_first {
-            self.runs_from
-        } else {
-            self.cursor
-        };
-        let found = self
-            .free
-            .next_run(from, count, RUN_SEARCH_LIMIT)
-            .or_else(|| self.free.next_run(0, count, RUN_SEARCH_LIMIT));
-        let mut first = found.or_else(|| self.extend(count));
-        if first.is_none() && self.claims.count() > 0 {
-            self.end_claims();
-            return self.take_run(count);
-        }
-        if first.is_none() && self.has_growth_failed {
-            first = self.free.next_run(0, count, u32::MAX);
-        }
-        let first = first?;
+        let found = self.lowest(count);
+        self.run_cursors.insert(count, found.unwrap_or(self.end));
+        let first = found
+            .or_else(|| (self.runs_from > 0).then(|| self.free.next_run(0, count))?)
+            .or_else(|| self.extend(count))
+            .or_else(|| {
+                self.end_claims();
+                self.free.next_run(0, count)
+            })?;
         for page in first..first + count {
             self.free.remove(page);
             self.mark_used(page);
         }
-        self.cursor = first + count;
         Some(PageNumber(first))
     }
 
@@ -454,6 +452,8 @@ impl Allocator {
         for index in 0..oldest.words() {
             self.refresh_word(index, oldest.word(index));
         }
+        (self.cursor, self.next_extent) = (0, 0);
+        self.run_cursors.clear();
     }
 
     /// The image of the last checkpoint.
@@ -540,6 +540,47 @@ mod tests {
         }
     }
 
+    /// Replaces random records of a constant set, and returns the high-water mark in percent of the used pages. A record is a run
+    /// of 2 to `longest_run` pages with a probability of `run_percent`, and a single page otherwise.
+    fn size_under_overwrites(run_percent: u64, longest_run: u64) -> u64 {
+        const RECORDS: u64 = 10_000;
+        let mut allocator = Allocator::new(u32::MAX, 0);
+        let mut random = SplitMix64::new(run_percent);
+        let mut records = vec![None; RECORDS as usize];
+        for step in 0..20 * RECORDS {
+            let is_run = random.draw() % 100 < run_percent;
+            let count = 1 + u32::from(is_run) * (1 + random.draw() % (longest_run - 1)) as u32;
+            let slot = (random.draw() % RECORDS) as usize;
+            let first = loop {
+                let found = if count == 1 && slot.is_multiple_of(4) {
+                    allocator.take_unsettled()
+                } else {
+                    allocator.take_run(count)
+                };
+                match found {
+                    Some(first) => break first,
+                    None => allocator.grow_to(allocator.allocated() + 256),
+                }
+            };
+            if let Some((first, count)) = records[slot].replace((first, count)) {
+                allocator.retire(first, count);
+                allocator.release(first, count);
+            }
+            if step.is_multiple_of(RECORDS / 16) {
+                allocator.begin_image(Arc::new(allocator.used_image()));
+                allocator.finish_image();
+            }
+        }
+        u64::from(allocator.end()) * 100 / allocator.used()
+    }
+
+    #[test]
+    fn a_mix_of_runs_and_single_pages_reuses_the_free_pages() {
+        let mixes = [(1, 32), (1, 190), (10, 32), (50, 3), (50, 16)];
+        let sizes = mixes.map(|(percent, longest)| size_under_overwrites(percent, longest));
+        assert!(sizes.iter().all(|percent| *percent <= 160), "{sizes:?}");
+    }
+
     #[test]
     fn claims_neither_hide_nor_duplicate_free_pages() {
         for seed in 0..20 {
@@ -595,24 +636,15 @@ mod tests {
         }
     }
 
-    /// An allocator whose file is full except for many isolated free pages, more than the search limit, and two adjacent free pages
-    /// after them.
-    fn scattered() -> Allocator {
-        let mut allocator = Allocator::new(zone::ZONE_PAGES, 4 * RUN_SEARCH_LIMIT);
+    #[test]
+    fn a_run_is_found_behind_many_isolated_free_pages() {
+        let mut allocator = Allocator::new(zone::ZONE_PAGES, 8000);
         let taken: Vec<_> = std::iter::from_fn(|| allocator.take()).collect();
-        let isolated_pages = taken.iter().step_by(2).take(RUN_SEARCH_LIMIT as usize + 10);
+        let isolated_pages = taken.iter().step_by(2).take(3000);
         for &page in isolated_pages.chain(&taken[taken.len() - 2..]) {
             free(&mut allocator, page);
         }
-        allocator
-    }
-
-    #[test]
-    fn run_search_is_exhaustive_after_file_growth_fails() {
-        let mut allocator = scattered();
         let available = allocator.available();
-        assert_eq!(allocator.take_run(2), None, "the file should grow instead");
-        allocator.record_growth_failure();
         assert!(!allocator.has_runs(&[2, 2]) && !allocator.has_runs(&[3]));
         assert!(allocator.has_runs(&[2]) && allocator.has_runs(&[2]));
         assert_eq!(

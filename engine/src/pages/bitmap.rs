@@ -116,17 +116,23 @@ impl Bitmap {
         Some(index as u32 * 64 + 63 - self.words[index].leading_zeros())
     }
 
-    /// The start of the first run of `length` consecutive pages at or after `from`. Examines at most `max_candidates` candidates.
-    pub(crate) fn next_run(&self, from: u32, length: u32, max_candidates: u32) -> Option<u32> {
+    /// The start of the first run of `length` consecutive pages at or after `from`. Takes a few steps for each word that is not empty.
+    pub(crate) fn next_run(&self, from: u32, length: u32) -> Option<u32> {
         let mut start = self.next(from)?;
-        for _ in 0..max_candidates {
-            let end = self.run_end(start, length);
-            if end - start >= length {
-                return Some(start);
+        loop {
+            let word = self.word(start as usize / 64) & (u64::MAX << (start % 64));
+            let (word_start, starts) = (start / 64 * 64, run_starts(word, length));
+            if starts != 0 {
+                return Some(word_start + starts.trailing_zeros());
+            }
+            // Only the pages at the top of the word can start a run that continues in the next one.
+            let first = word_start.checked_add(64 - word.leading_ones())?;
+            let end = self.run_end(first, length);
+            if end - first >= length {
+                return Some(first);
             }
             start = self.next(end)?;
         }
-        None
     }
 
     /// The end of the run of set bits that begins at `start`. Stops early once the run has `length` pages.
@@ -141,5 +147,37 @@ impl Bitmap {
             }
         }
         end
+    }
+}
+
+/// The bits of `word` at which `length` set bits begin.
+fn run_starts(mut word: u64, length: u32) -> u64 {
+    let mut covered = 1;
+    while covered < length && word != 0 {
+        let shift = covered.min(length - covered).min(63);
+        word &= word >> shift;
+        covered += shift;
+    }
+    word
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use reeve_random::SplitMix64;
+
+    #[test]
+    fn the_run_search_agrees_with_a_search_page_by_page() {
+        let mut random = SplitMix64::new(1);
+        for _ in 0..2000 {
+            let (mut bitmap, gap) = (Bitmap::default(), 2 + random.draw() % 150);
+            for page in (0..700).filter(|_| !random.draw().is_multiple_of(gap)) {
+                bitmap.insert(page);
+            }
+            let (from, length) = (random.draw() % 750, 1 + random.draw() % (4 * gap));
+            let (from, length) = (from as u32, length as u32);
+            let fits = |first: &u32| (*first..first + length).all(|page| bitmap.contains(page));
+            assert_eq!(bitmap.next_run(from, length), (from..700).find(fits));
+        }
     }
 }
