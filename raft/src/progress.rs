@@ -47,6 +47,8 @@ pub(crate) struct Progress {
     inflight: Inflight,
     /// A probe was sent, and no append or heartbeat response has arrived since.
     is_probe_in_flight: bool,
+    /// A probe at `next` has been sent. It may still be queued on a blocked link, so it is repeated without its entries.
+    has_probed: bool,
     /// Rejections of the entry at `matched` since the last acknowledgement.
     rejections_of_match: u8,
     /// Entries for this peer are being read back.
@@ -72,6 +74,7 @@ impl Progress {
             phase: PeerPhase::Probe,
             inflight: Inflight::default(),
             is_probe_in_flight: false,
+            has_probed: false,
             rejections_of_match: 0,
             is_reading_log: false,
             sent_commit: 0,
@@ -84,6 +87,10 @@ impl Progress {
 
     pub(crate) fn phase(&self) -> PeerPhase {
         self.phase
+    }
+
+    pub(crate) fn has_probed(&self) -> bool {
+        self.has_probed
     }
 
     /// Whether sending entries is paused. `window` is the limit on unacknowledged bytes.
@@ -109,7 +116,7 @@ impl Progress {
     /// Entries up to `last` have been sent.
     pub(crate) fn sent(&mut self, last: u64, bytes: u64) {
         match self.phase {
-            PeerPhase::Probe => self.is_probe_in_flight = true,
+            PeerPhase::Probe => (self.is_probe_in_flight, self.has_probed) = (true, true),
             PeerPhase::Replicate => {
                 if last >= self.next {
                     self.inflight.add(last, bytes);
@@ -127,6 +134,7 @@ impl Progress {
         self.next = next;
         self.inflight.clear();
         self.is_probe_in_flight = false;
+        self.has_probed = false;
         self.is_reading_log = false;
     }
 

@@ -389,7 +389,9 @@ impl Sender<'_> {
             if progress.next > last && !probing {
                 break;
             }
-            if progress.next < self.log.first_in_memory() {
+            if progress.has_probed() {
+                self.send(peer, progress, Arc::default());
+            } else if progress.next < self.log.first_in_memory() {
                 self.request_log_read(peer, progress);
             } else {
                 self.send_batch(peer, progress);

@@ -356,3 +356,25 @@ fn messages_do_not_pile_up_while_a_new_term_is_not_durable() {
     let responses = lab.flush(2).messages.len();
     assert!((1..=101).contains(&responses), "{responses}");
 }
+
+/// A link that passes heartbeats but blocks entries must not queue another copy of them for each heartbeat.
+#[test]
+fn a_probe_is_repeated_without_its_entries() {
+    let mut lab = Lab::of(&[1, 2, 3]);
+    lab.elect(1);
+    lab.raft(1).peer_unreachable(3);
+    lab.propose(1, "large");
+    let mut probe = || {
+        let (round, commit, matched) = (0, 1, 1);
+        let response = Body::HeartbeatResponse {
+            round,
+            commit,
+            matched,
+        };
+        match &lab.inject(3, 1, 1, response)[..] {
+            [Body::Append { entries, .. }] => entries.len(),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!([probe(), probe(), probe()], [1, 0, 0]);
+}

@@ -232,11 +232,6 @@ impl Options {
         (self.faults).retain(|fault| has_temporary_faults && !replace_member.contains(fault));
         Options {
             voters: self.voters.max(3),
-            hardware: Hardware {
-                // A blocked link fills its send queue with repeated probes, which take most of a minute through the smallest buffer.
-                socket_bytes: 1 << 20,
-                ..self.hardware
-            },
             workload: Workload {
                 writers: 1,
                 keys_per_zone: self.workload.keys_per_zone.min(100),

@@ -29,8 +29,6 @@ const WORK_BUDGET: u64 = 20_000;
 const FIXED_MEMORY_BYTES: u64 = 32 << 20;
 /// About the CPU time of an iteration of the event loop, besides the time that passes at its yield points.
 const TURN_TIME: u64 = 50 * MICROSECOND;
-/// The send queues to a peer that has a permanent fault may fill up.
-const PEER_QUEUE_BYTES: u64 = 80 << 20;
 const NEVER: u64 = u64::MAX;
 
 /// The address of a machine, in a range that is reserved for documentation (RFC 5737).
@@ -440,9 +438,7 @@ impl Machine {
         let bytes = live_bytes(self.number);
         self.peak_memory.set(self.peak_memory.get().max(bytes));
         let limit = self.options().hardware.memory_bytes;
-        let faulty_peers =
-            u64::from(self.options().checks_liveness) * (self.options().voters as u64 / 2);
-        if bytes > limit + FIXED_MEMORY_BYTES + faulty_peers * PEER_QUEUE_BYTES {
+        if bytes > limit + FIXED_MEMORY_BYTES {
             let (number, used, limit) = (self.number, bytes >> 20, limit >> 20);
             let pools = self.pools();
             fail!(
