@@ -67,7 +67,12 @@ fn try_rename(from: &Path, to: &Path) -> Result<(), Failure> {
     let _ = fs::remove_file(&file);
     let tried = File::create_new(&file).and_then(|_| fs::rename(&file, &moved));
     let _ = (fs::remove_file(&file), fs::remove_file(&moved));
-    tried.map_err(|error| denied(from, action, error))
+    tried.map_err(|error| match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            Failure::at(from, format!("{error}. Nothing was changed"))
+        }
+        _ => denied(from, action, error),
+    })
 }
 
 fn try_link(from: &Path, to: &Path) -> Result<(), Failure> {

@@ -35,8 +35,11 @@ impl State {
         self.check_is_reeve()?;
         self.check_markers()?;
         let (has_pages, wal) = (self.pages().target.is_some(), self.reeve_wal());
-        if !has_pages && self.data.has(RESTORING) {
-            return Err(Refusal::At(self.data.join(RESTORING), Reason::Restoring));
+        if !has_pages {
+            self.data.check_readable()?;
+            if self.data.has(RESTORING) {
+                return Err(Refusal::At(self.data.join(RESTORING), Reason::Restoring));
+            }
         }
         if wal.has_reeve_wal() {
             self.check_restored()?;

@@ -2,7 +2,7 @@
 
 use super::operations::{self, Operation};
 use super::{Placement, Site, put};
-use crate::names::WAL_LOCK;
+use crate::names::{RESTORING, WAL_LOCK};
 use rustix::process::{Uid, geteuid};
 use rustix::thread::set_thread_res_uid;
 use std::fs::{self, Permissions};
@@ -113,4 +113,15 @@ fn a_directory_in_snap_that_cannot_be_moved_stays_there() {
     .unwrap();
     assert!(foreign.is_dir());
     assert_eq!(super::etcd(&site.layout), super::Verdict::Serves);
+}
+
+#[test]
+fn a_data_directory_that_cannot_be_listed_does_not_pass_for_empty() {
+    let site = unprivileged(|| Site::empty(Placement::Member));
+    let data = site.layout.member.parent().unwrap();
+    put(&data.join(RESTORING).join("snap/db"), b"partly restored");
+    fs::set_permissions(data, Permissions::from_mode(0o311)).unwrap();
+    let start = unprivileged(|| site.layout.inspect().start(true));
+    fs::set_permissions(data, Permissions::from_mode(0o700)).unwrap();
+    assert!(start.is_err(), "{start:?}");
 }
