@@ -14,6 +14,7 @@
 //! which rows they have.
 
 use crate::btree::{TreeId, View};
+use crate::command::{Header, RequestId};
 use crate::mvcc::{Mixer, State};
 use crate::pages::Outcome;
 use crate::rows::{Writer, bad_record};
@@ -21,6 +22,17 @@ use std::fmt;
 
 const CONTENTS: &[u8] = b"origin/contents";
 const START: &[u8] = b"origin/start";
+
+/// The header with which this release proposes a cluster version. Only such an entry starts a log, so that the log of an earlier
+/// release has no start on any member, even on one that replays it. Those releases ignore an auth revision without a user.
+pub const START_HEADER: Header<'static> = Header {
+    request: RequestId {
+        member: 0,
+        sequence: 0,
+    },
+    user: &[],
+    auth_revision: 1,
+};
 
 /// What is known of the origin of a member's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,9 +42,9 @@ pub struct LogOrigin {
     /// The digest of that data; 0 if there was none, or if an earlier release restored it.
     pub(crate) contents: u64,
     /// The hash of the entry that first set the cluster version, which holds the first leader's term and time. It is 0 before that
-    /// entry, and if an earlier release applied it.
+    /// entry, and if an earlier release proposed or applied it.
     pub(crate) start: u64,
-    /// The cluster identity, or 0. It can change within one log, so only its equality proves anything.
+    /// The cluster identity, or 0. It can change within one log, so it decides only where another part is unknown.
     pub(crate) identity: u64,
     /// The length of the log if it holds only the entries with which members found a cluster, and otherwise 0.
     pub founding_entries: u64,
@@ -53,6 +65,8 @@ impl LogOrigin {
         let have_replicated = self.identity != 0 && self.identity == other.identity;
         self.index != other.index
             || differ(self.start, other.start)
+            // One was founded by an earlier release, and the other again by this one.
+            || (self.start != other.start && differ(self.identity, other.identity))
             || differ(self.contents, other.contents)
             || (self.contents != other.contents && !have_replicated)
     }
@@ -214,6 +228,8 @@ mod tests {
             ("two backups", [3, 7, 5, 9], [3, 6, 5, 9], true),
             ("one backup, twice", [3, 7, 4, 0], [3, 7, 5, 9], true),
             ("founded twice", [0, 0, 4, 0], [0, 0, 5, 9], true),
+            ("founded after an upgrade", [0, 0, 0, 8], [0, 0, 5, 9], true),
+            ("an old log is replayed", [0, 0, 0, 8], [0, 0, 0, 9], false),
         ] {
             let (one, other) = (origin(one), origin(other));
             assert_eq!(one.conflicts_with(other), conflicts, "{case}");

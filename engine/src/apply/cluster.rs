@@ -6,6 +6,7 @@ use super::{Applied, Context};
 use crate::command::{AlarmChange, Body, Command, IDENTITY_FORMAT, TimeMark};
 use crate::lineage::Lineage;
 use crate::members;
+use crate::origin::{START_HEADER, save_start};
 use crate::pages::Outcome;
 use crate::rows::{Refusal, Step, Writer};
 
@@ -13,14 +14,16 @@ impl<W: Writer> Context<'_, W> {
     /// Applies a command that sets member attributes, the cluster version or the downgrade target.
     pub(super) fn set_members(&mut self, command: &Bytes) -> Outcome<Step<Applied>> {
         // The command was already parsed successfully when the task was created.
-        let applied = match Command::parse(command).map(|parsed| parsed.body) {
+        let parsed = Command::parse(command);
+        let may_start = (parsed.as_ref()).is_ok_and(|parsed| parsed.header == START_HEADER);
+        let applied = match parsed.map(|parsed| parsed.body) {
             Ok(Body::MemberAttributes(attributes)) => {
                 members::set_attributes(self.store, &attributes)?.map(Applied::MemberAttributes)
             }
             Ok(Body::ClusterVersion(version)) => {
-                if members::load_version(self.store)?.is_none() {
+                if may_start && members::load_version(self.store)?.is_none() {
                     let term = self.applier.state.applied_term;
-                    self.applier.origin.1 = crate::origin::save_start(self.store, term, command)?;
+                    self.applier.origin.1 = save_start(self.store, term, command)?;
                 }
                 let agreed = members::set_version(self.store, &version)?;
                 // Members of earlier releases ignore marks, so a mark changes the state only once none of them is left.

@@ -7,7 +7,7 @@ use crate::state::{ClusterState, Member};
 /// The metric in which a member lists the peers that it refuses.
 pub const ORIGIN_METRIC: &str = "reeve_peer_origin_mismatch";
 
-const REBUILD: &str = "It was restored alone, or left out of a restore. Stop it, move its data directory away and run `reeve rebuild`.";
+const REBUILD: &str = "If the others have the right data, stop it, move its data directory away and run `reeve rebuild`. If only it has the right data, stop the others and start it with --force-new-cluster.";
 const RESTORE: &str = "Stop all members and restore the same snapshot on each, or continue from one member with --force-new-cluster.";
 
 pub(crate) fn findings(cluster: &ClusterState) -> impl Iterator<Item = Finding> {

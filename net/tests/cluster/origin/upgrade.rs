@@ -71,3 +71,29 @@ fn a_member_that_replayed_the_log_on_a_backup_is_found_during_the_upgrade() {
     assert_kept_out(&cluster.members[2]);
     put(&cluster.members[1], "after");
 }
+
+#[test]
+fn an_upgraded_member_stays_out_of_a_cluster_that_its_wiped_peers_have_founded() {
+    let _permit = scheduler::shared();
+    let Some(old) = old_server() else {
+        return;
+    };
+    let new = programs::under_test();
+    let mut cluster = Plan::new(3).program(old).without_proxies().start();
+    put(&cluster.members[0], "before");
+    for member in 0..3 {
+        replace(&mut cluster, member, &new);
+        await_ready(&mut cluster, &[member]);
+    }
+    (0..3).for_each(|member| cluster.kill(member));
+    for member in [0, 1] {
+        std::fs::remove_dir_all(cluster.members[member].data_dir()).expect("a data directory");
+        cluster.respawn(member);
+    }
+    await_ready(&mut cluster, &[0, 1]);
+    put(&cluster.members[0], "after");
+    let founded = contents(&cluster.members[0]);
+    cluster.respawn(2);
+    assert_logs(&cluster.members[2], &[OUTVOTED]);
+    assert_eq!(contents(&cluster.members[0]), founded);
+}

@@ -11,7 +11,11 @@ pub(super) struct InternalCommands {
 impl InternalCommands {
     /// Encodes a command without a request ID, so that no member returns its result to a client.
     pub(super) fn encode(&mut self, body: &Body<'_>) -> Bytes {
-        let Ok(command) = self.encoder.encode(&Header::default(), body) else {
+        self.encode_with(&Header::default(), body)
+    }
+
+    pub(super) fn encode_with(&mut self, header: &Header<'_>, body: &Body<'_>) -> Bytes {
+        let Ok(command) = self.encoder.encode(header, body) else {
             unreachable!("failed to encode an internal command");
         };
         command

@@ -7,6 +7,7 @@ use crate::NodeOptions;
 use crate::apply::Pipeline;
 use reeve_engine::command::{Body, ClusterVersion, IDENTITY_FORMAT};
 use reeve_engine::members::MemberTable;
+use reeve_engine::origin::START_HEADER;
 use reeve_raft::Raft;
 
 /// The etcd cluster version that this release reports.
@@ -71,10 +72,9 @@ impl VersionProposals {
         if !(is_raised || needs_identity || marks.has_step()) {
             return;
         }
-        let command = InternalCommands::default().encode(&Body::ClusterVersion(ClusterVersion {
-            version: CLUSTER_VERSION.as_bytes(),
-            format,
-        }));
+        let version = CLUSTER_VERSION.as_bytes();
+        let body = Body::ClusterVersion(ClusterVersion { version, format });
+        let command = InternalCommands::default().encode_with(&START_HEADER, &body);
         let identity = if needs_identity { own } else { 0 };
         let proposed = marks.propose_with_identity(raft, command, identity);
         // A rejected proposal is retried in the next turn.
