@@ -2,7 +2,7 @@
 //!
 //! A member that imports its data asks each voter that runs etcd for its `HashKV` at the revision of the member's own database. The
 //! member that completes the majority normally imports nothing. It relies on that comparison, and on its revision being consistent
-//! with its peers'. A difference is published as a dispute, so that it stops the other members too.
+//! with its peers'. If no comparison was possible, it imports and compares its own data. A difference is published as a dispute, so that it stops the other members too.
 
 use super::survey::Survey;
 use crate::config::Url;
@@ -154,13 +154,23 @@ impl Comparison {
         Ok(())
     }
 
-    /// Two voters that have different data, according to this member's own evidence.
-    pub(super) fn find_dispute(&self, own: &Status, survey: &Survey) -> Option<(u64, u64)> {
+    fn all_hashes(&self, own: &Status, survey: &Survey) -> Vec<(u64, VoterHash)> {
         let standby = voter_statuses(own, survey);
         let standby = standby.filter_map(|status| Some((status.report.member, status.hash?)));
         let etcd = self.hashes.iter();
         let etcd = etcd.filter_map(|(id, response)| Some((*id, response.as_ref()?.0)));
-        let hashes: Vec<(u64, VoterHash)> = standby.chain(etcd).collect();
+        standby.chain(etcd).collect()
+    }
+
+    /// Whether another voter has this member's hash.
+    pub(super) fn has_match(&self, own: &Status, survey: &Survey) -> bool {
+        let mut hashes = self.all_hashes(own, survey).into_iter();
+        hashes.any(|(id, hash)| id != own.report.member && Some(hash) == own.hash)
+    }
+
+    /// Two voters that have different data, according to this member's own evidence.
+    pub(super) fn find_dispute(&self, own: &Status, survey: &Survey) -> Option<(u64, u64)> {
+        let hashes = self.all_hashes(own, survey);
         let by_hash = hashes.iter().find_map(|(id, hash)| {
             let mut others = hashes.iter();
             let (other, _) = others.find(|(_, other)| hash.contradicts(*other))?;

@@ -28,7 +28,8 @@ pub(super) fn may_skip(switch: &Switch, survey: &Survey) -> Result<bool, Failure
         return Ok(false);
     }
     let mut obstacle = None;
-    for peer in peers.iter().filter(|peer| peer.is_voter()) {
+    for status in survey.standby.iter().filter(|peer| peer.report.is_voter()) {
+        let peer = &status.report;
         let has_log = peer.position >= own.position;
         let can_provide = match (peer.stage, peer.imported) {
             (Stage::Follows(_) | Stage::Seed, _) => true,
@@ -38,6 +39,11 @@ pub(super) fn may_skip(switch: &Switch, survey: &Survey) -> Result<bool, Failure
                     obstacle = Some("that data is final, and etcd has accepted writes since");
                 }
                 has_log
+            }
+            // Earlier releases report no hash.
+            (_, Imported::Committed(_)) if status.hash.is_some() && !status.is_compared => {
+                obstacle = Some("that data could not be compared with another voter's");
+                false
             }
             (_, Imported::Committed(index)) => {
                 let is_purged = !has_log && switch.log().is_purged_after(index)?;

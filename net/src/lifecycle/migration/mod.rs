@@ -337,6 +337,11 @@ fn check_may_join(status: &Status, survey: &Survey) -> Result<(), SwitchError> {
 
 fn enter(switch: &mut Switch, stage: Stage, survey: &Survey) -> Result<(), Failure> {
     if stage == Stage::Seed {
+        if !switch.status().is_compared && switch.status().members().len() > 1 {
+            crate::warn!(
+                "the cluster's data could not be compared with that of another etcd member"
+            );
+        }
         switch.become_seed(&survey.reports())?;
     } else {
         switch.advance(stage)?;

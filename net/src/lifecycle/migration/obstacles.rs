@@ -70,6 +70,9 @@ impl<'a> Obstacles<'a> {
         for warning in self.comparison.collect(switch.status(), survey) {
             crate::warn!(warning);
         }
+        if self.comparison.has_match(switch.status(), survey) {
+            switch.record_match();
+        }
         let dispute = self.comparison.find_dispute(switch.status(), survey);
         dispute.map_or(Ok(()), |voters| switch.record_dispute(voters))
     }

@@ -71,6 +71,15 @@ fn lose_writes(server: &mut Server, mut old: Vec<u8>) {
     fs::write(database(server), old).expect("a database");
 }
 
+/// Stops a member, and changes its values but not its revisions.
+fn change_values(server: &mut Server) {
+    let mut bytes = stop(server);
+    for at in offsets_after(&bytes, VALUE) {
+        bytes[at - 1] ^= 1;
+    }
+    fs::write(database(server), bytes).expect("a database");
+}
+
 fn start_reeve(server: &mut Server) {
     *server = as_reeve(server).spawn();
 }
@@ -112,11 +121,7 @@ fn a_voter_with_another_value_stops_the_migration() {
     put_keys(&cluster.members[1]);
     // At the revision of a compaction, etcd returns a cached hash.
     ctl(&oracle, &cluster.members[1], "compact 21 --physical");
-    let mut bytes = stop(&mut cluster.members[1]);
-    for at in offsets_after(&bytes, VALUE) {
-        bytes[at - 1] ^= 1;
-    }
-    fs::write(database(&cluster.members[1]), bytes).expect("a database");
+    change_values(&mut cluster.members[1]);
     cluster.restart(1);
     assert_migration_stops(&oracle, &reeveutl, &mut cluster, DIFFERENT);
 }
@@ -170,4 +175,27 @@ fn a_voter_that_diverges_after_the_comparison_does_not_provide_the_data() {
         ctl(&oracle, &cluster.members[0], "get t").lines().count(),
         2
     );
+}
+
+#[test]
+fn data_that_could_not_be_compared_does_not_overwrite_the_others() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle("switch::not_compared") else {
+        return;
+    };
+    let mut cluster = start(&oracle.etcd());
+    put_keys(&cluster.members[0]);
+    change_values(&mut cluster.members[0]);
+    await_serving(&mut cluster, &[1, 2]);
+    ctl(&oracle, &cluster.members[1], "put later 1");
+    ctl(&oracle, &cluster.members[1], "compact 22 --physical");
+    cluster.await_members_caught_up(1..3);
+    start_reeve(&mut cluster.members[0]);
+    await_log(&cluster.members[0], "cannot compare");
+    await_log(&cluster.members[0], FORWARDING);
+    cluster.members[1].terminate();
+    start_reeve(&mut cluster.members[1]);
+    await_log(&cluster.members[0], READY);
+    let found = ctl(&oracle, &cluster.members[0], "get a --print-value-only");
+    assert_eq!(found.trim_end().as_bytes(), VALUE);
 }

@@ -38,6 +38,10 @@ pub struct Status {
     #[doc(hidden)]
     #[serde(default)]
     pub hash: Option<VoterHash>,
+    /// Another voter has had the same hash.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub is_compared: bool,
     /// Two voters that this member has found to have different data.
     #[doc(hidden)]
     #[serde(default)]
@@ -55,10 +59,12 @@ pub struct VoterHash {
 }
 
 impl VoterHash {
-    /// Whether both hashes cover the same revisions, and differ.
+    /// Whether the hashes cannot be of one log: they cover the same revisions and differ, or the later one has missed a compaction.
     #[must_use]
     pub fn contradicts(self, other: VoterHash) -> bool {
-        self.revisions == other.revisions && self.value != other.value
+        let (own, others) = (self.revisions, other.revisions);
+        let (earlier, later) = (own.min(others), own.max(others));
+        (own == others && self.value != other.value) || later.1 < earlier.1
     }
 }
 
@@ -109,6 +115,7 @@ impl Status {
             sizes: None,
             compacted: Compactions::read(&source.file)?.scheduled.max(0),
             hash: None,
+            is_compared: false,
             dispute: None,
         })
     }
@@ -170,5 +177,26 @@ impl Status {
             ..MemberRecord::bare(peer.id)
         };
         self.members.iter().map(record).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::VoterHash;
+
+    #[test]
+    fn a_later_revision_without_an_earlier_compaction_is_a_contradiction() {
+        let hash = |revisions, value| VoterHash { revisions, value };
+        for (other, contradicts) in [
+            (hash((20, 9), 1), false),
+            (hash((20, 9), 2), true),
+            (hash((20, 0), 2), false),
+            (hash((19, 0), 2), false),
+            (hash((21, 15), 2), false),
+            (hash((21, 0), 2), true),
+        ] {
+            assert_eq!(hash((20, 9), 1).contradicts(other), contradicts);
+            assert_eq!(other.contradicts(hash((20, 9), 1)), contradicts);
+        }
     }
 }

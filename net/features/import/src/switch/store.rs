@@ -99,6 +99,12 @@ impl Switch {
         Ok(replayed)
     }
 
+    /// Records that another voter has the same data, for the peers to see.
+    #[doc(hidden)]
+    pub fn record_match(&mut self) {
+        self.status.is_compared = true;
+    }
+
     /// Records that two voters have different data, for the peers to see. A fenced member keeps the record across restarts.
     #[doc(hidden)]
     pub fn record_dispute(&mut self, voters: (u64, u64)) -> Result<(), Failure> {
