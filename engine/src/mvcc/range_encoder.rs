@@ -63,10 +63,11 @@ impl<'r> RangeEncoder<'r> {
         1 + varint_length(length) as u64 + length
     }
 
-    /// The memory that the keys kept between the phases occupy.
+    /// The memory that the encoder holds between the phases.
     #[must_use]
     pub fn memory(&self) -> usize {
-        self.found.memory()
+        let remainder = self.remainder.as_ref().map_or(0, |search| search.memory());
+        size_of::<Self>() + self.found.memory() + remainder
     }
 
     /// Keeps no further keys, so that the second phase has to find them again. It has no effect on a sorted range, whose keys are all

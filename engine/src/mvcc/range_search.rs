@@ -66,6 +66,11 @@ impl RangeSearch {
         }
     }
 
+    /// The memory of a search that does not sort.
+    pub(super) fn memory(&self) -> usize {
+        size_of::<Self>() + self.walk.memory()
+    }
+
     /// Fixes the revision in the first slice, and checks in every slice that it has not been compacted.
     pub(super) fn pin(
         &mut self,
@@ -126,6 +131,8 @@ impl RangeSearch {
             let known_total = self.known_total.filter(|_| is_range);
             known_total.unwrap_or(self.counts.visited)
         };
+        // Their positions are copies of keys, which a response that is never read would keep.
+        (self.walk, self.count) = Default::default();
         Ok(Step::Done(RangeSummary {
             revision: pinned.current,
             count,

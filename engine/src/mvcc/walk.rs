@@ -57,6 +57,10 @@ pub(crate) struct Walk {
 }
 
 impl Walk {
+    pub(super) fn memory(&self) -> usize {
+        self.resume.capacity()
+    }
+
     /// Visits the keys that existed at the revision, in order. A failed visit is retried in the next step. The walk is done at the
     /// end of the range, or when a visit returns [`Flow::Stop`].
     pub(crate) fn step<'v, V: View>(

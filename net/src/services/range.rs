@@ -125,7 +125,7 @@ fn try_at_once(
         });
     match step {
         Ok(Step::Done(summary)) if message.len() == range.bytes => {
-            remaining.record(&converted, &summary, &range.last_key);
+            remaining.record(&converted, &summary, range.last_key.as_deref());
             watch::report_read(context, request, summary.revision);
             encode::put_range_summary(&handle.header(summary.revision), &summary, &mut message);
             Some(Ok(message.into()))
@@ -179,7 +179,7 @@ async fn range_in_task(
         let mut range = FoundRange::new(converted, total, sort_memory.value_bytes);
         let summary = range.find_all(&read, &responder).await?;
         size = Some((range.count, range.bytes as u64));
-        remaining.record(&converted, &summary, &range.last_key);
+        remaining.record(&converted, &summary, range.last_key.as_deref());
         let pairs = Segment::of(range, &read, 0).await?;
         watch::report_read(context, request, summary.revision);
         let mut tail = Vec::new();

@@ -1,6 +1,7 @@
 //! One range of a response. Its keys are found first, which gives its size. Its values are read afterwards, either at once or as the
 //! client receives them.
 
+use super::remaining::MAX_KEY_BYTES;
 use crate::protocols::grpc::{Allowance, Responder, Status};
 use crate::runtime::budget::{Charge, budget};
 use crate::services::estimate::is_sorted;
@@ -36,8 +37,8 @@ pub(super) struct FoundRange<'r> {
     /// The number of key-values, and their encoded size.
     pub(super) count: i64,
     pub(super) bytes: usize,
-    /// The last key of the response if the request's limit was reached, otherwise empty.
-    pub(super) last_key: Vec<u8>,
+    /// The last key of the response, if the request's limit was reached and the key is short enough to be cached.
+    pub(super) last_key: Option<Vec<u8>>,
 }
 
 impl<'r> FoundRange<'r> {
@@ -53,7 +54,7 @@ impl<'r> FoundRange<'r> {
             charge: budget().responses.charge(),
             count: 0,
             bytes: 0,
-            last_key: Vec::new(),
+            last_key: None,
         }
     }
 
@@ -73,8 +74,8 @@ impl<'r> FoundRange<'r> {
         let mut add = |key: &[u8], length: usize| {
             self.count += 1;
             self.bytes = self.bytes.saturating_add(length);
-            if self.count == self.request.limit {
-                self.last_key = key.to_vec();
+            if self.count == self.request.limit && key.len() <= MAX_KEY_BYTES {
+                self.last_key = Some(key.to_vec());
             }
             found(length);
         };
@@ -112,6 +113,7 @@ impl<'r> FoundRange<'r> {
     /// Frees the kept keys.
     pub(super) fn forget(&mut self) {
         self.encoder.forget();
+        self.last_key = None;
         self.count_memory();
     }
 

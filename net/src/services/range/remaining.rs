@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 const MAX_LISTS: usize = 64;
 
 /// Lists with longer keys are not cached.
-const MAX_KEY_BYTES: usize = 4 << 10;
+pub(super) const MAX_KEY_BYTES: usize = 4 << 10;
 
 /// The page that a client is expected to request next.
 #[derive(Debug)]
@@ -55,16 +55,17 @@ impl RemainingKeys {
         &self,
         request: &RangeRequest<'_>,
         summary: &RangeSummary,
-        last_key: &[u8],
+        last_key: Option<&[u8]>,
     ) {
         if !is_page(request) {
             return;
         }
         let mut pages = self.0.borrow_mut();
         pages.retain(|page| !page.is_requested_by(request));
-        if !summary.more || last_key.len().max(request.range_end.len()) > MAX_KEY_BYTES {
+        let is_cached = summary.more && request.range_end.len() <= MAX_KEY_BYTES;
+        let Some(last_key) = last_key.filter(|_| is_cached) else {
             return;
-        }
+        };
         if pages.len() == MAX_LISTS {
             pages.pop_front();
         }
@@ -113,7 +114,7 @@ mod tests {
     #[test]
     fn only_the_next_page_at_the_same_revision_has_a_known_count() {
         let remaining = RemainingKeys::default();
-        remaining.record(&page(b"a", 0), &FIRST_OF_25, b"j");
+        remaining.record(&page(b"a", 0), &FIRST_OF_25, Some(b"j"));
         let next = page(b"j\0", 7);
         assert_eq!(remaining.count_of(&next), Some(15));
         let others = [
@@ -149,7 +150,7 @@ mod tests {
             min_mod_revision: 3,
             ..page(b"a", 7)
         };
-        remaining.record(&filtered, &FIRST_OF_25, b"j");
+        remaining.record(&filtered, &FIRST_OF_25, Some(b"j"));
         assert_eq!(remaining.count_of(&page(b"j\0", 7)), None);
     }
 
@@ -157,7 +158,7 @@ mod tests {
     fn abandoned_lists_are_evicted() {
         let remaining = RemainingKeys::default();
         for revision in 1..=1000 {
-            remaining.record(&page(b"a", revision), &FIRST_OF_25, b"j");
+            remaining.record(&page(b"a", revision), &FIRST_OF_25, Some(b"j"));
         }
         assert_eq!(remaining.0.borrow().len(), MAX_LISTS);
         assert_eq!(remaining.count_of(&page(b"j\0", 1000)), Some(15));

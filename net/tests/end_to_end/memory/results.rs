@@ -202,6 +202,29 @@ fn clients_that_do_not_read_lose_their_reservations() {
 }
 
 #[test]
+fn the_unsent_ranges_of_a_transaction_keep_no_keys() {
+    let mut fixture = Fixture::new("unread transactions over long keys");
+    run(async { load_long_keys(&mut fixture.client().await, 2, 1_300_000).await });
+    fixture.start_bystander(None);
+    let range = RequestOp {
+        request: Some(request_op::Request::RequestRange(RangeRequest {
+            limit: 1,
+            ..everything()
+        })),
+    };
+    let txn = TxnRequest {
+        success: vec![range; 128],
+        ..TxnRequest::default()
+    };
+    let send = |_| send_without_reading(&fixture, kv_methods::TXN, &txn.encode_to_vec());
+    let mut unread: Vec<Connection> = (0..3).map(send).collect();
+    for connection in &mut unread {
+        while connection.frame(std::time::Duration::from_secs(120)).0 != DATA {}
+    }
+    fixture.finish();
+}
+
+#[test]
 fn concurrent_sorted_ranges_take_turns() {
     const KEYS: u64 = 200;
     let mut fixture = Fixture::new("sorted ranges");
