@@ -23,7 +23,7 @@ pub struct Lineage {
     pub predecessors: Vec<u64>,
     /// The revision at which the cluster took over from its predecessor.
     pub revision: i64,
-    /// The cluster, or a predecessor, was restored as a drill.
+    /// The cluster was restored as a drill, and has at most been moved since.
     pub is_drill: bool,
 }
 

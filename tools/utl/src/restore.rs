@@ -57,7 +57,12 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
     }
     let bump = i64::try_from(options.bump_revision);
     let bump = bump.map_err(|_| Failure::Arguments("--bump-revision is too large".to_owned()))?;
-    let initial_cluster = InitialCluster::new(&options.membership)?;
+    let mut membership = options.membership.clone();
+    if options.backup.drill {
+        // A member that was restored without the flag then has another cluster ID, and cannot join the drill.
+        membership.initial_cluster_token.push_str("/drill");
+    }
+    let initial_cluster = InitialCluster::new(&membership)?;
     let path = single_argument(&options.files, "snapshot restore")?;
     let data = options.data_dir.clone();
     let data = data.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", options.membership.name)));
@@ -194,9 +199,11 @@ fn fill(
     if let PostImport::Restore { is_drill, .. } = post_import {
         let mut source = lineage::read(file)?;
         if source.is_drill && !is_drill {
-            warn("the backup is of a drill, so the restored cluster is a drill too");
+            warn(
+                "the backup is of a drill, but without --drill the restored cluster replaces the original in backups",
+            );
         }
-        source.is_drill |= is_drill;
+        source.is_drill = is_drill;
         lineage::inherit(&mut store, source)?;
     }
     let mut replayed = String::new();

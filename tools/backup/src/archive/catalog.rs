@@ -45,8 +45,8 @@ pub struct History {
     pub succession: Option<Succession>,
     /// The identities of the relatives that ran at the same time.
     pub(super) rivals: Vec<u64>,
-    /// The Raft index at which an archiver last reported that snapshots fail; 0 if none has.
-    overdue_index: u64,
+    /// The Raft indexes at which archivers have tried to take a snapshot.
+    attempts: Vec<u64>,
     /// The latest position of any file.
     pub end: Position,
     /// Oldest first.
@@ -57,8 +57,8 @@ pub struct History {
 
 impl History {
     fn new(id: HistoryId, mut files: Vec<ArchiveFile>, markers: &[Marker]) -> Self {
-        let (mut identity, mut is_forked, mut overdue_index) = (id.identity, false, 0);
-        let mut rivals = Vec::new();
+        let (mut identity, mut is_forked) = (id.identity, false);
+        let (mut rivals, mut attempts) = (Vec::new(), Vec::new());
         for marker in markers.iter().filter(|marker| marker.history() == id) {
             match *marker {
                 Marker::Identity {
@@ -73,7 +73,7 @@ impl History {
                     is_forked = true;
                 }
                 Marker::Rival { identity, .. } => rivals.push(identity),
-                Marker::Overdue { index, .. } => overdue_index = overdue_index.max(index),
+                Marker::Attempt { index, .. } => attempts.push(index),
             }
         }
         let end = files
@@ -91,7 +91,7 @@ impl History {
             is_forked,
             succession: None,
             rivals,
-            overdue_index,
+            attempts,
             end: end.unwrap_or_default(),
             snapshots,
             changes,
@@ -138,9 +138,18 @@ impl History {
         }
     }
 
-    /// Whether an archiver has reported that snapshots fail, and none has been stored since.
+    /// The number of attempts without a snapshot that shows that snapshots fail. A restart of the member costs each of two archivers
+    /// one, and then each has another in progress.
+    pub const OVERDUE_ATTEMPTS: usize = 5;
+
+    fn snapshot_index(&self) -> u64 {
+        self.snapshots.last().map_or(0, |file| file.end.index)
+    }
+
+    /// Whether the attempts to take a snapshot keep failing.
     pub fn is_snapshot_overdue(&self) -> bool {
-        self.overdue_index > self.snapshots.last().map_or(0, |file| file.end.index)
+        let is_pending = |index: &&u64| **index > self.snapshot_index();
+        self.attempts.iter().filter(is_pending).count() >= Self::OVERDUE_ATTEMPTS
     }
 
     /// As [`HistoryId::may_be_of`], but also with an identity that the cluster got after the history began. An `identity` of 0 is
@@ -254,8 +263,8 @@ impl Catalog {
     /// The names of the markers that no longer apply.
     pub(super) fn obsolete_markers(&self) -> Vec<String> {
         let is_obsolete = |marker: &&Marker| match (marker, self.history(marker.history())) {
-            (Marker::Overdue { .. }, Some(history)) => !history.is_snapshot_overdue(),
-            (Marker::Overdue { .. } | Marker::Rival { .. }, None) => true,
+            (Marker::Attempt { index, .. }, Some(history)) => *index <= history.snapshot_index(),
+            (Marker::Attempt { .. } | Marker::Rival { .. }, None) => true,
             _ => false,
         };
         let obsolete = self.markers.iter().filter(is_obsolete);

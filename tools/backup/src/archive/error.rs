@@ -55,13 +55,14 @@ pub enum ArchiveError {
     )]
     ForeignBackup { history: HistoryId, file: String },
     #[error(
-        "history {history} ends with {end}, and the cluster was then restored or moved. For the latest state, omit --history or pass --history={successor}. For the end of this history, add --to-revision={}",
+        "history {history} ends with {end}, and the cluster was then restored or moved. For the latest state, {successor}. For the end of this history, add --to-revision={}",
         end.revision
     )]
     Replaced {
         history: HistoryId,
         end: Position,
-        successor: HistoryId,
+        /// How to select the successor.
+        successor: String,
     },
     #[error(
         "only a drill has a continuous backup here: restore a snapshot backup, or select the drill with --history. {available}"
@@ -69,7 +70,9 @@ pub enum ArchiveError {
     OnlyDrills { available: String },
     #[error("{target} is not in the archive. {available}")]
     OutOfRange { target: String, available: String },
-    #[error("{target} may be in more than one history: select one with --history. {available}")]
+    #[error(
+        "{target} may be in more than one history: select one with --history. If the other cluster is gone for good, move away the files whose names start with its history's ID. {available}"
+    )]
     Ambiguous { target: String, available: String },
     #[error(
         "the archive has the histories of clusters that ran at the same time: select one with --history. {available}"

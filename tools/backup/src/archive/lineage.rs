@@ -11,6 +11,9 @@ use super::succession::Succession;
 use crate::name::{ClusterLabel, Name};
 use reeve_api::journalpb::ClusterLineage;
 
+/// The name of a succession's file has space for this many identities besides the cluster's own predecessors.
+const MAX_WIPED: usize = 2;
+
 /// The files that were written under one identity.
 #[derive(Debug, Default)]
 pub(crate) struct Cluster<'a> {
@@ -237,6 +240,30 @@ impl<'a> Lineages<'a> {
         successions.map(Succession::to_string).collect()
     }
 
+    /// A member that has lost its disk often runs empty until it is restored. The restore replaces that cluster too. It has the ID
+    /// of a predecessor, and its archive begins after the predecessor's has ended.
+    fn add_wiped_predecessors(&self, succession: &mut Succession) {
+        let mut relatives = self.with_files();
+        relatives.retain(|cluster| cluster.may_be_replaced_by(succession));
+        let ends = self.current(&relatives).into_iter();
+        let ends = Vec::from_iter(ends.filter_map(|cluster| cluster.histories.last()));
+        let is_wiped = |cluster: &&Cluster<'_>| {
+            let first = cluster.histories.first();
+            let follows = |end: &&&History| {
+                first.is_some_and(|first| {
+                    first.id.cluster_id == end.id.cluster_id
+                        && first.id.started_ms > end.end.time_ms
+                })
+            };
+            cluster.succession.is_none()
+                && !cluster.has_identity(succession.identity)
+                && ends.iter().any(follows)
+        };
+        let wiped = self.with_files().into_iter().rev().filter(is_wiped);
+        let wiped = Vec::from_iter(wiped.map(|cluster| cluster.keys[0]).take(MAX_WIPED));
+        succession.predecessors.extend(wiped);
+    }
+
     /// The file that the destination needs for a cluster's lineage, unless it has one.
     pub(crate) fn missing_succession(
         &self,
@@ -258,6 +285,7 @@ impl<'a> Lineages<'a> {
         };
         let mut own = self.with_files();
         own.retain(|cluster| cluster.has_identity(lineage.identity));
+        self.add_wiped_predecessors(&mut succession);
         // What the predecessor has stored so far is earlier, even if its clock was ahead of this one.
         let mut relatives = self.with_files();
         relatives.retain(|cluster| cluster.may_be_replaced_by(&succession));

@@ -280,3 +280,56 @@ fn an_unrelated_cluster_is_neither_replaced_nor_expired() {
     assert!(place.has(&other) && !place.has(&first));
     place.assert_needs_choice(Target::Latest);
 }
+
+#[test]
+fn a_restore_replaces_the_empty_cluster_that_ran_after_a_lost_disk() {
+    let mut place = Destination::new();
+    let first = place.start(None, 1, false);
+    let wiped = place.start(None, 1, false);
+    place.assert_needs_choice(Target::Latest);
+    let mut restored = place.moved(&first);
+    for _ in 0..60 {
+        place.assert_selects(Target::Latest, &restored);
+        place.write(&mut restored, 1);
+    }
+    assert!(!place.has(&first) && !place.has(&wiped));
+}
+
+#[test]
+fn a_pinned_history_is_refused_if_its_successor_has_only_snapshot_backups() {
+    let mut place = Destination::new();
+    let first = place.start(None, 1, false);
+    let second = place.moved(&first);
+    let prefix = second.tail.history.to_string();
+    place.names.retain(|name| !name.starts_with(&prefix));
+    let marker = format!(
+        ".cluster-{:016x}_20300101T000000Z_9",
+        second.lineage.identity
+    );
+    let backup = "backup-20300101T000000Z-r9.db";
+    place.names.extend([marker, backup.to_owned()]);
+    let refusal = place.select(Target::Latest, Some(&first)).unwrap_err();
+    assert!(refusal.contains(backup), "{refusal}");
+}
+
+#[test]
+fn attempts_count_until_a_snapshot_is_stored() {
+    let mut place = Destination::new();
+    let mut cluster = place.start(None, 1, false);
+    let (history, index) = (cluster.tail.history, cluster.tail.position.index + 1);
+    let is_overdue = |place: &Destination| place.catalog().histories[0].is_snapshot_overdue();
+    for time_ms in 0..History::OVERDUE_ATTEMPTS as u64 {
+        assert!(!is_overdue(&place));
+        let attempt = Marker::Attempt {
+            history,
+            index,
+            time_ms,
+        };
+        place.names.insert(attempt.to_string());
+    }
+    assert!(is_overdue(&place) && place.catalog().obsolete_markers().is_empty());
+    place.write(&mut cluster, 1);
+    assert!(!is_overdue(&place));
+    let obsolete = place.catalog().obsolete_markers();
+    assert_eq!(obsolete.len(), History::OVERDUE_ATTEMPTS);
+}

@@ -17,8 +17,12 @@ pub enum Marker {
     /// The history's cluster was still running after a relative with this identity had begun its backups. Unlike the times of files,
     /// this holds whatever the clocks do.
     Rival { history: HistoryId, identity: u64 },
-    /// A snapshot was due at this Raft index, and repeatedly failed. Any snapshot from there on makes the marker obsolete.
-    Overdue { history: HistoryId, index: u64 },
+    /// An archiver has tried to take a snapshot at this Raft index. Any snapshot from there on makes the marker obsolete.
+    Attempt {
+        history: HistoryId,
+        index: u64,
+        time_ms: u64,
+    },
 }
 
 impl Marker {
@@ -40,9 +44,10 @@ impl Marker {
                 history,
                 identity: u64::from_str_radix(value, 16).ok()?,
             },
-            ("overdue", None) => Marker::Overdue {
+            ("attempt", Some((index, time_ms))) => Marker::Attempt {
                 history,
-                index: value.parse().ok()?,
+                index: index.parse().ok()?,
+                time_ms: time_ms.parse().ok()?,
             },
             _ => return None,
         };
@@ -53,7 +58,7 @@ impl Marker {
         let (Marker::Identity { history, .. }
         | Marker::Fork { history, .. }
         | Marker::Rival { history, .. }
-        | Marker::Overdue { history, .. }) = self;
+        | Marker::Attempt { history, .. }) = self;
         *history
     }
 }
@@ -75,9 +80,11 @@ impl fmt::Display for Marker {
             Marker::Rival { history, identity } => {
                 write!(formatter, "{history}_{identity:016x}.rival")
             }
-            Marker::Overdue { history, index } => {
-                write!(formatter, "{history}_{index:012}.overdue")
-            }
+            Marker::Attempt {
+                history,
+                index,
+                time_ms,
+            } => write!(formatter, "{history}_{index:012}-{time_ms}.attempt"),
         }
     }
 }

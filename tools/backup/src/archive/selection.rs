@@ -156,17 +156,19 @@ impl Catalog {
             .clusters
             .iter()
             .filter(|cluster| own.is_some_and(|own| own.is_in(&lineages.replaced_by(&[cluster]))));
-        let successor = successors.flat_map(|cluster| &cluster.histories);
-        successor
-            .map(|last| last.id)
-            .max()
-            .map_or(Ok(()), |successor| {
-                Err(ArchiveError::Replaced {
-                    history: history.id,
-                    end: history.end,
-                    successor,
-                })
-            })
+        let successors = Vec::from_iter(successors);
+        let histories = successors.iter().flat_map(|cluster| &cluster.histories);
+        let backups = successors.iter().flat_map(|cluster| &cluster.backups);
+        let successor = match (histories.map(|last| last.id).max(), backups.max()) {
+            (Some(id), _) => format!("omit --history or pass --history={id}"),
+            (None, Some(name)) => format!("restore {name}"),
+            (None, None) => return Ok(()),
+        };
+        Err(ArchiveError::Replaced {
+            history: history.id,
+            end: history.end,
+            successor,
+        })
     }
 
     /// The points that the target can stand for, in log order. There is at least one, and all belong to one cluster. There are

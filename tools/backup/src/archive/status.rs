@@ -59,7 +59,7 @@ pub struct SnapshotBackup {
 pub struct Status {
     /// The histories that `--history` selects, or all. Oldest first.
     pub histories: Vec<History>,
-    /// Oldest first.
+    /// Oldest first, without those of drills next to their original.
     pub backups: Vec<SnapshotBackup>,
     pub errors: Vec<Defect>,
     pub warnings: Vec<Defect>,
@@ -110,7 +110,8 @@ impl Archive {
         if let Some(name) = catalog.unknown_names.first() {
             return Err(self.storage.file_error(name, FileProblem::UnknownName));
         }
-        let backups = catalog.inventory.backups().map(|name| SnapshotBackup {
+        let lineages = Lineages::new(&catalog);
+        let backups = lineages.backups().into_iter().map(|name| SnapshotBackup {
             file: self.storage.path(name),
             revision: name.revision,
             time_ms: name.time_ms(),
@@ -122,7 +123,6 @@ impl Archive {
             errors: empty.collect(),
             ..Status::default()
         };
-        let lineages = Lineages::new(&catalog);
         let clusters = lineages.by_default();
         let is_continuous = match self.wanted_history {
             Some(_) => !catalog.histories.is_empty(),

@@ -42,7 +42,10 @@ impl Archive {
             .filter(|(name, _)| Name::read(name).is_some())
             .collect();
         for (name, bytes) in &backups {
-            report(self.verify_backup(name, *bytes, work_directory).await);
+            let result = self.verify_backup(name, *bytes, work_directory).await;
+            if result.is_ok() || !self.has_expired(name).await {
+                report(result);
+            }
         }
         let catalog: Catalog = match self.catalog().await {
             Err(ArchiveError::Empty(_)) if !backups.is_empty() => return Ok(()),
@@ -65,13 +68,20 @@ impl Archive {
                     .snapshots
                     .get(number + 1)
                     .map_or(history.end, |next| next.end);
-                report(
-                    self.verify_range(history, *file, end, &copy, &mut replayed)
-                        .await,
-                );
+                let result = self.verify_range(history, *file, end, &copy, &mut replayed);
+                let result = result.await;
+                if result.is_ok() || !self.has_expired(&file.to_string()).await {
+                    report(result);
+                }
             }
         }
         Ok(())
+    }
+
+    /// Whether retention has deleted a snapshot since the listing. It does so before it deletes the changes that follow.
+    async fn has_expired(&self, snapshot: &str) -> bool {
+        let listing = self.storage.list().await;
+        listing.is_ok_and(|listing| listing.iter().all(|(name, _)| name != snapshot))
     }
 
     /// `replayed` holds the result of the previous range, if that was readable, and receives the result of this one.

@@ -41,6 +41,7 @@ pub(super) fn restore(options: &Restore) -> Failure {
         format!("--bump-revision={}", options.bump_revision),
         format!("--mark-compacted={}", options.mark_compacted),
     ]);
+    command.args(options.drill.then_some("--drill"));
     run_quietly(command.arg("--").args(&options.files))
 }
 

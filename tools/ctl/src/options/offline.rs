@@ -32,6 +32,9 @@ pub(crate) struct Restore {
     /// Mark all revisions up to the new one as compacted (required with --bump-revision)
     #[arg(long)]
     pub(crate) mark_compacted: bool,
+    /// The original cluster stays in service, so the new cluster's backups must not replace its backups
+    #[arg(long)]
+    pub(crate) drill: bool,
     /// Ignored; accepted for compatibility with etcdctl
     #[arg(long, default_value_t = 0)]
     initial_memory_map_size: u64,

@@ -103,8 +103,15 @@ fn a_drill_does_not_hide_productions_snapshot_backups() {
         .split(',')
         .next()
         .unwrap();
-    assert_contains(
-        &archive.restore(&["--history", history]).1,
-        &["is a drill too"],
-    );
+    let (promoted, printed) = archive.restore(&["--history", history]);
+    assert_contains(&printed, &["is of a drill"]);
+    let archiver = Archiver::start([&promoted], &archive, &[]);
+    archiver.wait_for_output("Snapshot stored");
+    succeeds(archive.ctl(&["backup", "status"], &["--max-age=1m"]));
+
+    let cluster_id = |flags: &[&str]| {
+        let printed = Archive::at(&file).restore(flags).1;
+        printed.rsplit_once("of cluster ").unwrap().1.to_owned()
+    };
+    assert_ne!(cluster_id(&["--drill"]), cluster_id(&[]));
 }

@@ -252,7 +252,7 @@ pub struct ClusterLineage {
     /// The revision at which the cluster took over from its predecessor.
     #[prost(int64, tag = "3")]
     pub revision: i64,
-    /// The cluster, or a predecessor, was restored with --drill.
+    /// The cluster was restored with --drill.
     #[prost(bool, tag = "4")]
     pub is_drill: bool,
 }

@@ -19,9 +19,6 @@ const CHECK_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The longest delay after failed snapshots. Each attempt costs the member a scan of its store.
 const MAX_SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(600);
 
-/// After this many failed snapshots in a row, `backup status` fails. A restart of the member costs only one.
-const OVERDUE_FAILURES: u32 = 3;
-
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 
 /// The state of the attempts to take a snapshot.
@@ -39,7 +36,7 @@ impl Archiver {
         let (mut log, mut attempts) = (FailureLog::default(), Attempts::default());
         let (mut due, mut last_history, mut last_rival) = (Instant::now(), None, None);
         let (mut has_checked_snapshot, mut freeing_due) = (false, Instant::now());
-        let interval = INTERVAL.min(self.snapshot_interval);
+        let (interval, mut failed_listings) = (INTERVAL.min(self.snapshot_interval), 0);
         loop {
             sleep(RETRY_DELAY).await;
             let Some(tail) = self.tail.get() else {
@@ -66,9 +63,16 @@ impl Archiver {
                 Ok(catalog) => catalog,
                 Err(error) => {
                     log.report(&format!("failed to list the archive: {error}"));
+                    // No snapshot is taken without a listing, so the checks must fail in the same way.
+                    if failed_listings < History::OVERDUE_ATTEMPTS {
+                        failed_listings += usize::from(self.record_attempt(tail).await);
+                    } else {
+                        self.restorable.set(None);
+                    }
                     continue;
                 }
             };
+            failed_listings = 0;
             if !self.may_maintain(source, &catalog, tail, &mut log).await {
                 due = due.min(Instant::now() + CHECK_RETRY_DELAY);
                 continue;
@@ -124,6 +128,9 @@ impl Archiver {
             (attempts.failures, attempts.retry_at) = (0, None);
             return;
         }
+        if !(catalog.history(tail.history)).is_some_and(History::is_snapshot_overdue) {
+            self.record_attempt(tail).await;
+        }
         let Err(failure) = self.take_snapshot(source, tail.history).await else {
             (attempts.failures, attempts.retry_at, attempts.is_forced) = (0, None, false);
             return;
@@ -133,17 +140,18 @@ impl Archiver {
         let delay = Duration::from_secs(2_u64.saturating_pow(attempts.failures));
         attempts.retry_at = Some(Instant::now() + delay.min(MAX_SNAPSHOT_RETRY_DELAY));
         attempts.failures += 1;
-        let (history, index) = (tail.history, tail.position.index);
-        let listed = catalog.history(history);
-        if attempts.failures >= OVERDUE_FAILURES
-            && !listed.is_some_and(History::is_snapshot_overdue)
-        {
-            // If this fails, so do the changes, and the archive goes stale. The next failure repeats it.
-            let _ = self
-                .writer
-                .store_marker(Marker::Overdue { history, index })
-                .await;
-        }
+    }
+
+    /// Stores a marker before an attempt, because a snapshot that kills the archiver cannot report its failure. If the marker
+    /// cannot be stored, neither can the changes, and the archive goes stale.
+    async fn record_attempt(&self, tail: Tail) -> bool {
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let marker = Marker::Attempt {
+            history: tail.history,
+            index: tail.position.index,
+            time_ms: now.as_millis() as u64,
+        };
+        self.writer.store_marker(marker).await.is_ok()
     }
 
     fn take_snapshot_request(&self) -> bool {
