@@ -13,7 +13,7 @@ use super::error::{BenchError, BenchResult};
 /// # Errors
 /// [`BenchError::Local`] if the file cannot be opened for writing.
 pub fn check_writable(path: &Path) -> BenchResult<()> {
-    let existed = path.exists();
+    let existed = path.symlink_metadata().is_ok();
     let opened = OpenOptions::new().append(true).create(true).open(path);
     opened.map_err(BenchError::local(path.display().to_string()))?;
     if !existed {

@@ -72,6 +72,7 @@ spec:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_UID, valueFrom: { fieldRef: { fieldPath: metadata.uid } } }
             - { name: SCHEME, value: {{ $scheme }} }
+            - { name: TMPDIR, value: /var/tmp/reeve }
             - { name: ETCD_DATA_DIR, value: /var/lib/reeve/data }
             - { name: ETCD_INITIAL_CLUSTER_TOKEN, value: {{ include "reeve.domain" . | quote }} }
             - { name: ETCD_LISTEN_CLIENT_URLS, value: "{{ $scheme }}://0.0.0.0:2379" }
@@ -124,11 +125,13 @@ spec:
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/reeve }
+            - { name: temporary, mountPath: /var/tmp/reeve }
             {{- include "reeve.tlsMount" . | nindent 12 }}
             {{- if $restore.file }}
             - { name: backups, mountPath: /init-snapshot, readOnly: true }
             {{- end }}
       volumes: {{- include "reeve.tlsVolume" . | nindent 8 }}
+        - { name: temporary, emptyDir: {} }
         {{- if $restore.file }}
         - { name: backups, persistentVolumeClaim: { claimName: {{ required "restore.file needs restore.existingClaim" $restore.existingClaim | quote }} } }
         {{- end }}

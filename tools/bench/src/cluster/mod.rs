@@ -101,6 +101,8 @@ impl Cluster {
             let endpoint = format!("127.0.0.1:{port}");
             let log = directory.join(format!("{name}.log"));
             let mut command = server_command(&binary.path);
+            // A server that is killed during a profile leaves a temporary file.
+            command.env("TMPDIR", directory);
             command.arg("--data-dir").arg(directory.join(&name));
             command.args([
                 format!("--name={name}"),

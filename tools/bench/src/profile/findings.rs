@@ -19,7 +19,7 @@ const STYLE: &str = "<style>body{max-width:1400px}iframe{width:100%;border:0}sma
     .columns table{width:100%}.columns td:first-child{overflow-wrap:anywhere}.columns td+td{white-space:nowrap}\
     .bar{height:.9em;background:#1f77b4}td:has(.bar){width:20%}</style>";
 
-const NO_WRITES: &str = "This member's metrics show no writes during the run.";
+const NO_WRITES: &str = "The member completed no write during the run, or is not Reeve.";
 
 /// What was recorded on one member.
 pub(super) struct Findings {

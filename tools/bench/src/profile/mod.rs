@@ -19,6 +19,7 @@ use tempfile::TempDir;
 use self::findings::Findings;
 use self::pprof::ProfileError;
 use self::write_time::WriteTime;
+use crate::campaign::prepare;
 use crate::cluster::{Binary, Cluster, reserve_ports, temporary_directory};
 use crate::control_plane::ControlPlaneOptions;
 use crate::error::{BenchError, BenchResult, check_stop};
@@ -86,6 +87,11 @@ pub(crate) fn run(mut request: Request, stop: &Arc<AtomicBool>) -> BenchResult<(
             .probe_dir
             .get_or_insert_with(|| directory.path().to_owned());
         _temporary = Some((cluster, directory));
+        // `range` reads existing keys, and this server has none.
+        if let Workload::Range { read, run, .. } = &*request.workload {
+            let (read, run) = (read.clone(), run.clone());
+            prepare(&Workload::Get { read, run }, stop)?;
+        }
     } else if request.options != ProfileOptions::default() {
         let text = "--members, --reeve, --dir and --server-flag describe a temporary server, and cannot be used with --endpoints";
         return Err(BenchError::Options(text.into()));

@@ -34,6 +34,8 @@ pub(crate) enum ProfileError {
     Invalid(#[from] io::Error),
     #[error("the CPU profile has no samples; run the workload for longer, or with more clients")]
     Empty,
+    #[error("the run was interrupted before the first part of the CPU profile was complete")]
+    Interrupted,
 }
 
 /// A profile that is being recorded. Dropping it ends the recording.
@@ -89,6 +91,9 @@ impl Recording {
                 Ok(Ok(profile)) => profile.add_to(&mut stacks),
                 Ok(Err(error)) => failure = error,
                 Err(RecvTimeoutError::Timeout) if !stop.load(Ordering::Relaxed) => {}
+                Err(_) if stacks.samples() == 0 && stop.load(Ordering::Relaxed) => {
+                    return Err(ProfileError::Interrupted);
+                }
                 Err(_) if stacks.samples() == 0 => return Err(failure),
                 Err(_) => return Ok(stacks),
             }

@@ -53,11 +53,12 @@ impl WriteTime {
     }
 }
 
-/// The sum of a metric's samples. If they have labels, only those of writes count.
+/// The sum of a metric's samples. If they have labels, only those of successful writes count.
 fn sum_of_writes(text: &str, name: &str) -> f64 {
     let samples = text.lines().filter_map(|line| {
         let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
         let is_write = labels.split('"').any(|word| WRITES.contains(&word));
+        let is_write = is_write && !labels.contains(r#"success="false""#);
         value
             .parse::<f64>()
             .ok()
@@ -77,6 +78,7 @@ mod tests {
         let after = "etcd_server_request_duration_seconds_sum{success=\"true\",type=\"Put\"} 132\n\
                      etcd_server_request_duration_seconds_count{success=\"true\",type=\"Put\"} 5\n\
                      etcd_server_request_duration_seconds_count{success=\"true\",type=\"ReadonlyTxn\"} 70\n\
+                     etcd_server_request_duration_seconds_count{success=\"false\",type=\"Put\"} 90\n\
                      reeve_write_queue_duration_seconds_sum 4\nreeve_write_queue_duration_seconds_count 4\n\
                      etcd_disk_wal_fsync_duration_seconds_sum 4\netcd_disk_wal_fsync_duration_seconds_count 2\n\
                      etcd_server_apply_duration_seconds_sum{op=\"Put\"} 2\netcd_server_apply_duration_seconds_count{op=\"Put\"} 4\n";

@@ -66,6 +66,9 @@ pub(crate) fn suggest_commands(error: &mut clap::Error) {
             nested.push(format!("{} {word}", command.get_name()));
         }
     }
+    if word == "delete" {
+        nested.push("del".to_owned());
+    }
     let mut similar = match error.remove(ContextKind::SuggestedSubcommand) {
         Some(ContextValue::Strings(similar)) => similar,
         _ => Vec::new(),

@@ -32,6 +32,10 @@ impl From<Error> for CpuError {
     fn from(error: Error) -> Self {
         match error {
             Error::Running => CpuError::Busy,
+            Error::CreatingError => {
+                let directory = std::env::temp_dir();
+                CpuError::Failed(format!("cannot create a file in {directory:?}; set TMPDIR"))
+            }
             other => CpuError::Failed(other.to_string()),
         }
     }
