@@ -7,6 +7,7 @@
 use crate::runtime::thread_reply::ThreadReply;
 use crossbeam::channel::{Receiver, Sender, TrySendError, bounded};
 use reeve_engine::pages::{Corruption, PageFault, PageSpace};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// The maximum number of queued load requests.
@@ -18,10 +19,33 @@ const MAX_INLINE_FAULTS: usize = 8;
 /// The limit on the total pages of those faults, if there are several. Each page takes a few microseconds.
 const MAX_INLINE_PAGES: u32 = 64;
 
+#[derive(Debug, Default)]
+struct Loads {
+    started: AtomicU64,
+    completed: AtomicU64,
+}
+
+/// Counts as an outstanding load until it is dropped.
+struct Outstanding(Arc<Loads>);
+
+impl Outstanding {
+    fn new(loads: &Arc<Loads>) -> Self {
+        loads.started.fetch_add(1, Ordering::Relaxed);
+        Outstanding(Arc::clone(loads))
+    }
+}
+
+impl Drop for Outstanding {
+    fn drop(&mut self) {
+        self.0.completed.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
 struct Request {
     space: Arc<PageSpace>,
     faults: Vec<PageFault>,
     reply: Arc<ThreadReply<Result<(), PagerError>>>,
+    _outstanding: Outstanding,
 }
 
 impl Request {
@@ -60,6 +84,7 @@ pub(crate) struct Pager {
     space: Arc<PageSpace>,
     /// The first corruption that any thread has found on this member's disk.
     corruption: Arc<OnceLock<String>>,
+    loads: Arc<Loads>,
 }
 
 impl From<Corruption> for PagerError {
@@ -84,6 +109,7 @@ impl Pager {
             requests,
             space,
             corruption,
+            loads: Arc::default(),
         })
     }
 
@@ -93,7 +119,14 @@ impl Pager {
             requests: self.requests.clone(),
             space: Arc::clone(space),
             corruption: Arc::clone(&self.corruption),
+            loads: Arc::clone(&self.loads),
         }
+    }
+
+    /// The number of completed loads, if another one is outstanding.
+    pub(crate) fn progress(&self) -> Option<u64> {
+        let completed = self.loads.completed.load(Ordering::Relaxed);
+        (self.loads.started.load(Ordering::Relaxed) > completed).then_some(completed)
     }
 
     /// The corruption that a read has found, if any. The member must then stop.
@@ -110,17 +143,23 @@ impl Pager {
     pub(crate) async fn load(&self, faults: Vec<PageFault>) -> Result<(), PagerError> {
         #[cfg(feature = "simulation")]
         if let Some(host) = crate::runtime::simulation::host() {
+            let _outstanding = Outstanding::new(&self.loads);
             crate::runtime::reactor::sleep(host.thread_delay()).await;
             return Ok(self.space.load_pages(&faults)?);
         }
         if is_small(&faults) && self.space.load_cached_pages(&faults)? {
             return Ok(());
         }
+        // A refused request must not count as completed.
+        if self.requests.is_full() {
+            return Err(PagerError::Busy);
+        }
         let reply = Arc::new(ThreadReply::default());
         let request = Request {
             space: Arc::clone(&self.space),
             faults,
             reply: Arc::clone(&reply),
+            _outstanding: Outstanding::new(&self.loads),
         };
         match self.requests.try_send(request) {
             Ok(()) => {}

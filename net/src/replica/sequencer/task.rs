@@ -345,6 +345,7 @@ impl Sequencer {
             for peer in self.links.take_arriving() {
                 self.node.message_is_arriving(peer);
             }
+            self.node.report_page_loads(self.pager.progress());
             self.node.tick();
             self.publish_stall();
             self.published.journal.save();

@@ -134,6 +134,12 @@ impl<D: Disk> Node<D> {
         self.progress.delivery.note_arrival(&self.raft, from);
     }
 
+    /// Reports the number of page loads that the host has completed, if any further one is outstanding. Call it before each tick.
+    #[doc(hidden)]
+    pub fn report_page_loads(&mut self, completed: Option<u64>) {
+        self.progress.page_loads = completed;
+    }
+
     /// Handles a node message (a peer message outside Raft) from the member `from`.
     ///
     /// # Errors

@@ -203,16 +203,38 @@ fn a_single_member_reports_its_stall_and_keeps_leading() {
 }
 
 #[test]
-fn a_follower_that_gets_no_entries_reports_that_a_read_waits() {
+fn a_follower_that_gets_no_entries_reports_that_although_no_read_waits() {
     let (mut cluster, leader, follower) = cluster_of(3);
     cluster.partitioned.insert(follower);
     cluster.put(leader, b"large", &[7; 5000]);
     cluster.partitioned.clear();
     cluster.loses_large_packets = Some(leader);
-    cluster.node(follower).read(1).unwrap();
-    cluster.idle_for(4000);
+    cluster.idle_for(4500);
     assert_eq!(cluster.node(follower).stall(), Some(Stall::Leader));
     cluster.loses_large_packets = None;
     cluster.idle_for(500);
     assert_eq!(cluster.node(follower).stall(), None);
+}
+
+#[test]
+fn leadership_does_not_circle_under_load_if_every_fsync_takes_seconds() {
+    let (mut cluster, leader, follower) = cluster_of(3);
+    let term = cluster.term();
+    for (id, fsync_ms) in [(leader, 4100), (follower, 3300), (follower % 3 + 1, 3700)] {
+        cluster.delay(id, fsync_ms, is_fsync);
+    }
+    cluster.write_for(follower, 10, 60_000);
+    assert_eq!((cluster.leader(), cluster.term()), (Some(leader), term));
+}
+
+#[test]
+fn a_leader_whose_page_loads_for_clients_hang_says_so_and_hands_over() {
+    let (mut cluster, leader, _) = cluster_of(3);
+    cluster.node(leader).report_page_loads(Some(7));
+    cluster.idle_for(4000);
+    assert_eq!(cluster.node(leader).stall(), Some(Stall::PageFile));
+    assert!(cluster.leader().is_some_and(|next| next != leader));
+    cluster.node(leader).report_page_loads(None);
+    cluster.idle_for(500);
+    assert_eq!(cluster.node(leader).stall(), None);
 }

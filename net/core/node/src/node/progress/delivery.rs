@@ -1,8 +1,8 @@
 //! A leader steps down if it hears from a quorum, but its entries or its heartbeats do not reach one. That happens on a link that drops
 //! large packets, or if only one of the two connections to a peer works.
 //!
-//! A heartbeat response says how much the follower has received, durable or not, so slow disks are not mistaken for that. Before the
-//! leader gives up on a follower, it sends a query. The follower responds with a report only if data is arriving although its log
+//! A heartbeat response says how much the follower has received, durable or not, so slow disks are not mistaken for that. The leader
+//! sends queries to a follower that receives nothing, which thereby learns that it lacks entries. The follower responds with a report only if data is arriving although its log
 //! does not show that: over a slow link, for a snapshot, or on a full disk. Earlier releases do not respond.
 //!
 //! A member that has stepped down sends large queries over the bulk lane, and yields in elections until one is answered.
@@ -63,6 +63,8 @@ pub(in crate::node) struct Delivery {
     suspicion: Option<Suspicion>,
     /// When this member, as a follower, last had data from the leader arriving or waiting.
     arrived_ms: Option<u64>,
+    /// When this member, as a follower, last got a query from the leader.
+    queried_ms: Option<u64>,
     /// The members that get a report in the next turn.
     reports: BTreeSet<MemberId>,
 }
@@ -83,6 +85,11 @@ impl Delivery {
 
     pub(super) fn arrived_ms(&self) -> Option<u64> {
         self.arrived_ms
+    }
+
+    /// Whether the leader has entries that do not reach this member's log.
+    pub(super) fn lacks_entries(&self) -> bool {
+        (self.queried_ms).is_some_and(|ms| self.now_ms - ms <= self.timeout_ms)
     }
 
     /// Whether a follower has sent a message within the election timeout.
@@ -134,6 +141,9 @@ impl Delivery {
     }
 
     pub(in crate::node) fn handle_query(&mut self, raft: &Raft, from: MemberId, padding: &[u8]) {
+        if raft.leader() == Some(from) && padding.is_empty() {
+            self.queried_ms = Some(self.now_ms);
+        }
         let is_recent = |ms| self.now_ms - ms <= self.timeout_ms / 3;
         let is_receiving = raft.leader() == Some(from) && self.arrived_ms.is_some_and(is_recent);
         if is_receiving || (!padding.is_empty() && raft.configuration().contains(from)) {
@@ -189,8 +199,10 @@ impl Delivery {
         if !raft.is_leader() || raft.term() != self.term {
             return false;
         }
-        for voter in self.missing_for_quorum(raft, self.timeout_ms / 3) {
-            turn.send(voter, KIND_DELIVERY_QUERY, &[]);
+        for (voter, follower) in self.responding_voters(raft) {
+            if self.now_ms - follower.supplied_ms >= self.timeout_ms / 3 {
+                turn.send(voter, KIND_DELIVERY_QUERY, &[]);
+            }
         }
         let timeout_ms = self.timeout_ms << self.futile_resignations.min(MAX_DOUBLINGS);
         let voters = self.missing_for_quorum(raft, timeout_ms);

@@ -65,6 +65,8 @@ pub(super) struct Work {
     pub(super) admission: Option<u64>,
     pub(super) applying: Option<u64>,
     pub(super) read_index: Option<u64>,
+    /// The page loads of all threads, including those for clients.
+    pub(super) page_loads: Option<u64>,
     /// The lowest index that a read waits for.
     pub(super) awaited_index: Option<u64>,
     pub(super) waits_for_pages: bool,
@@ -102,6 +104,7 @@ struct Waits {
     admission: Wait,
     applying: Wait,
     wal: Wait,
+    page_loads: Wait,
     slow_wal: Wait,
     read_index: Wait,
     entries: Wait,
@@ -118,12 +121,16 @@ pub(super) struct Progress {
     durable_elsewhere: VecDeque<u64>,
     /// The stall of this member's storage, and its start.
     storage_stall: Option<(Stall, Moment)>,
+    /// After storage was overdue, the number of ticks without a waiting operation that are still needed to trust it again.
+    probation_ticks: u8,
     /// The stall that is reported, and whether the cluster goes on without this member.
     reported: Option<(Stall, bool)>,
     /// Why the last tick asked for a transfer, and the index that the transferee must have.
     transfer_request: Option<(Reason, u64)>,
     handover: Handover,
     pub(super) delivery: Delivery,
+    /// The host's last report for [`Work::page_loads`].
+    pub(super) page_loads: Option<u64>,
 }
 
 impl Progress {
@@ -175,7 +182,8 @@ impl Progress {
         self.report(work, raft, storage);
     }
 
-    /// Updates the stall of the storage. Returns whether the storage is overdue, even if no work waits for it yet.
+    /// Updates the stall of the storage. Returns whether the storage is overdue, even if no work waits for it yet, or was and has
+    /// not been quick since.
     fn observe_storage(&mut self, work: &Work, storage: &Storage) -> bool {
         let (now, timeout_ms, waits, wal) =
             (self.now, self.timeout_ms, &mut self.waits, &storage.wal);
@@ -184,11 +192,15 @@ impl Progress {
         // A quorum can commit without this member's WAL, so there is no hurry until admission or applying waits too.
         let flushes = wal.is_pending().then(|| wal.statistics().flushes);
         let flushing = waits.wal.observe(flushes, now, 2 * timeout_ms);
+        // One load can cover hundreds of pages.
+        let loading = (waits.page_loads).observe(work.page_loads, now, 2 * timeout_ms);
         let is_late = |(_, ticks): &(u64, u64)| ticks * self.tick_ms >= timeout_ms;
         let cause = match work.oldest_operation.filter(is_late) {
             Some((token, _)) if wal.owns(token) => Some(Stall::Wal),
             Some(_) => Some(Stall::PageFile),
-            None if applying.is_some() && work.waits_for_pages => Some(Stall::PageFile),
+            None if loading.is_some() || (applying.is_some() && work.waits_for_pages) => {
+                Some(Stall::PageFile)
+            }
             None if applying.is_some() && work.lacks_space && storage.is_disk_full() => {
                 Some(Stall::Space)
             }
@@ -197,8 +209,17 @@ impl Progress {
         };
         // A stall lasts as long as its cause, although its work may have moved to another leader.
         let earlier = self.storage_stall.map(|(_, since)| since);
-        self.storage_stall = cause.zip(earlier.or(flushing).or(applying).or(admission));
-        cause.is_some()
+        let since = earlier.or(flushing).or(loading).or(applying).or(admission);
+        self.storage_stall = cause.zip(since);
+        // On a disk that is always slow, one operation follows another, so the first tick of each proves nothing.
+        self.probation_ticks = match work.oldest_operation {
+            _ if cause.is_some() => 2,
+            None => 0,
+            Some((_, 1)) => self.probation_ticks.saturating_sub(1),
+            Some(_) if self.probation_ticks > 0 => 2,
+            Some(_) => 0,
+        };
+        self.probation_ticks > 0
     }
 
     /// Returns the highest index that was durable on another voter [`SLOW_WAL_LAG_MS`] ago.
@@ -222,7 +243,8 @@ impl Progress {
         } else {
             (self.delivery.arrived_ms().unwrap_or(0), Stall::Leader)
         };
-        let entries = (follows && work.awaited_index > Some(commit)).then_some(commit + arrived_ms);
+        let lacks_entries = work.awaited_index > Some(commit) || self.delivery.lacks_entries();
+        let entries = (follows && lacks_entries).then_some(commit + arrived_ms);
         let entries = self.waits.entries.observe(entries, now, timeout_ms);
         let read_index = (work.read_index.filter(|_| follows)).map(|count| count + raft.term());
         let read_index = self.waits.read_index.observe(read_index, now, timeout_ms);
