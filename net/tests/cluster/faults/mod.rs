@@ -4,6 +4,7 @@ mod backups;
 mod disk_full;
 mod failover;
 mod kills;
+mod overload;
 mod partitions;
 mod pauses;
 mod permanent;
