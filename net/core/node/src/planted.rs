@@ -28,10 +28,12 @@ enum Bug {
     LeaseExpiredByOldLeader,
     /// The first entry after startup is applied twice.
     EntryAppliedTwice,
+    /// A leader that makes no progress stays the leader for as long as its heartbeats arrive.
+    UnwellLeaderStays,
 }
 
 #[cfg(feature = "planted-bugs")]
-const BUGS_BY_NAME: [(&str, Bug); 15] = [
+const BUGS_BY_NAME: [(&str, Bug); 16] = [
     (
         "vote-not-synced",
         Bug::Consensus(reeve_raft::PlantedBug::VoteNotSynced),
@@ -71,6 +73,7 @@ const BUGS_BY_NAME: [(&str, Bug); 15] = [
     ),
     ("lease-expired-by-old-leader", Bug::LeaseExpiredByOldLeader),
     ("entry-applied-twice", Bug::EntryAppliedTwice),
+    ("unwell-leader-stays", Bug::UnwellLeaderStays),
 ];
 
 #[cfg(feature = "planted-bugs")]
@@ -114,6 +117,10 @@ impl Planted {
 
     pub(crate) fn applies_twice(self) -> bool {
         self.bug == Some(Bug::EntryAppliedTwice)
+    }
+
+    pub(crate) fn keeps_unwell_leaders(self) -> bool {
+        self.bug == Some(Bug::UnwellLeaderStays)
     }
 
     /// If this is a storage engine bug, enables it for the current thread. Otherwise disables all engine bugs for the thread.
@@ -170,6 +177,10 @@ impl Planted {
     }
 
     pub(crate) fn applies_twice(self) -> bool {
+        false
+    }
+
+    pub(crate) fn keeps_unwell_leaders(self) -> bool {
         false
     }
 

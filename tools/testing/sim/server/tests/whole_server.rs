@@ -125,6 +125,30 @@ fn a_healthy_majority_serves_despite_permanent_faults() {
     }
 }
 
+/// Release 0.3.0 had this bug. The seed selects the first permanent fault.
+#[test]
+fn the_liveness_mode_finds_a_leader_that_stays_despite_its_fault() {
+    if !is_thorough() {
+        return reeve_skip::skip("unwell-leader-stays: needs REEVE_THOROUGH=1");
+    }
+    silence_servers().unwrap();
+    let faults = Vec::from_iter(permanent_fault_names());
+    for fault in ["hung data volumes", "links that drop large packets"] {
+        let first = faults.iter().position(|name| *name == fault).unwrap() as u64;
+        let is_found = |seed: &u64| {
+            let run = Run {
+                seed: *seed,
+                planted: Some("unwell-leader-stays".to_owned()),
+                checks_liveness: true,
+                ..Run::default()
+            };
+            (run.run()).is_err_and(|finding| finding.check == Check::Liveness)
+        };
+        let seed = (first..SEEDS_PER_BUG).step_by(faults.len()).find(is_found);
+        println!("{fault}: seed {}", seed.expect(fault));
+    }
+}
+
 #[test]
 fn guarantees_hold_on_the_seeds_of_this_commit() {
     let Ok(first) = std::env::var("REEVE_COMMIT_SEED") else {

@@ -16,7 +16,7 @@ pub(super) use watched_disk::WatchedDisk;
 
 use super::Turn;
 use super::storage::Storage;
-use crate::NodeOptions;
+use crate::{NodeOptions, Planted};
 use delivery::Delivery;
 use handover::{Handover, Reason};
 use reeve_engine::wal::Space;
@@ -128,6 +128,7 @@ pub(super) struct Progress {
     /// Why the last tick asked for a transfer, and the index that the transferee must have.
     transfer_request: Option<(Reason, u64)>,
     handover: Handover,
+    planted: Planted,
     pub(super) delivery: Delivery,
     /// The host's last report for [`Work::page_loads`].
     pub(super) page_loads: Option<u64>,
@@ -140,6 +141,7 @@ impl Progress {
             tick_ms: (options.election_ms / u64::from(options.election_ticks.max(1))).max(1),
             timeout_ms,
             delivery: Delivery::new(options.election_ms, timeout_ms),
+            planted: options.planted,
             ..Progress::default()
         }
     }
@@ -267,6 +269,9 @@ impl Progress {
         has_space: Option<MemberId>,
         turn: &mut Turn,
     ) -> bool {
+        if self.planted.keeps_unwell_leaders() {
+            return false;
+        }
         if self.delivery.act(raft, turn) {
             return true;
         }
