@@ -238,3 +238,14 @@ fn a_leader_whose_page_loads_for_clients_hang_says_so_and_hands_over() {
     cluster.idle_for(500);
     assert_eq!(cluster.node(leader).stall(), None);
 }
+
+#[test]
+fn a_follower_whose_wal_cannot_grow_is_left_behind() {
+    let (mut cluster, leader, follower) = cluster_of(3);
+    cluster.delay(follower, LONG_HANG_MS, |request| {
+        is_wal(request) && request.action == Action::Allocate
+    });
+    cluster.write_for(leader, 200_000, 10_000);
+    assert_eq!(cluster.node(follower).stall(), Some(Stall::Wal));
+    assert!(cluster.node(follower).is_left_behind());
+}

@@ -65,6 +65,8 @@ pub(in crate::node) struct Delivery {
     arrived_ms: Option<u64>,
     /// When this member, as a follower, last got a query from the leader.
     queried_ms: Option<u64>,
+    /// The highest commit index in a leader's message, even if this member had to hold that back.
+    leader_commit: u64,
     /// The members that get a report in the next turn.
     reports: BTreeSet<MemberId>,
 }
@@ -87,6 +89,10 @@ impl Delivery {
         self.arrived_ms
     }
 
+    pub(super) fn leader_commit(&self) -> u64 {
+        self.leader_commit
+    }
+
     /// Whether the leader has entries that do not reach this member's log.
     pub(super) fn lacks_entries(&self) -> bool {
         (self.queried_ms).is_some_and(|ms| self.now_ms - ms <= self.timeout_ms)
@@ -105,7 +111,14 @@ impl Delivery {
             // A member that campaigns does not follow this one.
             Body::PreVote { .. } => {}
             _ if message.term != raft.term() => {}
-            Body::Append { entries, .. } if !entries.is_empty() => self.note_arrival(raft, from),
+            Body::Append {
+                entries, commit, ..
+            } => {
+                self.leader_commit = self.leader_commit.max(*commit);
+                if !entries.is_empty() {
+                    self.note_arrival(raft, from);
+                }
+            }
             body if raft.is_leader() && raft.configuration().is_voter(from) => {
                 let has_returned = !self.responds(from);
                 let follower = self.followers.entry(from).or_default();

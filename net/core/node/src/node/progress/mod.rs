@@ -254,7 +254,8 @@ impl Progress {
         self.reported = match self.storage_stall {
             Some((stall, since)) if now.ms - since.ms >= timeout_ms => {
                 // If nothing is committed without this member's WAL, the other WALs are probably stalled too.
-                let is_shared = stall == Stall::Wal && commit <= raft.durable_index();
+                let committed = commit.max(self.delivery.leader_commit());
+                let is_shared = stall == Stall::Wal && committed <= raft.durable_index();
                 Some((stall, cut_off.is_some() || (follows && !is_shared)))
             }
             _ => cut_off.map(|stall| (stall, true)),
