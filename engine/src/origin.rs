@@ -63,10 +63,14 @@ impl LogOrigin {
         let differ = |one: u64, other: u64| one != 0 && other != 0 && one != other;
         // The hosts of one restore may have had different releases. Such members share an identity once they have replicated.
         let have_replicated = self.identity != 0 && self.identity == other.identity;
+        // A log of an earlier release has an identity but no start. Its peers may have been wiped and founded again.
+        let is_older = |one: Self, other: Self| {
+            one.start == 0 && one.identity != 0 && other.start != 0 && !have_replicated
+        };
         self.index != other.index
             || differ(self.start, other.start)
-            // One was founded by an earlier release, and the other again by this one.
-            || (self.start != other.start && differ(self.identity, other.identity))
+            || is_older(self, other)
+            || is_older(other, self)
             || differ(self.contents, other.contents)
             || (self.contents != other.contents && !have_replicated)
     }
@@ -228,7 +232,7 @@ mod tests {
             ("two backups", [3, 7, 5, 9], [3, 6, 5, 9], true),
             ("one backup, twice", [3, 7, 4, 0], [3, 7, 5, 9], true),
             ("founded twice", [0, 0, 4, 0], [0, 0, 5, 9], true),
-            ("founded after an upgrade", [0, 0, 0, 8], [0, 0, 5, 9], true),
+            ("founded after an upgrade", [0, 0, 0, 8], [0, 0, 5, 0], true),
             ("an old log is replayed", [0, 0, 0, 8], [0, 0, 0, 9], false),
         ] {
             let (one, other) = (origin(one), origin(other));
