@@ -10,7 +10,7 @@ COPY --from=build /image/ /
 
 FROM scratch
 COPY --from=root / /
-LABEL org.opencontainers.image.title=Reeve org.opencontainers.image.licenses=Apache-2.0
+LABEL org.opencontainers.image.title=Reeve org.opencontainers.image.licenses="Apache-2.0 AND CDDL-1.0"
 ENV PATH=/usr/local/bin:/usr/bin
 # The user and working directory are those of etcd's image. kubeadm's manifest names no user and mounts a directory that only root
 # can read, and `etcd` without --data-dir keeps its data in the working directory.

@@ -11,7 +11,8 @@ Name: reeve
 Version: %{package_version}
 Release: 1
 Summary: Key-value server with the etcd v3 API
-License: Apache-2.0
+# reeve-bench links inferno, which is under the CDDL.
+License: Apache-2.0 AND CDDL-1.0
 AutoReqProv: no
 Requires(pre): /usr/sbin/useradd, /usr/sbin/groupadd
 Provides: etcd, user(reeve), group(reeve)
