@@ -240,8 +240,8 @@ impl<'a> Lineages<'a> {
         successions.map(Succession::to_string).collect()
     }
 
-    /// A member that has lost its disk often runs empty until it is restored. The restore replaces that cluster too. It has the ID
-    /// of a predecessor, and its archive begins after the predecessor's has ended.
+    /// A member that has lost its disk often runs empty until it is restored. The restore replaces that cluster too. It has no
+    /// predecessor, and its archive begins after that of the original has ended. If it is backed up again, that makes it a fork.
     fn add_wiped_predecessors(&self, succession: &mut Succession) {
         let mut relatives = self.with_files();
         relatives.retain(|cluster| cluster.may_be_replaced_by(succession));
@@ -249,15 +249,11 @@ impl<'a> Lineages<'a> {
         let ends = Vec::from_iter(ends.filter_map(|cluster| cluster.histories.last()));
         let is_wiped = |cluster: &&Cluster<'_>| {
             let first = cluster.histories.first();
-            let follows = |end: &&&History| {
-                first.is_some_and(|first| {
-                    first.id.cluster_id == end.id.cluster_id
-                        && first.id.started_ms > end.end.time_ms
-                })
-            };
+            let started_ms = first.map(|first| first.id.started_ms);
+            let follows = |end: &&History| started_ms > Some(end.end.time_ms);
             cluster.succession.is_none()
                 && !cluster.has_identity(succession.identity)
-                && ends.iter().any(follows)
+                && ends.iter().copied().any(follows)
         };
         let wiped = self.with_files().into_iter().rev().filter(is_wiped);
         let wiped = Vec::from_iter(wiped.map(|cluster| cluster.keys[0]).take(MAX_WIPED));

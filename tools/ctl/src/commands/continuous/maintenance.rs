@@ -36,7 +36,9 @@ impl Archiver {
         let (mut log, mut attempts) = (FailureLog::default(), Attempts::default());
         let (mut due, mut last_history, mut last_rival) = (Instant::now(), None, None);
         let (mut has_checked_snapshot, mut freeing_due) = (false, Instant::now());
-        let (interval, mut failed_listings) = (INTERVAL.min(self.snapshot_interval), 0);
+        let interval = INTERVAL.min(self.snapshot_interval);
+        // The Raft indexes at which listings have failed, since the last one that succeeded.
+        let mut unlisted: Vec<u64> = Vec::new();
         loop {
             sleep(RETRY_DELAY).await;
             let Some(tail) = self.tail.get() else {
@@ -64,15 +66,16 @@ impl Archiver {
                 Err(error) => {
                     log.report(&format!("failed to list the archive: {error}"));
                     // No snapshot is taken without a listing, so the checks must fail in the same way.
-                    if failed_listings < History::OVERDUE_ATTEMPTS {
-                        failed_listings += usize::from(self.record_attempt(tail).await);
-                    } else {
+                    let index = tail.position.index;
+                    if unlisted.len() > History::OVERDUE_ATTEMPTS {
                         self.restorable.set(None);
+                    } else if !unlisted.contains(&index) && self.record_attempt(tail).await {
+                        unlisted.push(index);
                     }
                     continue;
                 }
             };
-            failed_listings = 0;
+            unlisted.clear();
             if !self.may_maintain(source, &catalog, tail, &mut log).await {
                 due = due.min(Instant::now() + CHECK_RETRY_DELAY);
                 continue;
