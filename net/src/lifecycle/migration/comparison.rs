@@ -101,8 +101,8 @@ impl Comparison {
                 if is_due && let Err(error) = self.poll(own, voter) {
                     self.hashes.entry(voter.id).or_default();
                     warnings.push(format!(
-                        "cannot compare the data of etcd member {:x} with this member's: {error}. Compare the members with \
-                         `etcdctl endpoint hashkv --cluster`",
+                        "cannot compare the data of etcd member {:x} with this member's: {error}. If no voter can be compared, \
+                         writes pause for a whole import; to avoid that, start etcd on this member again and repeat the step",
                         voter.id
                     ));
                 }

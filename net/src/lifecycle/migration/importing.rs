@@ -28,8 +28,10 @@ pub(super) fn may_skip(switch: &Switch, survey: &Survey) -> Result<bool, Failure
         return Ok(false);
     }
     let mut obstacle = None;
-    for status in survey.standby.iter().filter(|peer| peer.report.is_voter()) {
-        let peer = &status.report;
+    // The election may choose any import. Earlier releases report no hash.
+    let mut voters = survey.standby.iter().filter(|peer| peer.report.is_voter());
+    let has_uncompared = voters.any(|peer| peer.hash.is_some() && !peer.is_compared);
+    for peer in peers.iter().filter(|peer| peer.is_voter()) {
         let has_log = peer.position >= own.position;
         let can_provide = match (peer.stage, peer.imported) {
             (Stage::Follows(_) | Stage::Seed, _) => true,
@@ -40,8 +42,7 @@ pub(super) fn may_skip(switch: &Switch, survey: &Survey) -> Result<bool, Failure
                 }
                 has_log
             }
-            // Earlier releases report no hash.
-            (_, Imported::Committed(_)) if status.hash.is_some() && !status.is_compared => {
+            (_, Imported::Committed(_)) if has_uncompared => {
                 obstacle = Some("that data could not be compared with another voter's");
                 false
             }
