@@ -75,6 +75,12 @@ impl LogOrigin {
             || (self.contents != other.contents && !have_replicated)
     }
 
+    /// Whether an earlier release has restored the data without a digest, and this member has not replicated since.
+    #[must_use]
+    pub fn is_unverified(self) -> bool {
+        self.index != 0 && (self.contents, self.start, self.identity) == (0, 0, 0)
+    }
+
     /// The encoding between members.
     #[must_use]
     pub fn to_bytes(self) -> Vec<u8> {
@@ -242,6 +248,9 @@ mod tests {
             assert_eq!(LogOrigin::from_bytes(&extended), Some(one));
         }
         assert_eq!(LogOrigin::from_bytes(&[0; 39]), None);
+        let unverified = [[3, 0, 0, 0], [3, 7, 0, 0], [3, 0, 0, 9], [0; 4]];
+        let unverified = unverified.map(|words| origin(words).is_unverified());
+        assert_eq!(unverified, [true, false, false, false]);
         let founder = LogOrigin {
             founding_entries: 3,
             ..origin([0; 4])

@@ -120,6 +120,13 @@ impl Member {
             }),
             error => FatalError::of_node(&error, &self.pages),
         })?;
+        let origin = started.node.origin();
+        if origin.is_some_and(reeve_engine::origin::LogOrigin::is_unverified) {
+            crate::warn!(
+                "an earlier release has restored this data, so it cannot be compared with the other members' before they \
+                 replicate. Restore with the reeveutl of this release"
+            );
+        }
         self.allow_downgrade(&started)?;
         self.detect_copy(&mut started.node);
         let journal = &self.published.journal;
