@@ -240,12 +240,15 @@ fn a_leader_whose_page_loads_for_clients_hang_says_so_and_hands_over() {
 }
 
 #[test]
-fn a_follower_whose_wal_cannot_grow_is_left_behind() {
-    let (mut cluster, leader, follower) = cluster_of(3);
-    cluster.delay(follower, LONG_HANG_MS, |request| {
-        is_wal(request) && request.action == Action::Allocate
-    });
-    cluster.write_for(leader, 200_000, 10_000);
-    assert_eq!(cluster.node(follower).stall(), Some(Stall::Wal));
-    assert!(cluster.node(follower).is_left_behind());
+fn a_member_whose_wal_cannot_grow_is_left_behind() {
+    for is_leader in [false, true] {
+        let (mut cluster, leader, follower) = cluster_of(3);
+        let hung = if is_leader { leader } else { follower };
+        cluster.delay(hung, LONG_HANG_MS, |request| {
+            is_wal(request) && request.action == Action::Allocate
+        });
+        cluster.write_for(follower % 3 + 1, 200_000, 10_000);
+        assert_eq!(cluster.node(hung).stall(), Some(Stall::Wal));
+        assert!(cluster.node(hung).is_left_behind());
+    }
 }

@@ -54,9 +54,11 @@ pub(crate) async fn run(world: Rc<World>) {
         scheduler::join(faults).await;
         use_every_member(&world).await;
     };
+    // The leader retries a snapshot that did not fit after up to a minute.
+    let was_full_for_long = world.options.checks_liveness && world.had_full_disk.get();
     require(
         available,
-        RECOVERY_TIMEOUT,
+        RECOVERY_TIMEOUT + u64::from(was_full_for_long) * 60 * SECOND,
         "the cluster to recover",
         recovery,
     )

@@ -5,7 +5,7 @@
 //! sends queries to a follower that receives nothing, which thereby learns that it lacks entries. The follower responds with a report only if data is arriving although its log
 //! does not show that: over a slow link, for a snapshot, or on a full disk. Earlier releases do not respond.
 //!
-//! A member that has stepped down sends large queries over the bulk lane, and yields in elections until one is answered.
+//! A member that has stepped down sends large queries over the bulk lane, and yields in elections until all are answered.
 //!
 //! The body of a query is padding. A report has no body.
 
@@ -168,7 +168,10 @@ impl Delivery {
         if let Some(follower) = self.followers.get_mut(&from) {
             follower.supplied_ms = self.now_ms;
         }
-        (self.suspicion).take_if(|suspicion| suspicion.voters.contains(&from));
+        (self.suspicion).take_if(|suspicion| {
+            suspicion.voters.retain(|voter| *voter != from);
+            suspicion.voters.is_empty()
+        });
     }
 
     pub(super) fn tick(
@@ -226,9 +229,17 @@ impl Delivery {
             "{NO_PROGRESS}: only some of its messages reach member {first:x}; stepping down. Check the network, \
              including the MTU"
         ));
-        let responding = self.responding_voters(raft);
-        let successor = responding.max_by_key(|(_, follower)| follower.received);
-        raft.step_down(successor.map(|(member, _)| member));
+        // A follower that gets no heartbeats still acknowledges its entries.
+        let logs = raft
+            .peers()
+            .filter(|peer| !peer.learner)
+            .filter_map(|peer| {
+                let follower = self.followers.get(&peer.member);
+                let follower = follower.filter(|_| self.responds(peer.member))?;
+                Some((follower.received.max(peer.matched), peer.member))
+            });
+        let successor = logs.max().map(|(_, member)| member);
+        raft.step_down(successor);
         self.futile_resignations += 1;
         self.suspicion = Some(Suspicion {
             voters,

@@ -77,10 +77,11 @@ pub(super) struct Work {
     pub(super) oldest_operation: Option<(u64, u64)>,
 }
 
-/// A tick, and the last index of the log at that tick.
+/// A tick, and the term and the last index of the log at that tick.
 #[derive(Clone, Copy, Debug, Default)]
 struct Moment {
     ms: u64,
+    term: u64,
     last_index: u64,
 }
 
@@ -166,6 +167,7 @@ impl Progress {
     ) {
         self.now = Moment {
             ms: self.now.ms + self.tick_ms,
+            term: raft.term(),
             last_index: raft.last_point().index,
         };
         (self.delivery).tick(self.now.ms, raft, work.holds_entries, awaits_snapshot);
@@ -253,9 +255,10 @@ impl Progress {
         let cut_off = (entries.map(|_| lacking)).or(read_index.map(|_| Stall::Leader));
         self.reported = match self.storage_stall {
             Some((stall, since)) if now.ms - since.ms >= timeout_ms => {
-                // If nothing is committed without this member's WAL, the other WALs are probably stalled too.
+                // If nothing is committed and no leader elected without this member's WAL, the other WALs are probably stalled too.
                 let committed = commit.max(self.delivery.leader_commit());
-                let is_shared = stall == Stall::Wal && committed <= raft.durable_index();
+                let has_moved_on = committed > raft.durable_index() || now.term > since.term;
+                let is_shared = stall == Stall::Wal && !has_moved_on;
                 Some((stall, cut_off.is_some() || (follows && !is_shared)))
             }
             _ => cut_off.map(|stall| (stall, true)),
