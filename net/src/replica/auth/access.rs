@@ -96,6 +96,11 @@ impl Access {
         self.authentication.index_of(&credentials)
     }
 
+    /// Whether the request is the first with a simple token that was issued before this member had caught up.
+    pub(crate) fn take_missed_token(&self, context: &RequestContext) -> bool {
+        (self.authentication).take_missed(&CallCredentials::from_request(context))
+    }
+
     /// Runs one step of a request's incremental permission check against `view`.
     pub(crate) fn step(
         &self,

@@ -171,6 +171,21 @@ impl Authentication {
         }
     }
 
+    /// See [`SimpleTokens::skip`].
+    pub(crate) fn skip(&self, change: TokenChange) {
+        if let Tokens::Simple(tokens) = &self.tokens {
+            tokens.skip(change);
+        }
+    }
+
+    /// See [`SimpleTokens::take_missed`].
+    pub(super) fn take_missed(&self, credentials: &CallCredentials<'_>) -> bool {
+        match (&self.tokens, credentials) {
+            (Tokens::Simple(tokens), CallCredentials::Token(token)) => tokens.take_missed(token),
+            _ => false,
+        }
+    }
+
     /// The log index that must be applied before this simple token can be looked up.
     pub(crate) fn index_of(&self, credentials: &CallCredentials<'_>) -> Option<u64> {
         match (&self.tokens, credentials) {

@@ -4,9 +4,9 @@
 
 use crate::runtime::planted::{Bug, is_planted};
 use reeve_engine::auth::{Secret, TokenChange};
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 /// The number of random letters in a token, about 91 bits.
@@ -17,6 +17,9 @@ const ALPHABET: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWX
 /// Expired tokens are swept when the table has doubled in size since the last sweep and has at least this many entries.
 const MIN_SWEEP_SIZE: usize = 1024;
 
+/// The number of missed tokens that are remembered. Only the latest can still be on their way to their first use.
+const MAX_MISSED: usize = 4096;
+
 /// The tokens that this member knows.
 pub(crate) struct SimpleTokens {
     /// How long a token stays valid after its last use.
@@ -24,6 +27,8 @@ pub(crate) struct SimpleTokens {
     /// The origin of the millisecond timestamps.
     start: Instant,
     table: RwLock<TokenTable>,
+    /// The tokens that were issued before this member had caught up. They are not valid here.
+    missed: Mutex<VecDeque<String>>,
 }
 
 #[derive(Default)]
@@ -54,6 +59,7 @@ impl SimpleTokens {
             lifetime,
             start: Instant::now(),
             table: RwLock::default(),
+            missed: Mutex::default(),
         }
     }
 
@@ -114,6 +120,24 @@ impl SimpleTokens {
         }
     }
 
+    /// Records a change of unknown age without applying it.
+    pub(crate) fn skip(&self, change: TokenChange) {
+        let mut missed = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
+        if let TokenChange::Issued { token, .. } = change {
+            if missed.len() == MAX_MISSED {
+                missed.pop_front();
+            }
+            missed.push_back(token.0);
+        }
+    }
+
+    /// Whether the token was skipped. This is true only once for each.
+    pub(crate) fn take_missed(&self, token: &[u8]) -> bool {
+        let mut missed = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
+        let position = missed.iter().rposition(|one| one.as_bytes() == token);
+        position.and_then(|at| missed.remove(at)).is_some()
+    }
+
     fn milliseconds(&self, now: Instant) -> u64 {
         now.saturating_duration_since(self.start).as_millis() as u64
     }
@@ -144,6 +168,17 @@ mod tests {
         }
         assert_eq!(tokens.user_of("abc.7", at(1001)), None);
         assert_eq!(tokens.user_of("abc.8", at(0)), None);
+    }
+
+    #[test]
+    fn a_skipped_token_is_invalid_and_reported_once() {
+        let tokens = SimpleTokens::new(Duration::from_secs(300));
+        for index in 0..=MAX_MISSED {
+            tokens.skip(issued("ann", &format!("t.{index}")));
+        }
+        assert_eq!(tokens.user_of("t.1", tokens.start), None);
+        let missed = [b"t.0", b"t.1", b"t.1"].map(|token| tokens.take_missed(token));
+        assert_eq!(missed, [false, true, false]);
     }
 
     #[test]

@@ -435,6 +435,8 @@ impl Sequencer {
         for change in self.turn.token_changes.drain(..) {
             if self.has_caught_up || is_planted(Bug::TokenReplayed) {
                 self.authentication.apply(change, now);
+            } else {
+                self.authentication.skip(change);
             }
         }
         // A completed linearizable read proves that the member has caught up. The member runs such a read before it serves

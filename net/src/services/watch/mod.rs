@@ -100,6 +100,10 @@ async fn serve(
     sink: ResponseSink,
 ) -> Result<(), Status> {
     check_leader(hub.handle(), &context)?;
+    // etcd's client logs in before it opens a stream, and gives its watches up if that token is invalid. After this error, it logs in again.
+    if hub.handle().access.take_missed_token(&context) {
+        return Err(super::errors::auth_state_outdated());
+    }
     let outbox = Outbox::new(sink, guard);
     let sink = Sink::Client(Rc::clone(&outbox));
     let stream = OpenStream {

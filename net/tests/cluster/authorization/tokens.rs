@@ -35,6 +35,21 @@ async fn assert_refused(endpoint: &str, token: &str) {
     assert_eq!(code, Err(Code::Unauthenticated));
 }
 
+/// Returns the cancel reason, or the code with which the stream has failed.
+async fn create_watch(endpoint: &str, token: &str) -> Result<String, Code> {
+    use reeve_api::etcdserverpb::{self as pb, watch_methods};
+    let mut client = Client::connect(endpoint).await.with("token", token);
+    let create = pb::watch_request::RequestUnion::CreateRequest(Default::default());
+    let request_union = Some(create);
+    let request = tokio_stream::once(super::encoded(&pb::WatchRequest { request_union }));
+    let stream = client.stream_raw(watch_methods::WATCH, request).await;
+    let response = stream.map_err(|status| status.code())?.message().await;
+    let response = response.map_err(|status| status.code())?;
+    let response: pb::WatchResponse =
+        reeve_testing::grpc::decode("Watch", response.expect("the stream ended"));
+    Ok(response.cancel_reason)
+}
+
 async fn assert_login_works(endpoint: &str) {
     let mut client = Client::connect(endpoint).await;
     let started_at = Instant::now();
@@ -77,5 +92,10 @@ fn catching_up_after_a_restart_does_not_issue_an_expired_token() {
     let token = run(expired_token(&endpoints[leader]));
     cluster.restart(follower);
     run(assert_refused(&endpoints[follower], &token));
+    // etcd's client logs in again after a failed stream, but not after a refused watch.
+    let first = run(create_watch(&endpoints[follower], &token));
+    assert_eq!(first, Err(Code::Unavailable));
+    let second = run(create_watch(&endpoints[follower], &token));
+    assert!(second.is_ok_and(|reason| reason.contains("invalid auth token")));
     run(assert_login_works(&endpoints[follower]));
 }
