@@ -133,7 +133,10 @@ fn the_liveness_mode_finds_a_leader_that_stays_despite_its_fault() {
     }
     silence_servers().unwrap();
     let faults = Vec::from_iter(permanent_fault_names());
-    for fault in ["hung data volumes", "links that drop large packets"] {
+    for (fault, likely_seed) in [
+        ("hung data volumes", 72),
+        ("links that drop large packets", 123),
+    ] {
         let first = faults.iter().position(|name| *name == fault).unwrap() as u64;
         let is_found = |seed: &u64| {
             let run = Run {
@@ -144,7 +147,9 @@ fn the_liveness_mode_finds_a_leader_that_stays_despite_its_fault() {
             };
             (run.run()).is_err_and(|finding| finding.check == Check::Liveness)
         };
-        let seed = (first..SEEDS_PER_BUG).step_by(faults.len()).find(is_found);
+        let mut seeds = Vec::from_iter((first..2 * SEEDS_PER_BUG).step_by(faults.len()));
+        seeds.sort_by_key(|seed| *seed != likely_seed);
+        let seed = seeds.into_iter().find(is_found);
         println!("{fault}: seed {}", seed.expect(fault));
     }
 }
@@ -187,14 +192,17 @@ fn link_resets_cause_no_election_storm() {
 }
 
 /// Checks that one of the first [`SEEDS_PER_BUG`] seeds fails one of `checks` with a planted bug. To save time, only the seeds with
-/// `properties` are run. That seed must also pass without the bug, so that the real bug would fail the tests too.
-fn check_planted(bug: &str, checks: &[Check], properties: &[SeedProperty]) {
+/// `properties` are run, and `likely_seed` first: if a test becomes slow, use the seed that it prints. That seed must also pass without
+/// the bug, so that the real bug would fail the tests too.
+fn check_planted(bug: &str, checks: &[Check], properties: &[SeedProperty], likely_seed: u64) {
     if !is_thorough() || !cfg!(debug_assertions) {
         return reeve_skip::skip(&format!(
             "{bug}: needs REEVE_THOROUGH=1 and debug assertions"
         ));
     }
-    for (mut run, attempt) in runs_with(properties).zip(1..) {
+    let mut runs = Vec::from_iter(runs_with(properties));
+    runs.sort_by_key(|run| run.seed != likely_seed);
+    for (mut run, attempt) in runs.into_iter().zip(1..) {
         run.planted = Some(bug.to_owned());
         if let Err(finding) = run.run() {
             let (seed, line) = (run.seed, finding.to_string());
@@ -212,16 +220,17 @@ fn check_planted(bug: &str, checks: &[Check], properties: &[SeedProperty]) {
     panic!("{bug} was not found in {SEEDS_PER_BUG} seeds");
 }
 
-/// Declares a test for each planted bug: its name with underscores, the checks that must find it, and the traits that it needs.
+/// Declares a test for each planted bug: its name with underscores, the checks that must find it, the traits that it needs, and
+/// the seed to try first.
 macro_rules! planted {
-    ($($bug:ident: $($check:ident)|+, $properties:expr;)*) => {
+    ($($bug:ident: $($check:ident)|+, $properties:expr $(, $seed:literal)?;)*) => {
         mod finds {
             use super::*;
             $(
                 #[test]
                 fn $bug() {
                     let name = stringify!($bug).replace('_', "-");
-                    check_planted(&name, &[$(Check::$check),+], &$properties);
+                    check_planted(&name, &[$(Check::$check),+], &$properties, [$($seed,)? 0][0]);
                 }
             )*
         }
@@ -240,31 +249,31 @@ planted! {
     keepalive_one_at_a_time: Lease, [NoFaults, ManyLeases, Latency];
     keepalive_not_forwarded: Lease, [Leases];
     clock_in_seconds: Lease, [Leases, NoFaults];
-    stale_auth_state: Permission, [Auth, Latency];
+    stale_auth_state: Permission, [Auth, Latency], 31;
     token_replayed: Permission, [Auth, Crashes, LongReplays];
     token_survives_password_change: Permission, [Auth];
-    watch_not_reauthorized: Permission, [Auth, Latency];
+    watch_not_reauthorized: Permission, [Auth, Latency], 31;
     long_read_not_authorized: Permission, [Auth];
-    range_not_pinned: Error, [SlowReaders, Compactions, ManyKeys];
+    range_not_pinned: Error, [SlowReaders, Compactions, ManyKeys], 91;
     read_index_skipped: Linearizability, [Latency];
-    read_joins_sent_request: Linearizability, [Latency];
+    read_joins_sent_request: Linearizability, [Latency], 8;
     old_store_kept: Linearizability | Watch, [Snapshots];
     guarded_put_unconditional: Linearizability, [];
-    list_count_repeated: Linearizability, [ManyKeys];
+    list_count_repeated: Linearizability, [ManyKeys], 61;
     hash_of_current_revision: Linearizability, [];
-    snapshot_remainder_lost: Linearizability, [];
+    snapshot_remainder_lost: Linearizability, [], 26;
     progress_goes_backwards: Watch, [Watches];
     request_not_parked: Availability, [NoFaults];
     lock_granted_early: Lock, [Locks];
     event_copied_per_watcher: Memory, [LargeValues];
     watchers_removed_at_once: Work, [ManyWatchers];
     closed_watchers_kept: Memory, [ManyWatchers];
-    slow_watcher_skips_revision: Watch, [LargeValues];
+    slow_watcher_skips_revision: Watch, [LargeValues], 32;
     progress_while_lagging: Watch, [Watches];
     progress_ahead_of_events: Watch, [Watches];
-    writes_in_arrival_order: Availability, [NoFaults];
+    writes_in_arrival_order: Availability, [NoFaults], 67;
     ring_gap_ignored: Watch, [Watches];
-    skipped_events_lost: Watch, [Watches];
+    skipped_events_lost: Watch, [Watches], 12;
     catch_up_repeats_events: Watch, [Watches];
     catch_up_without_prev_kv: Watch, [Watches];
     compacted_watcher_dropped: Watch, [Watches, Compactions];
