@@ -264,7 +264,7 @@ fn finds_a_vote_that_is_not_synced() {
 
 #[test]
 fn finds_a_commit_of_an_old_term() {
-    check_rare("commit-of-old-term", 20);
+    check_rare("commit-of-old-term", 27);
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn finds_a_read_that_a_minority_confirms() {
 
 #[test]
 fn finds_two_configuration_changes_at_once() {
-    check_rare("two-configuration-changes", 19);
+    check_rare("two-configuration-changes", 6);
 }
 
 #[test]
@@ -304,7 +304,7 @@ fn finds_a_watch_event_that_is_lost() {
 
 #[test]
 fn finds_a_snapshot_swapped_early() {
-    check_rare("snapshot-swapped-early", 14);
+    check_rare("snapshot-swapped-early", 2);
 }
 
 #[test]

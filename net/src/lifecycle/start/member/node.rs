@@ -11,6 +11,7 @@ use crate::replica::storage::{
     recovered_bytes,
 };
 use crate::runtime::log::DisplayValue;
+use reeve_engine::origin::LogOrigin;
 use reeve_engine::wal::{Identity, Notice};
 use reeve_node::{
     CheckpointOptions, Node, NodeError, NodeOptions, Planted, SnapshotOptions, Started,
@@ -41,6 +42,15 @@ fn log_notice(notice: &Notice) {
         // Any shutdown can leave a spare segment behind.
         Notice::RemovedSpare { .. } => crate::info!(notice.to_string()),
         _ => crate::warn!(notice.to_string()),
+    }
+}
+
+fn warn_if_unverified(origin: Option<LogOrigin>) {
+    if origin.is_some_and(LogOrigin::is_unverified) {
+        crate::warn!(
+            "an earlier release has restored this data, so it cannot be compared with the other members' before they \
+             replicate. Restore with the reeveutl of this release"
+        );
     }
 }
 
@@ -120,17 +130,10 @@ impl Member {
             }),
             error => FatalError::of_node(&error, &self.pages),
         })?;
-        let origin = started.node.origin();
-        if origin.is_some_and(reeve_engine::origin::LogOrigin::is_unverified) {
-            crate::warn!(
-                "an earlier release has restored this data, so it cannot be compared with the other members' before they \
-                 replicate. Restore with the reeveutl of this release"
-            );
-        }
         self.allow_downgrade(&started)?;
         self.detect_copy(&mut started.node);
-        let journal = &self.published.journal;
-        journal.open_file(self.layout.member(), &started.node);
+        warn_if_unverified(started.node.origin());
+        (self.published.journal).open_file(self.layout.member(), &started.node);
         let response_limit = crate::runtime::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
         started.node.follow_load(self.config.log_retention());

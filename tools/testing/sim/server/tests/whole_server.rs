@@ -272,7 +272,7 @@ planted! {
     progress_while_lagging: Watch, [Watches];
     progress_ahead_of_events: Watch, [Watches];
     writes_in_arrival_order: Availability, [NoFaults], 67;
-    ring_gap_ignored: Watch, [Watches];
+    ring_gap_ignored: Watch, [Watches], 135;
     skipped_events_lost: Watch, [Watches], 12;
     catch_up_repeats_events: Watch, [Watches];
     catch_up_without_prev_kv: Watch, [Watches];
