@@ -284,7 +284,7 @@ fn finds_two_configuration_changes_at_once() {
 
 #[test]
 fn finds_a_torn_tail_that_is_accepted() {
-    check_rare("torn-tail-accepted", 23);
+    check_rare("torn-tail-accepted", 51);
 }
 
 #[test]
