@@ -218,13 +218,12 @@ fn failover_after_a_reset_of_all_links_takes_one_election_at_most() {
     );
 }
 
-/// Checks that one of the first [`SEEDS_PER_BUG`] seeds finds a planted bug. `likely_seed` is tried first. If a test becomes slow,
+/// Checks that `likely_seed`, or else one of the first [`SEEDS_PER_BUG`] seeds, finds a planted bug. If a test becomes slow,
 /// replace that with the seed that it prints. The seed must also pass without the bug, so that the real bug would fail the tests too.
 fn check_planted(bug: &str, likely_seed: u64) {
     let (first, clean_seeds) = seeds();
-    let mut seeds: Vec<u64> = (first..first + SEEDS_PER_BUG).collect();
-    seeds.sort_by_key(|seed| *seed != likely_seed);
-    for seed in seeds {
+    let others = (first..first + SEEDS_PER_BUG).filter(|seed| *seed != likely_seed);
+    for seed in [likely_seed].into_iter().chain(others) {
         let options = Options::of_seed(seed).planting(bug).unwrap();
         // A failure to recover does not count as finding the bug.
         if let Err(finding) = run(&options)
@@ -274,7 +273,8 @@ fn finds_a_stale_read_index() {
 
 #[test]
 fn finds_a_read_that_a_minority_confirms() {
-    check_rare("read-confirmed-by-minority", 77);
+    // It needs five voters and a partition. About one seed in several hundred finds it.
+    check_rare("read-confirmed-by-minority", 1009);
 }
 
 #[test]
