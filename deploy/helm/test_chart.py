@@ -232,10 +232,16 @@ def restart_with_stale_names(cluster: Cluster) -> None:
         with cluster.hosts.open("a") as hosts:
             hosts.write(f"10.9.0.2{pod} new-{pod}.{DOMAIN}\n")
         cluster.start(pod)
-    ready = ["ip", "netns", "exec", "pod2", "wget", "-qO", "/dev/null", "--tries=1", "http://127.0.0.1:2381/readyz"]
-    wait_until("a pod that reaches one peer serves", lambda: subprocess.run(ready, check=False).returncode == 0)
-    assert not cluster.has_started(2, patient), "the next pod may be stopped, although this one cannot reach the other"
-    assert cluster.has_started(2, ",minReadySeconds=0"), "a peer that is down keeps this pod unready"
+    ready = ["wget", "-qO", "/dev/null", "--tries=1", "http://127.0.0.1:2381/readyz"]
+
+    def serving() -> list[int]:
+        """If one of the two leads, the other cannot serve."""
+        return [pod for pod in (1, 2) if subprocess.run(["ip", "netns", "exec", f"pod{pod}", *ready], check=False).returncode == 0]
+
+    wait_until("a pod that reaches one peer serves", lambda: bool(serving()))
+    pod = serving()[0]
+    assert not cluster.has_started(pod, patient), "the next pod may be stopped, although this one cannot reach the other"
+    assert cluster.has_started(pod, ",minReadySeconds=0"), "a peer that is down keeps this pod unready"
     cluster.hosts.write_text(original.replace("10.9.0.11", "10.9.0.21").replace("10.9.0.12", "10.9.0.22"))
     wait_until("the pods have started once their names resolve", lambda: all(cluster.has_started(pod, patient) for pod in range(3)))
 
