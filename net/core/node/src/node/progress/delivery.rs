@@ -1,9 +1,10 @@
 //! A leader steps down if it hears from a quorum, but its entries or its heartbeats do not reach one. That happens on a link that drops
 //! large packets, or if only one of the two connections to a peer works.
 //!
-//! A heartbeat response says how much the follower has received, durable or not, so slow disks are not mistaken for that. The leader
-//! sends queries to a follower that receives nothing, which thereby learns that it lacks entries. The follower responds with a report only if data is arriving although its log
-//! does not show that: over a slow link, for a snapshot, or on a full disk. Earlier releases do not respond.
+//! A heartbeat response says how much the follower has received, durable or not, so slow disks are not mistaken for that. The
+//! leader sends queries to a follower that receives nothing, which thereby learns that it lacks entries. The follower responds with
+//! a report only if data is arriving although its log does not show that: over a slow link, for a snapshot, or on a full disk.
+//! Earlier releases do not respond.
 //!
 //! A member that has stepped down sends large queries over the bulk lane, and yields in elections until all are answered.
 //!
