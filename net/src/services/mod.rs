@@ -23,6 +23,7 @@ mod nested_txn;
 mod operations;
 mod peer;
 mod pinned_read;
+mod prefetch_window;
 mod queues;
 mod range;
 mod readings;

@@ -1,5 +1,6 @@
 //! Long reads that pin one root (an immutable version of the store), so that a concurrent compaction does not affect them.
 
+use super::prefetch_window::PrefetchWindow;
 use crate::protocols::grpc::Status;
 use crate::replica::sequencer::{SequencerHandle, StoreReader};
 use crate::runtime::planted::{Bug, is_planted};
@@ -7,7 +8,7 @@ use crate::runtime::reactor::{self, yield_to_requests};
 use futures_lite::future;
 use reeve_engine::btree::{Pinned, ReadView};
 use reeve_engine::mvcc::{State, Step};
-use reeve_engine::pages::Outcome;
+use reeve_engine::pages::{Outcome, PageAccessError};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -26,6 +27,7 @@ pub(super) struct PinnedRead {
     store: Rc<StoreReader>,
     pin: RefCell<Option<Pinned>>,
     started_at: Instant,
+    prefetch: RefCell<PrefetchWindow>,
 }
 
 impl PinnedRead {
@@ -35,6 +37,7 @@ impl PinnedRead {
             pin: RefCell::new(Some(store.pin())),
             store,
             started_at: Instant::now(),
+            prefetch: RefCell::default(),
         }
     }
 
@@ -69,7 +72,12 @@ impl PinnedRead {
             Ok(Step::Done(done)) => return Ok(Some(done)),
             Ok(Step::Refused(refusal)) => return Err(refusal.into()),
             Ok(Step::Yield) => {}
-            Err(error) => self.store.resolve(error).await?,
+            Err(mut error) => {
+                if let PageAccessError::NeedPages(faults) = &mut error {
+                    self.prefetch.borrow_mut().limit(faults);
+                }
+                self.store.resolve(error).await?;
+            }
         }
         yield_to_requests().await;
         Ok(None)
