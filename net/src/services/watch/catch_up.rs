@@ -1,8 +1,8 @@
 //! Reading past events from the store for watchers that lag.
 
 use super::deliveries::{Deliveries, LOW_MEMORY_BYTES};
-use super::hub::{CatchUp, Hub, ScanResult, ScanWatcher};
-use super::previous::{Prefetcher, read_previous};
+use super::hub::{CatchUp, Hub, ScanResult, ScanWatcher, Scratch};
+use super::previous::read_previous;
 use crate::replica::sequencer::Failure;
 use crate::runtime::budget::budget;
 use crate::runtime::planted::{Bug, is_planted};
@@ -14,6 +14,7 @@ use reeve_engine::mvcc::{Budget, Event, Observer, Revision, State, Step, WatchSc
 use reeve_engine::pages::PageAccessError;
 use std::ops::ControlFlow;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 /// The most revisions with events in one response, as in etcd.
 const MAX_REVISIONS_PER_RESPONSE: usize = 1000;
@@ -28,19 +29,27 @@ const DELIVERY_COST: usize = 64;
 /// Once this many bytes of events are gathered, the scan stops at the end of the current revision and delivers them.
 const BYTES_PER_SCAN: usize = 1 << 20;
 
+/// A longer scan delivers live events at this interval. That advances the hub, so only a shorter scan lets its watchers become live
+/// under continuous writes.
+const LIVE_INTERVAL: Duration = Duration::from_millis(20);
+
 /// The cancel reason for a watch whose history is corrupt. It is etcd's text for a corrupt store.
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 
 /// Runs one bounded scan for the lagging watchers whose streams have capacity. Returns false if there are none.
-pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
+pub(super) async fn catch_up(hub: &Hub, scratch: &mut Scratch) -> bool {
     let Some(catch_up) = hub.plan_catch_up() else {
         return false;
     };
     let read = Rc::new(PinnedRead::new(hub.handle()));
     let mut scan = WatchScan::new(Interval::From(&[]), catch_up.from, catch_up.to, usize::MAX);
     let mut deliveries = hub.deliveries();
-    let mut compacted = 0;
+    let (mut compacted, mut delivered_at) = (0, Instant::now());
     let next = loop {
+        if delivered_at.elapsed() >= LIVE_INTERVAL {
+            hub.deliver_live(scratch).await;
+            delivered_at = Instant::now();
+        }
         let mut lacks_previous = None;
         let step = read.view(|view| {
             let state = State::load(view)?;
@@ -70,7 +79,7 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
             (Err(stop), None) => read.store().resolve(stop).await,
             (Err(stop), Some(revision)) => {
                 let wanted = |key: &[u8]| catch_up.index.is_watched(key);
-                prefetcher
+                (scratch.prefetcher)
                     .resolve(read.store(), stop, revision, &wanted)
                     .await
             }

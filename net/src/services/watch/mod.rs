@@ -65,7 +65,7 @@ async fn deliver(hub: &Hub) {
     let mut scratch = Scratch::default();
     loop {
         let mut busy = hub.deliver_live(&mut scratch).await;
-        busy |= hub.has_lagging() && catch_up::catch_up(hub, &mut scratch.prefetcher).await;
+        busy |= hub.has_lagging() && catch_up::catch_up(hub, &mut scratch).await;
         busy |= hub.remove_closed();
         let now = Instant::now();
         hub.notify_progress(now);

@@ -16,7 +16,7 @@ use reeve_api::etcdserverpb as pb;
 use std::rc::Rc;
 use std::time::Instant;
 
-/// A scan ends after this many revisions, with or without events, so that live watchers do not wait for it.
+/// A scan ends after this many revisions, with or without events, so that other lagging watchers get their turn.
 const REVISIONS_PER_SCAN: i64 = 16_384;
 
 /// A watcher that takes part in a scan.
