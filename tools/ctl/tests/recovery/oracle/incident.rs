@@ -408,7 +408,9 @@ fn fail_staging(site: &mut Site) {
     if site.status("1h").is_err() {
         return site.check_status();
     }
-    fs::remove_dir(site.work_directory()).unwrap();
+    wait_until("the running snapshot to end", || {
+        fs::remove_dir(site.work_directory()).is_ok()
+    });
     request_snapshot(site);
     wait_until("status to fail", || {
         site.store().put("unstaged", "");
