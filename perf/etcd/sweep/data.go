@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"sync"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -26,7 +28,29 @@ func dataBenchmarks(s *store) []benchmark {
 			return 0, m.runTool("snapshot", "restore", m.path("snapshot"), "--data-dir", m.path("restored"))
 		}},
 		{name: "defragment", once: true, run: func(m *member) (int, error) { return ignore(m.Defragment(m.ctx, m.endpoint)) }},
-	}, writeBenchmarks(s))
+	}, writeBenchmarks(s), concurrentPuts(s))
+}
+
+// concurrentPuts saturates the server with small puts.
+func concurrentPuts(s *store) []benchmark {
+	const clients, puts = 1000, 10
+	value := s.value(rand.New(rand.NewPCG(2, 2)))
+	if len(value) > 256 {
+		return nil
+	}
+	return []benchmark{{name: fmt.Sprintf("put/%d-clients", clients), requests: clients * puts, run: func(m *member) (int, error) {
+		failures := make([]error, clients)
+		var running sync.WaitGroup
+		for client := range failures {
+			running.Go(func() {
+				for range puts {
+					failures[client] = cmp.Or(failures[client], failure(m.Put(m.ctx, key(rand.IntN(s.keys)), value)))
+				}
+			})
+		}
+		running.Wait()
+		return 0, cmp.Or(failures...)
+	}}}
 }
 
 func historyBenchmarks(s *store) []benchmark {

@@ -26,6 +26,8 @@ type benchmark struct {
 	run func(*member) (int, error)
 	// once is for an operation that is slow or cannot be repeated.
 	once bool
+	// requests is the number of requests in one run, if the row is to show the time of one.
+	requests int
 }
 
 // A row is the CPU time per operation of Reeve and of etcd.
@@ -191,7 +193,7 @@ func measure(m *member, b benchmark, duration time.Duration) (cpu time.Duration,
 			if size, err = b.run(m); err != nil {
 				return 0, err
 			}
-			operations++
+			operations += max(b.requests, 1)
 		}
 		time.Sleep(settle)
 		cpu += m.cpu() - before
@@ -217,5 +219,5 @@ func (r row) ratio() float64 {
 }
 
 func (r row) String() string {
-	return fmt.Sprintf("| %s | %d | %d | %.2f |", r.name, r.cpu[0].Microseconds(), r.cpu[1].Microseconds(), r.ratio())
+	return fmt.Sprintf("| %s | %.1f | %.1f | %.2f |", r.name, r.cpu[0].Seconds()*1e6, r.cpu[1].Seconds()*1e6, r.ratio())
 }

@@ -45,9 +45,12 @@ pub(crate) struct LabArguments {
     /// An etcd binary, with etcdctl and etcdutl next to it [default: built by perf/etcd/build]
     #[arg(long, env = "REEVE_LAB_ETCD")]
     etcd: Option<PathBuf>,
-    /// A reeve binary [default: built from this tree]
+    /// A reeve binary, with reeveutl next to it [default: built from this tree]
     #[arg(long, env = "REEVE_LAB_REEVE")]
     pub(crate) reeve: Option<PathBuf>,
+    /// The command that built that binary, for the performance page
+    #[arg(long, value_name = "COMMAND", requires = "reeve")]
+    built_with: Option<String>,
     /// A reeve-bench binary [default: built from this tree]
     #[arg(long, env = "REEVE_LAB_BENCH")]
     bench: Option<PathBuf>,
@@ -71,6 +74,8 @@ pub(crate) struct LabArguments {
 /// The programs and the directory that all benchmarks share. All paths are absolute.
 pub(crate) struct Lab {
     pub(crate) is_quick: bool,
+    /// The command that built Reeve, if it is known.
+    pub(crate) build: Option<String>,
     pub(crate) data: PathBuf,
     pub(crate) generator: PathBuf,
     pub(crate) binaries: BTreeMap<Product, PathBuf>,
@@ -88,6 +93,10 @@ impl Lab {
         }
         Ok(Self {
             is_quick: arguments.quick,
+            build: match arguments.reeve {
+                Some(_) => arguments.built_with.clone(),
+                None => Some("cargo build --release".to_owned()),
+            },
             data: existing(&arguments.data)?,
             generator: given_or(&arguments.bench, || build_workspace("reeve-bench"))?,
             binaries,
@@ -111,7 +120,10 @@ impl LabArguments {
         let peers = || given_or(&self.peers, || build("perf/peers/build", "", "peers"));
         match product {
             Product::Etcd => given_or(&self.etcd, || build("perf/etcd/build", "", "oracle/etcd")),
-            Product::Reeve => given_or(&self.reeve, || build_workspace("reeve")),
+            // The sweep finds reeveutl next to reeve.
+            Product::Reeve => given_or(&self.reeve, || {
+                build_workspace("reeveutl").and(build_workspace("reeve"))
+            }),
             Product::Baseline => existing(&self.baseline.clone().unwrap_or_default()),
             Product::Nats => existing(&peers()?.join("nats-server")),
             Product::ZooKeeper => {
@@ -166,6 +178,6 @@ fn build(program: &str, arguments: &str, output: &str) -> LabResult<PathBuf> {
 }
 
 fn build_workspace(name: &str) -> LabResult<PathBuf> {
-    let arguments = format!("build --release --workspace --locked --bin {name}");
+    let arguments = format!("build --release --locked --bin {name}");
     build("cargo", &arguments, &format!("release/{name}"))
 }

@@ -34,7 +34,7 @@ const HEADLINES: [(&str, &str, &str); 13] = [
     ("floods", "Small flood: bystander's put p50, ms", "One client's put during another's flood of small puts, p50, ms"),
     ("distance", "20 ms round trip: linearizable get on a follower, p50, ms", "Linearizable get on a follower, 20 ms round trip between members, p50, ms"),
     ("failover", "Leader killed: median time to the next acknowledged write, ms", "Time from a crash of the leader's process to the next write, median, ms"),
-    ("puts", "1,000 clients: puts/s", "Durable puts per second on one member, 256-byte values, 1,000 clients"),
+    ("sustained", "1,000 clients, with compaction: puts/s", "Durable puts per second on one member with compaction, 256-byte values, 1,000 clients"),
     ("gets", "1,000 clients: linearizable gets/s", "Linearizable gets per second on one member, 1,000 clients"),
     ("full", "100,000 pods, full rate: writes/s", "Kubernetes with 100,000 pods, watches and lists on one member: writes per second"),
     ("steady", "100,000 pods, 500 writes/s: database size, MB", "Kubernetes with 100,000 pods at 500 writes/s: database size, MB"),
@@ -121,8 +121,6 @@ fn generate(mut run: Run, template: &str, readme: &str) -> LabResult<(String, St
 struct Ranking {
     compared: usize,
     etcd_wins: Vec<Row>,
-    /// The titles of the benchmarks in which etcd wins a row.
-    titles: Vec<&'static str>,
 }
 
 impl Ranking {
@@ -132,7 +130,6 @@ impl Ranking {
             let mut rows = table::rows(&run.measurements, benchmark.name);
             ranking.compared += rows.iter().filter_map(Row::etcd_wins).count();
             rows.retain(|row| row.etcd_wins() == Some(true));
-            ranking.titles.extend(rows.first().map(|_| benchmark.title));
             ranking.etcd_wins.extend(rows);
         }
         ranking
@@ -140,13 +137,7 @@ impl Ranking {
 
     fn summary(&self) -> String {
         let (wins, compared) = (self.etcd_wins.len(), self.compared);
-        match wins {
-            0 => format!("etcd is ahead in none of the {compared} comparisons."),
-            _ => format!(
-                "etcd is ahead in {wins} of the {compared} comparisons, which come from these benchmarks: {}.",
-                self.titles.join("; ")
-            ),
-        }
+        format!("etcd is ahead in {wins} of {compared} comparisons.")
     }
 }
 
@@ -183,8 +174,14 @@ fn host(run: &Run) -> String {
     let others =
         Vec::from_iter(others.into_iter().map(|product| versioned(run, product))).join(", ");
     let directory = run.directory.file_name().unwrap_or_default().display();
+    let build = run
+        .build
+        .as_ref()
+        .map(|command| format!("built with `{command}`"));
+    let build = build.unwrap_or_else(|| "as a prebuilt binary".to_owned());
     let mut text = format!(
-        "All figures come from one run of {} at commit {commit}, on {date}, with {rounds} ([results](../perf/results/{directory}/results.json)).\n\
+        "All figures come from one run on {date}, with {rounds} ([results](../perf/results/{directory}/results.json)).\n\
+         It measured {} at commit {commit}, {build}.\n\
          Compared with: {others}. Host: {}, {} cores, {} of memory, Linux {}.",
         versioned(run, Product::Reeve),
         host.processor,
@@ -212,8 +209,17 @@ fn host(run: &Run) -> String {
 /// One table for these benchmarks, and a list of their methods and failures.
 fn section(run: &Run, benchmarks: &[&Benchmark]) -> String {
     let (mut rows, mut list) = (Vec::new(), String::new());
-    for Benchmark { name, method, .. } in benchmarks {
-        let measured = table::rows(&run.measurements, name);
+    for Benchmark {
+        name,
+        method,
+        shown,
+        ..
+    } in benchmarks
+    {
+        let mut measured = table::rows(&run.measurements, name);
+        measured.retain(|row| {
+            shown.is_empty() || shown.iter().any(|start| row.name.starts_with(start))
+        });
         if !measured.is_empty() {
             list += &format!("\n- `{name}`: {method}");
         }
@@ -250,7 +256,8 @@ fn headlines(run: &Run, ranking: &Ranking) -> String {
     format!(
         "\n<!-- perf/run publish generates this section. -->\n\n\
          Compared with {} in {}, on {} cores that the servers share with the load generator:\n\n{}\n\n\
-         {}\n[Performance]({PAGE}) has all figures, [those in which etcd wins]({PAGE}#where-etcd-wins), the host and the method.\n",
+         {} [Performance]({PAGE}) lists [them]({PAGE}#where-etcd-wins), the other figures, the host\n\
+         and the method.\n",
         versioned(run, Product::Etcd),
         rounds(run),
         run.environment.processors,
@@ -269,23 +276,23 @@ mod tests {
     fn the_pages_show_what_was_measured_and_who_won_but_no_baseline() {
         let figures = |rate, cpu, rss| {
             vec![
-                higher("1,000 clients: puts/s", rate),
+                higher("1,000 clients, with compaction: puts/s", rate),
                 lower("CPU", cpu),
                 lower("RSS", rss),
                 neutral("share", rss),
             ]
         };
         let run = run_of(vec![
-            ("puts", Etcd, 1, figures(100.0, 9.0, 2.0)),
-            ("puts", Reeve, 1, figures(700.0, 1.0, 3.0)),
-            ("puts", Baseline, 1, figures(555.0, 1.0, 3.0)),
+            ("sustained", Etcd, 1, figures(100.0, 9.0, 2.0)),
+            ("sustained", Reeve, 1, figures(700.0, 1.0, 3.0)),
+            ("sustained", Baseline, 1, figures(555.0, 1.0, 3.0)),
             ("gets", Reeve, 1, vec![]),
         ]);
         let old = "# Reeve\n\n## Performance\n\nold\n\n## Limits\n";
         let (page, readme) = generate(run, include_str!("../../page.md.in"), old).unwrap();
         for text in [&page, &readme] {
             assert!(text.contains("| 100 | 700 | 7.00 |\n"), "{text}");
-            assert!(text.contains("ahead in 1 of the 3 comparisons") && text.contains("one round"));
+            assert!(text.contains("ahead in 1 of 3 comparisons") && text.contains("one round"));
             assert!(!text.contains("555") && !text.contains("Baseline") && !text.contains('$'));
         }
         let occurrences = ["| RSS |", "| CPU |", "| share |"].map(|row| page.matches(row).count());

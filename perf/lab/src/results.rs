@@ -30,6 +30,9 @@ pub(crate) struct Figure {
     pub(crate) name: String,
     pub(crate) value: f64,
     pub(crate) better: Better,
+    /// Set if the figure is of another product than its measurement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) product: Option<Product>,
 }
 
 pub(crate) fn lower(name: impl Into<String>, value: f64) -> Figure {
@@ -37,6 +40,7 @@ pub(crate) fn lower(name: impl Into<String>, value: f64) -> Figure {
         name: name.into(),
         value,
         better: Better::Lower,
+        product: None,
     }
 }
 
@@ -102,6 +106,9 @@ pub(crate) struct Run {
     pub(crate) date: String,
     /// Whether this is a smoke test, whose results must not be published.
     pub(crate) is_quick: bool,
+    /// The command that built Reeve, if it is known.
+    #[serde(default)]
+    pub(crate) build: Option<String>,
     pub(crate) environment: Environment,
     pub(crate) binaries: BTreeMap<Product, Binary>,
     pub(crate) measurements: Vec<Measurement>,
@@ -122,6 +129,7 @@ impl Run {
             directory: parent.join(format!("{date}-{commit}{suffix}")),
             date,
             is_quick: lab.is_quick,
+            build: lab.build.clone(),
             environment: Environment::read(Some(&lab.data))?,
             binaries,
             measurements: Vec::new(),

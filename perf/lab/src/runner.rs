@@ -135,7 +135,8 @@ impl RoundArguments {
         let mut products =
             BTreeSet::from_iter(plan.iter().flat_map(|(_, products)| products).copied());
         let has_tests = plan.iter().any(|(benchmark, _)| benchmark.is_cluster_test);
-        products.extend(has_tests.then_some(Product::Etcd));
+        let needs_etcd = plan.iter().any(|(benchmark, _)| benchmark.needs_etcd);
+        products.extend(needs_etcd.then_some(Product::Etcd));
         Ok(Lab {
             cluster_tests: has_tests.then(|| self.lab.cluster_tests()).transpose()?,
             ..Lab::new(&self.lab, &Vec::from_iter(products))?

@@ -249,8 +249,19 @@ impl Server {
     /// The first member's database size in use, in bytes.
     pub(crate) fn bytes_in_use(&self) -> LabResult<f64> {
         const DB_SIZE_IN_USE: u32 = 9;
+        self.status(DB_SIZE_IN_USE)
+    }
+
+    /// The first member's database size, in MB.
+    pub(crate) fn database_mb(&self) -> LabResult<f64> {
+        const DB_SIZE: u32 = 3;
+        Ok(self.status(DB_SIZE)? / 1e6)
+    }
+
+    /// A field of the first member's status.
+    fn status(&self, field: u32) -> LabResult<f64> {
         let status = self.client_of(0)?.call(Method::Status, |_| {})?;
-        Ok(responses::number_of(&status, DB_SIZE_IN_USE) as f64)
+        Ok(responses::number_of(&status, field) as f64)
     }
 
     /// The disk space that the members have allocated, in MB.

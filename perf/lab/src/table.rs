@@ -31,7 +31,8 @@ pub(crate) fn rows(measurements: &[Measurement], benchmark: &str) -> Vec<Row> {
                 });
                 rows.len() - 1
             });
-            let rounds = rows[index].values.entry(measurement.product).or_default();
+            let product = figure.product.unwrap_or(measurement.product);
+            let rounds = rows[index].values.entry(product).or_default();
             rounds.insert(measurement.round, figure.value);
         }
     }

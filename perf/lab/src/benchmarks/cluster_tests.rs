@@ -36,6 +36,7 @@ pub(super) const MIGRATION: Benchmark = Benchmark {
         all members while the members are [replaced one at a time](operating/migration.md), 8 s apart. A larger store takes longer.",
     products: &[Product::Reeve],
     is_cluster_test: true,
+    needs_etcd: true,
     seconds: 65,
     measure: migration,
     ..DEFAULTS

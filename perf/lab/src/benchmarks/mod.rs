@@ -8,6 +8,7 @@ mod lists;
 mod peers;
 mod saturation;
 mod stores;
+mod sweep;
 
 use crate::bench::Bench;
 use crate::error::{LabError, LabResult};
@@ -29,6 +30,10 @@ pub(crate) struct Benchmark {
     pub(crate) guards_regressions: bool,
     /// Whether it needs the binary of the cluster tests.
     pub(crate) is_cluster_test: bool,
+    /// Whether it runs etcd itself, although etcd is not among its products.
+    pub(crate) needs_etcd: bool,
+    /// How the names of the figures start that its section of the page shows. The section shows all figures if this is empty.
+    pub(crate) shown: &'static [&'static str],
     /// The expected time per product on a host with two cores.
     pub(crate) seconds: u64,
     pub(crate) measure: fn(Bench<'_>) -> LabResult<Vec<Figure>>,
@@ -42,15 +47,18 @@ const DEFAULTS: Benchmark = Benchmark {
     products: &[Product::Etcd, Product::Reeve],
     guards_regressions: false,
     is_cluster_test: false,
+    needs_etcd: false,
+    shown: &[],
     seconds: 0,
     measure: |_| Ok(Vec::new()),
 };
 
 /// All benchmarks in the order of measurement. A time limit cuts off the last ones.
-pub(crate) const ALL: [&Benchmark; 20] = [
+pub(crate) const ALL: [&Benchmark; 22] = [
     &everyday::CLUSTER,
     &everyday::WATCHERS,
     &interference::DISTANCE,
+    &saturation::SUSTAINED,
     &saturation::PUTS,
     &saturation::GETS,
     &saturation::SEQUENCER,
@@ -67,6 +75,7 @@ pub(crate) const ALL: [&Benchmark; 20] = [
     &kubernetes::ENCRYPTED,
     &lists::LISTS,
     &saturation::MEMBERS,
+    &sweep::SWEEP,
     &interference::SLOW_FOLLOWER,
 ];
 

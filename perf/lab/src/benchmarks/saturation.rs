@@ -1,6 +1,7 @@
 //! Rates, CPU and latency of small requests, from one client and from many.
 
 use reeve_bench::environment::Environment;
+use reeve_bench::result::RunResult;
 
 use super::{Benchmark, DEFAULTS};
 use crate::bench::{Bench, completed, server_cpu};
@@ -13,12 +14,23 @@ use crate::usage::sequencer_seconds;
 /// The clients of etcd's published benchmarks.
 const MANY_CLIENTS: &str = "--conns=100 --clients=1000";
 
+pub(super) const SUSTAINED: Benchmark = Benchmark {
+    name: "sustained",
+    title: "puts on one member that compacts its history",
+    method: "1,000 clients on 100 connections send puts for 40 s, after a warm-up of 10 s, and the history is compacted every 2 s. \
+        Equal sizes show that compaction keeps up.",
+    guards_regressions: true,
+    seconds: 55,
+    measure: sustained,
+    ..DEFAULTS
+};
+
 pub(super) const PUTS: Benchmark = Benchmark {
     name: "puts",
     aliases: &["1", "saturation"],
-    title: "puts on one member",
+    title: "a burst of puts on one member",
     method: "On a new store, one client sends puts for 4 s and gets for 1 s. Then 1,000 clients on 100 connections send puts for 6 s, \
-        after a warm-up of 2 s. The synced write is a 4 KiB overwrite plus fsync, measured just before.",
+        after a warm-up of 2 s and without compaction. The synced write is a 4 KiB overwrite plus fsync, measured just before.",
     seconds: 19,
     measure: puts,
     ..DEFAULTS
@@ -65,6 +77,25 @@ pub(super) const FAN_OUT: Benchmark = Benchmark {
     measure: fan_out,
     ..DEFAULTS
 };
+
+fn sustained(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
+    let server = bench.start(Setup::members(1))?;
+    let timing = bench.timing(10, 40);
+    let workload = format!("put {MANY_CLIENTS} --compact-every=2s --quiet {timing}");
+    let load = bench.spawn(&server, &server.endpoints(), &workload)?;
+    bench.sleep(30);
+    let halfway = server.database_mb()?;
+    let result: RunResult = load.finish()?;
+    let puts = completed(&result, "put")?;
+    let name = |figure| format!("1,000 clients, with compaction: {figure}");
+    Ok(vec![
+        higher(name("puts/s"), puts.rate),
+        lower(name("CPU per put, µs"), server_cpu(&result)?),
+        lower(name("put p99, ms"), puts.latency_us.p99 / 1e3),
+        lower(name("database size after 20 s, MB"), halfway),
+        lower(name("database size after 40 s, MB"), server.database_mb()?),
+    ])
+}
 
 fn puts(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
     let disk = Environment::read(Some(&bench.lab.data))?.flush;
