@@ -274,3 +274,11 @@ fn mutated_commands() {
     println!("{accepted} accepted, {refused} refused");
     assert!(accepted > 1000 && refused > 1000);
 }
+
+#[test]
+fn fuzz_arbitrary_commands() {
+    let mut encoder = Encoder::new();
+    reeve_fuzz::run("commands", &corpus(), |input| {
+        u64::from(check_parse(&mut encoder, input))
+    });
+}

@@ -2,6 +2,11 @@
 //!
 //! It runs for `REEVE_FUZZ_SECONDS` (default: 1). The seed is `REEVE_FUZZ_SEED`, `REEVE_SEED` or the current time. If the target
 //! panics, the seed and the input are printed. Set `REEVE_FUZZ_INPUT=<hexadecimal>` to rerun that input.
+//!
+//! The script `guided` builds the same targets with coverage instrumentation, and libFuzzer then replaces the mutator.
+
+#[cfg(fuzzing)]
+mod libfuzzer;
 
 use std::env;
 use std::panic::{self, AssertUnwindSafe};
@@ -25,6 +30,8 @@ pub fn run(name: &str, seeds: &[Vec<u8>], mut target: impl FnMut(&[u8]) -> u64) 
         target(&from_hexadecimal(&input));
         return;
     }
+    #[cfg(fuzzing)]
+    libfuzzer::run(seeds, &mut target);
     let number = |name: &str| {
         env::var(name)
             .ok()

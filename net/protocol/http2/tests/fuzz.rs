@@ -12,6 +12,7 @@ use bytes::Bytes;
 use peak_alloc::PeakAlloc;
 use random::Random;
 use reeve_http2::{Config, Connection, ErrorCode, Event, StreamHandle};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use support::*;
 
@@ -296,8 +297,31 @@ fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
+/// The tests measure the memory of the whole process, so they must not overlap.
+static MEASURING: Mutex<()> = Mutex::new(());
+
+/// Mutates the bytes without regard to frames. The first byte selects the application's behaviour.
+#[test]
+fn fuzz_connection() {
+    let _alone = MEASURING.lock();
+    let seed = |number: u8| {
+        [
+            vec![number],
+            handshake(),
+            frames(&mut Random::new(number.into())).concat(),
+        ]
+        .concat()
+    };
+    let seeds = Vec::from_iter((0..40).map(seed).filter(|seed| seed.len() < 20_000));
+    reeve_fuzz::run("connection", &seeds, |input| {
+        let (seed, input) = input.split_first().unwrap_or((&0, &[]));
+        drive(input, (*seed).into()) as u64 / 256
+    });
+}
+
 #[test]
 fn arbitrary_bytes() {
+    let _alone = MEASURING.lock();
     let seconds = Duration::from_secs(env_number("REEVE_FUZZ_SECONDS", 1));
     let first = env_number("REEVE_FUZZ_SEED", 1);
     let (mut runs, mut fully_consumed, mut total) = (0, 0, 0);

@@ -1,9 +1,11 @@
 //! Tests of merging, retention and the choice of a history.
 
-use super::change::key_changes_hash;
+use super::block::{Block, Header};
+use super::change::{Changes, key_changes_hash};
 use super::name::{ArchiveFile, Kind};
 use super::*;
 use crate::{Options, Recipients};
+use prost::Message as _;
 use reeve_api::journalpb::Entry;
 use reeve_api::mvccpb::{Event, KeyValue};
 use std::path::Path;
@@ -404,4 +406,75 @@ fn a_fork_leaves_out_the_files_that_may_be_of_either_copy() {
         catalog.select(Target::Time(65_000), None),
         Err(ArchiveError::Ambiguous { .. })
     ));
+}
+
+/// The input is a file's name, a newline and its contents. If these start with a block's header instead of the magic bytes, the block
+/// gets a valid checksum, so that mutations reach the changes.
+#[test]
+fn fuzz_changes_file() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let archive = runtime.block_on(open(directory.path()));
+    let name = ArchiveFile::new(HISTORY, Kind::Changes, 1, position(4)).to_string();
+    let header = Header::of_changes(HISTORY, position(1), position(4));
+    let contents = Changes {
+        changes: (2..=4).map(change).collect(),
+    }
+    .encode_to_vec();
+    let encode = |header, contents: &[u8]| {
+        Block::encode(header, contents, &Recipients::default())
+            .unwrap()
+            .bytes
+    };
+    let seeds = [
+        [name.as_bytes(), b"\n", &encode(header, &contents)].concat(),
+        [
+            name.as_bytes(),
+            b"\n",
+            &header.encode_length_delimited_to_vec(),
+            &contents,
+        ]
+        .concat(),
+    ];
+    let read = |input: &[u8]| {
+        let (name, mut bytes) = input.split_at(input.iter().position(|byte| *byte == b'\n')?);
+        let path = directory
+            .path()
+            .join(ArchiveFile::parse(str::from_utf8(name).ok()?, 0)?.to_string());
+        bytes = &bytes[1..];
+        if bytes.starts_with(b"REEVE") {
+            std::fs::write(&path, bytes).unwrap();
+        } else {
+            let header = Header::decode_length_delimited(&mut bytes).ok()?;
+            std::fs::write(&path, encode(header, bytes)).unwrap();
+        }
+        let found = runtime.block_on(async {
+            let catalog = archive.catalog().await.ok()?;
+            let reader =
+                archive.changes_since(catalog.histories.first()?, 0, Target::Time(9000))?;
+            Some(
+                indexes(reader)
+                    .await
+                    .map_err(|error| error.to_string().len() as u64),
+            )
+        });
+        std::fs::remove_file(path).unwrap();
+        found
+    };
+    assert!(
+        seeds
+            .iter()
+            .all(|seed| read(seed) == Some(Ok(vec![2, 3, 4])))
+    );
+    reeve_fuzz::run("changes file", &seeds, |input| match read(input) {
+        Some(Ok(indexes)) => {
+            assert!(indexes.is_sorted_by(|a, b| a < b));
+            indexes.len() as u64
+        }
+        Some(Err(class)) => class,
+        None => u64::MAX,
+    });
 }

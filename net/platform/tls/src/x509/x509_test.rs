@@ -1,9 +1,9 @@
 //! Tests with certificates that `tests/certificates` cannot generate with `openssl`.
 
-use super::{Certificate, Purpose, Rejection, TrustStore};
+use super::{Certificate, Purpose, Rejection, TrustStore, policies};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, GeneralSubtree, IsCa,
-    Issuer, KeyPair, NameConstraints, SanType,
+    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType, DnValue,
+    GeneralSubtree, IsCa, Issuer, KeyPair, NameConstraints, SanType,
 };
 
 /// A Unix time within rcgen's default validity period.
@@ -79,9 +79,8 @@ fn the_last_common_name_is_used_whatever_its_string_type() {
     }
 }
 
-#[test]
-fn corrupt_certificates_are_rejected_without_a_panic() {
-    let (root, issuer) = ca();
+/// A CA with every kind of name, and with name constraints.
+fn elaborate_parameters() -> CertificateParams {
     let mut parameters = CertificateParams::new(["*.etcd".to_owned(), "::1".to_owned()]).unwrap();
     parameters
         .subject_alt_names
@@ -91,7 +90,16 @@ fn corrupt_certificates_are_rejected_without_a_panic() {
         permitted_subtrees: vec![GeneralSubtree::IpAddress("10.0.0.0/8".parse().unwrap())],
         excluded_subtrees: vec![GeneralSubtree::Rfc822Name("a@b".to_owned())],
     });
-    let (store, leaf) = (TrustStore(vec![root]), issue(&parameters, &issuer));
+    parameters
+}
+
+#[test]
+fn corrupt_certificates_are_rejected_without_a_panic() {
+    let (root, issuer) = ca();
+    let (store, leaf) = (
+        TrustStore(vec![root]),
+        issue(&elaborate_parameters(), &issuer),
+    );
     let verify = |der: &[u8]| store.verify(&Certificate::parse(der)?, &[], Purpose::Client, NOW);
     assert_eq!(verify(&leaf.der), Ok(()));
     for position in 0..leaf.der.len() {
@@ -105,4 +113,60 @@ fn corrupt_certificates_are_rejected_without_a_panic() {
             assert!(verify(&der).is_err(), "byte {position} ^ {mask:#x}");
         }
     }
+}
+
+/// The input is an intermediate CA and a leaf. Only a certificate that was really issued may be accepted.
+#[test]
+fn fuzz_chains() {
+    const SEPARATOR: &[u8] = b"--leaf--";
+    let (root, root_issuer) = ca();
+    let mut parameters = elaborate_parameters();
+    parameters
+        .distinguished_name
+        .push(DnType::CommonName, "intermediate");
+    let constraints = parameters.name_constraints.as_mut().unwrap();
+    constraints
+        .permitted_subtrees
+        .push(GeneralSubtree::DnsName("etcd".to_owned()));
+    // The certificate policies extension, with anyPolicy.
+    let policies = b"\x30\x08\x30\x06\x06\x04\x55\x1d\x20\x00".to_vec();
+    parameters
+        .custom_extensions
+        .push(CustomExtension::from_oid_content(&[2, 5, 29, 32], policies));
+    let key = KeyPair::generate().unwrap();
+    let intermediate = parameters
+        .signed_by(&key, &root_issuer)
+        .unwrap()
+        .der()
+        .to_vec();
+    let issuer = Issuer::new(parameters, key);
+    let names = CertificateParams::new(["a.etcd".to_owned(), "10.0.0.1".to_owned()]).unwrap();
+    let leaves = [names, elaborate_parameters()].map(|leaf| issue(&leaf, &issuer).der.to_vec());
+    let seeds = leaves
+        .each_ref()
+        .map(|leaf| [&intermediate, SEPARATOR, leaf].concat());
+    let store = TrustStore(vec![root]);
+    let run = |input: &[u8]| {
+        let at = input
+            .windows(SEPARATOR.len())
+            .position(|part| part == SEPARATOR)?;
+        let ca = Certificate::parse(&input[..at]).ok()?;
+        let leaf = Certificate::parse(&input[at + SEPARATOR.len()..]).ok()?;
+        // A mutation breaks the signatures, behind which `verify` makes these checks.
+        let _ = (
+            leaf.verify_hostname("a.etcd"),
+            policies::check(&[&leaf, &ca, &ca, &store.0[0]]),
+        );
+        if let Some(constraints) = &ca.extensions.name_constraints {
+            let _ = constraints.check(&leaf.extensions.alt_names);
+        }
+        let outcome = store.verify(&leaf, &[ca], Purpose::Client, NOW);
+        let is_issued = *leaf.der == intermediate || *leaf.der == leaves[0];
+        assert!(outcome.is_err() || is_issued);
+        Some(outcome.map_err(|rejection| rejection.to_string().len() as u64))
+    };
+    assert_eq!(run(&seeds[0]), Some(Ok(())));
+    reeve_fuzz::run("chains", &seeds, |input| {
+        run(input).map_or(0, |outcome| outcome.err().unwrap_or(1))
+    });
 }
