@@ -17,10 +17,10 @@ const MANY_CLIENTS: &str = "--conns=100 --clients=1000";
 pub(super) const SUSTAINED: Benchmark = Benchmark {
     name: "sustained",
     title: "puts on one member that compacts its history",
-    method: "1,000 clients on 100 connections send puts for 40 s, after a warm-up of 10 s, and the history is compacted every 2 s. \
-        Equal sizes show that compaction keeps up.",
+    method: "1,000 clients on 100 connections send puts for 45 s, after a warm-up of 45 s, and the history is compacted every 2 s. \
+        The database file does not shrink under load, so its size is the peak so far.",
     guards_regressions: true,
-    seconds: 55,
+    seconds: 95,
     measure: sustained,
     ..DEFAULTS
 };
@@ -80,10 +80,10 @@ pub(super) const FAN_OUT: Benchmark = Benchmark {
 
 fn sustained(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
     let server = bench.start(Setup::members(1))?;
-    let timing = bench.timing(10, 40);
+    let timing = bench.timing(45, 45);
     let workload = format!("put {MANY_CLIENTS} --compact-every=2s --quiet {timing}");
     let load = bench.spawn(&server, &server.endpoints(), &workload)?;
-    bench.sleep(30);
+    bench.sleep(45);
     let halfway = server.database_mb()?;
     let result: RunResult = load.finish()?;
     let puts = completed(&result, "put")?;
@@ -92,8 +92,8 @@ fn sustained(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
         higher(name("puts/s"), puts.rate),
         lower(name("CPU per put, µs"), server_cpu(&result)?),
         lower(name("put p99, ms"), puts.latency_us.p99 / 1e3),
-        lower(name("database size after 20 s, MB"), halfway),
-        lower(name("database size after 40 s, MB"), server.database_mb()?),
+        lower(name("database size after 45 s, MB"), halfway),
+        lower(name("database size after 90 s, MB"), server.database_mb()?),
     ])
 }
 
