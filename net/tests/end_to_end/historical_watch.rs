@@ -97,6 +97,50 @@ fn a_recent_watch_does_not_wait_for_an_old_one() {
     });
 }
 
+/// One scan reads the whole history, up to the last revision that was delivered live. So a live event can have a higher revision than
+/// the scan's last one only if it was delivered during the scan. That needs a put at the right time, hence the attempts.
+#[test]
+fn live_events_do_not_wait_for_a_long_scan() {
+    if !only_for_reeve("live_events_do_not_wait_for_a_long_scan") {
+        return;
+    }
+    let _permit = scheduler::shared();
+    let server = Launch::under_test().start();
+    run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        client.put(b"watched", b"").await.expect("put failed");
+        crate::memory::fixture::load(&mut client, 200_000, 8).await;
+        // All puts together stay below the 1,000 revisions with events that end a scan.
+        for _ in 0..30 {
+            let watches = [0, 1].map(|start_revision| WatchCreateRequest {
+                key: Bytes::from_static(b"watched"),
+                start_revision,
+                ..WatchCreateRequest::default()
+            });
+            let mut responses = open(&mut client, watches.into()).await;
+            for _ in 0..30 {
+                client.put(b"watched", b"").await.expect("put failed");
+            }
+            let mut live = 0;
+            let scanned = loop {
+                let response = next(&mut responses).await;
+                match (
+                    response.watch_id,
+                    response.events.last().and_then(|event| event.kv.as_ref()),
+                ) {
+                    (_, None) => {}
+                    (0, Some(last)) => live = last.mod_revision,
+                    (_, Some(last)) => break last.mod_revision,
+                }
+            };
+            if live > scanned {
+                return;
+            }
+        }
+        panic!("no live event overtook the scan");
+    });
+}
+
 async fn open(client: &mut Client, watches: Vec<WatchCreateRequest>) -> Streaming<Bytes> {
     let requests = watches.into_iter().map(|create| {
         let request_union = Some(RequestUnion::CreateRequest(create));

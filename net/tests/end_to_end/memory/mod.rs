@@ -9,7 +9,7 @@
 //! | `REEVE_MEMORY_WAIT_MS` | fail if a bystander's put takes this long; otherwise the time is only printed |
 
 mod elections;
-mod fixture;
+pub mod fixture;
 mod gateway;
 mod hold_and_wait;
 mod large_delete;
