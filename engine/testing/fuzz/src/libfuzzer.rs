@@ -16,6 +16,7 @@ type Target<'a> = &'a mut dyn FnMut(&[u8]) -> u64;
 /// Inputs may always grow to this length, and to twice the longest seed.
 const MIN_INPUT_LIMIT: usize = 4096;
 
+// SAFETY: this matches the declaration in FuzzerDriver.cpp, which libfuzzer-sys links.
 unsafe extern "C" {
     fn LLVMFuzzerRunDriver(
         count: *mut c_int,
