@@ -1,4 +1,4 @@
-//! The Journal service, which continuous backup and undo use.
+//! The Journal and Lineage services, which continuous backup and undo use.
 
 use crate::protocols::grpc::{Code, Router, Status};
 use crate::replica::auth::Proposer;
@@ -8,6 +8,7 @@ use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_api::journalpb::{
     JournalRequest, JournalResponse, LineageRequest, LineageResponse, RevisionAtRequest,
     RevisionAtResponse, RevisionTimesRequest, RevisionTimesResponse, journal_methods,
+    lineage_methods,
 };
 use reeve_engine::command::{Body, ClusterVersion};
 use reeve_engine::mvcc::State;
@@ -18,7 +19,7 @@ use std::time::Instant;
 /// The maximum number of revisions in a request for their times.
 const MAX_REVISIONS: usize = 1000;
 
-/// Registers the service.
+/// Registers the services.
 pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
     let read_handle = Rc::clone(handle);
     router.unary_message(journal_methods::READ, move |_, request| {
@@ -33,7 +34,7 @@ pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
         revision_times(Rc::clone(&times_handle), request)
     });
     let lineage_handle = Rc::clone(handle);
-    router.unary_message(journal_methods::LINEAGE, move |_, _: LineageRequest| {
+    router.unary_message(lineage_methods::GET, move |_, _: LineageRequest| {
         lineage(Rc::clone(&lineage_handle))
     });
 }

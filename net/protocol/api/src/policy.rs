@@ -8,7 +8,7 @@ use crate::etcdserverpb::{
     maintenance_methods as maintenance, watch_methods as watch,
 };
 use crate::health::health_methods as health;
-use crate::journalpb::journal_methods as journal;
+use crate::journalpb::{journal_methods as journal, lineage_methods as lineage};
 use crate::schema::METHODS;
 use crate::v3electionpb::election_methods as election;
 use crate::v3lockpb::lock_methods as lock;
@@ -172,7 +172,7 @@ pub const POLICIES: &[Policy] = &[
     row(journal::READ,                Root,    Confirmed,   Voters, None,               None, &[]),
     row(journal::REVISION_AT,         User,    Confirmed,   Voters, None,               None, &[]),
     row(journal::REVISION_TIMES,      User,    Confirmed,   Voters, None,               None, &[]),
-    row(journal::LINEAGE,             User,    Confirmed,   Voters, None,               None, &[]),
+    row(lineage::GET,                 User,    Confirmed,   Voters, None,               None, &[]),
 ];
 
 const fn row(

@@ -264,8 +264,6 @@ pub mod journal_methods {
     pub const REVISION_AT: &str = "/journalpb.Journal/RevisionAt";
     /// `/journalpb.Journal/RevisionTimes`
     pub const REVISION_TIMES: &str = "/journalpb.Journal/RevisionTimes";
-    /// `/journalpb.Journal/Lineage`
-    pub const LINEAGE: &str = "/journalpb.Journal/Lineage";
     /// A method of the service.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Method {
@@ -275,8 +273,6 @@ pub mod journal_methods {
         RevisionAt,
         /// `/journalpb.Journal/RevisionTimes`
         RevisionTimes,
-        /// `/journalpb.Journal/Lineage`
-        Lineage,
     }
     impl Method {
         /// The method with this path.
@@ -286,7 +282,27 @@ pub mod journal_methods {
                 "/journalpb.Journal/Read" => Some(Method::Read),
                 "/journalpb.Journal/RevisionAt" => Some(Method::RevisionAt),
                 "/journalpb.Journal/RevisionTimes" => Some(Method::RevisionTimes),
-                "/journalpb.Journal/Lineage" => Some(Method::Lineage),
+                _ => None,
+            }
+        }
+    }
+}
+/// Method paths of `journalpb.Lineage`.
+pub mod lineage_methods {
+    /// `/journalpb.Lineage/Get`
+    pub const GET: &str = "/journalpb.Lineage/Get";
+    /// A method of the service.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Method {
+        /// `/journalpb.Lineage/Get`
+        Get,
+    }
+    impl Method {
+        /// The method with this path.
+        #[must_use]
+        pub fn from_path(path: &str) -> Option<Self> {
+            match path {
+                "/journalpb.Lineage/Get" => Some(Method::Get),
                 _ => None,
             }
         }

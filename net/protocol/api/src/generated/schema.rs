@@ -924,7 +924,7 @@ pub static METHODS: &[Method] = &[
     Method { path: "/journalpb.Journal/Read", request: &JOURNALPB_JOURNALREQUEST, response: &JOURNALPB_JOURNALRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/journalpb.Journal/RevisionAt", request: &JOURNALPB_REVISIONATREQUEST, response: &JOURNALPB_REVISIONATRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/journalpb.Journal/RevisionTimes", request: &JOURNALPB_REVISIONTIMESREQUEST, response: &JOURNALPB_REVISIONTIMESRESPONSE, streams_requests: false, streams_responses: false },
-    Method { path: "/journalpb.Journal/Lineage", request: &JOURNALPB_LINEAGEREQUEST, response: &JOURNALPB_LINEAGERESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/journalpb.Lineage/Get", request: &JOURNALPB_LINEAGEREQUEST, response: &JOURNALPB_LINEAGERESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/grpc.health.v1.Health/Check", request: &GRPC_HEALTH_V1_HEALTHCHECKREQUEST, response: &GRPC_HEALTH_V1_HEALTHCHECKRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/grpc.health.v1.Health/List", request: &GRPC_HEALTH_V1_HEALTHLISTREQUEST, response: &GRPC_HEALTH_V1_HEALTHLISTRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/grpc.health.v1.Health/Watch", request: &GRPC_HEALTH_V1_HEALTHCHECKREQUEST, response: &GRPC_HEALTH_V1_HEALTHCHECKRESPONSE, streams_requests: false, streams_responses: true },

@@ -6,7 +6,7 @@ use crate::failure::{Failure, describe_status};
 use crate::options::Globals;
 use reeve_api::journalpb::{
     ClusterLineage, JournalRequest, JournalResponse, LineageRequest, LineageResponse,
-    journal_methods,
+    journal_methods, lineage_methods,
 };
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -80,11 +80,7 @@ impl Members {
 
     /// The predecessors of the source's cluster. A member of release 0.3.0 or earlier knows none.
     pub(super) async fn lineage(&self, source: Source) -> Result<ClusterLineage, Interruption> {
-        let call = self.call(
-            source.endpoint,
-            journal_methods::LINEAGE,
-            &LineageRequest {},
-        );
+        let call = self.call(source.endpoint, lineage_methods::GET, &LineageRequest {});
         let response: LineageResponse = match call.await {
             Err(status) if status.code() == Code::Unimplemented => LineageResponse::default(),
             result => result.map_err(|status| self.failure(source.endpoint, &status))?,
