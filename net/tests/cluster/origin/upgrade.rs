@@ -18,7 +18,7 @@ fn replace(cluster: &mut Cluster, member: usize, program: &Path) {
 }
 
 #[test]
-fn a_restored_cluster_is_upgraded_and_partly_rolled_back() {
+fn a_restored_cluster_is_upgraded_and_rolled_back() {
     let _permit = scheduler::shared();
     let (Some(operator), Some(old)) = (Operator::new("origin::upgrade"), old_server()) else {
         return;
@@ -31,7 +31,9 @@ fn a_restored_cluster_is_upgraded_and_partly_rolled_back() {
     replace(&mut cluster, 0, &new);
     await_ready(&mut cluster, &[0]);
     operator.restore_all(&mut cluster, &[0, 1, 2], "backup", SAME_TOKEN);
-    for (member, program) in [(1, &new), (0, &old), (0, &new), (2, &new)] {
+    let upgrade = [(1, &new), (0, &old), (0, &new), (2, &new)];
+    let rollback = [(1, &old), (2, &old), (0, &old)];
+    for (member, program) in upgrade.into_iter().chain(rollback) {
         replace(&mut cluster, member, program);
         await_ready(&mut cluster, &[member]);
         put(&cluster.members[member], "after");
