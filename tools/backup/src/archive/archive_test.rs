@@ -424,13 +424,11 @@ fn fuzz_changes_file() {
         changes: (2..=4).map(change).collect(),
     }
     .encode_to_vec();
-    let encode = |header, contents: &[u8]| {
-        Block::encode(header, contents, &Recipients::default())
-            .unwrap()
-            .bytes
-    };
+    // It fails for a mutated header that asks for encryption.
+    let encode = |header, contents: &[u8]| Block::encode(header, contents, &Recipients::default());
+    let block = encode(header, &contents).unwrap();
     let seeds = [
-        [name.as_bytes(), b"\n", &encode(header, &contents)].concat(),
+        [name.as_bytes(), b"\n", &block.bytes].concat(),
         [
             name.as_bytes(),
             b"\n",
@@ -449,7 +447,7 @@ fn fuzz_changes_file() {
             std::fs::write(&path, bytes).unwrap();
         } else {
             let header = Header::decode_length_delimited(&mut bytes).ok()?;
-            std::fs::write(&path, encode(header, bytes)).unwrap();
+            std::fs::write(&path, encode(header, bytes).ok()?.bytes).unwrap();
         }
         let found = runtime.block_on(async {
             let catalog = archive.catalog().await.ok()?;

@@ -97,7 +97,7 @@ fn timers_fire_in_deadline_order() {
             wait.await;
         }
         assert!(!is_order_known || *ended.borrow() == [1, 2, 3], "{ended:?}");
-        assert!(current().timers.until_next().is_none());
+        assert!(current().timers.max_sleep().is_none());
     });
 }
 
