@@ -13,7 +13,7 @@ permissions:
 jobs:
   artifacts:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 240
     container:
       image: rust:1.95-bookworm
       options: --privileged --volume /dev:/dev
@@ -27,9 +27,12 @@ jobs:
         with:
           go-version-file: perf/etcd/go.mod
           cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
       - run: |
           apt-get update
-          apt-get install --yes buildah dnsmasq-base gcc-aarch64-linux-gnu iproute2 mmdebstrap podman qemu-user-static rpm runc skopeo
+          apt-get install --yes buildah dnsmasq-base gcc-aarch64-linux-gnu iproute2 mmdebstrap podman python3-venv qemu-user-static rpm runc skopeo
           rustup target add aarch64-unknown-linux-gnu
           git config --global --add safe.directory "$PWD"
       - run: .ci/run check_release

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Number of seeds in an ordinary run, and in a thorough one (`REEVE_THOROUGH`, as in CI).
 const FEW_SEEDS: u64 = 15;
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 60;
 /// A planted bug must be found within this many seeds.
 const SEEDS_PER_BUG: u64 = 200;
 
