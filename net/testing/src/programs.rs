@@ -45,7 +45,12 @@ pub fn only_for_reeve(test: &str) -> bool {
 
 /// Finds a file in Cargo's target directory that `.ci/run build_oracle` builds. Skips the test if it is missing.
 pub fn fetched(path: &str) -> Option<PathBuf> {
-    let cause = format!("a test that needs target/{path}: `.ci/run build_oracle` builds it");
+    let step = if path.starts_with("released/") {
+        "check_older_upgrades"
+    } else {
+        "build_oracle"
+    };
+    let cause = format!("a test that needs target/{path}: `.ci/run {step}` builds it");
     existing(target::subdirectory(path), &cause)
 }
 

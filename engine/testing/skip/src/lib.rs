@@ -1,11 +1,14 @@
 //! The one way for a test to skip a check that this host cannot run.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
+use std::sync::{Mutex, PoisonError};
 
 /// Names a file that lists the skips that are allowed. If it is set, as in CI, any other skip fails its test.
 const ALLOWED_SKIPS: &str = "REEVE_ALLOWED_SKIPS";
 
 /// Reports a skip, bypassing libtest's output capture. `what` names the check and the cause, as in `"power cuts: needs root"`.
+/// A test program reports each cause once.
 ///
 /// # Panics
 /// If `REEVE_ALLOWED_SKIPS` is set, and no line of that file occurs in `what`.
@@ -19,7 +22,17 @@ pub fn skip(what: &str) {
             file.display()
         );
     }
-    let _ = std::io::stderr().write_all(format!("note: skipped {what}\n").as_bytes());
+    static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut reported = REPORTED.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(line) = notice(&mut reported, what) {
+        let _ = std::io::stderr().write_all(line.as_bytes());
+    }
+}
+
+fn notice(reported: &mut BTreeSet<String>, what: &str) -> Option<String> {
+    let cause = what.split_once(": ").map_or(what, |(_, cause)| cause);
+    let is_new = reported.insert(cause.to_owned());
+    is_new.then(|| format!("note: skipped {what} (later skips with this cause are not listed)\n"))
 }
 
 fn is_allowed(list: &str, what: &str) -> bool {
@@ -33,4 +46,12 @@ fn comments_and_empty_lines_allow_nothing() {
     assert!(is_allowed(list, "upgrade: no build of 694e89e"));
     assert!(!is_allowed(list, "upgrade: no build of dc5831dd"));
     assert!(!is_allowed(list, "power cuts: # root"));
+}
+
+#[test]
+fn each_cause_is_reported_once() {
+    let mut reported = BTreeSet::new();
+    assert!(notice(&mut reported, "watch::resume: no etcd").is_some());
+    assert!(notice(&mut reported, "lease::expiry: no etcd").is_none());
+    assert!(notice(&mut reported, "lease::expiry: needs root").is_some());
 }
