@@ -1,7 +1,7 @@
 //! Generates the performance page and the README's Performance section from the results of one run.
 //!
-//! In the page's template, a line `$NAME NAME...` becomes the table and the methods of those benchmarks. `$host` and `$etcd_wins` are
-//! computed from the whole run.
+//! In the page's template, a line `$NAME NAME...` becomes the table and the methods of those benchmarks. `$summary`, `$host` and
+//! `$etcd_wins` are computed from the whole run.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,25 +20,23 @@ const TEMPLATE: &str = "perf/page.md.in";
 const PAGE: &str = "docs/performance.md";
 const README: &str = "README.md";
 const README_HEADING: &str = "\n## Performance\n";
+const SUMMARY: &str = "$summary";
 const HOST: &str = "$host";
 const ETCD_WINS: &str = "$etcd_wins";
 
-/// The README's rows: the benchmark, the figure, and its title in the README.
+/// The rows of the README and of the page's summary: the benchmark, the figure, and its title there.
 #[rustfmt::skip]
-const HEADLINES: [(&str, &str, &str); 13] = [
-    ("cluster", "Idle: CPU per member, ms/s", "Idle cluster with 18 MB of data: CPU per member, ms/s"),
-    ("cluster", "Idle: anonymous memory per member, MB", "The same: anonymous memory per member, MB"),
-    ("cluster", "Idle: data directory per member, MB", "The same: data directory per member, MB"),
-    ("watchers", "Kubernetes at 100 writes/s, 4 reactors: CPU per write, all members, µs", "Kubernetes at 100 writes/s, with watches and 4 reactors: CPU per write on three members, µs"),
-    ("watchers", "Kubernetes at 100 writes/s, 64 reactors: CPU per write, all members, µs", "The same with 64 reactors, µs"),
-    ("floods", "Small flood: bystander's put p50, ms", "One client's put during another's flood of small puts, p50, ms"),
-    ("distance", "20 ms round trip: linearizable get on a follower, p50, ms", "Linearizable get on a follower, 20 ms round trip between members, p50, ms"),
-    ("failover", "Leader killed: median time to the next acknowledged write, ms", "Time from a crash of the leader's process to the next write, median, ms"),
+const HEADLINES: [(&str, &str, &str); 10] = [
     ("sustained", "1,000 clients, with compaction: puts/s", "Durable puts per second on one member with compaction, 256-byte values, 1,000 clients"),
     ("gets", "1,000 clients: linearizable gets/s", "Linearizable gets per second on one member, 1,000 clients"),
     ("full", "100,000 pods, full rate: writes/s", "Kubernetes with 100,000 pods, watches and lists on one member: writes per second"),
     ("steady", "100,000 pods, 500 writes/s: database size, MB", "Kubernetes with 100,000 pods at 500 writes/s: database size, MB"),
+    ("watchers", "Kubernetes at 100 writes/s, 4 reactors: CPU per write, all members, µs", "Kubernetes at 100 writes/s, with watches: CPU per write on three members, µs"),
+    ("floods", "Small flood: bystander's put p50, ms", "One client's put during another's flood of small puts, p50, ms"),
+    ("failover", "Leader killed: median time to the next acknowledged write, ms", "Time from a crash of the leader's process to the next write, median, ms"),
     ("million", "1 million keys: time from a restart after SIGKILL to the first read, ms", "Restart after a crash with 1 million keys, ms"),
+    ("cluster", "Idle: CPU per member, ms/s", "Idle cluster with 18 MB of data: CPU per member, ms/s"),
+    ("cluster", "Idle: anonymous memory per member, MB", "The same: anonymous memory per member, MB"),
 ];
 
 /// The benchmarks that the page shows, in the order of measurement.
@@ -49,7 +47,7 @@ pub(crate) fn benchmarks() -> LabResult<Vec<&'static Benchmark>> {
 fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
     let lines = template
         .lines()
-        .filter(|line| ![HOST, ETCD_WINS].contains(line));
+        .filter(|line| ![SUMMARY, HOST, ETCD_WINS].contains(line));
     let names = lines
         .filter_map(|line| line.strip_prefix('$'))
         .flat_map(str::split_whitespace);
@@ -92,12 +90,8 @@ fn generate(mut run: Run, template: &str, readme: &str) -> LabResult<(String, St
     for line in template.lines() {
         page += &match (line, line.strip_prefix('$')) {
             (HOST, _) => host(&run),
-            (ETCD_WINS, _) if ranking.etcd_wins.is_empty() => ranking.summary(),
-            (ETCD_WINS, _) => format!(
-                "{}\n\n{}",
-                ranking.summary(),
-                table::markdown(&ranking.etcd_wins)
-            ),
+            (SUMMARY, _) => headline_table(&run),
+            (ETCD_WINS, _) => ranking.summary(),
             (_, Some(names)) => section(
                 &run,
                 &benchmarks::select(&Vec::from_iter(names.split_whitespace()))?,
@@ -120,24 +114,28 @@ fn generate(mut run: Run, template: &str, readme: &str) -> LabResult<(String, St
 #[derive(Default)]
 struct Ranking {
     compared: usize,
-    etcd_wins: Vec<Row>,
+    etcd_wins: usize,
 }
 
 impl Ranking {
     fn of(run: &Run, benchmarks: &[&Benchmark]) -> Self {
         let mut ranking = Self::default();
         for benchmark in benchmarks {
-            let mut rows = table::rows(&run.measurements, benchmark.name);
-            ranking.compared += rows.iter().filter_map(Row::etcd_wins).count();
-            rows.retain(|row| row.etcd_wins() == Some(true));
-            ranking.etcd_wins.extend(rows);
+            let rows = table::rows(&run.measurements, benchmark.name);
+            for etcd_wins in rows.iter().filter_map(Row::etcd_wins) {
+                ranking.compared += 1;
+                ranking.etcd_wins += usize::from(etcd_wins);
+            }
         }
         ranking
     }
 
     fn summary(&self) -> String {
-        let (wins, compared) = (self.etcd_wins.len(), self.compared);
-        format!("etcd is ahead in {wins} of {compared} comparisons.")
+        let Self {
+            compared,
+            etcd_wins,
+        } = self;
+        format!("etcd is ahead in {etcd_wins} of {compared} comparisons.")
     }
 }
 
@@ -241,27 +239,31 @@ fn section(run: &Run, benchmarks: &[&Benchmark]) -> String {
     format!("{}\n{list}", table::markdown(&rows))
 }
 
-fn headlines(run: &Run, ranking: &Ranking) -> String {
+fn headline_table(run: &Run) -> String {
     let rows = HEADLINES.iter().filter_map(|(benchmark, figure, title)| {
         let mut rows = table::rows(&run.measurements, benchmark).into_iter();
         let Some(mut row) = rows.find(|row| row.name == *figure) else {
             print_line(format!(
-                "the README leaves out {figure:?}, which the run lacks"
+                "the summary leaves out {figure:?}, which the run lacks"
             ));
             return None;
         };
         row.name = (*title).to_owned();
         Some(row)
     });
+    table::markdown(&Vec::from_iter(rows))
+}
+
+fn headlines(run: &Run, ranking: &Ranking) -> String {
     format!(
         "\n<!-- perf/run publish generates this section. -->\n\n\
          Compared with {} in {}, on {} cores that the servers share with the load generator:\n\n{}\n\n\
-         {} [Performance]({PAGE}) lists [them]({PAGE}#where-etcd-wins), the other figures, the host\n\
+         {} [Performance]({PAGE}) has [the causes]({PAGE}#where-etcd-wins), the other figures, the host\n\
          and the method.\n",
         versioned(run, Product::Etcd),
         rounds(run),
         run.environment.processors,
-        table::markdown(&Vec::from_iter(rows)),
+        headline_table(run),
         ranking.summary(),
     )
 }
@@ -296,7 +298,7 @@ mod tests {
             assert!(!text.contains("555") && !text.contains("Baseline") && !text.contains('$'));
         }
         let occurrences = ["| RSS |", "| CPU |", "| share |"].map(|row| page.matches(row).count());
-        assert_eq!(occurrences, [2, 1, 1]);
+        assert_eq!(occurrences, [1, 1, 1]);
         assert!(page.contains("`gets` failed for Reeve") && !page.contains("`floods`"));
         assert!(
             readme.starts_with("# Reeve\n\n## Performance\n")

@@ -27,7 +27,6 @@ pub(super) const SWEEP: Benchmark = Benchmark {
         "`small/list/10000`",
         "`json/list/100`",
         "`json/list/1000`",
-        "`json/list/10000`",
         "`pod/list/10000/pages-of-500`",
         "`history/list/1000/back-3`",
         "`history/list/1000/back-60`",
