@@ -11,8 +11,8 @@
 
 use bytes::Bytes;
 use reeve_peer::{
-    Encoder, Frame, FrameKind, FrameReader, Hello, Lane, Local, MAGIC, Output, Refusal, Welcome,
-    decode_message,
+    Direction, Encoder, Frame, FrameKind, FrameReader, Hello, Lane, Local, MAGIC, Output, Refusal,
+    Welcome, decode_message,
 };
 use reeve_raft::{
     Body, ConfigurationState, Entry, EntryKind, LogPoint, Message, ReadContext, SnapshotPoint,
@@ -20,13 +20,14 @@ use reeve_raft::{
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-const RELEASES: [(&str, &str); 5] = [
+const RELEASES: [(&str, &str); 6] = [
     ("694e89e", include_str!("released/694e89e")),
     ("c491ea5", include_str!("released/c491ea5")),
     ("5540004e", include_str!("released/5540004e")),
     ("dc5831dd", include_str!("released/dc5831dd")),
-    // This test passed in that release, so it sends the same bytes.
+    // This test passed in these releases, so they send the same bytes.
     ("ccc0ad4e", include_str!("released/dc5831dd")),
+    ("04166ff7", include_str!("released/dc5831dd")),
 ];
 
 /// Any item that members exchange.
@@ -284,6 +285,30 @@ fn the_wire_format_matches_released_builds() {
             );
         }
     }
+}
+
+#[test]
+fn handshakes_with_an_origin_match_0_4_0() {
+    let origin: Vec<u8> = (1..=40).collect();
+    let mut output = Output::default();
+    hello_on(Lane::Prompt).push_with_origin(Direction::Forward, &origin, &mut output);
+    let welcome = Welcome {
+        protocol: 1,
+        from: local(0xb2),
+    };
+    welcome.push_with_origin(&origin, &mut output);
+    let recorded = include_str!("released/04166ff7-origin").trim();
+    assert_eq!(hexadecimal(&output.to_vec()), recorded);
+
+    let bytes = bytes_of(recorded);
+    let mut rest = bytes.strip_prefix(MAGIC).unwrap();
+    let mut reader = FrameReader::new(1 << 20);
+    let mut next = || reader.next(&mut rest).unwrap().unwrap().content;
+    assert_eq!(
+        Hello::read_origin(&next(), Direction::Forward).unwrap(),
+        origin
+    );
+    assert_eq!(Welcome::read_origin(&next()).unwrap(), origin);
 }
 
 /// Earlier releases computed checksums with `xxhash-rust`. XXH3 has a separate algorithm for each of several ranges of lengths, and

@@ -1,4 +1,4 @@
-//! Clusters with members of release 0.3.0, which state no origin.
+//! Clusters with members of release 0.3.0, which state no origin, and of 0.4.0.
 
 use std::path::{Path, PathBuf};
 
@@ -20,14 +20,21 @@ fn replace(cluster: &mut Cluster, member: usize, program: &Path) {
 #[test]
 fn a_restored_cluster_is_upgraded_and_rolled_back() {
     let _permit = scheduler::shared();
-    let (Some(operator), Some(old)) = (Operator::new("origin::upgrade"), old_server()) else {
+    let Some(operator) = Operator::new("origin::upgrade") else {
         return;
     };
+    let releases = [old_server(), programs::fetched("released/04166ff7/reeve")];
+    for old in releases.into_iter().flatten() {
+        upgrade_and_roll_back(&operator, old);
+    }
+}
+
+fn upgrade_and_roll_back(operator: &Operator, old: PathBuf) {
     let new = programs::under_test();
     let mut cluster = Plan::new(3).program(old.clone()).without_proxies().start();
     put(&cluster.members[0], "before");
     operator.ctl(&cluster.members[0], "snapshot save backup");
-    // Only the first member records the start of the restored log.
+    // Next to 0.3.0, only the first member records the start of the restored log.
     replace(&mut cluster, 0, &new);
     await_ready(&mut cluster, &[0]);
     operator.restore_all(&mut cluster, &[0, 1, 2], "backup", SAME_TOKEN);

@@ -26,11 +26,12 @@ use reeve_testing::server::{Launch, Membership};
 use reeve_testing::{programs, run, scheduler};
 
 /// Each release with its fixtures. The first release had no separate layout for large stores, and only the second changed it.
-const RELEASES: [(&str, &[(&str, usize)]); 5] = [
+const RELEASES: [(&str, &[(&str, usize)]); 6] = [
     ("694e89e", FIXTURES.split_at(3).0),
     ("c491ea5", &FIXTURES),
     (OLD_LAYOUT, FIXTURES.split_at(3).0),
     ("dc5831dd", FIXTURES.split_at(3).0),
+    ("ccc0ad4e", FIXTURES.split_at(3).0),
     (PREVIOUS, FIXTURES.split_at(3).0),
 ];
 
@@ -38,10 +39,10 @@ const RELEASES: [(&str, &[(&str, usize)]); 5] = [
 const OLD_LAYOUT: &str = "5540004e";
 
 /// The latest release.
-const PREVIOUS: &str = "ccc0ad4e";
+const PREVIOUS: &str = "04166ff7";
 
 /// The releases with packed values, v2 keys and in-place migration from etcd.
-const RECENT: [&str; 3] = [OLD_LAYOUT, "dc5831dd", PREVIOUS];
+const RECENT: [&str; 4] = [OLD_LAYOUT, "dc5831dd", "ccc0ad4e", PREVIOUS];
 
 /// Each fixture and its number of members:
 ///
