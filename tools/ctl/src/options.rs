@@ -6,7 +6,8 @@ mod examples;
 mod integer;
 mod offline;
 mod recovery;
-mod reorder;
+#[cfg(test)]
+mod reorder_test;
 mod usage;
 
 pub(crate) use offline::Restore;
@@ -339,7 +340,7 @@ pub(crate) fn with_environment(
         }
         added.push(format!("{flag}={value}").into());
     }
-    let arguments = reorder::reordered(&program(), with_endpoints_first(arguments));
+    let arguments = reeve_cli::reordered(&program(), with_endpoints_first(arguments));
     let mut arguments = arguments.into_iter();
     let program = arguments.next();
     Ok(program.into_iter().chain(added).chain(arguments).collect())

@@ -6,12 +6,15 @@ pub mod client;
 mod completion;
 mod go_booleans;
 mod join_all;
+mod reorder;
 
 pub use atomic_file::AtomicFile;
 pub use completion::{Shell, completion};
 pub use go_booleans::with_go_booleans;
 pub use join_all::join_all;
 pub use reeve_client::escape_controls;
+#[doc(hidden)]
+pub use reorder::reordered;
 
 /// Renders a table in etcdctl's style.
 #[must_use]

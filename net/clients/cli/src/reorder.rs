@@ -1,10 +1,11 @@
-//! Reorders arguments, because etcdctl also accepts a command's flags before its name, as in `--consistency s get key`.
+//! Reorders arguments, because etcd's tools also accept a command's flags before its name, as in `--consistency s get key`.
 
 use clap::{Arg, Command};
 use std::ffi::OsString;
 
 /// Moves the command names to the front if one of their flags precedes them.
-pub(super) fn reordered(program: &Command, args: Vec<OsString>) -> Vec<OsString> {
+#[must_use]
+pub fn reordered(program: &Command, args: Vec<OsString>) -> Vec<OsString> {
     let mut reordered = args.clone();
     let mut is_needed = false;
     let mut command = program;
@@ -12,7 +13,7 @@ pub(super) fn reordered(program: &Command, args: Vec<OsString>) -> Vec<OsString>
     let mut index = 1;
     while let Some((offset, has_unknown)) = first_name(program, command, reordered.get(index..)) {
         let name = reordered.remove(index + offset);
-        let found = command.find_subcommand(&name);
+        let found = find_subcommand(command, &name.to_string_lossy());
         reordered.insert(
             if found.is_some() {
                 index
@@ -27,6 +28,14 @@ pub(super) fn reordered(program: &Command, args: Vec<OsString>) -> Vec<OsString>
         index += 1;
     }
     if is_needed { reordered } else { args }
+}
+
+/// The subcommand with this name, or else the only one whose name starts with it.
+fn find_subcommand<'a>(command: &'a Command, name: &str) -> Option<&'a Command> {
+    let subcommands = command.get_subcommands();
+    let mut longer = subcommands.filter(|found| found.get_name().starts_with(name));
+    let only = longer.next().filter(|_| longer.next().is_none());
+    command.find_subcommand(name).or(only)
 }
 
 /// The index of the first argument that is neither a flag nor a flag's value, and whether an unknown flag precedes it. As in Go's
@@ -60,48 +69,5 @@ fn first_name(
             || known.is_some_and(Arg::is_require_equals_set)
             || !name.starts_with('-') && name.len() > 1;
         index += if is_alone { 1 } else { 2 };
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::ffi::OsStr;
-
-    fn arrange(line: &str) -> String {
-        let args = line.split(' ').map(OsString::from).collect();
-        let args = reordered(&super::super::program(), args);
-        args.join(OsStr::new(" ")).into_string().unwrap()
-    }
-
-    #[test]
-    fn flags_may_precede_their_command() {
-        for (line, expected) in [
-            ("r --consistency s get a", "r get --consistency s a"),
-            (
-                "r --hex --rev=3 get a -w json",
-                "r get --hex --rev=3 a -w json",
-            ),
-            (
-                "r -w json --consistency s member list",
-                "r member list -w json --consistency s",
-            ),
-            (
-                "r member --learner=true add m",
-                "r member add --learner=true m",
-            ),
-        ] {
-            assert_eq!(arrange(line), expected);
-        }
-        for line in [
-            "r -w json --hex get a --rev 3",
-            "r --user root get a",
-            "r put -- --consistency get",
-            "r --nonsense",
-            "r --help get",
-            "r",
-        ] {
-            assert_eq!(arrange(line), line);
-        }
     }
 }
