@@ -410,7 +410,9 @@ pub(crate) fn program() -> clap::Command {
 pub(crate) fn read(
     args: impl IntoIterator<Item = impl Into<OsString> + Clone>,
 ) -> Result<Options, clap::Error> {
-    Options::from_arg_matches(&program().try_get_matches_from(args)?)
+    let program = program();
+    let args = reeve_cli::reordered(&program, args.into_iter().map(Into::into).collect());
+    Options::from_arg_matches(&program.try_get_matches_from(args)?)
 }
 
 /// Returns the single file argument, or fails with etcdutl's message.
@@ -436,6 +438,25 @@ mod tests {
             let script = reeve_cli::completion(&program(), *shell);
             assert!(script.contains("skip-hash-check"), "{shell:?}");
         }
+    }
+
+    #[test]
+    fn flags_may_precede_their_command() {
+        let parse = |line: &str| format!("{:?}", read(line.split(' ')).unwrap());
+        let restore = "r snapshot restore db --data-dir=d";
+        for (line, usual) in [
+            ("r --data-dir d snapshot restore db", restore),
+            ("r snapshot --data-dir=d restore db", restore),
+            ("r --data-dir d snap res db", restore),
+            (
+                "r --data-dir snapshot defrag",
+                "r defrag --data-dir=snapshot",
+            ),
+            ("r -w json --rev 3 hashkv db", "r hashkv db --rev=3 -w json"),
+        ] {
+            assert_eq!(parse(line), parse(usual));
+        }
+        assert!(read("r --rev 3 snapshot restore db".split(' ')).is_err());
     }
 
     #[test]
