@@ -1,11 +1,10 @@
 //! Connects to a peer URL and performs the handshake.
 
 use super::links::{LinkOptions, Links};
-use super::origin::{self, OriginMismatch};
+use super::origin::{self, OriginMismatch, StatedOrigin};
 use crate::config::Url;
 use crate::runtime::reactor::{self, Requester};
 use crate::runtime::transport::{Socket, Stream, TlsStream, TransportStream};
-use reeve_engine::origin::LogOrigin;
 use reeve_peer::{
     Direction, FrameError, FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, MAGIC, Malformed,
     Output, Refusal, Welcome,
@@ -91,7 +90,7 @@ pub(super) struct Connected {
     pub(super) stream: Rc<TransportStream>,
     pub(super) welcome: Welcome,
     /// The origin of the peer's log.
-    pub(super) origin: Option<LogOrigin>,
+    pub(super) origin: Option<StatedOrigin>,
     /// Bytes that were read after the welcome. Only a reverse link has any.
     pub(super) rest: Vec<u8>,
 }
@@ -229,7 +228,11 @@ async fn exchange_hello(
     links: &Links,
 ) -> Result<Connected, DialError> {
     let mut output = Output::default();
-    hello.push_with_origin(direction, &origin::encode(links.origin.get()), &mut output);
+    hello.push_with_origin(
+        direction,
+        &origin::encode(links.origin.stated_to(hello.to)),
+        &mut output,
+    );
     stream.write_all(&output.to_vec()).await?;
     let mut reader = FrameReader::new(HANDSHAKE_BYTES);
     let mut received = Vec::new();
@@ -246,8 +249,8 @@ async fn exchange_hello(
         if let Some(frame) = reader.next(&mut rest)? {
             return match frame.kind {
                 FrameKind::Welcome if rest.is_empty() || direction == Direction::Reverse => {
-                    let origin = LogOrigin::from_bytes(Welcome::read_origin(&frame.content)?);
-                    origin::check(links.origin.get(), origin)?;
+                    let origin = StatedOrigin::from_bytes(Welcome::read_origin(&frame.content)?);
+                    origin::check(links.origin.stated_to(hello.to), origin)?;
                     Ok(Connected {
                         origin,
                         stream: Rc::new(stream),

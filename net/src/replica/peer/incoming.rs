@@ -3,12 +3,11 @@
 use super::dial::{HANDSHAKE_TIMEOUT, with_timeout};
 use super::inbox::PeerEvent;
 use super::links::Links;
-use super::origin;
+use super::origin::{self, StatedOrigin};
 use super::outgoing::READ_TIMEOUT;
 use crate::metrics::{self, PeerCounts};
 use crate::runtime::reactor;
 use crate::runtime::transport::TransportStream;
-use reeve_engine::origin::LogOrigin;
 use reeve_peer::{
     DialerStatus, Direction, FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, Lane, Local, MAGIC,
     Output, PROTOCOL_NEWEST, Refusal, Welcome, check_hello, decode_message,
@@ -68,7 +67,7 @@ pub(super) struct AcceptedLink {
     inbound: Rc<Inbound>,
     from: MemberId,
     /// The origin that the sender has stated last.
-    origin: Option<LogOrigin>,
+    origin: Option<StatedOrigin>,
     reader: FrameReader,
     /// Bytes that were read after the hello.
     rest: Vec<u8>,
@@ -80,7 +79,7 @@ impl AcceptedLink {
     pub(super) fn register(
         links: &Links,
         from: &Local,
-        origin: Option<LogOrigin>,
+        origin: Option<StatedOrigin>,
         lane: Lane,
         stream: Rc<TransportStream>,
         rest: Vec<u8>,
@@ -163,13 +162,19 @@ async fn handshake(
     // The origin comes before the membership, or a foreign member could convince the dialer that it has been removed.
     if let Ok(ReceivedHello { hello, origin, .. }) = &received
         && hello.from.cluster == links.local.cluster
-        && let Err(mismatch) = origin::check(links.origin.get(), *origin)
+        && let Err(mismatch) = origin::check(links.origin.stated_to(hello.from.member), *origin)
     {
         links.note_foreign(hello.from.member);
         links.log_rejection(mismatch.to_string());
         // The dialer finds the same conflict in this response.
         let (protocol, from) = (PROTOCOL_NEWEST, links.local.clone());
-        welcome(links, stream, &Welcome { protocol, from }).await;
+        welcome(
+            links,
+            stream,
+            hello.from.member,
+            &Welcome { protocol, from },
+        )
+        .await;
         return None;
     }
     let decision = received.and_then(|received| Ok((links.admit(&received.hello)?, received)));
@@ -191,7 +196,7 @@ async fn handshake(
             }
             let (from, lane) = (&hello.from, hello.lane);
             let link = AcceptedLink::register(links, from, origin, lane, Rc::clone(stream), rest);
-            welcome(links, stream, &response).await?;
+            welcome(links, stream, from.member, &response).await?;
             Some(Accepted::Forward(link))
         }
         Err(refusal) => {
@@ -217,13 +222,18 @@ async fn accept_reverse(
         reject(stream, &refusal).await;
         return None;
     };
-    welcome(links, stream, response).await?;
+    welcome(links, stream, from.member, response).await?;
     outgoing.offer(Rc::clone(stream), from.release);
     Some(Accepted::Reverse)
 }
 
-async fn welcome(links: &Links, stream: &TransportStream, response: &Welcome) -> Option<()> {
-    let origin = origin::encode(links.origin.get());
+async fn welcome(
+    links: &Links,
+    stream: &TransportStream,
+    peer: MemberId,
+    response: &Welcome,
+) -> Option<()> {
+    let origin = origin::encode(links.origin.stated_to(peer));
     respond(stream, |output| response.push_with_origin(&origin, output)).await
 }
 
@@ -245,7 +255,7 @@ async fn respond(stream: &TransportStream, push: impl FnOnce(&mut Output)) -> Op
 struct ReceivedHello {
     hello: Hello,
     direction: Direction,
-    origin: Option<LogOrigin>,
+    origin: Option<StatedOrigin>,
     /// The bytes that were read after the hello.
     rest: Vec<u8>,
 }
@@ -268,7 +278,7 @@ async fn read_hello(stream: &TransportStream, first: Vec<u8>) -> Result<Received
             return Ok(ReceivedHello {
                 hello,
                 direction,
-                origin: LogOrigin::from_bytes(origin.map_err(|error| unreadable(&error))?),
+                origin: StatedOrigin::from_bytes(origin.map_err(|error| unreadable(&error))?),
                 rest: rest.to_vec(),
             });
         }
@@ -410,7 +420,7 @@ fn process_frames(links: &Links, link: &mut AcceptedLink, mut bytes: &[u8]) -> R
                 bytes: frame.content,
             },
             FrameKind::Ping => {
-                *origin = LogOrigin::from_bytes(&frame.content);
+                *origin = StatedOrigin::from_bytes(&frame.content);
                 let mut output = Output::default();
                 output.push_frame(FrameKind::Pong, &frame.content);
                 // If even a pong does not fit into the socket buffer, the peer is not reading. Drop the pong; the peer's next ping
@@ -423,7 +433,8 @@ fn process_frames(links: &Links, link: &mut AcceptedLink, mut bytes: &[u8]) -> R
             kind => return Err(format!("unexpected {kind:?} frame after the handshake")),
         };
         // Either origin may have changed since the handshake.
-        origin::check(links.origin.get(), *origin).map_err(|mismatch| mismatch.to_string())?;
+        origin::check(links.origin.stated_to(from), *origin)
+            .map_err(|mismatch| mismatch.to_string())?;
         links.inbox.put(inbound.lane, arrived);
     }
     if inbound.lane == Lane::Bulk && reader.is_inside_frame() {

@@ -4,14 +4,15 @@ use super::activity::Activity;
 use super::inbox::{Inbox, PeerEvent};
 use super::incoming::Inbound;
 use super::no_inbound::NoInboundWarning;
-use super::origin::ForeignPeers;
+use super::origin::{ForeignPeers, OwnOrigin};
 use super::outgoing::Outgoing;
 use crate::config::Url;
 use crate::runtime::reactor::{self, NameResolver, Requester, Signal};
 use crate::runtime::tls::Credentials;
 use crate::runtime::transport::Rejections;
+use reeve_engine::disk::Disk;
 use reeve_engine::origin::LogOrigin;
-use reeve_node::NodeMessage;
+use reeve_node::{Node, NodeMessage};
 use reeve_peer::{Encoder, Hello, Lane, Local, refused_proposal};
 use reeve_raft::{MemberId, Message};
 use std::cell::{Cell, RefCell};
@@ -92,7 +93,7 @@ struct Remote {
 
 pub(crate) struct Links {
     pub(super) local: Local,
-    pub(super) origin: Cell<Option<LogOrigin>>,
+    pub(super) origin: OwnOrigin,
     /// Raised after each handshake with a foreign peer.
     pub(crate) met_foreign_peer: Signal,
     pub(super) options: LinkOptions,
@@ -117,7 +118,7 @@ impl Links {
     pub(crate) fn new(local: Local, options: LinkOptions, activity: Activity) -> Rc<Self> {
         let links = Rc::new(Links {
             local,
-            origin: Cell::default(),
+            origin: OwnOrigin::default(),
             met_foreign_peer: Signal::default(),
             options,
             inbox: Inbox::default(),
@@ -204,15 +205,36 @@ impl Links {
         self.has_leader.set(has_leader);
     }
 
-    /// Sets the origin of this member's log. Call it before sending the messages of a turn.
-    pub(crate) fn set_origin(&self, origin: Option<LogOrigin>) {
-        if self.origin.replace(origin) == origin {
+    /// States the origin of the node's log. Call it before sending the messages of a turn.
+    pub(crate) fn state_origin_of(&self, node: &Node<impl Disk>) {
+        let restored_index = node.state().digest.since;
+        let never_ran =
+            restored_index != 0 && node.consensus().last_point().index == restored_index;
+        let table = node.member_records();
+        let members = table.members.values();
+        let started = members.filter(|member| !member.client_urls.is_empty());
+        // Otherwise this member would make a restored one exit as removed.
+        let removed = table.removed.iter().copied();
+        self.set_origin(
+            node.origin(),
+            never_ran,
+            started.map(|member| member.id).chain(removed),
+        );
+    }
+
+    pub(super) fn set_origin(
+        &self,
+        origin: Option<LogOrigin>,
+        never_ran: bool,
+        started: impl Iterator<Item = MemberId> + Clone,
+    ) {
+        if !self.origin.update(origin, never_ran, started) {
             return;
         }
         let (peers, remotes) = (self.peers.borrow(), self.remotes.borrow());
         let remotes = remotes.values().map(|remote| &remote.peer);
         for lane in peers.values().chain(remotes).flat_map(|peer| &peer.lanes) {
-            lane.restate_origin(origin);
+            lane.restate_origin(self.origin.stated_to(lane.peer));
         }
     }
 
@@ -404,7 +426,7 @@ impl Links {
             .values()
             .chain(remotes.values().map(|remote| &remote.peer));
         for lane in all.flat_map(|peer| &peer.lanes) {
-            lane.check(self.origin.get());
+            lane.check(self.origin.stated_to(lane.peer));
             self.check_reverse(lane);
         }
         drop((peers, remotes));

@@ -6,6 +6,7 @@
 
 use reeve_engine::origin::LogOrigin;
 use reeve_raft::MemberId;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -13,36 +14,124 @@ use std::time::{Duration, Instant};
 /// A peer counts as foreign for this long after a refused handshake. Lanes redial at least every 3 s.
 const EVIDENCE_LIFETIME: Duration = Duration::from_secs(10);
 
-/// The origins of this member and of a foreign peer.
+/// What a member states about its log to one peer. It is encoded as the [`LogOrigin`] and a little-endian 64-bit word of flags,
+/// which release 0.4.0 neither sends nor reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct StatedOrigin {
+    log: LogOrigin,
+    flags: u64,
+}
+
+/// The sender was restored, and has no entry beyond the restored data.
+const SENDER_NEVER_RAN: u64 = 1;
+
+/// The recipient's member ID has started in the sender's log.
+const RECIPIENT_HAS_STARTED: u64 = 2;
+
+impl StatedOrigin {
+    pub(super) fn to_bytes(self) -> Vec<u8> {
+        [&self.log.to_bytes()[..], &self.flags.to_le_bytes()].concat()
+    }
+
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let log = LogOrigin::from_bytes(bytes)?;
+        let flags = bytes.get(log.to_bytes().len()..)?.first_chunk();
+        let flags = flags.copied().map_or(0, u64::from_le_bytes);
+        Some(StatedOrigin { log, flags })
+    }
+
+    /// A member publishes its client URLs only after it has received entries. If it has none now, it was restored again since.
+    fn is_restored_after(self, other: Self) -> bool {
+        self.flags & SENDER_NEVER_RAN != 0 && other.flags & RECIPIENT_HAS_STARTED != 0
+    }
+}
+
+/// What this member knows about its own log.
+#[derive(Debug, Default)]
+pub(super) struct OwnOrigin {
+    common: Cell<Option<StatedOrigin>>,
+    started: RefCell<Vec<MemberId>>,
+}
+
+impl OwnOrigin {
+    /// Returns whether anything has changed. Runs in every turn, and allocates only for a change.
+    pub(super) fn update(
+        &self,
+        log: Option<LogOrigin>,
+        never_ran: bool,
+        started: impl Iterator<Item = MemberId> + Clone,
+    ) -> bool {
+        let flags = if never_ran { SENDER_NEVER_RAN } else { 0 };
+        let common = log.map(|log| StatedOrigin { log, flags });
+        let mut known = self.started.borrow_mut();
+        let has_changed =
+            self.common.replace(common) != common || started.clone().ne(known.iter().copied());
+        if has_changed {
+            *known = started.collect();
+        }
+        has_changed
+    }
+
+    pub(super) fn stated_to(&self, peer: MemberId) -> Option<StatedOrigin> {
+        let mut stated = self.common.get()?;
+        if self.started.borrow().contains(&peer) {
+            stated.flags |= RECIPIENT_HAS_STARTED;
+        }
+        Some(stated)
+    }
+}
+
+const REMEDY: &str =
+    "Run `reeve rebuild` on a member that the majority refuses, or restore all members again";
+
+/// Why a peer is foreign.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "origin mismatch: this member's data was {own}, and the peer's was {peer}. They were not restored together from the same \
-     snapshot, so they do not replicate. Run `reeve rebuild` on a member that the majority refuses, or restore all members again"
-)]
-pub(super) struct OriginMismatch {
-    own: LogOrigin,
-    peer: LogOrigin,
+pub(super) enum OriginMismatch {
+    #[error(
+        "origin mismatch: this member's data was {own}, and the peer's was {peer}. They were not restored together from the same \
+         snapshot, so they do not replicate. {REMEDY}"
+    )]
+    Logs { own: LogOrigin, peer: LogOrigin },
+    #[error(
+        "origin mismatch: {0} was restored again after it had started in this cluster, and replicating would undo that restore. \
+         {REMEDY}"
+    )]
+    RestoredAgain(&'static str),
 }
 
 /// Fails if both origins are known and conflict.
-pub(super) fn check(own: Option<LogOrigin>, peer: Option<LogOrigin>) -> Result<(), OriginMismatch> {
-    match (own, peer) {
-        (Some(own), Some(peer)) if own.conflicts_with(peer) => Err(OriginMismatch { own, peer }),
-        _ => Ok(()),
+pub(super) fn check(
+    own: Option<StatedOrigin>,
+    peer: Option<StatedOrigin>,
+) -> Result<(), OriginMismatch> {
+    let Some((own, peer)) = own.zip(peer) else {
+        return Ok(());
+    };
+    if own.log.conflicts_with(peer.log) {
+        Err(OriginMismatch::Logs {
+            own: own.log,
+            peer: peer.log,
+        })
+    } else if own.is_restored_after(peer) {
+        Err(OriginMismatch::RestoredAgain("this member"))
+    } else if peer.is_restored_after(own) {
+        Err(OriginMismatch::RestoredAgain("the peer"))
+    } else {
+        Ok(())
     }
 }
 
 /// The content of the handshake field.
-pub(super) fn encode(origin: Option<LogOrigin>) -> Vec<u8> {
-    origin.map(LogOrigin::to_bytes).unwrap_or_default()
+pub(super) fn encode(origin: Option<StatedOrigin>) -> Vec<u8> {
+    origin.map(StatedOrigin::to_bytes).unwrap_or_default()
 }
 
 /// A majority of the voters is foreign, so this member's data is not the cluster's.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "this member cannot serve, because a majority of the voters ({}) have data of another origin or another cluster ID: they were \
-     not restored together with this member. To use their data, stop this member, move its data directory away and run `reeve \
-     rebuild`. To use a backup, stop all members and restore the same snapshot on each",
+     not restored together with this member. To use their data, stop this member, move its data directory and any --wal-dir \
+     away, and run `reeve rebuild`. To use a backup, stop all members and restore the same snapshot on each",
     .0.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(", ")
 )]
 pub(crate) struct Outvoted(Vec<MemberId>);
@@ -98,6 +187,30 @@ impl ForeignPeers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restored_member_refuses_only_a_log_in_which_it_has_started() {
+        let log = LogOrigin::from_bytes(&[1; 40]);
+        let stated = |never_ran, started: &[MemberId], peer| {
+            let own = OwnOrigin::default();
+            assert!(own.update(log, never_ran, started.iter().copied()));
+            assert!(!own.update(log, never_ran, started.iter().copied()));
+            let bytes = encode(own.stated_to(peer));
+            assert_eq!(LogOrigin::from_bytes(&bytes), log, "as 0.4.0 reads it");
+            StatedOrigin::from_bytes(&bytes)
+        };
+        for (never_ran, started, is_foreign) in [
+            (true, [1, 2], true),
+            (true, [2, 3], false),
+            (false, [1, 2], false),
+        ] {
+            let first = stated(never_ran, &[], 2);
+            let second = stated(false, &started, 1);
+            assert_eq!(check(first, second).is_err(), is_foreign);
+            assert_eq!(check(second, first).is_err(), is_foreign);
+        }
+        assert_eq!(StatedOrigin::from_bytes(&[1; 40]), stated(false, &[], 1));
+    }
 
     #[test]
     fn only_a_majority_of_the_voters_outvotes_a_member() {

@@ -5,6 +5,7 @@ use super::backoff::Backoff;
 use super::dial::{DialError, dial};
 use super::inbox::PeerEvent;
 use super::links::{Links, PeerAddress};
+use super::origin::StatedOrigin;
 use super::reverse::ReverseDialer;
 use crate::config::Url;
 use crate::metrics::{self, Count, PeerCounts, count};
@@ -12,7 +13,6 @@ use crate::runtime::log::{DisplayValue, RepeatedLines};
 use crate::runtime::reactor::{self, Requester, Signal};
 use crate::runtime::transport::TransportStream;
 use bytes::Bytes;
-use reeve_engine::origin::LogOrigin;
 use reeve_peer::{Direction, Encoder, FrameKind, FrameReader, Hello, Lane, Output, Refusal};
 use reeve_raft::{Body, MemberId, Message};
 use std::cell::{Cell, RefCell};
@@ -179,7 +179,7 @@ impl Outgoing {
     }
 
     /// Sends a ping, or closes the connection if the peer has been silent for too long.
-    pub(super) fn check(&self, origin: Option<LogOrigin>) {
+    pub(super) fn check(&self, origin: Option<StatedOrigin>) {
         let mut state = self.state.borrow_mut();
         let Some(stream) = state.stream.clone() else {
             return;
@@ -202,7 +202,7 @@ impl Outgoing {
     }
 
     /// Sends the origin ahead of all later messages, because the peer may have seen an earlier one.
-    pub(super) fn restate_origin(&self, origin: Option<LogOrigin>) {
+    pub(super) fn restate_origin(&self, origin: Option<StatedOrigin>) {
         if origin.is_some() && self.is_connected() {
             self.state.borrow_mut().push_ping(origin);
             self.flush();
@@ -295,7 +295,7 @@ impl Outgoing {
             ..State::default()
         };
         self.warnings.forget();
-        self.restate_origin(owner.origin.get());
+        self.restate_origin(owner.origin.stated_to(self.peer));
         owner.connected(self.peer, self.lane, &release);
         drop(owner);
         let writer = reactor::spawn(Rc::clone(self).write_when_possible(Rc::clone(&stream)));
@@ -433,8 +433,8 @@ impl Outgoing {
 }
 
 impl State {
-    fn push_ping(&mut self, origin: Option<LogOrigin>) {
-        let content = origin.map_or(vec![0; 8], LogOrigin::to_bytes);
+    fn push_ping(&mut self, origin: Option<StatedOrigin>) {
+        let content = origin.map_or(vec![0; 8], StatedOrigin::to_bytes);
         self.output.push_frame(FrameKind::Ping, &content.into());
     }
 

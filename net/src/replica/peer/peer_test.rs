@@ -249,18 +249,24 @@ fn no_message_passes_once_either_origin_conflicts() {
             let origin = |byte| LogOrigin::from_bytes(&[[byte; 32].as_slice(), &[0; 8]].concat());
             let members = [1, 2].map(|id| start_member(local(id)));
             let [one, two] = &members;
-            members[1 - learner].links.set_origin(origin(1));
+            members[1 - learner]
+                .links
+                .set_origin(origin(1), false, [].into_iter());
             one.links.set_peers(vec![two.address.clone()]);
             two.links.set_peers(vec![one.address.clone()]);
             let is_connected = || one.activity.active_since(2).is_some();
             until(is_connected).await;
-            members[learner].links.set_origin(origin(2));
+            members[learner]
+                .links
+                .set_origin(origin(2), false, [].into_iter());
             send(one, heartbeat(1, 2));
             until(|| one.links.options.foreign.contains(2)).await;
             two.links.take_events(100, |event| {
                 assert!(!matches!(event, PeerEvent::Message { .. }), "{event:?}");
             });
-            members[learner].links.set_origin(origin(1));
+            members[learner]
+                .links
+                .set_origin(origin(1), false, [].into_iter());
             until(is_connected).await;
             assert!(!one.links.options.foreign.contains(2));
             send(one, heartbeat(1, 2));

@@ -105,7 +105,7 @@ impl Sequencer {
     pub(super) fn send(&mut self) {
         let has_leader = self.node.consensus().leader().is_some();
         self.links.set_has_leader(has_leader);
-        self.links.set_origin(self.node.origin());
+        self.links.state_origin_of(&self.node);
         let mut refused: Vec<Message> = Vec::new();
         self.links.send(self.turn.messages.drain(..), &mut refused);
         self.links

@@ -94,8 +94,7 @@ impl Scenario<'_> {
         let winner = restored
             .find(|source| self.is_majority(&with(Some(**source))))
             .copied();
-        // Until its first election, a second restore of the same backup is a lagging part of the first, and a survivor can lead it.
-        let is_paused = self.random.chance(50) || (winner.is_some() && winner == running);
+        let is_paused = self.random.chance(50);
         eprintln!("running: {running:?}, restored: {sources:?}, paused: {is_paused}");
 
         let paused = if is_paused { &survivors[..] } else { &[] };
@@ -113,10 +112,7 @@ impl Scenario<'_> {
                 await_ready(&mut self.cluster, &with(winner));
                 (with(winner), self.saved[source.0].clone())
             }
-            None => {
-                let lagging = running.map(|_| with(running)).unwrap_or_default();
-                ([survivors.clone(), lagging].concat(), live.to_owned())
-            }
+            None => (survivors.clone(), live.to_owned()),
         };
         paused
             .iter()

@@ -71,7 +71,7 @@ impl Member {
             node.ignore_iops_limit();
         }
         let (links, port) = self.start_links(http);
-        links.set_origin(node.origin());
+        links.state_origin_of(&node);
         let guard = Arc::clone(self).stop_if_outvoted(Rc::clone(&links), stop.clone());
         let guard = reactor::spawn(guard);
         let submissions = self
