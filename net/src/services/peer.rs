@@ -7,6 +7,7 @@ use crate::protocols::endpoints::Versions;
 use crate::protocols::grpc::Status;
 use crate::replica::peer::http::{PeerHash, PeerOutcome, PeerRefusal, PeerSource};
 use crate::replica::sequencer::SequencerHandle;
+use reeve_engine::mvcc::State;
 use reeve_import::origin::Origin;
 use reeve_node::MemberRecord;
 use std::rc::Rc;
@@ -55,6 +56,15 @@ impl PeerSource for PeerService {
         Box::pin(async move {
             let origin = cluster.handle().read(|reader| Origin::load(&reader.view()));
             origin.await.map_err(|failure| refusal(&failure.into()))
+        })
+    }
+
+    fn is_restored(&self) -> PeerOutcome<bool> {
+        let cluster = Rc::clone(&self.cluster);
+        Box::pin(async move {
+            let state = cluster.handle().read(|reader| State::load(&reader.view()));
+            let state = state.await.map_err(|failure| refusal(&failure.into()))?;
+            Ok(state.digest.since != 0)
         })
     }
 

@@ -3,7 +3,7 @@
 use super::difference::difference;
 use crate::config::{Config, ETCD_VERSION, Url, WaitingResolver};
 use crate::replica::peer::http::{
-    CLUSTER_ID, ORIGIN, PeerClient, REEVE_VERSION, STANDBY, read_listing,
+    CLUSTER_ID, ORIGIN, PeerClient, REEVE_VERSION, RESTORED, STANDBY, read_listing,
 };
 use crate::runtime::tls::Credentials;
 use reeve_node::MemberRecord;
@@ -23,8 +23,8 @@ pub(super) struct RemoteCluster {
     pub(super) members: Vec<MemberRecord>,
     /// Whether the responding member runs Reeve.
     pub(super) is_reeve: bool,
-    /// Whether the cluster was migrated from etcd in place.
-    pub(super) is_migrated: bool,
+    /// Whether the cluster was restored or migrated from etcd.
+    pub(super) began_with_data: bool,
 }
 
 /// Why no peer provided a member list.
@@ -179,7 +179,10 @@ pub(super) fn fetch(
             id,
             members,
             is_reeve: response.header(REEVE_VERSION).is_some(),
-            is_migrated: response.header(ORIGIN).is_some(),
+            began_with_data: response
+                .header(RESTORED)
+                .or(response.header(ORIGIN))
+                .is_some(),
         });
     }
     Err(failure)
@@ -238,7 +241,8 @@ fn as_record((name, urls): (&String, &Vec<Url>)) -> MemberRecord {
 /// Rejects a cluster whose version is newer than this member's. At least one peer must report the cluster version.
 fn check_versions(client: &PeerClient, remote: &RemoteCluster, own: u64) -> Result<(), String> {
     let incompatible = || Err("incompatible with current running cluster".to_owned());
-    let mut known = false;
+    // A restored cluster has no version until its first election, which may need this member's vote.
+    let mut known = remote.began_with_data;
     for member in remote.members.iter().filter(|member| member.id != own) {
         let urls = member
             .peer_urls
@@ -356,7 +360,7 @@ mod tests {
                     id: 1,
                     members: members.to_vec(),
                     is_reeve: true,
-                    is_migrated: false,
+                    began_with_data: false,
                 })
             };
             let validate = |remote: &RemoteCluster| find_own(&remote.members, &listed, "b");

@@ -133,7 +133,7 @@ impl Bootstrap {
     /// Checks with the peers that this member, which has no WAL, has never run. If it has, it has lost its votes and acknowledged
     /// entries. Blocks while it queries the peers.
     ///
-    /// If the peers have migrated this cluster from etcd, clears `founders`, so that this member joins them as a learner.
+    /// If the peers have restored this cluster or migrated it from etcd, clears `founders`, so that this member receives their data.
     ///
     /// # Errors
     /// The member has run before, was removed from the cluster, or would bootstrap a second cluster. The message tells the operator
@@ -146,7 +146,7 @@ impl Bootstrap {
         let urls = others.flat_map(|member| &member.peer_urls);
         let urls: Vec<Url> = urls.filter_map(|url| Url::parse(url).ok()).collect();
         let serves = |member: &MemberRecord| !member.client_urls.is_empty();
-        let mut is_migrated = false;
+        let mut began_with_data = false;
         for remote in joining::fetch_from_each(&urls, credentials) {
             let remote = match remote {
                 Ok(remote) => remote,
@@ -158,7 +158,7 @@ impl Bootstrap {
                 }
                 Err(_) => continue,
             };
-            is_migrated |= remote.is_migrated && remote.id == self.cluster;
+            began_with_data |= remote.began_with_data && remote.id == self.cluster;
             self.check_same_cluster(&remote)?;
             let own = remote
                 .members
@@ -188,7 +188,7 @@ impl Bootstrap {
                 )));
             }
         }
-        if is_migrated {
+        if began_with_data {
             self.founders.clear();
         }
         Ok(())
@@ -416,7 +416,7 @@ mod tests {
                 id: theirs.cluster,
                 members,
                 is_reeve: true,
-                is_migrated: false,
+                began_with_data: false,
             }
         };
         assert_eq!(ours.check_same_cluster(&serving(THREE, "old")), Ok(()));

@@ -259,10 +259,14 @@ fn a_member_without_the_restored_users_stays_out_until_it_is_restored_too() {
     cluster.kill(2);
     operator.restore_all(&mut cluster, &[0, 1], "closed", "new");
 
-    // On an empty directory, the member writes the first entries of a new cluster, which end where a restored log starts.
+    // On an empty directory and without a peer to ask, the member writes the first entries of a new cluster, which end where a
+    // restored log starts.
     std::fs::remove_dir_all(cluster.members[2].data_dir()).expect("a data directory");
     let launch = cluster.members[2].launch();
+    (0..2).for_each(|member| cluster.kill(member));
     cluster.members[2] = launch.argument("--initial-cluster-token=new").spawn();
+    assert_logs(&cluster.members[2], &["failed to reach the peer"]);
+    (0..2).for_each(|member| cluster.respawn(member));
     assert_logs(&cluster.members[2], &[OUTVOTED]);
     assert_kept_out(&cluster.members[2]);
 

@@ -41,6 +41,9 @@ pub(crate) const STANDBY: &str = "X-Reeve-Switch";
 /// The header of `/members` with the [`Origin`] of a cluster that was migrated from etcd.
 pub(crate) const ORIGIN: &str = "X-Reeve-Origin";
 
+/// The header of `/members` that marks a cluster whose log begins with restored or imported data.
+pub(crate) const RESTORED: &str = "X-Reeve-Restored";
+
 /// A hash of the key-value history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerHash {
@@ -79,6 +82,10 @@ pub(crate) trait PeerSource {
     /// The cluster's origin, if it was migrated from etcd.
     fn origin(&self) -> PeerOutcome<Option<Origin>> {
         Box::pin(std::future::ready(Ok(None)))
+    }
+    /// Whether the log begins with restored or imported data.
+    fn is_restored(&self) -> PeerOutcome<bool> {
+        Box::pin(std::future::ready(Ok(false)))
     }
     /// Promotes a learner, authorized by `token`, and returns the new member list. A request that was already forwarded is not
     /// forwarded again.
@@ -170,6 +177,11 @@ async fn members(source: &dyn PeerSource) -> Response {
             Response::new(200, JSON, write_listing(&members)).with(ORIGIN, origin.to_json())
         }
         (Err(refusal), _) | (_, Err(refusal)) => refused(&refusal),
+    };
+    let response = match source.is_restored().await {
+        Ok(true) => response.with(RESTORED, "1"),
+        Ok(false) => response,
+        Err(refusal) => refused(&refusal),
     };
     with_cluster_id(response, source)
 }
