@@ -13,24 +13,13 @@ use reeve_datadir::NewDirectory;
 use reeve_datadir::names::RESTORING;
 use reeve_import::contents::import_database;
 use reeve_import::etcd::EtcdMember;
-use reeve_import::{layout, lineage};
+use reeve_import::{layout, lineage, restored_term};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 /// The copy would drop the alarm, and could be made from the member that has lost data.
 pub(crate) const CORRUPT_ALARM: &str =
     "etcd has a CORRUPT alarm: replace the corrupt member and disarm the alarm with etcd first";
-
-/// 2026-01-01T00:00:00Z, in seconds since the Unix epoch.
-const TERM_EPOCH_SECONDS: u64 = 1_767_225_600;
-
-/// The Raft term in which a restored member starts. A restore repeats the cluster ID unless the token changes, and clients such as
-/// Patroni reject a known cluster whose term has decreased. This term grows ten times a second, faster than a cluster elects leaders.
-fn restored_term() -> u64 {
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-    (now.as_millis() as u64 / 100).saturating_sub(TERM_EPOCH_SECONDS * 10)
-}
 
 /// What a new data directory holds.
 struct Filled {

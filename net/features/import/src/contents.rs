@@ -39,9 +39,11 @@ pub fn import_database(
         revision: compactions.scheduled.max(1),
         changes: 0,
     };
+    let mut last_record = 0;
     let mut history = HistoryImport::new(compactions.finished);
     each_change(file, |revision, value, pair| {
         summary.revision = summary.revision.max(revision.main);
+        last_record = revision.main;
         if value.is_empty() {
             let bump_revision = Revision::new(revision.main, revision.sub);
             return store.change(|store| save_bump(store, bump_revision));
@@ -59,7 +61,10 @@ pub fn import_database(
     import_auth(file, store)?;
     let mut compacted = compactions.scheduled;
     if bump > 0 {
-        let new_revision = summary.revision.checked_add(bump);
+        // etcdutl counts from the last record, which an empty or fully compacted store lacks. Both tools must give the same data.
+        let new_revision = last_record
+            .checked_add(bump)
+            .map(|bumped| bumped.max(summary.revision));
         let new_revision = new_revision.filter(|revision| *revision <= schema::HIGHEST_REVISION);
         summary.revision = new_revision.ok_or_else(|| {
             Failure::Arguments("--bump-revision leaves no revision for later writes".to_owned())

@@ -25,10 +25,13 @@ pub mod restore_marker;
 pub mod rollback;
 pub mod snapshot_file;
 pub mod switch;
+mod term;
 mod version;
 pub mod volume;
 
 pub use reeve_datadir::{failure, layout};
+#[doc(hidden)]
+pub use term::restored_term;
 pub use version::Version;
 
 use reeve_datadir::{files, lock};

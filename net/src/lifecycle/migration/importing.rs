@@ -68,18 +68,43 @@ pub(super) fn may_skip(switch: &Switch, survey: &Survey) -> Result<bool, Failure
     Ok(false)
 }
 
-/// Imports etcd's database and the committed part of its WAL.
-pub(super) fn import(switch: &mut Switch) -> Result<(), Failure> {
-    let (begun, total) = (Instant::now(), switch.database_bytes());
-    let (mut done, mut logged) = (0, None::<Instant>);
-    let mut progress = |bytes: u64| {
+/// A callback that logs the progress of an import, given the size of each record.
+fn log_progress(total: u64) -> impl FnMut(u64) {
+    let mut done = 0;
+    let mut logged = None::<Instant>;
+    move |bytes: u64| {
         done += bytes;
         if logged.is_none_or(|logged| logged.elapsed() >= PROGRESS_INTERVAL) {
             logged = Some(Instant::now());
             crate::info!("importing etcd's data", "imported-bytes" => done, "database-bytes" => total);
         }
-    };
-    let replayed = switch.import(&mut progress)?;
+    }
+}
+
+/// Imports a directory that `etcdutl` has restored, unless its peers have gone on under etcd and expect it in their migration.
+pub(super) fn import_if_restored(switch: &mut Switch, client: &PeerClient) -> Result<(), Failure> {
+    if !switch.is_unused_restore() {
+        return Ok(());
+    }
+    let own = switch.report();
+    let survey = Survey::take(
+        own.cluster,
+        own.member,
+        &mut switch.status().members(),
+        client,
+    );
+    if survey.has_etcd_log_that_awaits(own.member) {
+        return Ok(());
+    }
+    let revision = switch.import_restore(&mut log_progress(switch.database_bytes()))?;
+    crate::info!("imported a restored snapshot", "revision" => revision);
+    Ok(())
+}
+
+/// Imports etcd's database and the committed part of its WAL.
+pub(super) fn import(switch: &mut Switch) -> Result<(), Failure> {
+    let begun = Instant::now();
+    let replayed = switch.import(&mut log_progress(switch.database_bytes()))?;
     log_replay("imported etcd's data", switch, &replayed, begun);
     let (used, quota) = (switch.status().imported_bytes(), switch.quota_bytes);
     if is_near_quota(used, quota) {

@@ -6,6 +6,8 @@
 //! member that has already imported its data (`log_transfer`). That member starts as the only voter, and the others are promoted
 //! once they have received a snapshot (`joining`).
 //!
+//! A directory that `etcdutl` has restored and that never ran needs none of this: it becomes a restored member at once.
+//!
 //! Whatever can fail is tried while etcd can still start: the settings, the listeners and the v2 store in `preflight`, the quota
 //! and the disk space in the import, and the membership, the peer connections and the voters' data in `obstacles`. `rehearsal` runs
 //! the same steps while etcd is still running.
@@ -75,7 +77,7 @@ enum SwitchError {
     AlreadyJoined(u64),
     #[error(
         "member {0:x} runs Reeve with data that was not imported from etcd, and joining it would discard this member's data. If it \
-         started on an empty data directory, stop it, move that directory away, and start it after the other members serve"
+         started on an empty or restored data directory, stop it, move that directory away, and start it after the other members serve"
     )]
     NotMigrated(u64),
     #[error(
@@ -130,7 +132,8 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
     crate::info!("found an etcd data directory", "path" => layout.member().display().to_string());
     let mut switch = Switch::open(layout.clone())?;
     preflight::configure(&mut switch, config);
-    let peers = match elect(config, &mut switch, &standby, &client) {
+    let restored = importing::import_if_restored(&mut switch, &client).map_err(SwitchError::from);
+    let peers = match restored.and_then(|()| elect(config, &mut switch, &standby, &client)) {
         Ok(peers) => peers,
         Err(error @ SwitchError::Files(_)) => {
             switch.abandon()?;

@@ -100,6 +100,15 @@ impl Survey {
         reported.chain(self.unreported.iter().copied())
     }
 
+    /// Whether peers run etcd or were migrated from it, and the member `own` has never started in their cluster.
+    pub(super) fn has_etcd_log_that_awaits(&self, own: u64) -> bool {
+        let is_migrated = self.origins.iter().any(|(_, origin)| origin.is_some());
+        let migrated = self.reeve.iter().filter(|_| is_migrated);
+        let records = self.etcd.iter().chain(migrated).flat_map(|(_, list)| list);
+        let mut records = records.filter(|record| record.id == own).peekable();
+        records.peek().is_some() && records.all(|record| record.client_urls.is_empty())
+    }
+
     /// The election reports of the members in standby.
     pub(super) fn reports(&self) -> Vec<Report> {
         let standby = self.standby.iter();

@@ -181,41 +181,33 @@ pub(super) fn restore(oracle: &Oracle, launch: &Launch, snapshot: &str) {
     assert!(succeeded, "{printed}");
 }
 
-/// The usual restore runbook: `etcdutl snapshot restore` for each member, then start the servers.
+/// The member that never ran is part of the migration, because its peers have later writes.
 #[test]
-fn members_restored_by_etcdutl_form_a_cluster() {
-    let test = "switch::restored";
+fn a_restored_member_whose_peers_went_on_under_etcd_is_migrated() {
     let _permit = scheduler::shared();
-    let Some(oracle) = oracle(test) else { return };
-    let mut cluster = Plan::new(3).without_proxies().start();
-    let folder = tempfile::tempdir().expect("a directory");
-    let snapshot = folder.path().join("snapshot").display().to_string();
-    ctl(&oracle, &cluster.members[0], "put a 1");
+    let Some(oracle) = oracle("switch::restored") else {
+        return;
+    };
+    let mut cluster = etcd_cluster(&oracle, 3);
+    let snapshot = cluster.members[0].data_dir().with_file_name("snapshot");
+    let snapshot = snapshot.display().to_string();
     ctl(
         &oracle,
         &cluster.members[0],
         &format!("snapshot save {snapshot}"),
     );
-    ctl(&oracle, &cluster.members[0], "put a 2");
     for member in 0..3 {
         cluster.kill(member);
-        let launch = cluster.members[member].launch();
-        restore(&oracle, &launch, &snapshot);
-        if member == 0 {
-            // The restored member has its old ID, and has forgotten its votes.
-            let refusal = launch.run_until_exit();
-            assert!(
-                refusal.stderr.contains("stop all members first"),
-                "{}",
-                refusal.stderr
-            );
-        }
+        restore(&oracle, &cluster.members[member].launch(), &snapshot);
     }
-    (0..3).for_each(|member| cluster.respawn(member));
-    await_serving(&mut cluster, &[0, 1, 2]);
-    for server in &cluster.members {
-        assert_eq!(ctl(&oracle, server, "get a"), "a\n1\n");
-    }
+    (1..3).for_each(|member| cluster.respawn(member));
+    await_serving(&mut cluster, &[1, 2]);
+    ctl(&oracle, &cluster.members[1], "put a 1");
+    replace(&mut cluster, 0, &programs::under_test());
+    await_log(&cluster.members[0], FORWARDING);
+    replace(&mut cluster, 1, &programs::under_test());
+    await_serving(&mut cluster, &[0, 1]);
+    assert_eq!(ctl(&oracle, &cluster.members[0], "get a"), "a\n1\n");
 }
 
 #[test]

@@ -54,18 +54,11 @@ fn a_member_with_an_empty_directory_does_not_replace_the_data() {
     let reeve = programs::under_test();
     let mut cluster = etcd_cluster(&oracle, 3);
     let data = cluster.members[0].data_dir().to_owned();
-    let snapshot = data.with_file_name("snapshot").display().to_string();
     await_success(&oracle, &cluster.members[0], "put a 1");
-    ctl(
-        &oracle,
-        &cluster.members[0],
-        &format!("snapshot save {snapshot}"),
-    );
     (0..3).for_each(|member| cluster.kill(member));
-    (1..3).for_each(|member| restore(&oracle, &cluster.members[member].launch(), &snapshot));
     fs::remove_dir_all(&data).expect("a directory");
 
-    // The empty member starts first, and bootstraps with the IDs of the restored cluster.
+    // The empty member starts first, and bootstraps with the IDs of the etcd cluster.
     replace(&mut cluster, 0, &reeve);
     await_true("a member list", || {
         get_members(&cluster.members[0]).is_ok_and(|response| response.contains("peerURLs"))
@@ -73,7 +66,7 @@ fn a_member_with_an_empty_directory_does_not_replace_the_data() {
     assert_exits(as_reeve(&cluster.members[1]), "not imported from etcd");
     cluster.kill(0);
 
-    // A restored member starts first.
+    // A member with data starts first.
     replace(&mut cluster, 1, &reeve);
     await_log(&cluster.members[1], WAITING);
     let empty = cluster.members[0]
@@ -81,7 +74,7 @@ fn a_member_with_an_empty_directory_does_not_replace_the_data() {
         .data_dir(data.with_file_name("empty"));
     assert_exits(empty, "would bootstrap an empty cluster");
 
-    // The bootstrapped log ends at the same position as the restored logs, but the member still needs a snapshot.
+    // The member that has bootstrapped needs a snapshot.
     replace(&mut cluster, 2, &reeve);
     await_serving(&mut cluster, &[1, 2]);
     cluster.restart(0);

@@ -21,8 +21,8 @@ pub(crate) use alarms::Alarms;
 
 use crate::election::Position;
 use crate::failure::Failure;
-use crate::files::at;
-use crate::layout::{Kind, Layout};
+use crate::files::{self, at};
+use crate::layout::{Kind, Layout, etcd_segment_name};
 use crate::new_store::NewStore;
 use crate::snapshot_file::SnapshotFile;
 use crate::version::Version;
@@ -74,6 +74,8 @@ pub struct EtcdMember {
     pub(crate) commit: u64,
     /// The term of the entry at `commit`, or 0 if that entry was not read.
     pub(crate) commit_term: u64,
+    /// The files were restored from a snapshot, and no leader has added to them.
+    pub(crate) is_unused_restore: bool,
     /// The v3 requests in the WAL that have not been applied to the database.
     tail: Vec<Entry>,
     _lock: File,
@@ -145,6 +147,7 @@ impl EtcdMember {
             applied,
             commit,
             commit_term: term_at(&wal, commit).unwrap_or(0),
+            is_unused_restore: wal.is_unused_restore(applied),
             tail: wal.entries.into_iter().filter(is_pending).collect(),
             _lock: lock,
         })
@@ -237,6 +240,9 @@ fn read_wal(
     applied: u64,
     extent: Extent,
 ) -> Result<WalContents, Failure> {
+    if let Some(restored) = read_restore_without_wal_dir(layout, file, applied) {
+        return Ok(restored);
+    }
     let read_from = |from| {
         let selection = Selection {
             from,
@@ -263,6 +269,21 @@ fn read_wal(
         wal.snapshot = newest.cloned().unwrap_or_default();
     }
     Ok(wal)
+}
+
+/// The WAL in `member/wal`, if a restore has left it there and `--wal-dir` has none. etcd starts in that case.
+fn read_restore_without_wal_dir(
+    layout: &Layout,
+    file: &SnapshotFile,
+    applied: u64,
+) -> Option<WalContents> {
+    let names = files::names(layout.wal_dir.as_ref()?).ok()?;
+    if names.iter().any(|name| etcd_segment_name(name).is_some()) {
+        return None;
+    }
+    let default = Layout::of_member(layout.member.clone(), None);
+    let wal = read_wal(&default, file, applied, Extent::Whole).ok()?;
+    wal.is_unused_restore(applied).then_some(wal)
 }
 
 /// Drops the entries that a snapshot has superseded, and returns the position of the last entry. Returns `None` if entries are

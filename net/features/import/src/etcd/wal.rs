@@ -63,6 +63,16 @@ pub(super) struct WalContents {
     pub(super) entries: Vec<Entry>,
 }
 
+impl WalContents {
+    /// Whether the log holds only what `etcdutl snapshot restore` writes: one entry of term 1 per member, and a snapshot of those.
+    /// `applied` is the index of the database.
+    pub(super) fn is_unused_restore(&self, applied: u64) -> bool {
+        self.last == (1, applied)
+            && self.snapshot.index == applied
+            && self.entries.len() as u64 == applied
+    }
+}
+
 /// The state of a segment's tail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TailState {

@@ -5,6 +5,7 @@ use crate::election::Stage;
 use crate::failure::Failure;
 use crate::files::{self, exists};
 use crate::member_files::{PAGES, create_wal};
+use crate::term::restored_term;
 use reeve_engine::pages::create_page_file;
 use reeve_engine::wal::{HardState, Record as WalRecord};
 use std::path::PathBuf;
@@ -25,10 +26,13 @@ impl Switch {
             let identity = [self.report().cluster, self.report().member];
             let created = create_page_file(&mut threaded_disk(&pages)?, &pages, identity);
             created.map_err(|error| Failure::at(&pages, error))?;
-        } else if exists(&pages) {
+        } else if exists(&pages) && !self.status.is_restore {
             self.write_origin()?;
         }
         self.create_wal(is_seed)?;
+        if self.status.is_restore {
+            layout.mark_restored()?;
+        }
         let awaits_promotion = !is_seed && self.report().is_voter();
         let version = &self.status.etcd_version;
         let commit = layout.inspect().commit_import(version, awaits_promotion);
@@ -40,6 +44,9 @@ impl Switch {
         let members = self.first_members(&self.status)?;
         let mut disk = threaded_disk(&directory)?;
         create_wal(&mut disk, &directory, self.identity(), |wal| {
+            if self.status.is_restore {
+                return members.initialize_wal_in_term(wal, restored_term());
+            }
             if is_seed {
                 return members.initialize_wal(wal);
             }

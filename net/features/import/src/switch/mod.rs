@@ -13,6 +13,7 @@
 mod install;
 #[doc(hidden)]
 pub mod rehearsal;
+mod restore;
 #[doc(hidden)]
 pub mod size;
 mod status;
@@ -195,11 +196,19 @@ impl Switch {
     /// the seed can commit entries while they receive their snapshots.
     fn first_members(&self, status: &Status) -> Result<RestoredMembers, Failure> {
         let mut members = status.members();
+        if status.is_restore {
+            // As in `reeveutl`, because all members must store identical records.
+            members
+                .iter_mut()
+                .for_each(|member| member.peer_urls.sort_unstable());
+            return RestoredMembers::new(members)
+                .map_err(|error| Failure::at(&self.layout.member, error));
+        }
         for member in &mut members {
             member.learner = member.id != status.report.member;
         }
-        // Skip one index. The log of a restored etcd member ends at the same position as that of a member bootstrapped from flags,
-        // which would otherwise appear to be up to date and receive no snapshot.
+        // Skip one index. The log of an etcd member that never had a leader ends at the same position as that of a member
+        // bootstrapped from flags, which would otherwise appear to be up to date and receive no snapshot.
         let applied = (status.report.position.index + 1, status.term);
         let members = RestoredMembers::with_applied(members, applied);
         members.map_err(|error| Failure::at(&self.layout.member, error))

@@ -46,6 +46,9 @@ pub struct Status {
     #[doc(hidden)]
     #[serde(default)]
     pub dispute: Option<(u64, u64)>,
+    /// The files are imported as a restore, in which every member keeps its data and its vote.
+    #[serde(default)]
+    pub(super) is_restore: bool,
 }
 
 /// The `HashKV` of an etcd member.
@@ -117,6 +120,7 @@ impl Status {
             hash: None,
             is_compared: false,
             dispute: None,
+            is_restore: false,
         })
     }
 

@@ -30,15 +30,7 @@ impl Switch {
     /// Imports etcd's database and the committed entries of its WAL, which leads to [`Imported::Committed`]. `progress` is called
     /// with the size of each record. After a failure, call [`Switch::abandon`].
     pub fn import(&mut self, progress: &mut dyn FnMut(u64)) -> Result<Replayed, Failure> {
-        // The first member must not report that it is ready if it could not be fenced later.
-        if self.report().stage == Stage::Ready {
-            self.layout.inspect().whole_import()?.check()?;
-        }
-        let source = self.read_source()?;
-        self.discard()?;
-        self.discard_import()?;
-        self.check_space(&source)?;
-        files::create_directory(&self.staging())?;
+        let source = self.prepare_import()?;
         let members = self.first_members(&self.status)?;
         let pages = self.staging().join(PAGES);
         let mut disk = threaded_disk(&pages)?;
@@ -60,6 +52,20 @@ impl Switch {
         self.set_imported(Imported::Committed(source.commit))?;
         self.source = Some(source);
         Ok(replayed)
+    }
+
+    /// Checks the permissions and the free space, and creates the staging directory. Returns etcd's files.
+    pub(super) fn prepare_import(&mut self) -> Result<EtcdMember, Failure> {
+        // The first member must not report that it is ready if it could not be fenced later.
+        if self.report().stage == Stage::Ready {
+            self.layout.inspect().whole_import()?.check()?;
+        }
+        let source = self.read_source()?;
+        self.discard()?;
+        self.discard_import()?;
+        self.check_space(&source)?;
+        files::create_directory(&self.staging())?;
+        Ok(source)
     }
 
     /// Applies the rest of a Raft log to the import, which leads to [`Imported::Complete`]. The log is this member's own, unless

@@ -79,6 +79,7 @@ impl Membership {
             Self::in_v2_store(node).ok_or_else(|| file.unreadable("a member in the v2 store"))
         });
         let (base, base_index) = match in_v2.transpose()? {
+            _ if wal.is_unused_restore(applied) => (State::default(), 0),
             Some(membership) if !membership.members.is_empty() => {
                 let learners = configuration.unwrap_or_default().learners;
                 (membership.with_learners(&learners), wal.snapshot.index)

@@ -1,0 +1,44 @@
+//! Imports a directory that `etcdutl snapshot restore` has written. The result equals that of `reeveutl` for the same snapshot, so
+//! the member needs no election, and the hosts of one restore may use either tool.
+
+use super::{Switch, threaded_disk};
+use crate::contents::import_database;
+use crate::election::{Imported, Stage};
+use crate::failure::Failure;
+use crate::member_files::PAGES;
+use crate::new_store::NewStore;
+use crate::{files, lineage};
+
+impl Switch {
+    /// Whether etcd's files were restored from a snapshot, and no leader has added to them. False once the directory is fenced.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unused_restore(&self) -> bool {
+        self.source
+            .as_ref()
+            .is_some_and(|source| source.is_unused_restore)
+    }
+
+    /// Imports such files and fences the directory, after which [`Switch::install`] can run. `progress` is called with the size of
+    /// each record. Returns the revision.
+    #[doc(hidden)]
+    pub fn import_restore(&mut self, progress: &mut dyn FnMut(u64)) -> Result<i64, Failure> {
+        assert!(self.is_unused_restore(), "the WAL's entries would be lost");
+        // The restore may have run without the member's `--wal-dir`.
+        files::create_directory(&self.layout.etcd_wal())?;
+        let source = self.prepare_import()?;
+        self.status.is_restore = true;
+        let members = self.first_members(&self.status)?;
+        let pages = self.staging().join(PAGES);
+        let mut disk = threaded_disk(&pages)?;
+        let mut store = NewStore::create(&mut disk, &pages, self.identity())?;
+        let summary = import_database(&source.file, &mut store, &members, 0, progress)?;
+        let mut inherited = lineage::read(&source.file)?;
+        inherited.is_drill = false;
+        lineage::inherit(&mut store, inherited)?;
+        store.finish(members.applied())?;
+        self.set_imported(Imported::Complete)?;
+        self.advance(Stage::Seed)?;
+        Ok(summary.revision)
+    }
+}
