@@ -6,15 +6,20 @@
 
 use super::survey::Survey;
 use crate::config::Url;
-use crate::replica::peer::http::{CLUSTER_ID, PeerClient, PeerClientError};
+use crate::replica::peer::http::{CLUSTER_ID, PeerClient, PeerClientError, PeerResponse};
 use reeve_import::election::{Imported, Stage, Step};
 use reeve_import::switch::{Status, VoterHash};
 use reeve_node::MemberRecord;
 use std::collections::BTreeMap;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-/// etcd reads its whole history for a hash.
+/// etcd reads its whole history for a hash, and reports no progress. It gets this time and another second per MiB of its database,
+/// as long as it responds to other requests.
 const HASH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The least time between two checks of whether a dispute still has its cause.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A voter that is behind gets this many intervals to catch up before it counts as an obstacle.
 const LAG_POLLS: u32 = 20;
@@ -43,6 +48,8 @@ enum HashError {
     Compacted,
     #[error("it has no valid peer URL")]
     NoUrl,
+    #[error("the thread for the request has failed")]
+    Thread,
     #[error(transparent)]
     Request(#[from] PeerClientError),
     #[error("the response is {0:.100}")]
@@ -65,18 +72,20 @@ pub(super) struct Comparison {
     behind: BTreeMap<u64, Lag>,
     /// The highest revision that any member is known to have had.
     revision: i64,
+    next_recheck: Instant,
 }
 
 impl Comparison {
-    pub(super) fn new(client: &PeerClient) -> Self {
+    pub(super) fn new(client: &PeerClient, database_bytes: u64) -> Self {
         Comparison {
             client: PeerClient {
-                timeout: HASH_TIMEOUT,
+                timeout: HASH_TIMEOUT + Duration::from_secs(database_bytes >> 20),
                 ..client.clone()
             },
             hashes: BTreeMap::new(),
             behind: BTreeMap::new(),
             revision: 0,
+            next_recheck: Instant::now(),
         }
     }
 
@@ -183,6 +192,56 @@ impl Comparison {
         })
     }
 
+    /// Whether the cause of this member's dispute is gone: a peer in it was removed from the cluster, or both members now have this
+    /// member's data. If so, their old hashes are dropped. A member that has merely stopped ends no dispute. Blocks.
+    pub(super) fn settle_dispute(&mut self, own: &Status, survey: &Survey) -> bool {
+        let begun = Instant::now();
+        let Some((one, other)) = own.dispute.filter(|_| begun >= self.next_recheck) else {
+            return false;
+        };
+        let peers = [one, other]
+            .into_iter()
+            .filter(|id| *id != own.report.member);
+        let is_removed = |id| {
+            let mut listed = survey.etcd.iter().flat_map(|(_, list)| list);
+            survey.etcd_has_quorum() && listed.all(|member| member.id != id)
+        };
+        // A fenced member may have found the difference in entries that no hash covers.
+        let is_settled = peers.clone().any(is_removed)
+            || (own.report.stage == Stage::Ready
+                && peers.clone().all(|id| self.has_same_data(own, id, survey)));
+        self.next_recheck = Instant::now() + RECHECK_INTERVAL.max(10 * begun.elapsed());
+        if is_settled {
+            self.hashes.retain(|id, _| ![one, other].contains(id));
+        }
+        is_settled
+    }
+
+    fn has_same_data(&self, own: &Status, peer: u64, survey: &Survey) -> bool {
+        let Some(hash) = own.hash else {
+            return false;
+        };
+        if let Some(status) = survey
+            .standby
+            .iter()
+            .find(|status| status.report.member == peer)
+        {
+            return status.hash == own.hash && !own.revision_contradicts(status);
+        }
+        let Some(voter) = survey
+            .etcd_voters()
+            .into_iter()
+            .find(|voter| voter.id == peer)
+        else {
+            return false;
+        };
+        // See `poll` for why the current revision is tried too.
+        [hash.revisions.0, 0].into_iter().any(|revision| {
+            request_hash(&self.client, own.report.cluster, voter, revision)
+                .is_ok_and(|(found, _)| found == hash)
+        })
+    }
+
     /// After a dispute, no member fences its directory. A member that is already fenced provides the cluster's data only if a
     /// majority of the voters has the same.
     pub(super) fn check(
@@ -237,19 +296,51 @@ fn request_hash(
     voter: &MemberRecord,
     revision: i64,
 ) -> Result<(VoterHash, i64), HashError> {
-    let (cluster, body) = (
-        format!("{cluster:x}"),
-        format!(r#"{{"revision":{revision}}}"#),
-    );
-    let headers = [(CLUSTER_ID, &*cluster)];
     let mut reason = HashError::NoUrl;
     for url in voter.peer_urls.iter().flat_map(|url| Url::parse(url)) {
-        match client.request_with("GET", &url, "/members/hashkv", &headers, &body) {
+        match await_hash(client, &url, cluster, revision, HASH_TIMEOUT) {
             Ok(response) => return read_hash(&response.body, revision),
-            Err(error) => reason = error.into(),
+            Err(error) => reason = error,
         }
     }
     Err(reason)
+}
+
+/// Requests a hash, and checks after each `interval` that the member still responds within that time.
+fn await_hash(
+    client: &PeerClient,
+    url: &Url,
+    cluster: u64,
+    revision: i64,
+    interval: Duration,
+) -> Result<PeerResponse, HashError> {
+    let (sender, responses) = mpsc::channel();
+    let request = {
+        let client = client.clone();
+        let url = url.clone();
+        move || {
+            let cluster = format!("{cluster:x}");
+            let body = format!(r#"{{"revision":{revision}}}"#);
+            let headers = [(CLUSTER_ID, &*cluster)];
+            let response = client.request_with("GET", &url, "/members/hashkv", &headers, &body);
+            // The caller may have given up.
+            let _ = sender.send(response);
+        }
+    };
+    std::thread::Builder::new()
+        .spawn(request)
+        .map_err(|_| HashError::Thread)?;
+    let probe = PeerClient {
+        timeout: interval,
+        ..client.clone()
+    };
+    loop {
+        match responses.recv_timeout(interval) {
+            Ok(response) => return Ok(response?),
+            Err(RecvTimeoutError::Disconnected) => return Err(HashError::Thread),
+            Err(RecvTimeoutError::Timeout) => probe.request("GET", url, "/members")?,
+        };
+    }
 }
 
 fn read_hash(body: &[u8], revision: i64) -> Result<(VoterHash, i64), HashError> {
@@ -266,4 +357,41 @@ fn read_hash(body: &[u8], revision: i64) -> Result<(VoterHash, i64), HashError> 
         value: number("/hash").unwrap_or(0) as u32,
     };
     Ok((hash, current))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::runtime::tls::Credentials;
+    use std::io::{Read as _, Write as _};
+    use std::net::{TcpListener, TcpStream};
+
+    fn respond(mut stream: TcpStream) {
+        assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
+        stream
+            .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+            .unwrap();
+    }
+
+    #[test]
+    fn a_slow_hash_is_awaited_only_while_the_member_responds() {
+        let client = PeerClient {
+            timeout: Duration::ZERO,
+            credentials: Credentials::for_peers(&Config::default()).unwrap(),
+        };
+        let client = Comparison::new(&client, 8 << 30).client;
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = Url::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let [hash, probe] = [(); 2].map(|()| listener.accept().unwrap().0);
+                respond(hash);
+                respond(probe);
+            });
+            await_hash(&client, &url, 1, 0, Duration::from_secs(3)).unwrap();
+        });
+        let error = await_hash(&client, &url, 1, 0, Duration::from_millis(50)).unwrap_err();
+        assert!(error.to_string().contains("/members: "), "{error}");
+    }
 }

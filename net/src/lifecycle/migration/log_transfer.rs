@@ -5,24 +5,26 @@
 //! ```
 //!
 //! The response is one chunk of the encoded entries after the index `after`, starting at the byte `offset`. A short chunk is the
-//! last one. Status 410 means that the WAL does not have the entries, and any other error is worth a retry.
+//! last one. Status 202 means that the member is still reading its WAL, and 410 that the WAL does not have the entries.
+//! Any other error is worth a retry.
 
 use crate::config::Url;
 use crate::replica::peer::http::{PeerClient, PeerResponse};
 use reeve_import::election::Position;
 use reeve_import::etcd::{EtcdLog, LogSuffix};
 use reeve_import::switch::Status;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, TryLockError};
 use std::time::Duration;
 
 pub(super) const PATH: &str = "/switch/log/";
 
-/// The timeout for one chunk. The first request also waits for the peer to read its WAL.
+/// The timeout for one chunk.
 pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The size of a chunk, which must be below the response limit of [`PeerClient`].
 const CHUNK_BYTES: usize = 3 << 20;
 
+pub(super) const STILL_READING: u16 = 202;
 const GONE: u16 = 410;
 
 /// Why the entries were not transferred.
@@ -61,6 +63,11 @@ impl LogServer {
             log,
             encoded: Mutex::new(None),
         }
+    }
+
+    /// Whether a request is reading the WAL, which would block [`Self::chunk`].
+    pub(super) fn is_busy(&self) -> bool {
+        matches!(self.encoded.try_lock(), Err(TryLockError::WouldBlock))
     }
 
     /// The chunk that `arguments`, the part of the path after [`PATH`], selects. Blocks.
@@ -128,6 +135,7 @@ fn download(
         let text = || String::from_utf8_lossy(&response.body).trim().to_owned();
         match response.status {
             200 => bytes.extend_from_slice(&response.body),
+            STILL_READING => continue,
             GONE => return Err(TransferError::Unavailable(text())),
             _ => return Err(TransferError::Interrupted(text())),
         }
@@ -142,6 +150,18 @@ fn download(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_download_waits_while_the_peer_reads_its_wal() {
+        let requests = std::cell::Cell::new(0);
+        let respond = |_| {
+            Ok(match requests.replace(requests.get() + 1) {
+                0..100 => PeerResponse::new(STILL_READING, b"wait".to_vec()),
+                _ => PeerResponse::new(200, b"entries".to_vec()),
+            })
+        };
+        assert_eq!(download(respond).unwrap(), b"entries");
+    }
 
     #[test]
     fn a_download_ends_with_the_first_short_chunk_or_error() {

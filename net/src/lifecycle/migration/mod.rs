@@ -174,7 +174,8 @@ fn elect(
     let (cluster, own) = (switch.report().cluster, switch.report().member);
     let mut members = switch.status().members();
     let (mut importer, mut reminder) = (Importer::new(client), Reminder::default());
-    let (mut obstacles, begun) = (Obstacles::new(client), Instant::now());
+    let mut obstacles = Obstacles::new(client, switch.database_bytes());
+    let begun = Instant::now();
     let mut is_checked = false;
     loop {
         let stage = switch.report().stage;

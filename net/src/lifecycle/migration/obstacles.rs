@@ -43,10 +43,10 @@ pub(super) struct Obstacles<'a> {
 }
 
 impl<'a> Obstacles<'a> {
-    pub(super) fn new(client: &'a PeerClient) -> Self {
+    pub(super) fn new(client: &'a PeerClient, database_bytes: u64) -> Self {
         Obstacles {
             probes: Probes::new(client),
-            comparison: Comparison::new(client),
+            comparison: Comparison::new(client, database_bytes),
             is_confirmed: false,
             etcd_lists: BTreeMap::new(),
         }
@@ -67,6 +67,10 @@ impl<'a> Obstacles<'a> {
 
     /// Compares this member's data with that of the other voters, and records a difference for its peers to see. Blocks.
     pub(super) fn compare(&mut self, switch: &mut Switch, survey: &Survey) -> Result<(), Failure> {
+        if self.comparison.settle_dispute(switch.status(), survey) {
+            crate::info!("the etcd member whose data differed was repaired or removed");
+            switch.end_dispute()?;
+        }
         for warning in self.comparison.collect(switch.status(), survey) {
             crate::warn!(warning);
         }

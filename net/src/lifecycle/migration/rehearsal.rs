@@ -126,7 +126,7 @@ fn paths(config: &Config) -> MemberPaths {
     let as_client = if_set(&tls.client_cert_file).zip(if_set(&tls.client_key_file));
     let urls = config.advertise_client_urls.iter();
     MemberPaths {
-        wal_dir: if_set(&config.wal_dir).unwrap_or(data_dir.join("member/wal")),
+        wal_dir: Layout::new(&data_dir, if_set(&config.wal_dir).as_deref()).etcd_wal(),
         data_dir,
         client_urls: urls.map(Url::to_string).collect(),
         ca_file: if_set(&tls.trusted_ca_file),
@@ -267,7 +267,7 @@ fn check_peers(
     }
     // No member has the ID 0, so this also asks the etcd that Reeve will replace.
     let mut survey = Survey::take(switch.report().cluster, 0, &mut members, client);
-    let mut obstacles = Obstacles::new(client);
+    let mut obstacles = Obstacles::new(client, switch.database_bytes());
     obstacles.observe(status, &survey);
     if survey.reeve.is_empty() {
         let uncompared = obstacles.comparison.collect(status, &survey);

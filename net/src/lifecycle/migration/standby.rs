@@ -500,10 +500,21 @@ impl PeerRequests<'_> {
             return Response::error(503, REASON);
         };
         let arguments = arguments.to_owned();
-        match reactor::spawn_blocking(move || log.chunk(&arguments)).await {
-            Ok(chunk) => Response::new(200, "application/octet-stream", chunk),
-            Err(error) => Response::error(error.status(), &error.to_string()),
-        }
+        let chunk = async {
+            while log.is_busy() {
+                reactor::sleep(POLL_INTERVAL).await;
+            }
+            match reactor::spawn_blocking(move || log.chunk(&arguments)).await {
+                Ok(chunk) => Response::new(200, "application/octet-stream", chunk),
+                Err(error) => Response::error(error.status(), &error.to_string()),
+            }
+        };
+        // The read goes on, and a later request gets its result.
+        let still_reading = async {
+            reactor::sleep(CHUNK_TIMEOUT / 2).await;
+            Response::error(log_transfer::STILL_READING, "still reading the WAL")
+        };
+        chunk.or(still_reading).await
     }
 }
 

@@ -9,6 +9,7 @@ use super::old_etcd::old_etcd;
 use super::refusals::assert_unfenced;
 use super::rolling::{FORWARDING, await_serving};
 use super::{READY, as_reeve, await_log, ctl, data_flag, has_logged, oracle, status_of, tool};
+use crate::bad_input::identifiers;
 use crate::members::{Cluster, Plan};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::Oracle;
@@ -124,6 +125,46 @@ fn a_voter_with_another_value_stops_the_migration() {
     change_values(&mut cluster.members[1]);
     cluster.restart(1);
     assert_migration_stops(&oracle, &reeveutl, &mut cluster, DIFFERENT);
+}
+
+#[test]
+fn a_dispute_ends_when_the_voter_is_repaired_or_removed() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle("switch::dispute_ends") else {
+        return;
+    };
+    for is_repaired in [true, false] {
+        // Four voters keep their quorum without the replaced member, and three after the removal.
+        let plan = Plan::new(4).program(oracle.etcd()).without_proxies();
+        let mut cluster =
+            plan.start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
+        cluster.wait_for_etcd_versions();
+        let (_, ids) = identifiers(&cluster);
+        put_keys(&cluster.members[1]);
+        cluster.await_caught_up();
+        let intact = stop(&mut cluster.members[1]);
+        change_values(&mut cluster.members[1]);
+        cluster.restart(1);
+        cluster.members[0].terminate();
+        start_reeve(&mut cluster.members[0]);
+        await_log(&cluster.members[0], DIFFERENT);
+        if is_repaired {
+            cluster.kill(1);
+            fs::write(database(&cluster.members[1]), intact).expect("a database");
+            // The member checks its dispute every 2 s.
+            std::thread::sleep(std::time::Duration::from_secs(3));
+            assert!(!has_logged(&cluster.members[0], "repaired or removed"));
+            cluster.restart(1);
+        } else {
+            cluster.make_leader(2);
+            ctl(
+                &oracle,
+                &cluster.members[2],
+                &format!("member remove {:x}", ids[1]),
+            );
+        }
+        await_log(&cluster.members[0], FORWARDING);
+    }
 }
 
 #[test]

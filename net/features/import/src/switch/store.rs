@@ -121,6 +121,15 @@ impl Switch {
         Ok(())
     }
 
+    /// Withdraws the record of [`Switch::record_dispute`].
+    #[doc(hidden)]
+    pub fn end_dispute(&mut self) -> Result<(), Failure> {
+        if self.status.dispute.take().is_some() && self.report().stage != Stage::Ready {
+            self.save()?;
+        }
+        Ok(())
+    }
+
     /// Removes the page file, for example because no peer has the entries that follow it.
     pub fn discard_import(&mut self) -> Result<(), Failure> {
         assert_ne!(self.report().imported, Imported::Complete);
