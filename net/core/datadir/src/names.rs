@@ -26,8 +26,10 @@ pub const DATABASE: &str = "db";
 /// The file in `member/snap` that reveals a copy of the directory.
 pub const ORIGIN: &str = "reeve.origin";
 /// The file in both `member/snap` and the WAL directory that ties them to one restore.
-pub(crate) const RESTORED: &str = "reeve.restored";
+pub const RESTORED: &str = "reeve.restored";
 
+/// The file in `member/wal` that shows that a restored WAL is being moved to `--wal-dir`.
+pub(crate) const MOVING: &str = "reeve.moving";
 /// The lock file in [`MEMBER`].
 pub const MEMBER_LOCK: &str = "reeve.lock";
 /// The lock file in the WAL directory. It has its own name because `--wal-dir` may be [`MEMBER`] itself.

@@ -39,9 +39,15 @@ pub enum Reason {
     )]
     LostWal(PathBuf),
     #[error(
-        "this WAL was not created by the restore of {}, or its file reeve.restored is missing or unreadable. Use the WAL \
-         directory of that restore with all its files. If that is lost and the restored cluster is running, run `reeve rebuild`. \
-         If the cluster has never served clients, move both directories away and restore again with the member's --wal-dir",
+        "this member had a WAL, but it is missing here, and {} holds one. If --wal-dir is new, move all files from there to this \
+         directory. If they are an outdated copy, check that the WAL's disk is mounted. Nothing was changed",
+        .0.display()
+    )]
+    WalElsewhere(PathBuf),
+    #[error(
+        "this WAL was not created by the restore of {}. If it dates from before the restore, move it away, and use the restore's \
+         WAL directory or, if the restore had no --wal-dir, an empty one. If the restore's WAL is lost, run `reeve rebuild`, or \
+         restore again if the cluster has never served clients",
         .0.display()
     )]
     WalOfOtherRestore(PathBuf),

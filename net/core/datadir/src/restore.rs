@@ -5,11 +5,14 @@
 //! WAL would pass for the member's own, and its entries would be applied again on top of the backup.
 
 use crate::failure::Failure;
-use crate::names::{CONVERT, LOG, Layout, MEMBER, PAGES, RESTORED, WAL, is_reeve_segment};
+use crate::names::{
+    CONVERT, LOG, Layout, MEMBER, MOVING, PAGES, RECORD, RESTORED, WAL, holds_records,
+    is_reeve_segment,
+};
 use crate::plan::Plan;
-use crate::plan::Step::{CreateDirectory, Remove, RenameTo, Write};
+use crate::plan::Step::{CreateDirectory, LinkOrCopy, Remove, RenameTo, Write};
 use crate::refusal::{Reason, Refusal};
-use crate::state::State;
+use crate::state::{Entry, State};
 use std::path::{Path, PathBuf};
 
 /// The staging and final paths of a new member's directories.
@@ -153,6 +156,52 @@ impl State {
             return Err(self.reeve_wal().refuse(reason));
         }
         Ok(())
+    }
+
+    /// Whether no server has started on this directory.
+    #[must_use]
+    pub fn never_ran(&self) -> bool {
+        !self.member.has(RECORD)
+    }
+
+    /// Whether only the page file has a marker, as after `mv member/wal/*.wal`. Only the WAL's contents can then show whose it is.
+    #[must_use]
+    pub fn lacks_wal_marker(&self) -> bool {
+        self.snap.has(RESTORED) && !self.reeve_wal().has(RESTORED)
+    }
+
+    /// Gives the WAL the marker of the page file.
+    pub fn mark_wal(&self) -> Plan {
+        let write = |marker| Plan::of(self.reeve_wal().join(RESTORED), Write(marker));
+        self.snap
+            .restore_marker
+            .clone()
+            .map(write)
+            .unwrap_or_default()
+    }
+
+    /// Moves the WAL of a restore that was run without the member's `--wal-dir`. Once the member has run, a WAL in `member/wal` could
+    /// be an outdated copy.
+    pub fn move_restored_wal(&self) -> Option<Plan> {
+        let source = &self.wal;
+        let target = self.wal_dir.as_ref().filter(|wal| !wal.is_same(source))?;
+        let marker = self.snap.restore_marker.as_ref()?;
+        let is_marked = |wal: &Entry| wal.restore_marker.as_ref() == Some(marker);
+        let is_free = !target.has_reeve_wal() || (source.has(MOVING) && is_marked(target));
+        if !(self.never_ran() && source.has_reeve_wal() && is_marked(source) && is_free) {
+            return None;
+        }
+        let mut plan = Plan::of(target, CreateDirectory)
+            .and(source.join(MOVING), Write(Vec::new()))
+            .then(self.mark_wal());
+        for name in source.files(holds_records) {
+            plan = plan.and(target.join(&name), LinkOrCopy(source.join(&name)));
+        }
+        Some(
+            plan.then(source.remove_files(is_reeve_segment))
+                .and(source.join(MOVING), Remove)
+                .and(source.join(RESTORED), Remove),
+        )
     }
 
     /// Removes the markers. A crash in between leaves only the WAL's marker, which has no effect.

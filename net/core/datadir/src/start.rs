@@ -14,6 +14,8 @@ use std::path::PathBuf;
 pub enum Start {
     /// Run this plan, which completes a rebuild, and decide again.
     FinishRebuild(Plan),
+    /// Run [`State::move_restored_wal`] under the lock, and decide again.
+    MoveWal,
     /// Import etcd's data or resume that, and decide again.
     Import,
     /// Serve the data.
@@ -41,6 +43,9 @@ impl State {
                 return Err(Refusal::At(self.data.join(RESTORING), Reason::Restoring));
             }
         }
+        if self.move_restored_wal().is_some() {
+            return Ok(Start::MoveWal);
+        }
         if wal.has_reeve_wal() {
             self.check_restored()?;
             return match self.divergence.clone() {
@@ -53,10 +58,14 @@ impl State {
             return Err(self.rebuilding.refuse(Reason::Rebuilding));
         }
         // An empty store is never served next to data.
-        let pages = has_pages.then(|| self.pages());
-        let mut wals = [&self.wal, &self.old_wal].into_iter();
-        if let Some(found) = pages.or(wals.find(|wal| wal.has_reeve_wal())) {
-            return Err(wal.refuse(Reason::LostWal(found.path.clone())));
+        if let Some(found) = [&self.wal, &self.old_wal]
+            .into_iter()
+            .find(|wal| wal.has_reeve_wal())
+        {
+            return Err(wal.refuse(Reason::WalElsewhere(found.path.clone())));
+        }
+        if has_pages {
+            return Err(wal.refuse(Reason::LostWal(self.pages().path.clone())));
         }
         let is_stale = |name: &str| [FENCED, PENDING_PROMOTION, FORCED, IMPORTED].contains(&name);
         let stale = self.member.remove_files(is_stale);

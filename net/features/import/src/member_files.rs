@@ -7,6 +7,7 @@ use crate::files;
 use crate::layout::{Layout, is_reeve_segment};
 use crate::volume::{DEFAULT_REQUEST_BYTES, Volume};
 use reeve_datadir::Reason;
+use reeve_datadir::names::RESTORED;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
 use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::mvcc::State;
@@ -59,7 +60,7 @@ pub struct MemberFiles {
 }
 
 impl MemberFiles {
-    /// Locks the directories as a server does.
+    /// Locks the directories as a server does. Replaces the marker of a restored WAL whose segments were moved without it.
     pub fn lock(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Failure> {
         let layout = Layout::new(data_dir, wal_dir);
         let (pages, log) = (layout.inspect().existing_pages()?, layout.reeve_wal());
@@ -75,12 +76,36 @@ impl MemberFiles {
         for path in [layout.member.join(MEMBER_LOCK), log.join(WAL_LOCK)] {
             files::copy_owner(&pages, &path);
         }
-        layout.inspect().check_restored()?;
-        Ok(MemberFiles {
+        let member = MemberFiles {
             pages,
             log,
             _locks: locks,
-        })
+        };
+        let found = layout.inspect();
+        if found.lacks_wal_marker()
+            && member
+                .has_wal_of_restore(found.never_ran())
+                .unwrap_or(false)
+        {
+            found.mark_wal().run()?;
+            files::copy_owner(&member.pages, &member.log.join(RESTORED));
+        } else {
+            found.check_restored()?;
+        }
+        Ok(member)
+    }
+
+    /// Whether the WAL continues a restored page file. The old cluster's WAL may do that too, but only if it reaches back to the
+    /// entries that the restored data replaces.
+    fn has_wal_of_restore(&self, never_ran: bool) -> Result<bool, Failure> {
+        let mut disk = disk()?;
+        let wal = self.open_log(&mut disk)?.wal;
+        let opened = self.open_pages(&mut disk, &wal)?;
+        let restored_index = state(&opened.store, &self.pages)?.digest.since;
+        Ok(
+            wal.first_index() > restored_index
+                && (!never_ran || wal.last_index() == restored_index),
+        )
     }
 
     /// Opens the WAL as the server does at startup, reading and verifying all of it.

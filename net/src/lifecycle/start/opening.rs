@@ -7,8 +7,9 @@ use crate::lifecycle::{migration, notify};
 use crate::replica::storage::{DataDirectory, FatalError};
 use crate::runtime::reactor;
 use crate::runtime::tls::Credentials;
-use reeve_datadir::Start;
 use reeve_datadir::layout::Layout;
+use reeve_datadir::{Reason, Refusal, Start};
+use reeve_import::member_files::MemberFiles;
 use std::sync::Arc;
 
 /// Everything that a member needs to start.
@@ -34,15 +35,7 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     let data = config.data_directory();
     DataDirectory::await_release(&data, wal).map_err(|error| error.to_string())?;
     let layout = Layout::new(&data, wal);
-    let fresh = loop {
-        let start = layout.inspect().start(config.import_etcd);
-        match start.map_err(FatalError::from)? {
-            Start::FinishRebuild(plan) => plan.run().map_err(FatalError::from)?,
-            Start::Import => migration::from_etcd(config, layout.clone())?,
-            Start::Restart => break false,
-            Start::New(_) => break true,
-        }
-    };
+    let fresh = prepare_directory(config, &layout)?;
     let mut config = config.clone();
     let wiped = fresh.then(|| Wiped::find(layout.member())).flatten();
     let recorded = if fresh && wiped.is_none() {
@@ -85,6 +78,39 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
         bootstrap,
         credentials,
     })
+}
+
+/// Completes the operations that must precede a start. Returns whether the directory has no data.
+fn prepare_directory(config: &Config, layout: &Layout) -> Result<bool, OpenError> {
+    let state = layout.inspect();
+    if state.lacks_wal_marker()
+        && matches!(
+            state.start(false),
+            Err(Refusal::At(_, Reason::WalOfOtherRestore(_)))
+        )
+    {
+        // This marks the WAL if it is the member's own.
+        MemberFiles::lock(&config.data_directory(), layout.wal_dir.as_deref())
+            .map_err(FatalError::from)?;
+    }
+    loop {
+        match layout
+            .inspect()
+            .start(config.import_etcd)
+            .map_err(FatalError::from)?
+        {
+            Start::FinishRebuild(plan) => plan.run().map_err(FatalError::from)?,
+            Start::MoveWal => {
+                let _lock = layout.lock().map_err(FatalError::from)?;
+                let plan = layout.inspect().move_restored_wal().unwrap_or_default();
+                plan.run().map_err(FatalError::from)?;
+                crate::info!("moved the restored WAL to --wal-dir");
+            }
+            Start::Import => migration::from_etcd(config, layout.clone())?,
+            Start::Restart => return Ok(false),
+            Start::New(_) => return Ok(true),
+        }
+    }
 }
 
 /// Bootstraps a member whose data directory is empty.

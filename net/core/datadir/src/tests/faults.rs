@@ -131,6 +131,25 @@ fn a_restore_is_atomic() {
 }
 
 #[test]
+fn a_restored_wal_moves_to_the_wal_directory_only_before_the_first_start() {
+    let restored = |placement| {
+        let mut site = Site::empty(placement);
+        operations::restore(&Layout::new(site.data.path(), None)).unwrap();
+        if let Some(disk) = &site.other_disk {
+            site.layout = Layout::new(site.data.path(), Some(disk.path()));
+        }
+        site
+    };
+    let is_safe = |site: &Site| matches!(reeve(&site.layout), Serves | Resumes);
+    interrupt(restored, operations::start, is_safe, is_converted);
+    for obstacle in [format!("member/{RECORD}"), format!("log/{}", SEGMENTS[0])] {
+        let site = restored(Placement::Flag);
+        super::put(&site.data.path().join(obstacle), b"old");
+        assert_eq!(reeve(&site.layout), Refuses);
+    }
+}
+
+#[test]
 fn a_rebuild_starts_empty_only_under_the_new_identity() {
     let is_safe = |site: &Site| match reeve(&site.layout) {
         Serves | Refuses | Resumes => true,

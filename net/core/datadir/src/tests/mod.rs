@@ -155,7 +155,7 @@ fn reeve(layout: &Layout) -> Verdict {
     let has_segment = |name: &&str| has(&state.reeve_wal().join(name), name.as_bytes());
     match state.start(true) {
         Err(_) => Verdict::Refuses,
-        Ok(Start::Import | Start::FinishRebuild(_)) => Verdict::Resumes,
+        Ok(Start::Import | Start::MoveWal | Start::FinishRebuild(_)) => Verdict::Resumes,
         Ok(Start::New(_)) => Verdict::ServesNothing,
         Ok(Start::Restart)
             if has(&state.pages().path, PAGE_FILE) && SEGMENTS.iter().all(has_segment) =>

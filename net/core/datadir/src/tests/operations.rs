@@ -39,6 +39,7 @@ pub(super) fn start(layout: &Layout) -> Result<(), Failure> {
     loop {
         match layout.inspect().start(true)? {
             Start::FinishRebuild(plan) => plan.run()?,
+            Start::MoveWal => layout.inspect().move_restored_wal().unwrap().run()?,
             Start::Import => {
                 fence(layout)?;
                 layout.inspect().retire_etcd().run()?;

@@ -126,7 +126,7 @@ fn an_empty_store_is_never_served_next_to_data() {
                     2,
                     !has_pages || (has(&[File(FENCE)]) && name.ends_with("import")),
                 ),
-                Ok(Start::FinishRebuild(_)) => (3, false),
+                Ok(Start::FinishRebuild(_) | Start::MoveWal) => (3, false),
                 Err(_) => (3, true),
             };
             assert!(is_right, "outcome {outcome} for {parts:?} with {name}");
