@@ -1,7 +1,10 @@
 //! File operations that are durable when they return, and whose errors name the path.
 
 use crate::failure::Failure;
-use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+use rustix::fs::{
+    AtFlags, CWD, IFlags, StatxAttributes, StatxFlags, fstatfs, ioctl_getflags, ioctl_setflags,
+    statx,
+};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
@@ -66,6 +69,34 @@ pub fn create_components(path: &Path) -> io::Result<()> {
             synced => synced,
         },
     }
+}
+
+/// Creates a directory for page files or WAL segments, unless it exists. On btrfs, disables copy-on-write for its new files, or a
+/// full disk would block even the writes that free space. The WAL and the pages have their own checksums.
+#[doc(hidden)]
+pub fn create_data_directory(path: &Path) -> io::Result<()> {
+    create_components(path)?;
+    if let Some((directory, flags)) = open_if_copy_on_write(path) {
+        // The server warns if this has failed.
+        let _ = ioctl_setflags(directory, flags | IFlags::NOCOW);
+    }
+    Ok(())
+}
+
+/// Whether btrfs allocates new space for every write to this file, or to the new files in this directory.
+#[doc(hidden)]
+pub fn is_copy_on_write(path: &Path) -> bool {
+    open_if_copy_on_write(path).is_some()
+}
+
+fn open_if_copy_on_write(path: &Path) -> Option<(File, IFlags)> {
+    let btrfs = 0x9123_683e;
+    let file = File::open(path).ok()?;
+    if fstatfs(&file).ok()?.f_type != btrfs {
+        return None;
+    }
+    let flags = ioctl_getflags(&file).ok()?;
+    (!flags.contains(IFlags::NOCOW)).then_some((file, flags))
 }
 
 /// Creates or truncates a file with mode 0600.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// One change to a path. It is durable before the next one begins.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// Creates the directory and its parents, unless they exist.
+    /// [`files::create_data_directory`].
     CreateDirectory,
     /// Replaces the file atomically.
     Write(Vec<u8>),
@@ -64,7 +64,9 @@ impl Plan {
             #[cfg(test)]
             crate::test_faults::inject_fault(path).map_err(files::at(path))?;
             match step {
-                Step::CreateDirectory => files::create_directory(path)?,
+                Step::CreateDirectory => {
+                    files::create_data_directory(path).map_err(files::at(path))?
+                }
                 Step::Write(content) => files::replace(path, content)?,
                 Step::RenameTo(to) => files::rename(path, to)?,
                 Step::MoveTo(to, names) => files::move_entries(path, to, among(names))?,

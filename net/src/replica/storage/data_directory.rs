@@ -5,9 +5,6 @@ use super::lock::{Locks, await_release, unusable};
 use super::old_layout;
 use reeve_datadir::layout::{Layout, MEMBER_LOCK, WAL_LOCK, has_wal};
 use reeve_datadir::{DataDirectoryError, Refusal, Start, files};
-use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
-use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
 
 /// A data directory, locked until this is dropped and the last write has completed.
@@ -52,9 +49,9 @@ impl DataDirectory {
         let (pages, write_ahead_log) = (layout.pages(), layout.reeve_wal());
         let page_directory = pages.parent().unwrap_or(layout.member());
         for directory in [page_directory, &write_ahead_log] {
-            make_directory(directory)?;
-            disable_copy_on_write(directory);
+            files::create_data_directory(directory).map_err(unusable(directory))?;
         }
+        warn_of_copy_on_write([page_directory, &write_ahead_log, &pages]);
         locks.take(&write_ahead_log.join(WAL_LOCK))?;
         Ok(Self {
             layout,
@@ -125,36 +122,19 @@ impl DataDirectory {
 }
 
 fn lock_member(layout: &Layout) -> Result<Locks, DataDirectoryError> {
-    make_directory(layout.member())?;
+    files::create_components(layout.member()).map_err(unusable(layout.member()))?;
     let mut locks = Locks::default();
     locks.take(&layout.member().join(MEMBER_LOCK))?;
     Ok(locks)
 }
 
-fn make_directory(path: &Path) -> Result<(), DataDirectoryError> {
-    files::create_components(path).map_err(unusable(path))
-}
-
-/// On btrfs, disables copy-on-write for new files in the directory. Otherwise every write allocates new space, and a full disk
-/// blocks even the writes that free space. The WAL and the pages have their own checksums.
-fn disable_copy_on_write(directory: &Path) {
-    let set = || -> io::Result<()> {
-        let btrfs = 0x9123_683e;
-        let directory = File::open(directory)?;
-        if fstatfs(&directory)?.f_type != btrfs {
-            return Ok(());
-        }
-        let flags = ioctl_getflags(&directory)?;
-        if !flags.contains(IFlags::NOCOW) {
-            ioctl_setflags(&directory, flags | IFlags::NOCOW)?;
-        }
-        Ok(())
-    };
-    if let Err(error) = set() {
+/// Releases up to 0.4.0 have restored and imported into such files, and btrfs can change only an empty one.
+fn warn_of_copy_on_write(paths: [&Path; 3]) {
+    if let Some(path) = paths.iter().find(|path| files::is_copy_on_write(path)) {
         crate::warn!(
             "failed to disable copy-on-write; a full disk may stall this member until space is freed",
-            "path" => directory.display().to_string(),
-            "error" => error.to_string(),
+            "path" => path.display().to_string(),
+            "what-to-do" => "stop the member, and copy its data into a directory that has `chattr +C`, with `cp -a --reflink=never`",
         );
     }
 }

@@ -64,7 +64,8 @@ impl Switch {
         self.discard()?;
         self.discard_import()?;
         self.check_space(&source)?;
-        files::create_directory(&self.staging())?;
+        let staging = self.staging();
+        files::create_data_directory(&staging).map_err(files::at(&staging))?;
         Ok(source)
     }
 
