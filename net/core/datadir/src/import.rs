@@ -4,14 +4,15 @@
 use crate::failure::Failure;
 use crate::names::{
     DATABASE, FENCE, IMPORT, IMPORT_STATUS, IMPORTED, Layout, MEMBER_LOCK, PAGES,
-    PENDING_PROMOTION, SNAP, WAL, WAL_LOCK, etcd_segment_name, is_reeve_segment,
+    PENDING_PROMOTION, SNAP, TRIAL, WAL, WAL_LOCK, etcd_segment_name, is_reeve_segment,
 };
 use crate::plan::Plan;
 use crate::plan::Step::{
-    CreateDirectory, HardLink, KeepAs, KeepInside, MoveTo, Remove, RenameTo, Write,
+    CreateDirectory, KeepAs, KeepInside, LinkOrCopy, MoveTo, Remove, RenameTo, Write,
 };
 use crate::refusal::{Reason, Refusal};
 use crate::state::{Kind, State};
+use std::fs;
 use std::path::PathBuf;
 
 impl State {
@@ -39,7 +40,7 @@ impl State {
     pub fn fence_import(&self, status: Vec<u8>) -> Plan {
         let kept = self.kept_snap();
         Plan::of(&kept, CreateDirectory)
-            .and(kept.join(DATABASE), HardLink(self.database.resolved()))
+            .and(kept.join(DATABASE), LinkOrCopy(self.database.resolved()))
             .and(kept.with_file_name(IMPORT_STATUS), Write(status))
             .then(self.fence())
     }
@@ -91,6 +92,19 @@ impl State {
 }
 
 impl Layout {
+    /// Whether an import can keep etcd's database with a hard link. Otherwise it needs the time and the space for a copy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn can_link_database(&self) -> bool {
+        let link = self.member.join(TRIAL);
+        let _ = fs::remove_file(&link);
+        let linked = self
+            .database()
+            .canonicalize()
+            .and_then(|database| fs::hard_link(database, &link));
+        linked.and_then(|()| fs::remove_file(&link)).is_ok()
+    }
+
     /// Atomically replaces `member/snap/db` with a file that etcd cannot open.
     pub fn fence(&self) -> Result<(), Failure> {
         self.inspect().fence().run()

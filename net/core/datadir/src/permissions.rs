@@ -24,7 +24,6 @@ impl Plan {
             Step::RenameTo(to) => check_move(path, to).and(check_move(to, to)),
             Step::MoveTo(to, names) => check_moves(path, to, names),
             Step::KeepInside(_, names) => check_moves(path, path, names),
-            Step::HardLink(from) => try_link(from, path),
             Step::Remove => check_removal(path),
             _ => check_move(path, path),
         })
@@ -73,14 +72,6 @@ fn try_rename(from: &Path, to: &Path) -> Result<(), Failure> {
         }
         _ => denied(from, action, error),
     })
-}
-
-fn try_link(from: &Path, to: &Path) -> Result<(), Failure> {
-    let directory = existing(files::parent(to));
-    try_rename(directory, directory)?;
-    let link = directory.join(TRIAL);
-    let linked = fs::hard_link(from, &link).and_then(|()| fs::remove_file(&link));
-    linked.map_err(|error| denied(from, "create a hard link to this file", error))
 }
 
 /// The conditions of rename(2). If the paths are equal, these are the conditions for creating, replacing or unlinking the file.

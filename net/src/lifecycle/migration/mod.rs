@@ -132,6 +132,9 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
     crate::info!("found an etcd data directory", "path" => layout.member().display().to_string());
     let mut switch = Switch::open(layout.clone())?;
     preflight::configure(&mut switch, config);
+    if layout.kind() == Kind::Etcd && !layout.can_link_database() {
+        crate::warn!(preflight::NO_HARD_LINK);
+    }
     let restored = importing::import_if_restored(&mut switch, &client).map_err(SwitchError::from);
     let peers = match restored.and_then(|()| elect(config, &mut switch, &standby, &client)) {
         Ok(peers) => peers,

@@ -11,6 +11,9 @@ use reeve_import::etcd::V2Summary;
 use reeve_import::failure::Failure;
 use reeve_import::switch::Switch;
 
+pub(super) const NO_HARD_LINK: &str =
+    "cannot create a hard link to etcd's database, so writes also pause while it is copied";
+
 /// Tries the settings, so that invalid ones fail while etcd can still start, and opens the ports.
 pub(super) fn start(config: &Config) -> Result<(PeerClient, Standby), String> {
     let supported = reeve_import::installer::check(&config.data_directory());

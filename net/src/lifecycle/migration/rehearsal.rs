@@ -181,6 +181,9 @@ fn try_start(
     outcome.warnings.extend(check_log_outputs(config));
     check_installer(config, environment, outcome);
     let (client, standby) = preflight::start(&with_free_ports(config)).map_err(Failure::Source)?;
+    if !layout.can_link_database() {
+        outcome.warnings.push(preflight::NO_HARD_LINK.to_owned());
+    }
     let is_running = scratch.snapshot.is_some();
     let mut switch = Switch::open_for_rehearsal(layout, scratch)?;
     preflight::configure(&mut switch, config);

@@ -4,7 +4,7 @@
 //! 1. [`Switch::import`] builds a page file in the staging directory, `member/reeve.import`. If the data directory was not fenced
 //!    yet, a later attempt imports again, because etcd may have run in between. A member that will get its data from a peer skips
 //!    this step.
-//! 2. [`Switch::advance`] saves the migration state in the staging directory and hard-links etcd's database into it. It then
+//! 2. [`Switch::advance`] saves the migration state in the staging directory and links or copies etcd's database into it. It then
 //!    replaces `member/snap/db` with the fence, a file that etcd cannot open.
 //! 3. [`Switch::complete`], on one member, brings the page file up to the end of the most up-to-date Raft log.
 //! 4. [`Switch::install`] moves etcd's other files to the staging directory, puts Reeve's files in place, and renames the staging

@@ -283,9 +283,11 @@ impl Switch {
     }
 
     fn check_free_space(&self, store_bytes: u64, allocated: u64) -> Result<(), Failure> {
+        let needs_copy = self.report().stage == Stage::Ready && !self.layout.can_link_database();
+        let copy_bytes = if needs_copy { self.database_bytes() } else { 0 };
         let found = find_shortage(
             &self.layout,
-            (store_bytes, allocated),
+            (store_bytes.saturating_add(copy_bytes), allocated),
             self.max_request_bytes,
         );
         found.map_or(Ok(()), |(directory, needed, free)| {
