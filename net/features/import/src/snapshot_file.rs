@@ -118,8 +118,8 @@ impl SnapshotFile {
         };
         let version = Version::parse(&String::from_utf8_lossy(&text));
         let version = version.ok_or_else(|| self.unreadable("the storage version"))?;
-        if version > Version::NEWEST {
-            let newest = Version::NEWEST;
+        if version > Version::NEWEST_READABLE {
+            let newest = Version::NEWEST_READABLE;
             let what = format!(
                 "storage version {version} is newer than {newest}: use a newer Reeve, or downgrade etcd first"
             );

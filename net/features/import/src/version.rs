@@ -18,8 +18,12 @@ impl Version {
     /// The first version in which every patch release checks the permissions and the size of all parts of a transaction, and
     /// preserves a learner's role when its URLs change.
     pub(crate) const WITH_FULL_CHECKS: Version = Version(3, 7);
-    /// The newest version whose files can be read.
+    /// The version that Reeve reports, and the newest for which it exports files.
     pub const NEWEST: Version = Version(3, 7);
+
+    /// The newest version whose files can be read. Its schema is that of [`Version::NEWEST`].
+    #[doc(hidden)]
+    pub const NEWEST_READABLE: Version = Version(3, 8);
 
     /// The second number of the version.
     #[must_use]

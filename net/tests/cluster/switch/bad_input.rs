@@ -68,6 +68,29 @@ fn with_replaced(path: &Path, old: &[u8], new: &[u8], check: impl FnOnce()) {
 }
 
 #[test]
+fn the_files_of_etcd_3_8_are_imported_as_those_of_3_7() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle("switch::next_version") else {
+        return;
+    };
+    let mut etcd = Launch::program(oracle.etcd()).start();
+    ctl(&oracle, &etcd, "put key value");
+    etcd.terminate();
+    let member = etcd.data_dir().join("member");
+    let database = member.join("snap/db");
+    with_replaced(&database, b"Version3.7", b"Version3.8", || {
+        assert_eq!(
+            ctl(&oracle, &as_reeve(&etcd).start(), "get key"),
+            "key\nvalue\n"
+        );
+    });
+    assert_eq!(
+        fs::read(member.join("reeve.imported")).expect("a file"),
+        b"3.7.0"
+    );
+}
+
+#[test]
 fn locked_corrupt_foreign_and_newer_directories_are_refused() {
     let _permit = scheduler::shared();
     let Some(oracle) = oracle("switch::bad_input") else {

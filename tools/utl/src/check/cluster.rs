@@ -160,7 +160,7 @@ async fn status(connection: &Connection, url: &str) -> Option<Response> {
 }
 
 fn check_status(name: &str, status: &pb::StatusResponse, findings: &mut Findings) {
-    let (oldest, newest) = (Version::OLDEST, Version::NEWEST);
+    let (oldest, newest) = (Version::OLDEST, Version::NEWEST_READABLE);
     if !Version::parse(&status.version).is_some_and(|version| (oldest..=newest).contains(&version))
     {
         findings.blockers.push(format!(
