@@ -4,9 +4,10 @@ use reeve_net::bootstrap::{ClientOptions, rebuild_with};
 use reeve_net::config::{self, Config, ConfigError, Outcome};
 use reeve_net::embed::Builder;
 use reeve_net::start::{
-    OpenError, STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, configure_allocator, reactor_count,
-    repair_if_due, restart_for_repair, run_proxy,
+    STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, configure_allocator, reactor_count, repair_if_due,
+    restart_for_repair, run_proxy,
 };
+use reeve_net::storage::FatalError;
 use reeve_net::{log, reactor};
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _};
@@ -17,10 +18,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The exit code for an unknown flag or an invalid value.
 const USAGE_ERROR: u8 = 2;
-
-/// The exit code when the member's data needs repair before it can start (EX_DATAERR in sysexits.h). The systemd unit does not
-/// restart the server after this code.
-const DATA_ERROR: u8 = 65;
 
 fn main() -> ExitCode {
     reactor::block_unused_signals();
@@ -151,39 +148,26 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
 }
 
 /// Ends the process, or replaces it with one that repairs the member.
-fn exit_code(outcome: Result<i32, OpenError>, loaded: &config::Loaded) -> ExitCode {
-    match outcome {
+fn exit_code(outcome: Result<i32, FatalError>, loaded: &config::Loaded) -> ExitCode {
+    let error = match outcome {
         Ok(STOP_REMOVED) => {
             log::flush();
-            ExitCode::SUCCESS
+            return ExitCode::SUCCESS;
         }
-        // The cause has already been logged.
-        Ok(STOP_FAILED) => {
-            log::flush();
-            ExitCode::FAILURE
-        }
-        Ok(STOP_CORRUPT) => {
-            restart_for_repair(&loaded.config);
-            log::flush();
-            ExitCode::from(DATA_ERROR)
-        }
-        Ok(signal) | Err(OpenError::Stopped(signal)) => {
+        // The cause of these two has already been logged.
+        Ok(STOP_FAILED) => FatalError::Other(String::new()),
+        Ok(STOP_CORRUPT) => FatalError::Corrupt(String::new()),
+        Ok(signal) | Err(FatalError::Stopped(signal)) => {
             log::flush();
             reactor::end_by_signal(signal)
         }
-        Err(OpenError::NeedsRepair(reason)) => {
-            let code = fail(&reason, ExitCode::from(DATA_ERROR));
-            restart_for_repair(&loaded.config);
-            log::flush();
-            code
+        Err(error) => {
+            // Do not log at level fatal: Bitnami's start script deletes the data directory when it sees a fatal line.
+            reeve_net::error!("cannot serve", "error" => error.to_string());
+            error
         }
-        Err(OpenError::Refused(reason)) => fail(&reason, ExitCode::FAILURE),
-    }
-}
-
-fn fail(reason: &str, code: ExitCode) -> ExitCode {
-    // Do not log at level fatal: Bitnami's start script deletes the data directory when it sees a fatal line.
-    reeve_net::error!("cannot serve", "error" => reason);
+    };
+    restart_for_repair(&loaded.config, &error);
     log::flush();
-    code
+    ExitCode::from(error.exit_code())
 }

@@ -25,7 +25,10 @@ impl From<String> for OpenError {
 impl From<FatalError> for OpenError {
     fn from(error: FatalError) -> Self {
         match error {
-            FatalError::NeedsRepair(reason) => OpenError::NeedsRepair(reason),
+            FatalError::Stopped(signal) => OpenError::Stopped(signal),
+            FatalError::Corrupt(reason) | FatalError::NeedsRepair(reason) => {
+                OpenError::NeedsRepair(reason)
+            }
             FatalError::Other(reason) => OpenError::Refused(reason),
         }
     }

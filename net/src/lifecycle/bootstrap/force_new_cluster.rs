@@ -7,14 +7,39 @@
 
 use crate::config::Url;
 use crate::replica::peer::http::{CLUSTER_ID, PeerClient};
+use crate::replica::storage::FatalError;
 use reeve_datadir::failure::Failure;
 use reeve_datadir::files;
 use reeve_datadir::names::FORCED;
-use reeve_node::MemberRecord;
+use reeve_engine::pages::PageAccessError;
+use reeve_node::{MemberRecord, NodeError};
 use std::path::Path;
 
 const MARKER_TEXT: &str = "This member became a single-member cluster through --force-new-cluster. While this file exists, the flag is ignored unless \
  the member's only peer is down. A start without the flag removes this file.\n";
+
+/// Why the flag is rejected, or cannot be checked.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ForceError {
+    #[error(transparent)]
+    Marker(#[from] Failure),
+    #[error(transparent)]
+    Store(#[from] PageAccessError),
+    #[error(transparent)]
+    Log(#[from] NodeError),
+    #[error(
+        "--force-new-cluster: the other members still have a quorum (checked at {url}), and their acknowledged writes would be \
+         lost. Start this member without the flag. To make a separate cluster from a copy of its data, run `reeveutl snapshot \
+         restore --skip-hash-check` on member/snap/db, or start the copy on a host that cannot reach the other members"
+    )]
+    PeersHaveQuorum { url: String },
+}
+
+impl From<ForceError> for FatalError {
+    fn from(error: ForceError) -> Self {
+        FatalError::Other(error.to_string())
+    }
+}
 
 /// Whether this start should force a new cluster. `others` returns the last known peers.
 ///
@@ -25,15 +50,15 @@ pub(crate) fn should_apply(
     directory: &Path,
     cluster: u64,
     client: &PeerClient,
-    others: impl FnOnce() -> Result<Vec<MemberRecord>, String>,
-) -> Result<bool, String> {
+    others: impl FnOnce() -> Result<Vec<MemberRecord>, ForceError>,
+) -> Result<bool, ForceError> {
     let marker = directory.join(FORCED);
     if !flag_is_set {
-        files::remove(&marker).map_err(|failure| failure.to_string())?;
+        files::remove(&marker)?;
         return Ok(false);
     }
     let was_done = marker.try_exists();
-    let was_done = was_done.map_err(|error| format!("{}: {error}", marker.display()))?;
+    let was_done = was_done.map_err(files::at(&marker))?;
     let others = others()?;
     if was_done {
         let is_running = |peer| responding_url(cluster, peer, client, "/members").is_some();
@@ -46,11 +71,7 @@ pub(crate) fn should_apply(
             return Ok(false);
         }
     } else if let Some(url) = find_peer_with_quorum(cluster, &others, client) {
-        return Err(format!(
-            "--force-new-cluster: the other members still have a quorum (checked at {url}), and their acknowledged writes would \
-             be lost. Start this member without the flag. To make a separate cluster from a copy of its data, run `reeveutl \
-             snapshot restore --skip-hash-check` on member/snap/db, or start the copy on a host that cannot reach the other members"
-        ));
+        return Err(ForceError::PeersHaveQuorum { url });
     }
     crate::warn!(
         "--force-new-cluster: removing all other members to form a single-member cluster. Remove the flag after this start"
@@ -146,9 +167,9 @@ mod tests {
             let others = || Ok(vec![member("500 No"), member(status)]);
             should_apply(true, directory.path(), cluster, &client(), others)
         };
-        assert_eq!(should_apply(7, "500 No"), Ok(true));
-        assert_eq!(should_apply(8, "200 OK"), Ok(true), "foreign cluster ID");
-        let refused = should_apply(7, "200 OK").unwrap_err();
+        assert!(should_apply(7, "500 No").unwrap());
+        assert!(should_apply(8, "200 OK").unwrap(), "foreign cluster ID");
+        let refused = should_apply(7, "200 OK").unwrap_err().to_string();
         assert!(refused.contains("without the flag"), "{refused}");
         assert!(refused.contains("--skip-hash-check"), "{refused}");
     }

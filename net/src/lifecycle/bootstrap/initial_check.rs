@@ -9,11 +9,41 @@
 
 use crate::config::Url;
 use crate::replica::peer::http::{CLUSTER_ID, PeerClient, REEVE_VERSION};
+use crate::replica::storage::FatalError;
 use reeve_engine::btree::Reader;
-use reeve_engine::mvcc::{Budget, HashKvTask, KvHash};
-use reeve_engine::pages::PageSpace;
+use reeve_engine::mvcc::{Budget, HashKvTask, KvHash, Refusal};
+use reeve_engine::pages::{PageAccessError, PageSpace};
 use reeve_engine::rows::run_to_end;
 use reeve_node::MemberRecord;
+
+/// Why the check has failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CheckError {
+    #[error(transparent)]
+    Store(#[from] PageAccessError),
+    #[error("{0}")]
+    Refused(Refusal),
+    #[error(
+        "{own:x} found data inconsistency with peers: at revision {revision} its hash differs from that of {peers}. Run `etcdctl \
+         endpoint hashkv --rev {revision}` against the other members to find the diverged ones, and rebuild those with `reeve \
+         rebuild`"
+    )]
+    Differs {
+        own: u64,
+        revision: i64,
+        peers: String,
+    },
+}
+
+impl From<CheckError> for FatalError {
+    fn from(error: CheckError) -> Self {
+        match error {
+            // A hash that differs from one peer's can be the right one, so this does not count as corruption.
+            CheckError::Differs { .. } => FatalError::NeedsRepair(error.to_string()),
+            CheckError::Store(_) | CheckError::Refused(_) => FatalError::Other(error.to_string()),
+        }
+    }
+}
 
 /// A peer's response to a hash request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,14 +58,13 @@ enum RemoteHash {
 ///
 /// # Errors
 /// The store cannot be read.
-pub(crate) fn hash(reader: &Reader, space: &PageSpace) -> Result<KvHash, String> {
+pub(crate) fn hash(reader: &Reader, space: &PageSpace) -> Result<KvHash, CheckError> {
     let mut task = HashKvTask::new(0);
     // No writes are applied yet, so every view sees the same version of the store.
     let hash = run_to_end(space, || {
         task.step(&reader.view(), &mut Budget::unlimited())
     });
-    let hash = hash.map_err(|error| error.to_string())?;
-    hash.map_err(|refusal| refusal.to_string())
+    hash?.map_err(CheckError::Refused)
 }
 
 /// Queries all peers in parallel and compares their hashes with the local one. Blocks for at most the client's timeout per peer
@@ -49,7 +78,7 @@ pub(crate) fn compare(
     stored: &KvHash,
     peers: &[MemberRecord],
     client: &PeerClient,
-) -> Result<(), String> {
+) -> Result<(), CheckError> {
     let remote = std::thread::scope(|scope| {
         let queries: Vec<_> = peers
             .iter()
@@ -76,13 +105,11 @@ pub(crate) fn compare(
         );
         return Ok(());
     }
-    Err(format!(
-        "{own:x} found data inconsistency with peers: at revision {} its hash differs from that of {}. Run `etcdctl endpoint \
-         hashkv --rev {}` against the other members to find the diverged ones, and rebuild those with `reeve rebuild`",
-        stored.hash_revision,
-        differing.join(", "),
-        stored.hash_revision
-    ))
+    Err(CheckError::Differs {
+        own,
+        revision: stored.hash_revision,
+        peers: differing.join(", "),
+    })
 }
 
 /// Whether a peer's hash proves an inconsistency. Logs a warning for any result other than a matching hash.

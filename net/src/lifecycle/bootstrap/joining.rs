@@ -29,13 +29,42 @@ pub(super) struct RemoteCluster {
 
 /// Why no peer provided a member list.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum FetchError {
+pub(crate) enum FetchError {
     #[error("could not retrieve cluster information from the given URLs")]
     Unreachable,
     #[error("failed to get raft cluster member(s) from the given URLs")]
     NoMembers,
     #[error("the member at {0} is switching from etcd")]
     Standby(String),
+}
+
+/// How `--initial-cluster` differs from the cluster's member list.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Mismatch {
+    #[error("member count is unequal{difference}")]
+    Count { difference: String },
+    #[error("PeerURLs: no match found for existing member ({member:x}, [{urls}])")]
+    Urls { member: u64, urls: String },
+    #[error("couldn't find local name {own:?} in the initial cluster configuration")]
+    Name { own: String },
+}
+
+/// Why a member cannot join a running cluster.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum JoinError {
+    #[error("cannot fetch cluster info from peer urls: {failure}")]
+    Fetch { failure: FetchError },
+    #[error("error validating peerURLs {cluster}: {error}")]
+    Members { cluster: String, error: Mismatch },
+    #[error(
+        "the members at {urls} run etcd, and Reeve cannot join an etcd cluster: start a new cluster and copy the keys to it \
+         (etcdctl make-mirror)"
+    )]
+    Etcd { urls: String },
+    #[error("membership: too many learner members in cluster")]
+    TooManyLearners,
+    #[error("incompatible with current running cluster")]
+    Version,
 }
 
 /// Fetches the cluster that this member is joining, and finds this member's ID in it.
@@ -46,7 +75,7 @@ pub(super) fn join(
     config: &Config,
     listed: &BTreeMap<String, Vec<Url>>,
     credentials: &Arc<Credentials>,
-) -> Result<(RemoteCluster, u64), String> {
+) -> Result<(RemoteCluster, u64), JoinError> {
     let urls = remote_urls(listed, &config.name);
     let client = PeerClient {
         timeout: JOIN_TIMEOUT,
@@ -64,8 +93,8 @@ pub(super) fn join(
 /// lack this member, or still have its predecessor at the same URL, so one unsuitable list is no reason to give up.
 fn choose(
     responses: impl Iterator<Item = Result<RemoteCluster, FetchError>>,
-    validate: impl Fn(&RemoteCluster) -> Result<u64, String>,
-) -> Result<(RemoteCluster, u64), String> {
+    validate: impl Fn(&RemoteCluster) -> Result<u64, JoinError>,
+) -> Result<(RemoteCluster, u64), JoinError> {
     let (mut started, mut invalid, mut failure) = (None, None, FetchError::Unreachable);
     for response in responses {
         match response.map(|remote| (validate(&remote), remote)) {
@@ -83,9 +112,7 @@ fn choose(
         }
     }
     // The caller reports that a started member has lost its data.
-    started.ok_or_else(|| {
-        invalid.unwrap_or_else(|| format!("cannot fetch cluster info from peer urls: {failure}"))
-    })
+    started.ok_or_else(|| invalid.unwrap_or(JoinError::Fetch { failure }))
 }
 
 /// Checks that this member can join a cluster with this member list, and returns its ID. `urls` are those of the other members.
@@ -94,19 +121,20 @@ fn validate(
     listed: &BTreeMap<String, Vec<Url>>,
     urls: &[Url],
     remote: &RemoteCluster,
-) -> Result<u64, String> {
-    let own = find_own(&remote.members, listed, &config.name)
-        .map_err(|error| format!("error validating peerURLs {}: {error}", describe(remote)))?;
+) -> Result<u64, JoinError> {
+    let own =
+        find_own(&remote.members, listed, &config.name).map_err(|error| JoinError::Members {
+            cluster: describe(remote),
+            error,
+        })?;
     if !remote.is_reeve {
-        return Err(format!(
-            "the members at {} run etcd, and Reeve cannot join an etcd cluster: start a new cluster and copy the keys to it \
-             (etcdctl make-mirror)",
-            url_strings(urls).join(",")
-        ));
+        return Err(JoinError::Etcd {
+            urls: url_strings(urls).join(","),
+        });
     }
     let learners = remote.members.iter().filter(|member| member.learner);
     if learners.count() as u64 > config.max_learners {
-        return Err("membership: too many learner members in cluster".to_owned());
+        return Err(JoinError::TooManyLearners);
     }
     Ok(own)
 }
@@ -193,12 +221,12 @@ fn find_own(
     existing: &[MemberRecord],
     listed: &BTreeMap<String, Vec<Url>>,
     own: &str,
-) -> Result<u64, String> {
+) -> Result<u64, Mismatch> {
     if existing.len() != listed.len() {
         let ours: Vec<MemberRecord> = listed.iter().map(as_record).collect();
         let difference = difference(&ours, existing);
         let difference = difference.map_or(String::new(), |text| format!(": {text}"));
-        return Err(format!("member count is unequal{difference}"));
+        return Err(Mismatch::Count { difference });
     }
     let mut found = None;
     let resolver = WaitingResolver::new();
@@ -214,18 +242,17 @@ fn find_own(
             |entry: &MemberRecord| resolver.urls_equivalent(&member.peer_urls, &entry.peer_urls);
         let literal = unmatched.iter().position(|entry| is_literal(member, entry));
         let Some(index) = literal.or_else(|| unmatched.iter().position(is_equivalent)) else {
-            return Err(format!(
-                "PeerURLs: no match found for existing member ({:x}, [{}])",
-                member.id,
-                member.peer_urls.join(" ")
-            ));
+            return Err(Mismatch::Urls {
+                member: member.id,
+                urls: member.peer_urls.join(" "),
+            });
         };
         if unmatched.remove(index).name == own {
             found = Some(member.id);
         }
     }
-    found.ok_or_else(|| {
-        format!("couldn't find local name {own:?} in the initial cluster configuration")
+    found.ok_or_else(|| Mismatch::Name {
+        own: own.to_owned(),
     })
 }
 
@@ -239,8 +266,7 @@ fn as_record((name, urls): (&String, &Vec<Url>)) -> MemberRecord {
 }
 
 /// Rejects a cluster whose version is newer than this member's. At least one peer must report the cluster version.
-fn check_versions(client: &PeerClient, remote: &RemoteCluster, own: u64) -> Result<(), String> {
-    let incompatible = || Err("incompatible with current running cluster".to_owned());
+fn check_versions(client: &PeerClient, remote: &RemoteCluster, own: u64) -> Result<(), JoinError> {
     // A restored cluster has no version until its first election, which may need this member's vote.
     let mut known = remote.began_with_data;
     for member in remote.members.iter().filter(|member| member.id != own) {
@@ -269,11 +295,15 @@ fn check_versions(client: &PeerClient, remote: &RemoteCluster, own: u64) -> Resu
                 "remote-member-id" => format!("{:x}", member.id),
                 "remote-member-cluster-version" => format!("{}.{}", cluster.0, cluster.1),
             );
-            return incompatible();
+            return Err(JoinError::Version);
         }
         known = true;
     }
-    if known { Ok(()) } else { incompatible() }
+    if known {
+        Ok(())
+    } else {
+        Err(JoinError::Version)
+    }
 }
 
 /// Parses the major and minor version.
@@ -339,10 +369,12 @@ mod tests {
             "host names are resolved before URLs are compared"
         );
         assert_eq!(
-            own(&[b]).unwrap_err(),
+            own(&[b]).unwrap_err().to_string(),
             "member count is unequal: --initial-cluster lacks http://127.0.0.1:1"
         );
-        let other = own(&[a, ("b", "http://127.0.0.1:3")]).unwrap_err();
+        let other = own(&[a, ("b", "http://127.0.0.1:3")])
+            .unwrap_err()
+            .to_string();
         assert_eq!(
             other,
             "PeerURLs: no match found for existing member (8, [http://127.0.0.1:2])"
@@ -363,7 +395,12 @@ mod tests {
                     began_with_data: false,
                 })
             };
-            let validate = |remote: &RemoteCluster| find_own(&remote.members, &listed, "b");
+            let validate = |remote: &RemoteCluster| {
+                find_own(&remote.members, &listed, "b").map_err(|error| JoinError::Members {
+                    cluster: describe(remote),
+                    error,
+                })
+            };
             choose(lists.iter().map(response), validate).map(|(_, own)| own)
         };
         let predecessor = MemberRecord {
@@ -376,8 +413,18 @@ mod tests {
         assert_eq!(own_id(&[&before_addition, &current]), Ok(9));
         assert_eq!(own_id(&[&before_removal, &current]), Ok(9));
         assert_eq!(own_id(&[&before_removal]), Ok(8));
-        assert!(own_id(&[&before_addition]).unwrap_err().contains("unequal"));
-        assert!(own_id(&[]).unwrap_err().contains("cannot fetch"));
+        assert!(
+            own_id(&[&before_addition])
+                .unwrap_err()
+                .to_string()
+                .contains("unequal")
+        );
+        assert!(
+            own_id(&[])
+                .unwrap_err()
+                .to_string()
+                .contains("cannot fetch")
+        );
     }
 
     #[test]

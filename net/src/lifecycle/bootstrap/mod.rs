@@ -9,6 +9,7 @@ mod command_format;
 mod copied;
 mod difference;
 mod discovery;
+mod error;
 pub(crate) mod force_new_cluster;
 pub(crate) mod initial_check;
 mod joining;
@@ -25,12 +26,13 @@ pub use record::RecordError;
 pub(crate) use command_format::command_format;
 pub(crate) use copied::{has_origin, is_first_start_here, record_origin};
 pub(crate) use discovery::find_by_srv;
+pub(crate) use error::BootstrapError;
 pub(crate) use publication::{publish, request_promotion};
 pub(crate) use rebuild::{RebuildError, rebuild_alone};
 pub(crate) use wiped::Wiped;
 
 use crate::config::{ClusterState, Config, Url, urls_equivalent};
-use crate::replica::storage::{FatalError, REBUILD};
+use crate::replica::storage::FatalError;
 use crate::runtime::tls::Credentials;
 use difference::difference;
 use joining::{FetchError, RemoteCluster, url_strings};
@@ -87,8 +89,8 @@ impl Bootstrap {
             member_id,
         }) = wal_identity(wal_directory)?
         else {
-            let path = wal_directory.display();
-            return Err(format!("{path}: the WAL disappeared during startup").into());
+            let path = wal_directory.to_owned();
+            return Err(BootstrapError::WalDisappeared { path }.into());
         };
         let saved = Self::load(member).unwrap_or_else(|error| {
             // The record is needed only while the WAL is empty.
@@ -106,12 +108,12 @@ impl Bootstrap {
     ///
     /// # Errors
     /// The record is unreadable.
-    pub(crate) fn from_record(config: &Config, member: &Path) -> Result<Option<Self>, FatalError> {
-        let saved = Self::load(member).map_err(|error| {
-            FatalError::NeedsRepair(format!(
-                "{error}. If this member has served before, its WAL is lost. {REBUILD}. If it has never served, remove the file"
-            ))
-        })?;
+    pub(crate) fn from_record(
+        config: &Config,
+        member: &Path,
+    ) -> Result<Option<Self>, BootstrapError> {
+        let saved =
+            Self::load(member).map_err(|error| BootstrapError::UnreadableRecord { error })?;
         Ok(saved.filter(|saved| saved.rebuilt.is_some() || saved.matches_discovery(config)))
     }
 
@@ -141,7 +143,7 @@ impl Bootstrap {
     pub(crate) fn check_never_started(
         &mut self,
         credentials: &Arc<Credentials>,
-    ) -> Result<(), FatalError> {
+    ) -> Result<(), BootstrapError> {
         let others = self.peers.iter().filter(|member| member.id != self.member);
         let urls = others.flat_map(|member| &member.peer_urls);
         let urls: Vec<Url> = urls.filter_map(|url| Url::parse(url).ok()).collect();
@@ -151,10 +153,7 @@ impl Bootstrap {
             let remote = match remote {
                 Ok(remote) => remote,
                 Err(error @ FetchError::Standby(_)) if !self.founders.is_empty() => {
-                    return Err(FatalError::Other(format!(
-                        "{error}, and this member has no data, so it would bootstrap an empty cluster. Restore its data \
-                         directory, or start it again once the other members serve. Nothing was changed"
-                    )));
+                    return Err(BootstrapError::PeerInStandby { error });
                 }
                 Err(_) => continue,
             };
@@ -168,11 +167,9 @@ impl Bootstrap {
             let has_run =
                 own.is_some_and(|own| serves(own) || (self.rebuilt.is_some() && !own.learner));
             if has_run {
-                return Err(FatalError::NeedsRepair(format!(
-                    "member {:x} has already been bootstrapped, but its data is missing, including its votes and acknowledged \
-                     entries. {REBUILD}. Nothing was changed",
-                    self.member
-                )));
+                return Err(BootstrapError::AlreadyStarted {
+                    member: self.member,
+                });
             }
             // If any member is serving, the initial membership, which included this member, was committed. So a missing entry means
             // that this member was removed.
@@ -181,11 +178,10 @@ impl Bootstrap {
                 && !self.founders.is_empty()
                 && remote.members.iter().any(serves);
             if was_removed {
-                return Err(FatalError::NeedsRepair(format!(
-                    "member {:x} was removed from cluster {:x} and cannot rejoin under this ID. If it was rebuilt since, its \
-                     data has been lost again. {REBUILD}. Nothing was changed",
-                    self.member, self.cluster
-                )));
+                return Err(BootstrapError::Removed {
+                    member: self.member,
+                    cluster: self.cluster,
+                });
             }
         }
         if began_with_data {
@@ -199,7 +195,7 @@ impl Bootstrap {
     ///
     /// If only `--initial-cluster-token` differs, the member also just logs a warning: operators change the token to replace a
     /// cluster with an empty one, one member at a time.
-    fn check_same_cluster(&self, remote: &RemoteCluster) -> Result<(), String> {
+    fn check_same_cluster(&self, remote: &RemoteCluster) -> Result<(), BootstrapError> {
         if self.founders.is_empty() || remote.id == self.cluster {
             return Ok(());
         }
@@ -211,13 +207,7 @@ impl Bootstrap {
         let has_initial_members = identity::cluster_id(&remote_ids) == remote.id;
         let only_token_differs = difference.is_none() && has_initial_members;
         if remote.members.iter().any(is_serving) && !only_token_differs {
-            return Err(format!(
-                "the other members of --initial-cluster are already serving as cluster {:x}, and these flags would bootstrap a \
-                 separate cluster. To join them, run `etcdctl member add` and start this member with \
-                 --initial-cluster-state=existing and the list that the command prints. If it is already a member, its \
-                 --initial-cluster or --initial-cluster-token differs from theirs. Nothing was changed",
-                remote.id
-            ));
+            return Err(BootstrapError::OtherCluster { cluster: remote.id });
         }
         crate::warn!(
             "another member was started with different bootstrap flags: the two will not form a cluster",
@@ -235,13 +225,19 @@ impl Bootstrap {
     pub(crate) fn from_flags(
         config: &Config,
         credentials: &Arc<Credentials>,
-    ) -> Result<Self, FatalError> {
+    ) -> Result<Self, BootstrapError> {
         let mut bootstrap = match config.initial_cluster_state {
             ClusterState::Existing => Self::joining(config, credentials)?,
             ClusterState::New => {
                 let founding = Self::founding(config)?;
                 if config.discovery.is_wanted() {
-                    Self::discovered(config, &config.verify_bootstrap()?, founding.member)?
+                    Self::discovered(
+                        config,
+                        &config
+                            .verify_bootstrap()
+                            .map_err(BootstrapError::Settings)?,
+                        founding.member,
+                    )?
                 } else {
                     founding
                 }
@@ -256,7 +252,7 @@ impl Bootstrap {
         config: &Config,
         own: &BTreeMap<String, Vec<Url>>,
         member: u64,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, BootstrapError> {
         let pair = |name: &String, url: &Url| format!("{name}={url}");
         let addresses: Vec<String> = own
             .iter()
@@ -275,17 +271,16 @@ impl Bootstrap {
         };
         let founding = Self::founding(&config)?;
         if founding.member != member {
-            return Err(format!(
-                "discovery cluster {} lists different peer URLs for this member: each member needs a unique --name",
-                config.initial_cluster
-            ));
+            return Err(BootstrapError::DuplicateName {
+                members: config.initial_cluster,
+            });
         }
         Ok(founding)
     }
 
     /// Joins an existing cluster, which has assigned this member's ID.
-    fn joining(config: &Config, credentials: &Arc<Credentials>) -> Result<Self, String> {
-        let listed = config.verify_join()?;
+    fn joining(config: &Config, credentials: &Arc<Credentials>) -> Result<Self, BootstrapError> {
+        let listed = config.verify_join().map_err(BootstrapError::Settings)?;
         let (remote, member) = joining::join(config, &listed, credentials)?;
         Ok(Self {
             cluster: remote.id,
@@ -317,8 +312,10 @@ impl Bootstrap {
     }
 
     /// Bootstraps a new cluster from `--initial-cluster`.
-    fn founding(config: &Config) -> Result<Self, String> {
-        let members = config.verify_bootstrap()?;
+    fn founding(config: &Config) -> Result<Self, BootstrapError> {
+        let members = config
+            .verify_bootstrap()
+            .map_err(BootstrapError::Settings)?;
         let mut founders = founders(&members, &config.initial_cluster_token);
         let own = founders.iter().find(|founder| founder.name == config.name);
         let member = own.map_or(0, |own| own.id);
@@ -330,10 +327,7 @@ impl Bootstrap {
         }
         let ids: Vec<u64> = founders.iter().map(|founder| founder.id).collect();
         if let Some(pair) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Err(format!(
-                "two members of the cluster have the same ID {:x}",
-                pair[0]
-            ));
+            return Err(BootstrapError::DuplicateId { member: pair[0] });
         }
         Ok(Self {
             cluster: identity::cluster_id(&ids),
@@ -419,7 +413,7 @@ mod tests {
                 began_with_data: false,
             }
         };
-        assert_eq!(ours.check_same_cluster(&serving(THREE, "old")), Ok(()));
+        ours.check_same_cluster(&serving(THREE, "old")).unwrap();
 
         let token = Config::default().initial_cluster_token;
         let single = serving("b=http://127.0.0.1:2", &token);
@@ -429,7 +423,7 @@ mod tests {
             ..serving(THREE, &token)
         };
         for remote in [single, grown] {
-            let error = ours.check_same_cluster(&remote).unwrap_err();
+            let error = ours.check_same_cluster(&remote).unwrap_err().to_string();
             assert!(error.contains("already serving as cluster"), "{error}");
         }
     }
@@ -482,7 +476,7 @@ mod tests {
     fn identity_from(config: &Config, saved: &Bootstrap) -> Result<Option<Bootstrap>, FatalError> {
         let directory = tempfile::tempdir().unwrap();
         saved.save(directory.path()).unwrap();
-        Bootstrap::from_record(config, directory.path())
+        Ok(Bootstrap::from_record(config, directory.path())?)
     }
 
     #[test]

@@ -36,6 +36,23 @@ pub enum RecordError {
     },
 }
 
+/// Why a text is not a bootstrap record.
+#[derive(Debug, thiserror::Error)]
+enum ParseError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("it was written by another release")]
+    Version,
+    #[error("{name} is not a valid ID")]
+    Id { name: &'static str },
+    #[error("{name}: {error}")]
+    Members { name: &'static str, error: String },
+    #[error("invalid value for the field `rebuilt`")]
+    Rebuilt,
+    #[error("invalid value for the field `begun`")]
+    Begun,
+}
+
 impl Bootstrap {
     /// Durably writes the bootstrap record.
     ///
@@ -103,7 +120,7 @@ impl Bootstrap {
         let read = Self::from_text(&text);
         let read = read.map_err(|why| RecordError::Unreadable {
             path: display_path(),
-            why,
+            why: why.to_string(),
         });
         read.map(Some)
     }
@@ -125,32 +142,33 @@ impl Bootstrap {
         )
     }
 
-    fn from_text(text: &[u8]) -> Result<Self, String> {
-        let value: Value = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+    fn from_text(text: &[u8]) -> Result<Self, ParseError> {
+        let value: Value = serde_json::from_slice(text)?;
         if value.get("version").and_then(Value::as_u64) != Some(VERSION) {
-            return Err("it was written by another release".to_owned());
+            return Err(ParseError::Version);
         }
-        let id = |name: &str| {
+        let id = |name: &'static str| {
             let text = value.get(name).and_then(Value::as_str);
             let id = text.and_then(|text| u64::from_str_radix(text, 16).ok());
-            id.ok_or_else(|| format!("{name} is not a valid ID"))
+            id.ok_or(ParseError::Id { name })
         };
-        let list = |name: &str| {
+        let list = |name: &'static str| {
             let list = value.get(name).unwrap_or(&Value::Null).to_string();
-            read_listing(list.as_bytes()).map_err(|error| format!("{name}: {error}"))
+            read_listing(list.as_bytes()).map_err(|error| ParseError::Members {
+                name,
+                error: error.to_string(),
+            })
         };
         let rebuilt = match value.get("rebuilt") {
             Some(Value::Null) => None,
             Some(Value::String(role)) if role == "voter" => Some(Rebuilt::Voter),
             Some(Value::String(role)) if role == "learner" => Some(Rebuilt::Learner),
-            _ => return Err("invalid value for the field `rebuilt`".to_owned()),
+            _ => return Err(ParseError::Rebuilt),
         };
         let begun = match value.get("begun") {
             // Early releases did not write this field.
             None => false,
-            Some(begun) => begun
-                .as_bool()
-                .ok_or("invalid value for the field `begun`")?,
+            Some(begun) => begun.as_bool().ok_or(ParseError::Begun)?,
         };
         Ok(Bootstrap {
             cluster: id("cluster")?,
@@ -228,7 +246,7 @@ mod tests {
         }
         // A record from an early release.
         let old = bootstrap().to_text().replace("\"begun\":false,", "");
-        assert_eq!(Bootstrap::from_text(old.as_bytes()), Ok(bootstrap()));
+        assert_eq!(Bootstrap::from_text(old.as_bytes()).unwrap(), bootstrap());
     }
 
     #[test]

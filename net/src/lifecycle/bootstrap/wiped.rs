@@ -3,8 +3,7 @@
 //! Such a member starts from its flags, as in etcd. But its bootstrap record survives, and shows whether those flags would bring back
 //! a member that has forgotten its votes and acknowledged entries.
 
-use super::Bootstrap;
-use crate::replica::storage::{FatalError, REBUILD};
+use super::{Bootstrap, BootstrapError};
 use std::path::Path;
 
 /// The identity of the member whose data was deleted.
@@ -25,18 +24,16 @@ impl Wiped {
         self,
         successor: &Bootstrap,
         member: &Path,
-    ) -> Result<(), FatalError> {
+    ) -> Result<(), BootstrapError> {
         let old = self.0;
         let reuses_id = successor.member == old.member || !successor.founders.is_empty();
         let has_peers = old.peers.len() > 1 || successor.peers.len() > 1;
         if successor.cluster == old.cluster && reuses_id && has_peers {
-            return Err(FatalError::NeedsRepair(format!(
-                "member {:x} of cluster {:x} had a WAL, but it is missing, and so is snap/db. The member's votes and acknowledged \
-                 entries are lost. {REBUILD}. To bootstrap the whole cluster again, remove {} on every member",
-                old.member,
-                old.cluster,
-                member.display()
-            )));
+            return Err(BootstrapError::Wiped {
+                member: old.member,
+                cluster: old.cluster,
+                path: member.to_owned(),
+            });
         }
         crate::warn!(
             "the page file and the WAL were deleted; starting as a new member",

@@ -4,7 +4,8 @@ use super::Error;
 use super::ports::{ReservedPorts, has_port_zero};
 use super::server::{Prepared, Server};
 use crate::config::{self, Config, ConfigError, Loaded, Outcome, RootPassword, Url};
-use crate::lifecycle::start::{self, OpenError};
+use crate::lifecycle::start;
+use crate::replica::storage::FatalError;
 use crate::runtime::log::Level;
 use reeve_log::{Sink, WriteLine};
 use std::collections::BTreeMap;
@@ -161,7 +162,7 @@ impl Builder {
     /// # Errors
     /// Why the member cannot start.
     #[doc(hidden)]
-    pub fn run_standalone(self) -> Result<i32, OpenError> {
+    pub fn run_standalone(self) -> Result<i32, FatalError> {
         let config = self.load().map_err(|error| error.to_string())?.config;
         let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();
         let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));

@@ -4,7 +4,7 @@ use super::ports::ReservedPorts;
 use super::{Builder, Error};
 use crate::config::{Config, Notice, RootPassword, Url};
 use crate::lifecycle::start::{
-    self, Control, Phase, STOP_CORRUPT, STOP_KILLED, STOP_REMOVED, STOP_REQUESTED,
+    self, Control, OpenError, Phase, STOP_CORRUPT, STOP_KILLED, STOP_REMOVED, STOP_REQUESTED,
 };
 use crate::replica::storage;
 use crate::runtime::budget;
@@ -203,7 +203,8 @@ fn serve(prepared: &Prepared, control: &Arc<Control>) -> Result<(), Error> {
         io: io.map_err(|error| Error::Failed(error.to_string()))?,
         ..prepared.config.clone()
     };
-    let reason = start::serve(&config, prepared.root_password.clone(), Some(control))?;
+    let reason = start::serve(&config, prepared.root_password.clone(), Some(control))
+        .map_err(OpenError::from)?;
     // A member can also fail while it shuts down, after the reason has been set.
     match (reason, control.failure().map(str::to_owned)) {
         (STOP_REMOVED, _) => Err(Error::Removed),

@@ -71,7 +71,9 @@ pub fn run(arguments: &[String]) -> ExitCode {
 }
 
 fn run_cluster(options: &Options) -> Result<(), LocalError> {
-    options.check().map_err(LocalError::Usage)?;
+    options
+        .check()
+        .map_err(|error| LocalError::Usage(error.to_string()))?;
     let events = input::listen().map_err(LocalError::Input)?;
     crate::runtime::reactor::raise_descriptor_limit();
     let directory = create_directory(options)?;

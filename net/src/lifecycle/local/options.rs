@@ -38,25 +38,36 @@ pub(super) struct Options {
     flags: Vec<String>,
 }
 
+/// An invalid command line.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OptionError {
+    #[error(
+        "--port must be at most {highest}, because the cluster needs {ports} consecutive ports"
+    )]
+    Port { highest: u16, ports: u16 },
+    #[error("{flag:?} is not a flag; write each server flag as --flag=value")]
+    NotAFlag { flag: String },
+    #[error(
+        "--{name} cannot be set: `reeve local` chooses the members' names, addresses and directories"
+    )]
+    Reserved { name: String },
+}
+
 impl Options {
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), OptionError> {
         let ports = 2 * self.members;
         if self.port.checked_add(ports - 1).is_none() {
             let highest = u16::MAX - (ports - 1);
-            return Err(format!(
-                "--port must be at most {highest}, because the cluster needs {ports} consecutive ports"
-            ));
+            return Err(OptionError::Port { highest, ports });
         }
         if let Some(flag) = self.flags.iter().find(|flag| !flag.starts_with('-')) {
-            return Err(format!(
-                "{flag:?} is not a flag; write each server flag as --flag=value"
-            ));
+            return Err(OptionError::NotAFlag { flag: flag.clone() });
         }
         let is_reserved = |name: &&str| RESERVED_FLAGS.iter().any(|start| name.starts_with(start));
         match self.member_flags().map(|(name, _)| name).find(is_reserved) {
-            Some(name) => Err(format!(
-                "--{name} cannot be set: `reeve local` chooses the members' names, addresses and directories"
-            )),
+            Some(name) => Err(OptionError::Reserved {
+                name: name.to_owned(),
+            }),
             None => Ok(()),
         }
     }

@@ -53,7 +53,7 @@ pub(super) fn run(
             Ok(Event::Line(line)) if matches!(line.trim(), "quit" | "exit") => break,
             Ok(Event::Line(line)) => {
                 if let Err(reason) = execute(&mut cluster, &line, &mut printed) {
-                    print(&reason);
+                    print(&reason.to_string());
                 }
             }
             Ok(Event::Quit) | Err(RecvTimeoutError::Disconnected) => break,
@@ -64,8 +64,29 @@ pub(super) fn run(
     print("Stopping the cluster and deleting its data.");
 }
 
-/// Runs one command. The error is a message for the user.
-fn execute(cluster: &mut Cluster, line: &str, printed: &mut Vec<State>) -> Result<(), String> {
+/// Why a typed command has no effect.
+#[derive(Debug, thiserror::Error)]
+enum CommandError {
+    #[error("{name} is already running")]
+    Running { name: String },
+    #[error("{name} is not running")]
+    NotRunning { name: String },
+    #[error("cannot start {name}: {error}")]
+    Start { name: String, error: Error },
+    #[error("Unknown command {line:?}. {HELP}")]
+    Unknown { line: String },
+    #[error("There is no leader")]
+    NoLeader,
+    #[error("There is no member {name:?}: use m1 to m{count}, or \"leader\"")]
+    NoMember { name: String, count: usize },
+}
+
+/// Runs one command.
+fn execute(
+    cluster: &mut Cluster,
+    line: &str,
+    printed: &mut Vec<State>,
+) -> Result<(), CommandError> {
     let words: Vec<&str> = line.split_whitespace().collect();
     match words[..] {
         [] => {}
@@ -77,33 +98,38 @@ fn execute(cluster: &mut Cluster, line: &str, printed: &mut Vec<State>) -> Resul
             let name = member.config().name.clone();
             // A failure is printed as the member's new state.
             match (verb, State::of(member).is_running()) {
-                ("start", true) => return Err(format!("{name} is already running")),
-                ("stop" | "kill", false) => return Err(format!("{name} is not running")),
+                ("start", true) => return Err(CommandError::Running { name }),
+                ("stop" | "kill", false) => return Err(CommandError::NotRunning { name }),
                 ("kill", _) => drop(member.kill()),
                 _ => drop(member.stop()),
             }
             if matches!(verb, "start" | "restart") {
                 print_changes(cluster, printed);
                 let restarted = cluster.restart(index);
-                restarted.map_err(|error| format!("cannot start {name}: {error}"))?;
+                restarted.map_err(|error| CommandError::Start { name, error })?;
             }
         }
-        _ => return Err(format!("Unknown command {:?}. {HELP}", line.trim())),
+        _ => {
+            return Err(CommandError::Unknown {
+                line: line.trim().to_owned(),
+            });
+        }
     }
     Ok(())
 }
 
-fn find_member(cluster: &Cluster, name: &str) -> Result<usize, String> {
+fn find_member(cluster: &Cluster, name: &str) -> Result<usize, CommandError> {
     if name == "leader" {
-        return cluster.leader().ok_or("There is no leader".to_owned());
+        return cluster.leader().ok_or(CommandError::NoLeader);
     }
     let count = cluster.members().len();
     let number = name.strip_prefix('m').unwrap_or(name).parse::<usize>().ok();
     match number.filter(|number| (1..=count).contains(number)) {
         Some(number) => Ok(number - 1),
-        None => Err(format!(
-            "There is no member {name:?}: use m1 to m{count}, or \"leader\""
-        )),
+        None => Err(CommandError::NoMember {
+            name: name.to_owned(),
+            count,
+        }),
     }
 }
 

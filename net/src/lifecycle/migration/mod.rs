@@ -25,6 +25,7 @@ mod preflight;
 mod probe;
 mod rehearsal;
 mod reminder;
+mod setup_error;
 mod standby;
 mod survey;
 
@@ -32,9 +33,9 @@ pub(super) use joining::JoiningMember;
 pub use rehearsal::rehearse;
 
 use crate::config::Config;
-use crate::lifecycle::bootstrap::Bootstrap;
-use crate::lifecycle::open_error::OpenError;
+use crate::lifecycle::bootstrap::{Bootstrap, RecordError};
 use crate::replica::peer::http::PeerClient;
+use crate::replica::storage::FatalError;
 use crate::runtime::reactor;
 use importing::Importer;
 use obstacles::{Obstacle, Obstacles};
@@ -44,6 +45,7 @@ use reeve_import::layout::{Kind, Layout};
 use reeve_import::switch::{Status, Switch};
 use reeve_node::MemberRecord;
 use reminder::Reminder;
+use setup_error::SetupError;
 use standby::Standby;
 use std::time::{Duration, Instant};
 use survey::Survey;
@@ -64,8 +66,10 @@ const IMPORT_DELAY: Duration = Duration::from_secs(5);
 enum SwitchError {
     #[error(transparent)]
     Files(#[from] Failure),
-    #[error("{0}")]
-    Setup(String),
+    #[error(transparent)]
+    Setup(#[from] SetupError),
+    #[error(transparent)]
+    Record(#[from] RecordError),
     #[error(
         "member {0:x} is not a member of the cluster, which already runs Reeve: add it as a new member with an empty data directory"
     )]
@@ -104,22 +108,23 @@ enum SwitchError {
     VotedForPeer(u64),
 }
 
-/// Converts etcd's data directory. Blocks until enough of the other members run Reeve.
-pub(super) fn from_etcd(config: &Config, layout: Layout) -> Result<(), OpenError> {
-    let config = config.clone();
-    match reactor::run_interruptible(move || run(&config, layout))? {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(error)) => {
-            let reason = format!("cannot import etcd's data directory: {error}");
-            Err(match error {
-                SwitchError::AlreadyJoined(_) | SwitchError::Diverged(_) => {
-                    OpenError::NeedsRepair(reason)
-                }
-                _ => OpenError::Refused(reason),
-            })
+impl From<SwitchError> for FatalError {
+    fn from(error: SwitchError) -> Self {
+        let reason = format!("cannot import etcd's data directory: {error}");
+        match error {
+            SwitchError::AlreadyJoined(_) | SwitchError::Diverged(_) => {
+                FatalError::NeedsRepair(reason)
+            }
+            _ => FatalError::Other(reason),
         }
-        Err(signal) => Err(OpenError::Stopped(signal)),
     }
+}
+
+/// Converts etcd's data directory. Blocks until enough of the other members run Reeve.
+pub(super) fn from_etcd(config: &Config, layout: Layout) -> Result<(), FatalError> {
+    let config = config.clone();
+    let outcome = reactor::run_interruptible(move || run(&config, layout))?;
+    Ok(outcome.map_err(FatalError::Stopped)??)
 }
 
 fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
@@ -128,7 +133,7 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
         // Another process completed the migration while this one waited for the lock.
         return Ok(());
     }
-    let (client, standby) = preflight::start(config).map_err(SwitchError::Setup)?;
+    let (client, standby) = preflight::start(config)?;
     crate::info!("found an etcd data directory", "path" => layout.member().display().to_string());
     let mut switch = Switch::open(layout.clone())?;
     preflight::configure(&mut switch, config);
@@ -155,8 +160,7 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
         rebuilt: None,
         begun: true,
     };
-    let saved = bootstrap.save(layout.member());
-    saved.map_err(|error| SwitchError::Setup(error.to_string()))?;
+    bootstrap.save(layout.member())?;
     let kept = switch.install()?;
     let kept: Vec<String> = kept.iter().map(|path| path.display().to_string()).collect();
     crate::info!(

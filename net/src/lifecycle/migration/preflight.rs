@@ -1,6 +1,7 @@
 //! The checks that a migration and its rehearsal both run before the import.
 
 use super::PEER_TIMEOUT;
+use super::setup_error::SetupError;
 use super::standby::Standby;
 use crate::config::Config;
 use crate::replica::auth::Authentication;
@@ -15,14 +16,15 @@ pub(super) const NO_HARD_LINK: &str =
     "cannot create a hard link to etcd's database, so writes also pause while it is copied";
 
 /// Tries the settings, so that invalid ones fail while etcd can still start, and opens the ports.
-pub(super) fn start(config: &Config) -> Result<(PeerClient, Standby), String> {
-    let supported = reeve_import::installer::check(&config.data_directory());
-    supported.map_err(|error| error.to_string())?;
-    config.check_bootstrap(false)?;
-    Authentication::for_config(config)?;
+pub(super) fn start(config: &Config) -> Result<(PeerClient, Standby), SetupError> {
+    reeve_import::installer::check(&config.data_directory())?;
+    config
+        .check_bootstrap(false)
+        .map_err(SetupError::Settings)?;
+    Authentication::for_config(config).map_err(SetupError::Settings)?;
     let client = PeerClient {
         timeout: PEER_TIMEOUT,
-        credentials: Credentials::for_peers(config)?,
+        credentials: Credentials::for_peers(config).map_err(SetupError::Settings)?,
     };
     let standby = Standby::start(config, &client.credentials)?;
     Ok((client, standby))

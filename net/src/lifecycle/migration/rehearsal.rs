@@ -20,12 +20,32 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+/// Why a rehearsal could not finish, which says nothing about the migration.
+#[derive(Debug, thiserror::Error)]
+enum RehearsalError {
+    /// The message of the code that validates the flags and loads the files that they name.
+    #[error("{0}")]
+    Settings(String),
+    #[error("this command is internal: run `reeveutl migrate --check`")]
+    Usage,
+    #[error("cannot run as user {uid}: {error}")]
+    User { uid: u32, error: rustix::io::Errno },
+    #[error("these flags start no server")]
+    NoServer,
+    #[error(
+        "{path}: {what}. Set TMPDIR to a directory that has free space and that the member's user can enter"
+    )]
+    Scratch { path: PathBuf, what: String },
+}
+
 /// Runs a rehearsal and prints its [`Outcome`]. `arguments` are the [`Request`] and the member's flags. Call it before any thread
 /// is started, because only the calling thread changes its user.
 #[must_use]
 pub fn rehearse(arguments: &[String], environment: &BTreeMap<String, String>) -> ExitCode {
     let mut outcome = Outcome::default();
-    outcome.error = run(arguments, environment, &mut outcome).err();
+    outcome.error = run(arguments, environment, &mut outcome)
+        .err()
+        .map(|error| error.to_string());
     let text = serde_json::to_vec(&outcome).unwrap_or_default();
     let printed = std::io::stdout().write_all(&[&text[..], b"\n"].concat());
     ExitCode::from(u8::from(printed.is_err() || outcome.error.is_some()))
@@ -35,16 +55,18 @@ fn run(
     arguments: &[String],
     environment: &BTreeMap<String, String>,
     outcome: &mut Outcome,
-) -> Result<(), String> {
-    let usage = "this command is internal: run `reeveutl migrate --check`";
-    let (request, flags) = arguments.split_first().ok_or(usage)?;
-    let request: Request = serde_json::from_str(request).map_err(|_| usage)?;
+) -> Result<(), RehearsalError> {
+    let (request, flags) = arguments.split_first().ok_or(RehearsalError::Usage)?;
+    let request: Request = serde_json::from_str(request).map_err(|_| RehearsalError::Usage)?;
     if let Some(user) = &request.user {
-        become_user(user).map_err(|error| format!("cannot run as user {}: {error}", user.uid))?;
+        become_user(user).map_err(|error| RehearsalError::User {
+            uid: user.uid,
+            error,
+        })?;
     }
     let mut loaded = match config::load(flags, environment) {
         Ok(config::Outcome::Run(loaded)) => loaded,
-        Ok(config::Outcome::Print { .. }) => return Err("these flags start no server".to_owned()),
+        Ok(config::Outcome::Print { .. }) => return Err(RehearsalError::NoServer),
         Err(error) => {
             let text = error.to_string();
             let reason = text.lines().next().unwrap_or_default();
@@ -70,8 +92,7 @@ fn run(
     let directory = scratch.directory.clone();
     match try_start(config, environment, scratch, outcome) {
         Err(Failure::At { path, what }) if path.starts_with(directory) => {
-            let remedy = "Set TMPDIR to a directory that has free space and that the member's user can enter";
-            return Err(format!("{}: {what}. {remedy}", path.display()));
+            return Err(RehearsalError::Scratch { path, what });
         }
         result => outcome
             .blockers
@@ -85,7 +106,7 @@ fn override_settings(
     request: &Request,
     config: &mut Config,
     outcome: &mut Outcome,
-) -> Result<(), String> {
+) -> Result<(), RehearsalError> {
     let mut warn = |flag: &str, value: &dyn std::fmt::Display| {
         let what = format!(
             "the check assumed --{flag}={value}: add it to the member's settings before you migrate"
@@ -99,7 +120,7 @@ fn override_settings(
         warn("quota-backend-bytes", &bytes);
     }
     if let Some(names) = &request.accept_wider_access {
-        let accepted = WiderAccess::parse_list(names)?;
+        let accepted = WiderAccess::parse_list(names).map_err(RehearsalError::Settings)?;
         if accepted != config.settings().accepted_access {
             config.settings_mut().accepted_access = accepted;
             warn("accept-wider-access", names);
@@ -180,7 +201,8 @@ fn try_start(
     }
     outcome.warnings.extend(check_log_outputs(config));
     check_installer(config, environment, outcome);
-    let (client, standby) = preflight::start(&with_free_ports(config)).map_err(Failure::Source)?;
+    let (client, standby) =
+        preflight::start(&with_free_ports(config)).map_err(|error| refused(&error))?;
     if !layout.can_link_database() {
         outcome.warnings.push(preflight::NO_HARD_LINK.to_owned());
     }

@@ -8,6 +8,7 @@ use super::first_bytes::may_be_health_check;
 use super::forward::{self, Entrance, MAX_CLIENTS, OpenSockets, Route, Upstream};
 use super::log_transfer::{self, CHUNK_TIMEOUT, LogServer};
 use super::probe::{PROBE, RESPONDS_TO_PROBES};
+use super::setup_error::SetupError;
 use crate::config::{Config, ETCD_VERSION, Url};
 use crate::lifecycle::binding::limits;
 use crate::lifecycle::binding::{bind_clients, bind_metrics, bind_peers};
@@ -114,11 +115,11 @@ impl Standby {
     pub(super) fn start(
         config: &Config,
         peer_credentials: &Arc<Credentials>,
-    ) -> Result<Self, String> {
-        let credentials = Credentials::for_clients(config)?;
-        let clients = bind_clients(config).map_err(|error| error.to_string())?;
-        let peers = bind_peers(config).map_err(|error| error.to_string())?;
-        let metrics = bind_metrics(config).map_err(|error| error.to_string())?;
+    ) -> Result<Self, SetupError> {
+        let credentials = Credentials::for_clients(config).map_err(SetupError::Settings)?;
+        let clients = bind_clients(config)?;
+        let peers = bind_peers(config)?;
+        let metrics = bind_metrics(config)?;
         let metrics = MetricsPort::new(metrics, limits(config), Arc::clone(&credentials));
         let own_addresses = forward::addresses(&clients);
         let entrance = |client: &UrlListener| Entrance {
@@ -156,7 +157,7 @@ impl Standby {
             entrances,
             credentials,
             inspector: RefCell::new(Inspector::new(config)),
-            reactors: Some(reactors.map_err(|error| error.to_string())?),
+            reactors: Some(reactors?),
         })
     }
 

@@ -3,7 +3,8 @@
 
 use crate::config::Url;
 use crate::replica::peer::http::{
-    CLUSTER_ID, ORIGIN, PeerClient, PeerResponse, REEVE_VERSION, STANDBY, read_listing,
+    CLUSTER_ID, ORIGIN, PeerClient, PeerClientError, PeerResponse, REEVE_VERSION, STANDBY,
+    read_listing,
 };
 use reeve_import::election::Report;
 use reeve_import::origin::Origin;
@@ -46,7 +47,7 @@ impl Survey {
             for (peer, thread) in requests {
                 match thread.join() {
                     Ok(Ok(response)) => survey.add(cluster, peer, &response),
-                    Ok(Err(error)) => survey.errors.push(error),
+                    Ok(Err(error)) => survey.errors.push(error.to_string()),
                     Err(panic) => std::panic::resume_unwind(panic),
                 }
             }
@@ -180,12 +181,21 @@ fn is_local(url: &Url) -> bool {
         || address.is_ok_and(|address| address.is_loopback() || address.is_unspecified())
 }
 
-fn fetch_members(peer: &MemberRecord, client: &PeerClient) -> Result<PeerResponse, String> {
-    let mut last_error = format!("member {:x} has no valid peer URL", peer.id);
+/// Why a member has not responded.
+#[derive(Debug, thiserror::Error)]
+enum SurveyError {
+    #[error(transparent)]
+    Request(#[from] PeerClientError),
+    #[error("member {member:x} has no valid peer URL")]
+    NoUrl { member: u64 },
+}
+
+fn fetch_members(peer: &MemberRecord, client: &PeerClient) -> Result<PeerResponse, SurveyError> {
+    let mut last_error = SurveyError::NoUrl { member: peer.id };
     for url in peer.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
         match client.request("GET", &url, "/members") {
             Ok(response) => return Ok(response),
-            Err(error) => last_error = error.to_string(),
+            Err(error) => last_error = error.into(),
         }
     }
     Err(last_error)

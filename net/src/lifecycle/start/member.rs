@@ -1,6 +1,7 @@
 //! Turns a configuration into a serving member: recovers the data, starts the node and sets up the services of each reactor (event
 //! loop thread).
 
+mod error;
 mod node;
 mod peer_checks;
 mod sequencer;
@@ -35,6 +36,7 @@ use crate::services::{
     Cluster, ClusterOptions, Hub, LeaseIds, PeerService, Surveyor, run_watches, serve,
     spawn_delivery,
 };
+use error::SetupError;
 use reeve_datadir::layout::Layout;
 use reeve_engine::btree::Reader;
 use reeve_engine::lease::minimum_ttl;
@@ -43,7 +45,7 @@ use std::hash::{BuildHasher, Hasher};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The capacity of the sequencer's mailbox.
@@ -88,15 +90,15 @@ pub struct Member {
     to_reactors: Vec<MailboxSender<ToReactor>>,
     /// Each reactor takes its own receiver.
     from_sequencer: Vec<Mutex<Option<MailboxReceiver<ToReactor>>>>,
-    started: Mutex<Option<Result<Shared, String>>>,
+    started: Mutex<Option<Result<Shared, FatalError>>>,
     /// The number of reactors that are still serving requests.
     serving: AtomicUsize,
     /// `--force-new-cluster` takes effect on this start.
     forces_new_cluster: AtomicBool,
     /// This single member starts on a copy of its files. They count as a copy until the new cluster identity is committed.
     is_copy: AtomicBool,
-    /// The member has failed because its data is corrupt or lost.
-    needs_repair: AtomicBool,
+    /// Set if the member has failed because its data is corrupt or lost.
+    data_failure: OnceLock<FatalError>,
 }
 
 /// What the sequencer's reactor passes to the others once the node has started.
@@ -190,7 +192,7 @@ impl Member {
             serving: AtomicUsize::new(reactors),
             forces_new_cluster: AtomicBool::new(false),
             is_copy: AtomicBool::new(false),
-            needs_repair: AtomicBool::new(false),
+            data_failure: OnceLock::new(),
             config,
         }))
     }
@@ -234,14 +236,19 @@ impl Member {
     /// Whether the member has failed because its data is corrupt or lost, so that a restart cannot help.
     #[must_use]
     pub fn needs_repair(&self) -> bool {
-        self.needs_repair.load(Ordering::Acquire)
+        self.data_failure().is_some()
     }
 
-    /// Records whether a failure needs repair, and returns its message.
-    fn record_failure(&self, error: &FatalError) -> String {
-        self.needs_repair
-            .fetch_or(error.needs_repair(), Ordering::AcqRel);
-        error.to_string()
+    pub(super) fn data_failure(&self) -> Option<&FatalError> {
+        self.data_failure.get()
+    }
+
+    /// Keeps a failure that needs repair, because the released [`LaunchError`] holds only a message.
+    fn record_failure(&self, error: FatalError) -> FatalError {
+        if error.needs_repair() {
+            self.data_failure.get_or_init(|| error.clone());
+        }
+        error
     }
 
     /// Sets up one reactor's services. The sequencer's reactor starts the node, and the others wait for it.
@@ -249,6 +256,12 @@ impl Member {
     /// # Errors
     /// Why the member cannot start, as a message for the operator.
     pub async fn set_up(self: Arc<Self>, setup: ReactorSetup) -> Result<Service, String> {
+        self.set_up_reactor(setup)
+            .await
+            .map_err(|error| error.to_string())
+    }
+
+    async fn set_up_reactor(self: Arc<Self>, setup: ReactorSetup) -> Result<Service, SetupError> {
         let mut sequencer_node = None;
         if setup.index == SEQUENCER {
             let begun = Instant::now();
@@ -263,7 +276,7 @@ impl Member {
                     sequencer_node = Some(started.node);
                     Ok(shared)
                 }
-                Err(error) => Err(self.record_failure(&error)),
+                Err(error) => Err(self.record_failure(error)),
             };
             *self.lock_started() = Some(outcome);
         }
@@ -287,7 +300,7 @@ impl Member {
         } = self.serve(setup.index, reader, pager, running)?;
         if let Some(port) = setup.metrics {
             let port = port.open(setup.index, service.endpoints.for_metrics());
-            let port = port.map_err(|error| format!("cannot serve metrics: {error}"))?;
+            let port = port.map_err(|error| SetupError::Metrics { error })?;
             let finish = service.finish;
             service.finish = Box::pin(async move {
                 port.close().await;
@@ -303,7 +316,9 @@ impl Member {
             } else {
                 self.until_serving(&handle).await?;
             }
-            crate::services::require_authentication(&handle, is_first).await
+            crate::services::require_authentication(&handle, is_first)
+                .await
+                .map_err(SetupError::RootPassword)
         };
         let stopped = async {
             while setup.stop.reason().is_none() {
@@ -320,7 +335,7 @@ impl Member {
         self: &Arc<Self>,
         handle: &Rc<SequencerHandle>,
         cluster: Rc<Cluster>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SetupError> {
         let entered = self.enter_cluster(handle, cluster);
         let Some(joining) = &self.joining else {
             return entered.await;
@@ -334,14 +349,12 @@ impl Member {
         self: &Arc<Self>,
         handle: &Rc<SequencerHandle>,
         cluster: Rc<Cluster>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SetupError> {
         let report = async { waiting::report(&self.published).await };
         futures_lite::future::or(self.until_serving(handle), report).await?;
         if self.forces_new_cluster.load(Ordering::Acquire) {
             let marked = force_new_cluster::mark_done(self.directory());
-            marked.map_err(|error| {
-                format!("failed to record --force-new-cluster in the data directory: {error}")
-            })?;
+            marked.map_err(|error| SetupError::ForceMarker { error })?;
         }
         let (member, own_cluster) = (Arc::clone(self), Rc::clone(&cluster));
         let publication = async move {
@@ -367,13 +380,13 @@ impl Member {
 
     /// Waits until a linearizable read succeeds, which means that this member has joined and there is a leader. Also returns if the
     /// disk is too full to apply further entries; the member then serves the data that it has.
-    async fn until_serving(&self, handle: &SequencerHandle) -> Result<(), String> {
+    async fn until_serving(&self, handle: &SequencerHandle) -> Result<(), SetupError> {
         loop {
             match handle.linearizable().await {
                 Ok(()) => return Ok(()),
                 Err(_) => {
                     if let Some(failure) = self.published.failure() {
-                        return Err(failure);
+                        return Err(SetupError::Failed(failure));
                     }
                     if self.published.waits_for_space() {
                         return Ok(());
@@ -384,18 +397,18 @@ impl Member {
         }
     }
 
-    fn lock_started(&self) -> std::sync::MutexGuard<'_, Option<Result<Shared, String>>> {
+    fn lock_started(&self) -> std::sync::MutexGuard<'_, Option<Result<Shared, FatalError>>> {
         self.started.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn take_shared(&self, index: usize) -> Result<(Reader, Pager), String> {
+    async fn take_shared(&self, index: usize) -> Result<(Reader, Pager), SetupError> {
         loop {
             match &mut *self.lock_started() {
                 Some(Ok(shared)) => {
                     let reader = shared.readers.get_mut(index).and_then(Option::take);
-                    return reader.ok_or_else(|| format!("reactor {index} has no reader"));
+                    return reader.ok_or(SetupError::NoReader { index });
                 }
-                Some(Err(reason)) => return Err(reason.clone()),
+                Some(Err(error)) => return Err(error.clone().into()),
                 None => {}
             }
             reactor::sleep(Duration::from_millis(1)).await;
@@ -413,7 +426,7 @@ impl Member {
         reader: Reader,
         pager: Pager,
         sequencer: Option<reactor::Detached<()>>,
-    ) -> Result<ReactorServices, String> {
+    ) -> Result<ReactorServices, SetupError> {
         let handle = Rc::new(SequencerHandle::new(
             index,
             self.identity,
@@ -430,7 +443,7 @@ impl Member {
         let receiver = self.from_sequencer.get(index);
         let receiver =
             receiver.and_then(|slot| slot.lock().unwrap_or_else(PoisonError::into_inner).take());
-        let receiver = receiver.ok_or_else(|| format!("reactor {index} has started already"))?;
+        let receiver = receiver.ok_or(SetupError::ReactorRunning { index })?;
         spawn_delivery(&handle, receiver, &hub);
         reactor::spawn(run_watches(Rc::clone(&hub))).detach();
         let cluster = Cluster::new(

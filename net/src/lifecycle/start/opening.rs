@@ -1,7 +1,7 @@
 //! Locks the data directory and determines the member's identity.
 
 use crate::config::{ClusterState, Config};
-use crate::lifecycle::bootstrap::{Bootstrap, Wiped, find_by_srv};
+use crate::lifecycle::bootstrap::{Bootstrap, BootstrapError, Wiped, find_by_srv};
 use crate::lifecycle::open_error::OpenError;
 use crate::lifecycle::{migration, notify};
 use crate::replica::storage::{DataDirectory, FatalError};
@@ -30,10 +30,15 @@ pub struct Opened {
 /// # Errors
 /// [`OpenError`]. If the member cannot bootstrap or join its cluster, no files are left behind.
 pub fn open(config: &Config) -> Result<Opened, OpenError> {
+    Ok(open_directory(config)?)
+}
+
+/// Like [`open`], with an error that tells corrupt data from missing data.
+pub(super) fn open_directory(config: &Config) -> Result<Opened, FatalError> {
     notify::extend_timeout_until_ready();
     let wal = Some(&*config.wal_dir).filter(|path| !path.as_os_str().is_empty());
     let data = config.data_directory();
-    DataDirectory::await_release(&data, wal).map_err(|error| error.to_string())?;
+    DataDirectory::await_release(&data, wal).map_err(Refusal::from)?;
     let layout = Layout::new(&data, wal);
     let fresh = prepare_directory(config, &layout)?;
     let mut config = config.clone();
@@ -45,7 +50,7 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     };
     if recorded.is_none() {
         if fresh && !config.discovery_srv.is_empty() {
-            config.initial_cluster = find_by_srv(&config)?;
+            config.initial_cluster = find_by_srv(&config).map_err(BootstrapError::from)?;
         }
         config.check_bootstrap(fresh)?;
     }
@@ -67,7 +72,7 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     let bootstrap = match new_member {
         Some(bootstrap) => {
             let recorded = bootstrap.save(directory.member());
-            recorded.map_err(|error| error.to_string())?;
+            recorded.map_err(BootstrapError::from)?;
             bootstrap
         }
         None => Bootstrap::from_wal(&config, directory.member(), directory.write_ahead_log())?,
@@ -81,7 +86,7 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
 }
 
 /// Completes the operations that must precede a start. Returns whether the directory has no data.
-fn prepare_directory(config: &Config, layout: &Layout) -> Result<bool, OpenError> {
+fn prepare_directory(config: &Config, layout: &Layout) -> Result<bool, FatalError> {
     let state = layout.inspect();
     if state.lacks_wal_marker()
         && matches!(
@@ -90,20 +95,15 @@ fn prepare_directory(config: &Config, layout: &Layout) -> Result<bool, OpenError
         )
     {
         // This marks the WAL if it is the member's own.
-        MemberFiles::lock(&config.data_directory(), layout.wal_dir.as_deref())
-            .map_err(FatalError::from)?;
+        MemberFiles::lock(&config.data_directory(), layout.wal_dir.as_deref())?;
     }
     loop {
-        match layout
-            .inspect()
-            .start(config.import_etcd)
-            .map_err(FatalError::from)?
-        {
-            Start::FinishRebuild(plan) => plan.run().map_err(FatalError::from)?,
+        match layout.inspect().start(config.import_etcd)? {
+            Start::FinishRebuild(plan) => plan.run()?,
             Start::MoveWal => {
-                let _lock = layout.lock().map_err(FatalError::from)?;
+                let _lock = layout.lock()?;
                 let plan = layout.inspect().move_restored_wal().unwrap_or_default();
-                plan.run().map_err(FatalError::from)?;
+                plan.run()?;
                 crate::info!("moved the restored WAL to --wal-dir");
             }
             Start::Import => migration::from_etcd(config, layout.clone())?,
@@ -117,7 +117,7 @@ fn prepare_directory(config: &Config, layout: &Layout) -> Result<bool, OpenError
 fn bootstrap_new_member(
     config: &Config,
     credentials: &Arc<Credentials>,
-) -> Result<Bootstrap, OpenError> {
+) -> Result<Bootstrap, FatalError> {
     let waits = config.discovery.is_wanted() && config.initial_cluster_state == ClusterState::New;
     if !waits {
         return Ok(Bootstrap::from_flags(config, credentials)?);
@@ -126,6 +126,6 @@ fn bootstrap_new_member(
     let new_member = move || Bootstrap::from_flags(&searching, &credentials);
     match reactor::run_interruptible(new_member)? {
         Ok(bootstrap) => Ok(bootstrap?),
-        Err(signal) => Err(OpenError::Stopped(signal)),
+        Err(signal) => Err(FatalError::Stopped(signal)),
     }
 }

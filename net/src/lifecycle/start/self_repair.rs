@@ -3,7 +3,6 @@
 //! The member first executes its own program again, because the failed store's threads, mappings and locks end only with the
 //! process image. The new image runs `reeve rebuild`, and then serves as the new member.
 
-use super::OpenError;
 use crate::config::Config;
 use crate::lifecycle::bootstrap::{ClientOptions, RebuildError, rebuild_alone};
 use crate::lifecycle::notify;
@@ -31,9 +30,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Replaces this process with one that repairs the member. Returns if `--self-repair` is off or a repair is not allowed.
 #[doc(hidden)]
-pub fn restart_for_repair(config: &Config) {
+pub fn restart_for_repair(config: &Config, cause: &FatalError) {
     // Missing data can mean a wrong path or a cloned host, and a hash that differs from one peer's can be the right one.
-    if !config.settings().self_repair || !FatalError::has_found_corruption() {
+    if !config.settings().self_repair || !matches!(cause, FatalError::Corrupt(_)) {
         return;
     }
     let marker = duplicate_marker(config);
@@ -69,7 +68,7 @@ pub fn restart_for_repair(config: &Config) {
 /// # Errors
 /// The rebuild was not possible in time, or a stop signal arrived.
 #[doc(hidden)]
-pub fn repair_if_due(config: &Config) -> Result<(), OpenError> {
+pub fn repair_if_due(config: &Config) -> Result<(), FatalError> {
     if !config.settings().self_repair || std::env::var_os(IS_DUE).is_none() {
         return Ok(());
     }
@@ -80,14 +79,14 @@ pub fn repair_if_due(config: &Config) -> Result<(), OpenError> {
     notify::extend_timeout_until_ready();
     let config = config.clone();
     let outcome = reactor::run_interruptible(move || rebuild_in_time(&config, &client))?;
-    let summary = outcome.map_err(OpenError::Stopped)?;
+    let summary = outcome.map_err(FatalError::Stopped)?;
     let summary = summary
-        .map_err(|reason| OpenError::NeedsRepair(format!("self-repair failed: {reason}")))?;
+        .map_err(|reason| FatalError::NeedsRepair(format!("self-repair failed: {reason}")))?;
     crate::warn!("rebuilt this member", "done" => summary);
     Ok(())
 }
 
-fn rebuild_in_time(config: &Config, client: &ClientOptions) -> Result<String, String> {
+fn rebuild_in_time(config: &Config, client: &ClientOptions) -> Result<String, RebuildError> {
     let (started_at, mut last_reason) = (Instant::now(), String::new());
     loop {
         match rebuild_alone(config, client) {
@@ -101,9 +100,9 @@ fn rebuild_in_time(config: &Config, client: &ClientOptions) -> Result<String, St
             }
             Err(error @ RebuildError::InUse(..)) => {
                 mark_as_duplicate(config);
-                return Err(error.to_string());
+                return Err(error);
             }
-            outcome => return outcome.map_err(|error| error.to_string()),
+            outcome => return outcome,
         }
     }
 }

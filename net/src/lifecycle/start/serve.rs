@@ -3,10 +3,10 @@
 use super::control::Control;
 use super::launch::reactor_count;
 use super::member::Member;
-use super::opening::{Opened, open};
+use super::opening::{Opened, open_directory};
 use crate::config::{COMMIT, Config, REEVE_VERSION, RootPassword};
 use crate::lifecycle::binding::{bind_clients, bind_metrics, bind_peers};
-use crate::lifecycle::open_error::OpenError;
+use crate::replica::storage::FatalError;
 use crate::runtime::log;
 use crate::runtime::transport::BindError;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(crate) fn serve(
     config: &Config,
     root_password: Option<RootPassword>,
     control: Option<&Arc<Control>>,
-) -> Result<i32, OpenError> {
+) -> Result<i32, FatalError> {
     config
         .check_restrictions()
         .map_err(|error| error.to_string())?;
@@ -36,7 +36,7 @@ pub(crate) fn serve(
         directory,
         bootstrap,
         credentials,
-    } = open(config)?;
+    } = open_directory(config)?;
     log_configuration(&config);
     let reactors = reactor_count(&config);
     let peers = bind_peers(&config).map_err(|error| error.to_string())?;
@@ -44,12 +44,10 @@ pub(crate) fn serve(
     if let Some(password) = root_password {
         member.require_authentication(password);
     }
-    member.launch_under(control).map_err(|error| {
-        if member.needs_repair() {
-            OpenError::NeedsRepair(error.to_string())
-        } else {
-            OpenError::Refused(error.to_string())
-        }
+    let launched = member.launch_under(control);
+    launched.map_err(|error| match member.data_failure() {
+        Some(failure) => failure.clone(),
+        None => FatalError::Other(error.to_string()),
     })
 }
 

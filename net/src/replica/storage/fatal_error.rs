@@ -6,35 +6,36 @@ use reeve_datadir::{Reason, Refusal};
 use reeve_engine::wal::{ReadError, WalError};
 use reeve_node::NodeError;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-static HAS_FOUND_CORRUPTION: AtomicBool = AtomicBool::new(false);
+/// EX_DATAERR in sysexits.h. The systemd unit does not restart the server after this code.
+const DATA_ERROR: u8 = 65;
 
 /// A failure that ends the process. The variant decides the exit code; the text is only for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FatalError {
-    /// The member's data is corrupt or lost: every restart fails until an operator repairs it.
+pub enum FatalError {
+    /// The member's own data has failed a checksum, or a quorum has a different digest. Only this allows self-repair.
+    #[error("{0}")]
+    Corrupt(String),
+    /// The member's data is lost or in doubt: every restart fails until an operator repairs it.
     #[error("{0}")]
     NeedsRepair(String),
+    /// This signal arrived while the member was waiting for its peers.
+    #[error("stopped by signal {0}")]
+    Stopped(i32),
     /// Any other failure.
     #[error("{0}")]
     Other(String),
 }
 
 impl FatalError {
-    /// The member's own data has failed a checksum, or a quorum has a different digest.
-    pub(crate) fn corrupt(reason: String) -> Self {
-        HAS_FOUND_CORRUPTION.store(true, Ordering::Release);
-        FatalError::NeedsRepair(reason)
-    }
-
-    /// Whether this process has had a [`corrupt`](Self::corrupt) failure. The public errors do not tell it from missing data.
-    pub(crate) fn has_found_corruption() -> bool {
-        HAS_FOUND_CORRUPTION.load(Ordering::Acquire)
+    /// The exit code of the process, unless it ends by a signal.
+    #[must_use]
+    pub fn exit_code(&self) -> u8 {
+        if self.needs_repair() { DATA_ERROR } else { 1 }
     }
 
     pub(crate) fn needs_repair(&self) -> bool {
-        matches!(self, FatalError::NeedsRepair(_))
+        matches!(self, FatalError::Corrupt(_) | FatalError::NeedsRepair(_))
     }
 
     /// The failure of a node whose page file is `pages`.
@@ -42,14 +43,14 @@ impl FatalError {
         match error {
             // The text of this error claims that nothing was changed, which holds only while the WAL is being opened.
             NodeError::Log(WalError::Damaged(corruption)) => {
-                FatalError::corrupt(format!("write-ahead log: {corruption}. {REBUILD}"))
+                FatalError::Corrupt(format!("write-ahead log: {corruption}. {REBUILD}"))
             }
             NodeError::Log(error) => error.into(),
             NodeError::ReadBack(ReadError::Damaged(_)) => {
-                FatalError::corrupt(format!("{error}. {REBUILD}"))
+                FatalError::Corrupt(format!("{error}. {REBUILD}"))
             }
             NodeError::Damage(_) | NodeError::BadRecord(_) => {
-                FatalError::corrupt(format!("{}: {error}. {REBUILD}", pages.display()))
+                FatalError::Corrupt(format!("{}: {error}. {REBUILD}", pages.display()))
             }
             error => FatalError::Other(error.to_string()),
         }
@@ -72,7 +73,7 @@ impl From<Refusal> for FatalError {
     fn from(refusal: Refusal) -> Self {
         let text = refusal.to_string();
         match refusal {
-            Refusal::At(_, Reason::Diverged(_)) => FatalError::corrupt(text),
+            Refusal::At(_, Reason::Diverged(_)) => FatalError::Corrupt(text),
             Refusal::Directory(_)
             | Refusal::At(_, Reason::Restoring | Reason::WalOfOtherRestore(_)) => {
                 FatalError::Other(text)
@@ -86,7 +87,7 @@ impl From<&WalError> for FatalError {
     fn from(error: &WalError) -> Self {
         match error {
             WalError::Damaged(_) => {
-                FatalError::corrupt(format!("write-ahead log: {error}. {REBUILD}"))
+                FatalError::Corrupt(format!("write-ahead log: {error}. {REBUILD}"))
             }
             error => FatalError::Other(format!("write-ahead log: {error}")),
         }
@@ -101,7 +102,7 @@ impl From<StorageError> for FatalError {
                 FatalError::Other(error.to_string())
             }
             StorageError::Open(_) | StorageError::Damaged { .. } => {
-                FatalError::corrupt(error.to_string())
+                FatalError::Corrupt(error.to_string())
             }
             StorageError::Missing { .. } => FatalError::NeedsRepair(error.to_string()),
             StorageError::Unreachable(_)

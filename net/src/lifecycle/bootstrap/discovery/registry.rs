@@ -51,7 +51,7 @@ fn clean_path(path: &str) -> String {
 
 /// Why discovery failed. The messages are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum RegistryError {
+pub(crate) enum RegistryError {
     #[error("discovery: size key not found")]
     NoSize,
     #[error("discovery: size key is bad")]

@@ -1,5 +1,6 @@
 //! Registers this member with the discovery cluster and waits for the other members.
 
+use super::error::DiscoveryError;
 use super::registry::{Keys, Registration, Registry, RegistryError, read_size};
 use crate::config::Discovery;
 use crate::runtime::client::{Client, ClientError, Connection, plain_connection};
@@ -20,8 +21,12 @@ const MAX_BACKOFF_EXPONENT: u32 = 8;
 ///
 /// # Errors
 /// Why this member cannot join, with etcd's message. An unreachable discovery cluster is retried indefinitely.
-pub(crate) fn join(discovery: &Discovery, member: u64, addresses: &str) -> Result<String, String> {
-    let failed = |error: &dyn std::fmt::Display| {
+pub(crate) fn join(
+    discovery: &Discovery,
+    member: u64,
+    addresses: &str,
+) -> Result<String, DiscoveryError> {
+    let failed = |error: DiscoveryError| {
         let text = format!("failed to join discovery cluster ({error})");
         crate::warn!(
             "failed to bootstrap; discovery token was already used",
@@ -30,7 +35,7 @@ pub(crate) fn join(discovery: &Discovery, member: u64, addresses: &str) -> Resul
             "error" => text,
         );
         crate::warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
-        text
+        error
     };
     let login = discovery.login();
     let non_empty = |path: &PathBuf| Some(path.clone()).filter(|path| !path.as_os_str().is_empty());
@@ -50,7 +55,8 @@ pub(crate) fn join(discovery: &Discovery, member: u64, addresses: &str) -> Resul
         login: login.map(|(name, password)| (name.to_owned(), password.to_owned())),
         ..plain_connection()
     };
-    let client = Client::new(&connection, &discovery.endpoints).map_err(|error| failed(&error))?;
+    let client = Client::new(&connection, &discovery.endpoints)
+        .map_err(|error| failed(DiscoveryError::Client(error)))?;
     let keys = Keys::new(&discovery.token);
     let session = DiscoverySession {
         own_key: keys.member(member),
@@ -60,7 +66,7 @@ pub(crate) fn join(discovery: &Discovery, member: u64, addresses: &str) -> Resul
         failures: 0,
     };
     let joined = session.run();
-    joined.map_err(|error| failed(&error))
+    joined.map_err(|error| failed(error.into()))
 }
 
 struct DiscoverySession<'a> {

@@ -9,11 +9,39 @@ use reeve_names::Service;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
 
+/// Why SRV discovery failed. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SrvError {
+    #[error("error setting up initial cluster: {causes}")]
+    Lookups { causes: String },
+    #[error(
+        "error setting up initial cluster: cannot find local etcd member {name:?} in SRV records"
+    )]
+    NotListed { name: String },
+    #[error("error querying DNS SRV records for _{service} {error}")]
+    Query {
+        service: String,
+        error: Box<SrvError>,
+    },
+    #[error(
+        "bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer {own}"
+    )]
+    Scheme {
+        url: String,
+        service: String,
+        own: String,
+    },
+    #[error("lookup {host}: {error}")]
+    Host { host: String, error: std::io::Error },
+    #[error("{0}")]
+    Resolver(String),
+}
+
 /// The members in the SRV records of `--discovery-srv`, in the format of `--initial-cluster`. Blocks.
 ///
 /// # Errors
 /// Why discovery failed, with etcd's message.
-pub(crate) fn find_by_srv(config: &Config) -> Result<String, String> {
+pub(crate) fn find_by_srv(config: &Config) -> Result<String, SrvError> {
     Search {
         config,
         services: &reeve_names::services,
@@ -23,9 +51,12 @@ pub(crate) fn find_by_srv(config: &Config) -> Result<String, String> {
 }
 
 /// Resolves a host with the system resolver, which uses hosts(5) and DNS.
-fn system_addresses(host: &str, port: u16) -> Result<BTreeSet<SocketAddr>, String> {
+fn system_addresses(host: &str, port: u16) -> Result<BTreeSet<SocketAddr>, SrvError> {
     let found = (host, port).to_socket_addrs();
-    let found = found.map_err(|error| format!("lookup {host}: {error}"))?;
+    let found = found.map_err(|error| SrvError::Host {
+        host: host.to_owned(),
+        error,
+    })?;
     Ok(found.collect())
 }
 
@@ -33,7 +64,7 @@ fn system_addresses(host: &str, port: u16) -> Result<BTreeSet<SocketAddr>, Strin
 type SrvLookup<'a> = &'a dyn Fn(&str) -> Result<Vec<Service>, String>;
 
 /// Resolves a host and port to socket addresses.
-type AddressLookup<'a> = &'a dyn Fn(&str, u16) -> Result<BTreeSet<SocketAddr>, String>;
+type AddressLookup<'a> = &'a dyn Fn(&str, u16) -> Result<BTreeSet<SocketAddr>, SrvError>;
 
 /// The inputs of an SRV discovery. Tests replace the lookups.
 struct Search<'a> {
@@ -43,47 +74,48 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn run(&self) -> Result<String, String> {
+    fn run(&self) -> Result<String, SrvError> {
         let (secure, plain) = (
             self.listed("https", "etcd-server-ssl"),
             self.listed("http", "etcd-server"),
         );
         let errors: Vec<String> = [&secure, &plain]
             .into_iter()
-            .filter_map(|found| found.as_ref().err().cloned())
+            .filter_map(|found| found.as_ref().err().map(SrvError::to_string))
             .collect();
         if !errors.is_empty() {
             crate::warn!("failed to resolve during SRV discovery", "error" => errors.join("\n"));
         }
         let found: Vec<SrvMember> = [secure, plain].into_iter().flatten().flatten().collect();
         if found.is_empty() && !errors.is_empty() {
-            return Err(format!(
-                "error setting up initial cluster: {}",
-                errors.join("\n")
-            ));
+            return Err(SrvError::Lookups {
+                causes: errors.join("\n"),
+            });
         }
         let texts = format_initial_cluster(&self.config.name, &found);
         for text in &texts {
             crate::info!("got bootstrap from DNS for etcd-server", "node" => text);
         }
         if !found.iter().any(|listed| listed.is_own) {
-            return Err(format!(
-                "error setting up initial cluster: cannot find local etcd member {:?} in SRV records",
-                self.config.name
-            ));
+            return Err(SrvError::NotListed {
+                name: self.config.name.clone(),
+            });
         }
         Ok(texts.join(","))
     }
 
     /// The members in the records of one service.
-    fn listed(&self, scheme: &'static str, service: &str) -> Result<Vec<SrvMember>, String> {
+    fn listed(&self, scheme: &'static str, service: &str) -> Result<Vec<SrvMember>, SrvError> {
         let service = match &*self.config.discovery_srv_name {
             "" => service.to_owned(),
             suffix => format!("{service}-{suffix}"),
         };
         let found = self.own_addresses().and_then(|own| {
             let found = self.records(scheme, &service, &own);
-            found.map_err(|error| format!("error querying DNS SRV records for _{service} {error}"))
+            found.map_err(|error| SrvError::Query {
+                service: service.clone(),
+                error: Box::new(error),
+            })
         });
         let texts = found.as_deref().unwrap_or_default();
         let texts: Vec<String> = texts.iter().map(|listed| listed.url.clone()).collect();
@@ -94,13 +126,13 @@ impl Search<'_> {
             "server-name" => self.config.name,
             "discovery-srv" => self.config.discovery_srv,
             "found-cluster" => texts,
-            "error" => found.as_ref().err().cloned().unwrap_or_default(),
+            "error" => found.as_ref().err().map(SrvError::to_string).unwrap_or_default(),
         );
         found
     }
 
     /// This member's advertised peer URLs, with their resolved addresses.
-    fn own_addresses(&self) -> Result<Vec<(&Url, BTreeSet<SocketAddr>)>, String> {
+    fn own_addresses(&self) -> Result<Vec<(&Url, BTreeSet<SocketAddr>)>, SrvError> {
         let urls = self.config.initial_advertise_peer_urls.iter();
         let resolved = urls.filter(|url| !url.is_unix()).map(|url| {
             let addresses = (self.addresses)(&url.host, url.port.unwrap_or(0))?;
@@ -114,9 +146,9 @@ impl Search<'_> {
         scheme: &str,
         service: &str,
         own: &[(&Url, BTreeSet<SocketAddr>)],
-    ) -> Result<Vec<SrvMember>, String> {
+    ) -> Result<Vec<SrvMember>, SrvError> {
         let name = format!("_{service}._tcp.{}", self.config.discovery_srv);
-        let services = (self.services)(&name)?;
+        let services = (self.services)(&name).map_err(SrvError::Resolver)?;
         let mut listed = Vec::new();
         let mut failure = None;
         for Service { target, port, .. } in services {
@@ -135,9 +167,11 @@ impl Search<'_> {
             let mut matching = own.iter().filter(|(_, own)| !own.is_disjoint(&addresses));
             let is_own = match matching.next() {
                 Some((own, _)) if own.is_secure() != (scheme == "https") => {
-                    failure = Some(format!(
-                        "bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer {own}"
-                    ));
+                    failure = Some(SrvError::Scheme {
+                        url,
+                        service: service.to_owned(),
+                        own: own.to_string(),
+                    });
                     continue;
                 }
                 matching => matching.is_some(),

@@ -6,12 +6,12 @@ use super::*;
 type Record = (&'static str, u16, &'static str);
 
 /// Each test host has one address.
-fn addresses(host: &str, port: u16) -> Result<BTreeSet<SocketAddr>, String> {
+fn addresses(host: &str, port: u16) -> Result<BTreeSet<SocketAddr>, SrvError> {
     let address = match host {
         "a.example.org" | "localhost" | "127.0.0.1" => [127, 0, 0, 1],
         "b.example.org" => [10, 0, 0, 2],
         "c.example.org" => [10, 0, 0, 3],
-        _ => return Err(format!("lookup {host}: no such host")),
+        _ => return Err(SrvError::Resolver(format!("lookup {host}: no such host"))),
     };
     Ok(BTreeSet::from([(address, port).into()]))
 }
@@ -25,7 +25,7 @@ fn config(name: &str, url: &str) -> Config {
     }
 }
 
-fn find(config: &Config, records: &[Record]) -> Result<String, String> {
+fn find(config: &Config, records: &[Record]) -> Result<String, SrvError> {
     let services = |name: &str| {
         let found = records.iter().filter(|record| record.0 == name);
         let found = found.map(|(_, port, target)| Service {
@@ -96,7 +96,7 @@ fn tls_and_plain_records_are_merged_but_the_local_scheme_must_match() {
         "0=https://b.example.org:2380,m=http://a.example.org:2380"
     );
     let wrong: [Record; 1] = [(SECURE, 2380, "a.example.org")];
-    let refused = find(&own, &wrong).unwrap_err();
+    let refused = find(&own, &wrong).unwrap_err().to_string();
     let expected = "error setting up initial cluster: error querying DNS SRV records for _etcd-server-ssl bootstrap at \
                     https://a.example.org:2380 from DNS for etcd-server-ssl has scheme mismatch with expected peer \
                     http://127.0.0.1:2380\nerror querying DNS SRV records for _etcd-server lookup \
@@ -107,12 +107,14 @@ fn tls_and_plain_records_are_merged_but_the_local_scheme_must_match() {
 #[test]
 fn discovery_failures_are_reported() {
     let own = config("m", "http://127.0.0.1:2380");
-    let refused = find(&own, &[]).unwrap_err();
+    let refused = find(&own, &[]).unwrap_err().to_string();
     let expected = "error setting up initial cluster: error querying DNS SRV records for _etcd-server-ssl lookup \
                     _etcd-server-ssl._tcp.example.org on SERVER: no such host\nerror querying DNS SRV records for \
                     _etcd-server lookup _etcd-server._tcp.example.org on SERVER: no such host";
     assert_eq!(refused, expected);
-    let elsewhere = find(&config("m", "http://127.0.0.1:9"), &THREE).unwrap_err();
+    let elsewhere = find(&config("m", "http://127.0.0.1:9"), &THREE)
+        .unwrap_err()
+        .to_string();
     let expected =
         "error setting up initial cluster: cannot find local etcd member \"m\" in SRV records";
     assert_eq!(elsewhere, expected);

@@ -5,7 +5,8 @@
 //! URL/<id>            name=url,name=url of the member with this ID (hex), created by that member
 //! ```
 
-use super::registry::{Registration, Registry, RegistryError, read_size};
+use super::error::DiscoveryError;
+use super::registry::{Registration, Registry, read_size};
 use reeve_v2::client::{Client, ClientError};
 use reeve_v2::{Event, Node};
 use std::time::Duration;
@@ -19,25 +20,10 @@ const KEY_NOT_FOUND: u16 = 100;
 const KEY_EXISTS: u16 = 105;
 const FIRST_SERVER_ERROR: u16 = 300;
 
-#[derive(Debug, thiserror::Error)]
-enum DiscoveryError {
-    #[error(transparent)]
-    Registry(#[from] RegistryError),
-    #[error("discovery: found duplicate id")]
-    DuplicateId,
-    #[error("discovery: found duplicate name")]
-    DuplicateName,
-    #[error("discovery: bad discovery endpoint: {0}")]
-    Endpoint(ClientError),
-    #[error(transparent)]
-    Runtime(#[from] std::io::Error),
-}
-
 /// Registers this member with its `addresses` (`name=url,...`), and blocks until all members have registered. Returns them in
 /// the format of `--initial-cluster`. An unreachable service is retried indefinitely.
-pub(crate) fn join_v2(url: &str, member: u64, addresses: &str) -> Result<String, String> {
-    let joined = Service::new(url).and_then(|service| service.join(member, addresses));
-    joined.map_err(|error| format!("failed to join discovery cluster ({error})"))
+pub(crate) fn join_v2(url: &str, member: u64, addresses: &str) -> Result<String, DiscoveryError> {
+    Service::new(url)?.join(member, addresses)
 }
 
 struct Service<'a> {

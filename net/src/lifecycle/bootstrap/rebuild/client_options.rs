@@ -11,6 +11,21 @@ use std::path::PathBuf;
 const SKIP_VERIFY: &str = "insecure-skip-tls-verify";
 const FLAGS: [&str; 6] = ["cacert", "cert", "key", "user", "password", SKIP_VERIFY];
 
+/// An invalid client flag.
+#[derive(Debug, thiserror::Error)]
+enum OptionError {
+    #[error("flag needs an argument: --{flag}")]
+    NoValue { flag: &'static str },
+    #[error("--cert and --key must be set together")]
+    HalfIdentity,
+    #[error("--user needs a password: use NAME:PASSWORD, --password or ETCDCTL_PASSWORD")]
+    NoPassword,
+    #[error("--password needs --user")]
+    NoUser,
+    #[error("--{SKIP_VERIFY} must be true or false")]
+    NotBoolean,
+}
+
 /// How `reeve rebuild` connects to the other members. By default it uses the member's own certificates and no user name or
 /// password.
 #[derive(Clone, Default)]
@@ -30,6 +45,13 @@ impl ClientOptions {
         arguments: &mut Vec<String>,
         environment: &BTreeMap<String, String>,
     ) -> Result<Self, String> {
+        Self::parse(arguments, environment).map_err(|error| error.to_string())
+    }
+
+    fn parse(
+        arguments: &mut Vec<String>,
+        environment: &BTreeMap<String, String>,
+    ) -> Result<Self, OptionError> {
         let mut values = BTreeMap::new();
         for flag in FLAGS {
             let variable = format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"));
@@ -52,31 +74,27 @@ impl ClientOptions {
             let value = match value {
                 Some(value) => value.to_owned(),
                 None if flag == SKIP_VERIFY => "true".to_owned(),
-                None => words
-                    .next()
-                    .ok_or_else(|| format!("flag needs an argument: --{flag}"))?,
+                None => words.next().ok_or(OptionError::NoValue { flag })?,
             };
             values.insert(flag, value);
         }
         Self::from_values(values)
     }
 
-    fn from_values(mut values: BTreeMap<&str, String>) -> Result<Self, String> {
+    fn from_values(mut values: BTreeMap<&str, String>) -> Result<Self, OptionError> {
         let mut take = |flag: &str| values.remove(flag).filter(|value| !value.is_empty());
         let identity = match (take("cert"), take("key")) {
             (Some(certificate), Some(key)) => Some((certificate.into(), key.into())),
             (None, None) => None,
-            _ => return Err("--cert and --key must be set together".to_owned()),
+            _ => return Err(OptionError::HalfIdentity),
         };
         let login = match (take("user"), take("password")) {
             (Some(user), Some(password)) => Some((user, password)),
             (Some(user), None) => {
-                let missing =
-                    "--user needs a password: use NAME:PASSWORD, --password or ETCDCTL_PASSWORD";
-                let (name, password) = user.split_once(':').ok_or(missing)?;
+                let (name, password) = user.split_once(':').ok_or(OptionError::NoPassword)?;
                 Some((name.to_owned(), password.to_owned()))
             }
-            (None, Some(_)) => return Err("--password needs --user".to_owned()),
+            (None, Some(_)) => return Err(OptionError::NoUser),
             (None, None) => None,
         };
         let skips_verification =
@@ -85,8 +103,7 @@ impl ClientOptions {
             cacert: take("cacert").map(PathBuf::from),
             identity,
             login,
-            skips_verification: skips_verification
-                .map_err(|_| format!("--{SKIP_VERIFY} must be true or false"))?,
+            skips_verification: skips_verification.map_err(|_| OptionError::NotBoolean)?,
         })
     }
 

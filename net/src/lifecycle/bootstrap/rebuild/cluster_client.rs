@@ -1,5 +1,6 @@
 //! The membership requests that a rebuild sends to the client ports of the other members.
 
+use super::error::RebuildError;
 use crate::config::urls_equivalent;
 use crate::lifecycle::bootstrap::joining::RemoteCluster;
 use crate::runtime::client::{Client, ClientError, Connection};
@@ -18,9 +19,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Enough steps for a removal, an addition and a final check, each possibly repeated after a lost response.
 const MAX_STEPS: u32 = 8;
-
-const CREDENTIALS_HINT: &str = "If the client ports need other certificates than this member's, pass --cacert, --cert and --key; \
-                                if authentication is enabled, pass --user with a user that has the root role";
 
 /// A client for the other members of the cluster.
 pub(super) struct ClusterClient {
@@ -50,17 +48,14 @@ impl ClusterClient {
         remote: &RemoteCluster,
         own_urls: &[String],
         connection: Connection,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, RebuildError> {
         let voters = remote.members.iter().filter(|member| !member.learner);
         let others = voters.filter(|member| !urls_equivalent(&member.peer_urls, own_urls));
         let endpoints: Vec<String> = others
             .flat_map(|member| member.client_urls.clone())
             .collect();
         if endpoints.is_empty() {
-            return Err(
-                "a member can be rebuilt only from other members, and no other voter has published client URLs"
-                    .to_owned(),
-            );
+            return Err(RebuildError::NoServingVoter);
         }
         let connection = Connection {
             keepalive_timeout: Duration::from_secs(10),
@@ -69,7 +64,7 @@ impl ClusterClient {
         };
         let client = Client::new(&connection, &endpoints);
         Ok(ClusterClient {
-            client: client.map_err(|error| error.to_string())?,
+            client: client?,
             cluster: remote.id,
             own_urls: own_urls.to_vec(),
         })
@@ -79,7 +74,7 @@ impl ClusterClient {
     ///
     /// # Errors
     /// Why the list is unavailable, as a message for the operator.
-    pub(super) fn members(&self) -> Result<Vec<MemberRecord>, String> {
+    pub(super) fn members(&self) -> Result<Vec<MemberRecord>, RebuildError> {
         let request = MemberListRequest { linearizable: true };
         let end = Instant::now() + RETRY_TIMEOUT;
         let response: MemberListResponse = loop {
@@ -87,9 +82,7 @@ impl ClusterClient {
                 Ok(response) => break response,
                 Err(error) if error.is_retryable() && Instant::now() < end => wait(&error),
                 Err(error) => {
-                    return Err(format!(
-                        "failed to get the member list from a quorum: {error}. {CREDENTIALS_HINT}"
-                    ));
+                    return Err(RebuildError::MemberList { error });
                 }
             }
         };
@@ -97,11 +90,10 @@ impl ClusterClient {
             Some(cluster) if cluster == self.cluster => {
                 Ok(response.members.into_iter().map(record).collect())
             }
-            other => Err(format!(
-                "the client URLs of cluster {:x} lead to cluster {:x}",
-                self.cluster,
-                other.unwrap_or_default()
-            )),
+            other => Err(RebuildError::Misrouted {
+                cluster: self.cluster,
+                other: other.unwrap_or_default(),
+            }),
         }
     }
 
@@ -109,7 +101,7 @@ impl ClusterClient {
     ///
     /// # Errors
     /// Why the size is unavailable, as a message for the operator.
-    pub(super) fn store_bytes(&self) -> Result<u64, String> {
+    pub(super) fn store_bytes(&self) -> Result<u64, RebuildError> {
         let end = Instant::now() + RETRY_TIMEOUT;
         loop {
             match self
@@ -119,9 +111,7 @@ impl ClusterClient {
                 Ok(status) => return Ok(status.db_size_in_use.unsigned_abs()),
                 Err(error) if error.is_retryable() && Instant::now() < end => wait(&error),
                 Err(error) => {
-                    return Err(format!(
-                        "failed to get the size of the data: {error}. {CREDENTIALS_HINT}"
-                    ));
+                    return Err(RebuildError::Size { error });
                 }
             }
         }
@@ -136,7 +126,7 @@ impl ClusterClient {
     pub(super) fn replace_member(
         &self,
         member_to_remove: Option<u64>,
-    ) -> Result<(u64, Vec<MemberRecord>), String> {
+    ) -> Result<(u64, Vec<MemberRecord>), RebuildError> {
         for _ in 0..MAX_STEPS {
             let members = self.members()?;
             match next_step(&members, &self.own_urls, member_to_remove)? {
@@ -146,9 +136,7 @@ impl ClusterClient {
                     change(|| -> Result<MemberRemoveResponse, ClientError> {
                         self.client.call(cluster_methods::MEMBER_REMOVE, &request)
                     })
-                    .map_err(|error| {
-                        format!("member {id:x} cannot be removed from the cluster: {error}. {CREDENTIALS_HINT}")
-                    })?;
+                    .map_err(|error| RebuildError::Removal { id, error })?;
                 }
                 Step::Add => {
                     let request = MemberAddRequest {
@@ -164,16 +152,13 @@ impl ClusterClient {
                         // with that of a member that was added and removed within the same second.
                         Err(error) if error.is_not_found() => wait(&error),
                         Err(error) => {
-                            return Err(format!(
-                                "the old member was removed, but the new one cannot be added yet: {error}. Fix that and run the \
-                                 command again"
-                            ));
+                            return Err(RebuildError::Addition { error });
                         }
                     }
                 }
             }
         }
-        Err("the membership is being changed concurrently: run the command again".to_owned())
+        Err(RebuildError::ConcurrentChange)
     }
 }
 
@@ -185,7 +170,7 @@ pub(super) fn next_step(
     members: &[MemberRecord],
     own_urls: &[String],
     member_to_remove: Option<u64>,
-) -> Result<Step, String> {
+) -> Result<Step, RebuildError> {
     let own = members
         .iter()
         .find(|member| urls_equivalent(&member.peer_urls, own_urls));
@@ -193,10 +178,7 @@ pub(super) fn next_step(
         None => Ok(Step::Add),
         Some(own) if Some(own.id) == member_to_remove => Ok(Step::Remove(own.id)),
         Some(own) if own.learner && !own.is_started() => Ok(Step::Done(own.id)),
-        Some(own) => Err(format!(
-            "member {:x} has just joined with this member's peer URLs: check whether it is running elsewhere",
-            own.id
-        )),
+        Some(own) => Err(RebuildError::JustJoined { member: own.id }),
     }
 }
 

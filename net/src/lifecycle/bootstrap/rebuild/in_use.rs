@@ -24,7 +24,7 @@ pub(crate) enum InUse {
 
 /// Why the member may not be removed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Obstacle {
+pub(crate) enum Obstacle {
     #[error(transparent)]
     InUse(InUse),
     #[error(

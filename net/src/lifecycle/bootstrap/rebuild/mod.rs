@@ -11,10 +11,12 @@
 
 mod client_options;
 mod cluster_client;
+mod error;
 mod in_use;
 mod previous_identity;
 
 pub use client_options::ClientOptions;
+pub(crate) use error::RebuildError;
 
 use super::joining::{JOIN_TIMEOUT, fetch, url_strings};
 use super::{Bootstrap, Rebuilt, discovery};
@@ -23,7 +25,7 @@ use crate::replica::peer::http::PeerClient;
 use crate::replica::storage::DataDirectory;
 use crate::runtime::tls::Credentials;
 use cluster_client::ClusterClient;
-use in_use::{DISCONNECT_TIMEOUT, InUse, Obstacle};
+use in_use::DISCONNECT_TIMEOUT;
 use previous_identity::PreviousIdentity;
 use reeve_datadir::failure::Failure;
 use reeve_datadir::layout::Layout;
@@ -55,38 +57,6 @@ pub(crate) fn rebuild_alone(
     rebuild_for(config, client, Initiator::Member)
 }
 
-/// Why a rebuild failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RebuildError {
-    #[error(
-        "another process is serving as member {0:x}: {1}. If this data directory is a copy, delete it. Otherwise stop the other \
-         process first. Nothing was changed"
-    )]
-    InUse(u64, InUse),
-    #[error("{0}")]
-    Other(String),
-}
-
-impl RebuildError {
-    fn of_obstacle(member: u64, obstacle: Obstacle) -> Self {
-        match obstacle {
-            Obstacle::InUse(evidence) => RebuildError::InUse(member, evidence),
-            Obstacle::Unconfirmed { .. } => RebuildError::Other(obstacle.to_string()),
-        }
-    }
-
-    /// A copy of a running member must not wait, or it would remove the original during that member's next restart.
-    pub(crate) fn is_retryable(&self) -> bool {
-        !matches!(self, RebuildError::InUse(..))
-    }
-}
-
-impl From<String> for RebuildError {
-    fn from(message: String) -> Self {
-        RebuildError::Other(message)
-    }
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Initiator {
     Operator,
@@ -102,15 +72,15 @@ fn rebuild_for(
     let data = config.data_directory();
     let layout = Layout::new(&data, wal);
     let interrupted = layout.inspect().finish_rebuild().unwrap_or_default();
-    interrupted.run().map_err(|error| error.to_string())?;
-    let directory = DataDirectory::open(&data, wal).map_err(|error| error.to_string())?;
+    interrupted.run()?;
+    let directory = DataDirectory::open(&data, wal)?;
     let previous = PreviousIdentity::read(&data, &directory);
     let peer_client = PeerClient {
         timeout: JOIN_TIMEOUT,
-        credentials: Credentials::for_peers(config)?,
+        credentials: Credentials::for_peers(config).map_err(RebuildError::Settings)?,
     };
     let remote = fetch(&peer_client, &peer_urls(config, previous.peers())?, true)
-        .map_err(|error| format!("failed to get the member list from any other member: {error}"))?;
+        .map_err(|error| RebuildError::NoPeerResponds { error })?;
     let own_urls = url_strings(&config.initial_advertise_peer_urls);
     let known = previous.known_id(remote.id)?;
     let others = ClusterClient::new(&remote, &own_urls, client.connection(config))?;
@@ -119,9 +89,7 @@ fn rebuild_for(
     let mut max_learners = config.max_learners;
     if initiator == Initiator::Member {
         if old.is_none() && previous.pending.is_none() {
-            return Err("this member has been removed from its cluster"
-                .to_owned()
-                .into());
+            return Err(RebuildError::Removed);
         }
         max_learners = max_learners.min(1);
     }
@@ -155,7 +123,7 @@ fn rebuild_for(
         // an earlier attempt.
         begun: unstarted_learner.is_none(),
     };
-    begin(&layout, &plan).map_err(|error| format!("cannot move the old data: {error}"))?;
+    begin(&layout, &plan).map_err(|error| RebuildError::Unmovable { error })?;
     let member_to_remove = summary.old.filter(|_| unstarted_learner.is_none());
     let (member, peers) = others.replace_member(member_to_remove)?;
     let quarantined_paths = commit(&layout, plan, member, peers)?;
@@ -163,15 +131,19 @@ fn rebuild_for(
 }
 
 /// `store_bytes` is the size in use of the other members' stores.
-fn check_free_space(layout: &Layout, store_bytes: u64, request_bytes: u64) -> Result<(), String> {
+fn check_free_space(
+    layout: &Layout,
+    store_bytes: u64,
+    request_bytes: u64,
+) -> Result<(), RebuildError> {
     // The new member's empty page file exists until the leader's snapshot has been installed in a second one.
     let bytes = store_bytes.saturating_add(store_bytes / 8 + empty_store_bytes(layout.member()));
     find_shortage(layout, (bytes, 0), request_bytes).map_or(Ok(()), |(directory, needed, free)| {
-        Err(format!(
-            "not enough free space in {}: the new member needs about {needed} MiB in addition to the old data, and {free} MiB are \
-             free. Enlarge the volume, or move member/snap/db to another one. Nothing was changed",
-            directory.display()
-        ))
+        Err(RebuildError::NoSpace {
+            directory,
+            needed,
+            free,
+        })
     })
 }
 
@@ -189,7 +161,7 @@ fn commit(
     plan: Bootstrap,
     member: u64,
     peers: Vec<MemberRecord>,
-) -> Result<Vec<std::path::PathBuf>, String> {
+) -> Result<Vec<std::path::PathBuf>, RebuildError> {
     let bootstrap = Bootstrap {
         member,
         peers,
@@ -201,12 +173,10 @@ fn commit(
         .unwrap_or_default()
         .as_secs();
     let (steps, kept) = (layout.inspect()).commit_rebuild(bootstrap.to_text().into(), now);
-    steps.run().map(|()| kept).map_err(|error| {
-        format!(
-            "member {member:x} was added to the cluster, but the old data cannot be moved: {error}. Fix that and run the \
-             command again"
-        )
-    })
+    steps
+        .run()
+        .map(|()| kept)
+        .map_err(|error| RebuildError::Unfinished { member, error })
 }
 
 /// The summary that is printed at the end.
@@ -258,13 +228,13 @@ impl Summary<'_> {
 fn peer_urls<'a>(
     config: &Config,
     known: impl Iterator<Item = &'a MemberRecord>,
-) -> Result<Vec<Url>, String> {
+) -> Result<Vec<Url>, RebuildError> {
     let mut config = config.clone();
     if !config.discovery_srv.is_empty() {
         config.initial_cluster = discovery::find_by_srv(&config)?;
     }
     let listed = config.initial_members();
-    let listed = listed.map_err(|error| format!("error setting up initial cluster: {error}"))?;
+    let listed = listed.map_err(|error| RebuildError::InitialCluster { error })?;
     let known = known.flat_map(|peer| &peer.peer_urls);
     let mut urls: Vec<Url> = listed.into_values().flatten().collect();
     urls.extend(known.filter_map(|url| Url::parse(url).ok()));
@@ -272,11 +242,7 @@ fn peer_urls<'a>(
     urls.sort();
     urls.dedup();
     if urls.is_empty() {
-        Err(
-            "a member can be rebuilt only from other members, and none is known: list them in --initial-cluster (and omit any \
-             --discovery flags)"
-                .to_owned(),
-        )
+        Err(RebuildError::NoKnownPeer)
     } else {
         Ok(urls)
     }
@@ -287,7 +253,7 @@ fn find_own<'a>(
     members: &'a [MemberRecord],
     own_urls: &[String],
     known: Option<u64>,
-) -> Result<Option<&'a MemberRecord>, String> {
+) -> Result<Option<&'a MemberRecord>, RebuildError> {
     let by_urls = members
         .iter()
         .find(|member| urls_equivalent(&member.peer_urls, own_urls));
@@ -295,26 +261,21 @@ fn find_own<'a>(
     match (by_urls, by_id) {
         // The data directory belongs to an earlier member that had the same peer URLs.
         (Some(by_urls), _) if by_urls.is_started() && known.is_some_and(|id| id != by_urls.id) => {
-            Err(format!(
-                "member {:x} has this member's peer URLs and has started, but the data here belongs to {:x}. Check whether it \
-                 is running elsewhere. If not, move the data directory away and run the command again. Nothing was changed",
-                by_urls.id,
-                known.unwrap_or_default()
-            ))
+            Err(RebuildError::Replaced {
+                member: by_urls.id,
+                previous: known.unwrap_or_default(),
+            })
         }
         (Some(by_urls), _) => Ok(Some(by_urls)),
-        (None, Some(by_id)) => Err(format!(
-            "the cluster lists member {:x} with the peer URLs {}, but --initial-advertise-peer-urls is {}",
-            by_id.id,
-            by_id.peer_urls.join(","),
-            own_urls.join(",")
-        )),
+        (None, Some(by_id)) => Err(RebuildError::OtherUrls {
+            member: by_id.id,
+            listed: by_id.peer_urls.join(","),
+            own: own_urls.join(","),
+        }),
         (None, None) if known.is_some() => Ok(None),
-        (None, None) => Err(format!(
-            "no member of the cluster has the peer URLs {}: check --initial-advertise-peer-urls. If the member was already \
-             removed, add it as a new member with `etcdctl member add`",
-            own_urls.join(",")
-        )),
+        (None, None) => Err(RebuildError::NotListed {
+            urls: own_urls.join(","),
+        }),
     }
 }
 
@@ -324,7 +285,7 @@ fn check_learner_limit(
     members: &[MemberRecord],
     old: Option<&MemberRecord>,
     max_learners: u64,
-) -> Result<(), String> {
+) -> Result<(), RebuildError> {
     let learners: Vec<String> = members
         .iter()
         .filter(|member| member.learner && Some(member.id) != old.map(|old| old.id))
@@ -333,12 +294,11 @@ fn check_learner_limit(
     if (learners.len() as u64) < max_learners {
         return Ok(());
     }
-    Err(format!(
-        "the rebuilt member joins as a learner, but the cluster allows {max_learners} (--max-learners) and already has {} ({}): \
-         promote or remove one first, or restart all members with a higher limit. Nothing was changed",
-        learners.len(),
-        learners.join(", ")
-    ))
+    Err(RebuildError::TooManyLearners {
+        max_learners,
+        count: learners.len(),
+        learners: learners.join(", "),
+    })
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Recovers a member's previous identity, and the state of any unfinished rebuild, from what is left in its directories.
 
+use super::error::RebuildError;
 use crate::lifecycle::bootstrap::{Bootstrap, Rebuilt, wal_identity};
 use crate::replica::storage::DataDirectory;
 use reeve_datadir::names::REBUILDING;
@@ -52,7 +53,7 @@ impl PreviousIdentity {
     ///
     /// # Errors
     /// The data belongs to a different cluster.
-    pub(super) fn known_id(&self, cluster: u64) -> Result<Option<u64>, String> {
+    pub(super) fn known_id(&self, cluster: u64) -> Result<Option<u64>, RebuildError> {
         let log = match self.log {
             WalState::Present(identity) => Some((identity.cluster_id, identity.member_id)),
             WalState::Missing | WalState::Unreadable => None,
@@ -63,9 +64,9 @@ impl PreviousIdentity {
             .chain(records.map(|record| (record.cluster, record.member)))
             .next();
         match known {
-            Some((other, _)) if other != cluster => Err(format!(
-                "the data directory belongs to cluster {other:x}, but the other members belong to cluster {cluster:x}"
-            )),
+            Some((other, _)) if other != cluster => {
+                Err(RebuildError::OtherCluster { other, cluster })
+            }
             known => Ok(known.map(|(_, member)| member)),
         }
     }

@@ -102,7 +102,9 @@ fn peer_urls_come_from_the_flags_and_the_record() {
         initial_cluster: format!("b={OWN}"),
         ..config(OWN)
     };
-    let refused = peer_urls(&alone, std::iter::empty()).unwrap_err();
+    let refused = peer_urls(&alone, std::iter::empty())
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("--initial-cluster"), "{refused}");
 }
 
@@ -110,7 +112,9 @@ fn peer_urls_come_from_the_flags_and_the_record() {
 fn the_local_member_is_matched_by_peer_urls() {
     let members = [member(1, "http://127.0.0.1:1"), member(2, OWN)];
     let own = |url: &str, known| {
-        find_own(&members, &[url.to_owned()], known).map(|found| found.map(|member| member.id))
+        find_own(&members, &[url.to_owned()], known)
+            .map(|found| found.map(|member| member.id))
+            .map_err(|error| error.to_string())
     };
     assert_eq!(own("http://localhost:2", None), Ok(Some(2)));
     assert_eq!(
@@ -131,7 +135,9 @@ fn the_local_member_is_matched_by_peer_urls() {
 fn a_started_replacement_is_not_removed() {
     let own = |member: MemberRecord, known| {
         let members = [member];
-        find_own(&members, &[OWN.to_owned()], known).map(|found| found.map(|member| member.id))
+        find_own(&members, &[OWN.to_owned()], known)
+            .map(|found| found.map(|member| member.id))
+            .map_err(|error| error.to_string())
     };
     let refused = own(voter(9), Some(2)).unwrap_err();
     assert!(refused.contains("Nothing was changed"), "{refused}");
@@ -144,13 +150,18 @@ fn a_started_replacement_is_not_removed() {
 fn the_previous_id_comes_from_the_wal_or_else_from_the_records() {
     let (saved, planned) = (Some(record(3, None)), Some(record(4, None)));
     let known = |log, saved: &Option<Bootstrap>, pending: &Option<Bootstrap>| {
-        previous(log, saved.clone(), pending.clone()).known_id(7)
+        previous(log, saved.clone(), pending.clone())
+            .known_id(7)
+            .map_err(|error| error.to_string())
     };
     assert_eq!(known(wal_of(2), &saved, &planned), Ok(Some(2)));
     assert_eq!(known(WalState::Unreadable, &saved, &planned), Ok(Some(3)));
     assert_eq!(known(WalState::Unreadable, &None, &planned), Ok(Some(4)));
     assert_eq!(known(WalState::Missing, &None, &None), Ok(None));
-    let other = previous(wal_of(2), None, None).known_id(8).unwrap_err();
+    let other = previous(wal_of(2), None, None)
+        .known_id(8)
+        .unwrap_err()
+        .to_string();
     assert!(other.contains("cluster 7"), "{other}");
 }
 
@@ -237,8 +248,9 @@ fn the_learner_limit_is_checked_first() {
         learner: true,
         ..member(5, "http://127.0.0.1:5")
     };
-    let check =
-        |members: &[MemberRecord], limit| check_learner_limit(members, Some(&members[0]), limit);
+    let check = |members: &[MemberRecord], limit| {
+        check_learner_limit(members, Some(&members[0]), limit).map_err(|error| error.to_string())
+    };
     assert_eq!(check(&[voter(2)], 1), Ok(()));
     assert_eq!(
         check(&[learner(2)], 1),
@@ -253,8 +265,9 @@ fn the_learner_limit_is_checked_first() {
 #[test]
 fn the_next_step_follows_from_the_member_list() {
     let own = [OWN.to_owned()];
-    let next =
-        |members: &[MemberRecord], member_to_remove| next_step(members, &own, member_to_remove);
+    let next = |members: &[MemberRecord], member_to_remove| {
+        next_step(members, &own, member_to_remove).map_err(|error| error.to_string())
+    };
     assert_eq!(next(&[voter(2)], Some(2)), Ok(Step::Remove(2)));
     assert_eq!(next(&[], Some(2)), Ok(Step::Add));
     assert_eq!(next(&[unstarted_learner(9)], Some(2)), Ok(Step::Done(9)));

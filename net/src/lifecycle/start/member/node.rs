@@ -139,8 +139,7 @@ impl Member {
         started.node.follow_load(self.config.log_retention());
         warm_up(&mut started);
         if let Some(stored) = stored {
-            self.check_with_peers(&started.node, &stored)
-                .map_err(FatalError::NeedsRepair)?;
+            self.check_with_peers(&started.node, &stored)?;
         }
         if self.needs_defragmentation(&started.node.status()) {
             started.node.defragment();

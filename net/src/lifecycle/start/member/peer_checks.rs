@@ -1,7 +1,8 @@
 //! The checks that a restarting member runs against its peers before it serves.
 
 use super::Member;
-use crate::lifecycle::bootstrap::{force_new_cluster, initial_check};
+use crate::lifecycle::bootstrap::force_new_cluster::{self, ForceError};
+use crate::lifecycle::bootstrap::initial_check::{self, CheckError};
 use crate::metrics::TimedDisk;
 use crate::replica::peer::http::PeerClient;
 use crate::replica::storage::Storage;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 impl Member {
     /// Decides whether `--force-new-cluster` takes effect. Blocks while it queries the peers.
-    pub(super) fn decide_force_new_cluster(&self, storage: &mut Storage) -> Result<(), String> {
+    pub(super) fn decide_force_new_cluster(&self, storage: &mut Storage) -> Result<(), ForceError> {
         let Storage { disk, log, store } = storage;
         let own = self.identity.member;
         let client = PeerClient {
@@ -25,10 +26,8 @@ impl Member {
         let others = || {
             let space = store.store.space();
             let table = space.with_pages(|| MemberTable::load(&store.store));
-            let table = table.map_err(|error| error.to_string())?;
             let applied = store.checkpoint.applied_index;
-            let others = last_known_others(own, table, applied, &mut log.wal, disk);
-            others.map_err(|error| error.to_string())
+            Ok(last_known_others(own, table?, applied, &mut log.wal, disk)?)
         };
         let is_wanted = self.config.force_new_cluster && !log.created;
         let cluster = self.identity.cluster;
@@ -39,14 +38,14 @@ impl Member {
     }
 
     /// The hash of the stored data, if the initial corruption check is enabled and this member has data.
-    pub(super) fn hash_stored(&self, opened: &OpenedStore) -> Result<Option<KvHash>, String> {
+    pub(super) fn hash_stored(&self, opened: &OpenedStore) -> Result<Option<KvHash>, CheckError> {
         let is_wanted = self.config.feature_gates.initial_corrupt_check();
         if !is_wanted || opened.checkpoint.applied_index == 0 {
             return Ok(None);
         }
         let store = &opened.store;
         let table = store.space().with_pages(|| MemberTable::load(store));
-        let members = table.map_err(|error| error.to_string())?.members;
+        let members = table?.members;
         let is_new_learner =
             |member: &&MemberRecord| member.learner && member.client_urls.is_empty();
         let new_learners = members.values().filter(is_new_learner).count();
@@ -67,7 +66,7 @@ impl Member {
         &self,
         node: &Node<TimedDisk>,
         stored: &KvHash,
-    ) -> Result<(), String> {
+    ) -> Result<(), CheckError> {
         let own = self.identity.member;
         let members = node.member_records().members.values();
         let peers: Vec<MemberRecord> = members.filter(|member| member.id != own).cloned().collect();
@@ -77,7 +76,7 @@ impl Member {
         };
         let compared = initial_check::compare(self.identity.cluster, own, stored, &peers, &client);
         if let Err(reason) = &compared {
-            crate::error!("checkInitialHashKV failed", "error" => reason.clone());
+            crate::error!("checkInitialHashKV failed", "error" => reason.to_string());
         }
         compared
     }

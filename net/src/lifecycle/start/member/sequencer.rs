@@ -1,5 +1,6 @@
 //! Starts the sequencer, the task that drives Raft and the store, and the connections (links) to the peers.
 
+use super::error::SetupError;
 use super::{Member, random};
 use crate::config::REEVE_VERSION;
 use crate::lifecycle::start::launch::{STOP_CORRUPT, STOP_FAILED, STOP_REMOVED};
@@ -59,7 +60,7 @@ impl Member {
         pager: Pager,
         http: HttpHandler,
         stop: StopSignal,
-    ) -> Result<reactor::Detached<()>, String> {
+    ) -> Result<reactor::Detached<()>, SetupError> {
         if self.config.initial_election_tick_advance && node.members().voters().len() != 1 {
             // Fast-forward to the first election. A new cluster has no leader, and in a running cluster the peers reject the vote
             // request and keep their leader.
@@ -79,7 +80,7 @@ impl Member {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        let submissions = submissions.ok_or("the sequencer is already running")?;
+        let submissions = submissions.ok_or(SetupError::SequencerRunning)?;
         let tick = Duration::from_millis(self.config.heartbeat_interval);
         let setup = SequencerSetup {
             submissions,
@@ -100,8 +101,7 @@ impl Member {
             known_members: self.bootstrap.peers.clone(),
         };
         let sequencer = Sequencer::new(node, setup);
-        let sequencer =
-            sequencer.map_err(|error| format!("failed to start the sequencer: {error}"))?;
+        let sequencer = sequencer.map_err(|error| SetupError::Sequencer { error })?;
         let member = Arc::clone(self);
         let task = async move {
             let is_stopping = || stop.reason().is_some();
@@ -113,7 +113,9 @@ impl Member {
             };
             if let Err(error) = sequencer.run(is_stopping, ended, on_removal).await {
                 member.fence_if_diverged(&error);
-                let reason = member.record_failure(&FatalError::of_node(&error, &member.pages));
+                let reason = member
+                    .record_failure(FatalError::of_node(&error, &member.pages))
+                    .to_string();
                 // Not `fatal`: Bitnami's start script deletes the data directory after a line of that level.
                 crate::error!("the member has failed and is shutting down", "error" => reason.clone());
                 let end = if member.needs_repair() {

@@ -1,0 +1,29 @@
+//! The errors between the opening of the data directory and the first client.
+
+use crate::replica::storage::FatalError;
+use reeve_datadir::failure::Failure;
+use std::io;
+
+/// Why the setup of a reactor has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SetupError {
+    #[error(transparent)]
+    Node(#[from] FatalError),
+    /// The sequencer has published this failure.
+    #[error("{0}")]
+    Failed(String),
+    #[error("{0}")]
+    RootPassword(String),
+    #[error("cannot serve metrics: {error}")]
+    Metrics { error: io::Error },
+    #[error("failed to record --force-new-cluster in the data directory: {error}")]
+    ForceMarker { error: Failure },
+    #[error("reactor {index} has no reader")]
+    NoReader { index: usize },
+    #[error("reactor {index} has started already")]
+    ReactorRunning { index: usize },
+    #[error("the sequencer is already running")]
+    SequencerRunning,
+    #[error("failed to start the sequencer: {error}")]
+    Sequencer { error: io::Error },
+}
