@@ -92,6 +92,15 @@ pub(crate) enum RebuildError {
     )]
     OtherCluster { other: u64, cluster: u64 },
     #[error(
+        "the WAL in {path} belongs to cluster {other:x}, but the other members belong to cluster {cluster:x}. If it is this \
+         member's, move it away like the data directory"
+    )]
+    WalOfOtherCluster {
+        path: PathBuf,
+        other: u64,
+        cluster: u64,
+    },
+    #[error(
         "a member can be rebuilt only from other members, and no other voter has published client URLs"
     )]
     NoServingVoter,

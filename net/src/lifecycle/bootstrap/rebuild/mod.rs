@@ -82,6 +82,7 @@ fn rebuild_for(
     let remote = fetch(&peer_client, &peer_urls(config, previous.peers())?, true)
         .map_err(|error| RebuildError::NoPeerResponds { error })?;
     let own_urls = url_strings(&config.initial_advertise_peer_urls);
+    previous.check_separate_wal(wal, remote.id)?;
     let known = previous.known_id(remote.id)?;
     let others = ClusterClient::new(&remote, &own_urls, client.connection(config))?;
     let members = others.members()?;

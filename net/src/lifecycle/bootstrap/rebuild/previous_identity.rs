@@ -49,6 +49,28 @@ impl PreviousIdentity {
         records.flat_map(|record| &record.peers)
     }
 
+    /// Fails if `--wal-dir` has the WAL of another cluster, and the data directory is not the obstacle.
+    pub(super) fn check_separate_wal(
+        &self,
+        wal_dir: Option<&Path>,
+        cluster: u64,
+    ) -> Result<(), RebuildError> {
+        if let (WalState::Present(identity), Some(path)) = (self.log, wal_dir)
+            && identity.cluster_id != cluster
+            && self
+                .saved
+                .as_ref()
+                .is_none_or(|saved| saved.cluster == cluster)
+        {
+            return Err(RebuildError::WalOfOtherCluster {
+                path: path.to_owned(),
+                other: identity.cluster_id,
+                cluster,
+            });
+        }
+        Ok(())
+    }
+
     /// This member's previous ID, if known.
     ///
     /// # Errors
