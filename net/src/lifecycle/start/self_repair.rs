@@ -24,7 +24,7 @@ const IS_DUE: &str = "REEVE_REPAIR_IS_DUE";
 /// a snapshot and the member a copy of its old files.
 const MIN_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// How long a repair waits for a quorum of the other members, and for another member's repair.
+/// How long a repair waits for a quorum of the other members, and for its other conditions.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(900);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -87,10 +87,11 @@ pub fn repair_if_due(config: &Config) -> Result<(), FatalError> {
 }
 
 fn rebuild_in_time(config: &Config, client: &ClientOptions) -> Result<String, RebuildError> {
-    let (started_at, mut last_reason) = (Instant::now(), String::new());
+    let mut deadline = Instant::now() + RETRY_TIMEOUT;
+    let mut last_reason = String::new();
     loop {
         match rebuild_alone(config, client) {
-            Err(error) if error.is_retryable() && started_at.elapsed() < RETRY_TIMEOUT => {
+            Err(error) if keeps_waiting(&error, &mut deadline, Instant::now()) => {
                 let reason = error.to_string();
                 if reason != last_reason {
                     crate::warn!("cannot rebuild this member yet; retrying", "error" => &reason);
@@ -107,6 +108,14 @@ fn rebuild_in_time(config: &Config, client: &ClientOptions) -> Result<String, Re
     }
 }
 
+/// The wait for a learner does not count, because the time in which another member catches up grows with the data.
+fn keeps_waiting(error: &RebuildError, deadline: &mut Instant, now: Instant) -> bool {
+    if matches!(error, RebuildError::TooManyLearners { .. }) {
+        *deadline = now + RETRY_TIMEOUT;
+    }
+    error.is_retryable() && now < *deadline
+}
+
 /// Without this file, a copy that its supervisor restarts again and again would remove the original during that member's next restart.
 fn duplicate_marker(config: &Config) -> PathBuf {
     config.data_directory().join(MEMBER).join(DUPLICATE)
@@ -120,5 +129,25 @@ fn mark_as_duplicate(config: &Config) {
             "marker" => marker.display().to_string(),
             "error" => error.to_string(),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_wait_for_a_learner_has_no_deadline() {
+        let learner = RebuildError::TooManyLearners {
+            max_learners: 1,
+            count: 1,
+            learners: String::new(),
+        };
+        let other = RebuildError::NoServingVoter;
+        let mut deadline = Instant::now();
+        let late = deadline + RETRY_TIMEOUT;
+        assert!(!keeps_waiting(&other, &mut deadline, late));
+        assert!(keeps_waiting(&learner, &mut deadline, late));
+        assert!(keeps_waiting(&other, &mut deadline, late));
     }
 }
