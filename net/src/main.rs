@@ -113,6 +113,11 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
     let prepared = reactor::block_stop_signals().and_then(|()| log::init(options));
     reactor::end_with_reactors();
     reeve_net::info!("Running: ", "args" => arguments);
+    if cfg!(debug_assertions) {
+        reeve_net::warn!(
+            "this is a development build; build with --release for benchmarks and production"
+        );
+    }
     for notice in &loaded.notices {
         let fields = notice.fields.iter();
         let fields = fields.map(|(name, value)| (*name, value as &dyn log::LogValue));
