@@ -5,6 +5,7 @@
 //! themselves.
 
 mod compose;
+mod hard_links;
 mod host;
 mod image;
 mod procfile;

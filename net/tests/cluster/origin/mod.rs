@@ -1,6 +1,7 @@
 //! Members replicate only with members whose data has the same origin.
 
 mod random;
+mod runbooks;
 mod upgrade;
 
 use std::path::{Path, PathBuf};
@@ -65,6 +66,11 @@ impl Operator {
 
     /// Kills a member, and replaces its data with a snapshot.
     fn restore(&self, server: &mut Server, snapshot: &str, token: &str) {
+        self.restore_with(&self.reeveutl, server, snapshot, token);
+    }
+
+    /// Like [`Operator::restore`], with this tool. Further flags may follow the name in `snapshot`.
+    fn restore_with(&self, tool: &Path, server: &mut Server, snapshot: &str, token: &str) {
         server.kill();
         std::fs::remove_dir_all(server.data_dir()).expect("a data directory");
         let member = server.launch().cluster_config();
@@ -76,7 +82,7 @@ impl Operator {
             member.initial_cluster,
             member.peer_url
         );
-        let output = self.run(&self.reeveutl, &arguments);
+        let output = self.run(tool, &arguments);
         assert_success!(output.code, "{}", output.stderr);
     }
 
