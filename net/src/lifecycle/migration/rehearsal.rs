@@ -224,7 +224,8 @@ fn try_start(
     }
     if switch.has_authentication() && release.is_some_and(|release| release < Version::NEWEST) {
         let what = "as in etcd 3.7, compaction will need the root role, and member list, status and lease requests will need \
-                    credentials. Early patch releases of this etcd version allow them without. Patroni needs release 4.0.8 or 4.1.1";
+                    credentials. Early patch releases of this etcd version allow them without. Patroni needs release 4.0.8 or 4.1.1, \
+                    and RabbitMQ 4.2.5 is locked out";
         outcome.warnings.push(what.to_owned());
     }
     let v2 = preflight::check_data(config, &mut switch, &standby);
