@@ -242,6 +242,25 @@ fn the_wal_directory_may_be_named_only_after_the_restore() {
 }
 
 #[test]
+fn etcds_wal_is_applied_only_if_it_is_newer_than_the_restore() {
+    let _permit = scheduler::shared();
+    let Some((operator, [etcdutl, _])) = tools("runbooks::etcd_wal") else {
+        return;
+    };
+    let mut etcd = with_wal_dir(Launch::program(etcdutl.with_file_name("etcd"))).start();
+    let reeve = etcd.launch().with_program(&programs::under_test());
+    back_up(&operator, &etcd);
+    operator.restore_with(&etcdutl, &mut etcd, "backup", SAME_TOKEN);
+    let exit = reeve.clone().run_until_exit();
+    assert!(exit.stderr.contains("on top of a restored"), "{exit:?}");
+    shell(host(&etcd), "rm -r wal");
+    etcd = etcd.launch().start_serving();
+    put(&etcd, "later");
+    etcd.terminate();
+    assert_eq!(count(&reeve.start()), 2);
+}
+
+#[test]
 fn a_rebuild_names_the_wal_of_a_member_that_was_left_out() {
     let _permit = scheduler::shared();
     let Some(operator) = Operator::new("runbooks::left_out") else {

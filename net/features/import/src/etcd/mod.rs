@@ -37,6 +37,9 @@ use wal::{Selection, WalContents};
 /// etcd commits its database ten times a second, so few entries are normally unapplied.
 const TOO_MANY_UNAPPLIED: &str = "more than 1 GiB of WAL entries are not in etcd's database yet: start etcd and stop it with SIGTERM";
 
+const WAL_BEFORE_RESTORE: &str = "this WAL would be applied on top of a restored snapshot. If it dates from before the restore, move it \
+     away. If etcd has run since the restore, remove member/wal";
+
 /// How much of the WAL to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
@@ -240,9 +243,36 @@ fn read_wal(
     applied: u64,
     extent: Extent,
 ) -> Result<WalContents, Failure> {
-    if let Some(restored) = read_restore_without_wal_dir(layout, file, applied) {
+    let default = Layout::of_member(layout.member.clone(), None);
+    let restored = layout
+        .wal_dir
+        .as_ref()
+        .and_then(|_| read_entries(&default, file, applied, extent).ok());
+    let Some(restored) = restored.filter(|wal| wal.is_unused_restore(applied)) else {
+        return read_entries(layout, file, applied, extent);
+    };
+    // The restore has run without the member's `--wal-dir`. etcd starts all the same.
+    let names = files::names(&layout.etcd_wal())?;
+    if names.iter().all(|name| etcd_segment_name(name).is_none()) {
         return Ok(restored);
     }
+    let wal = read_entries(layout, file, applied, extent)?;
+    if wal
+        .entries
+        .iter()
+        .any(|entry| entry.index > applied && is_v3_request(entry))
+    {
+        return Err(Failure::at(&layout.etcd_wal(), WAL_BEFORE_RESTORE));
+    }
+    Ok(wal)
+}
+
+fn read_entries(
+    layout: &Layout,
+    file: &SnapshotFile,
+    applied: u64,
+    extent: Extent,
+) -> Result<WalContents, Failure> {
     let read_from = |from| {
         let selection = Selection {
             from,
@@ -269,21 +299,6 @@ fn read_wal(
         wal.snapshot = newest.cloned().unwrap_or_default();
     }
     Ok(wal)
-}
-
-/// The WAL in `member/wal`, if a restore has left it there and `--wal-dir` has none. etcd starts in that case.
-fn read_restore_without_wal_dir(
-    layout: &Layout,
-    file: &SnapshotFile,
-    applied: u64,
-) -> Option<WalContents> {
-    let names = files::names(layout.wal_dir.as_ref()?).ok()?;
-    if names.iter().any(|name| etcd_segment_name(name).is_some()) {
-        return None;
-    }
-    let default = Layout::of_member(layout.member.clone(), None);
-    let wal = read_wal(&default, file, applied, Extent::Whole).ok()?;
-    wal.is_unused_restore(applied).then_some(wal)
 }
 
 /// Drops the entries that a snapshot has superseded, and returns the position of the last entry. Returns `None` if entries are
