@@ -33,6 +33,8 @@ mod interleaved;
 #[cfg(test)]
 mod key_prefix_test;
 mod omitted_keys;
+#[cfg(test)]
+mod pin_test;
 mod range_tombstone;
 mod reader;
 mod record;

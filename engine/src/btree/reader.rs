@@ -6,7 +6,9 @@ use super::root::{Root, TreeRoot};
 use super::value_arena::ValueArena;
 use super::view::View;
 use super::view::sealed::Rooted;
-use crate::pages::{EpochCell, EpochGuard, PageSpace, Pages, Participant, Pins, TreeId, lock};
+use crate::pages::{
+    EpochCell, EpochGuard, PageSpace, Pages, Participant, PinKind, Pins, TreeId, lock,
+};
 use crate::sync::Mutex;
 use std::sync::Arc;
 
@@ -52,11 +54,23 @@ impl Reader {
     /// Pins the last published root for a long read. Its pages are not reused until the pin is dropped.
     #[must_use]
     pub fn pin(&self) -> Pinned {
+        self.pin_as(PinKind::Firm)
+    }
+
+    /// Like [`Reader::pin`], for a read that can continue on newer roots. If such pins hold too many pages in memory or in the file,
+    /// the store aborts the oldest.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pin_revocably(&self) -> Pinned {
+        self.pin_as(PinKind::Revocable)
+    }
+
+    fn pin_as(&self, kind: PinKind) -> Pinned {
         loop {
             // Holding the epoch keeps the root's pages from being reclaimed until the pin is registered.
             let epoch = self.participant.pin();
             let root = self.shared.root.load(epoch.guard()).clone();
-            let id = lock(&self.shared.pins).add(root.stamp, root.write_outs);
+            let id = lock(&self.shared.pins).add(root.stamp, root.write_outs, kind);
             // If the root is still the published one, none of its pages was freed before the pin took effect.
             if self.shared.root.load(epoch.guard()).stamp == root.stamp {
                 return Pinned {

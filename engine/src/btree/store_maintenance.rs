@@ -215,7 +215,7 @@ impl Store {
     #[must_use]
     pub fn pins(&self) -> Vec<PinInfo> {
         let limbo = self.workspace.limbo();
-        lock(self.workspace.pins()).list(|stamp| limbo.bytes_of_pin(stamp))
+        lock(self.workspace.pins()).list(|stamp| limbo.bytes_of_pin(stamp).file)
     }
 
     /// Reclaims another batch of pages that no reader can see any more. The end of a long read can release any number of such
@@ -237,6 +237,12 @@ impl Store {
     #[must_use]
     pub fn kept_bytes(&self) -> u64 {
         self.workspace.limbo().bytes()
+    }
+
+    /// Aborts the revocable pins that keep pages from being reused, for a caller whose disk is full.
+    #[doc(hidden)]
+    pub fn revoke_pins(&mut self) {
+        self.workspace.revoke_pins(Default::default());
     }
 
     /// Aborts a pin. No new views of it can be created, and its pages are reused once the existing views are dropped. Returns false

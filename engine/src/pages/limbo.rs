@@ -19,8 +19,19 @@ pub(crate) struct FreedRun {
     pub(crate) created_stamp: u64,
     /// The first stamp whose root no longer reaches it.
     pub(crate) freed: u64,
+    /// Whether it was freed before it was written. It then stays in memory until it is reclaimed.
+    pub(crate) is_dirty: bool,
     /// Its version in the page's copy-on-write chain, so that its buffer can be recycled (see `recycle`).
     pub(crate) chain_version: Option<ChainVersion>,
+}
+
+/// The size of the freed pages that pins hold.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct HeldBytes {
+    /// All of them take space in the file.
+    pub(crate) file: u64,
+    /// The dirty ones also take memory.
+    pub(crate) memory: u64,
 }
 
 /// The freed pages that cannot be reused yet.
@@ -29,7 +40,9 @@ pub(crate) struct Limbo {
     /// Pages waiting for a grace period, with the ticket that identifies that period.
     epochs: VecDeque<(u64, Vec<FreedRun>)>,
     /// Pages waiting for a pin, keyed by one of the pinned stamps that see them.
-    pinned: BTreeMap<u64, Vec<FreedRun>>,
+    pinned: BTreeMap<u64, (HeldBytes, Vec<FreedRun>)>,
+    /// The bytes that have ever been added to `pinned`.
+    ever_pinned: u64,
     /// Pages whose grace period or pin has ended. Another pin may still hold them.
     reclaimable: Vec<Vec<FreedRun>>,
     pins_version: u64,
@@ -43,14 +56,21 @@ impl Limbo {
     }
 
     /// Bytes of freed pages that are waiting for the pin of root `stamp`.
-    pub(crate) fn bytes_of_pin(&self, stamp: u64) -> u64 {
-        let pages = |freed: &Vec<FreedRun>| {
-            freed
-                .iter()
-                .map(|freed| u64::from(freed.count))
-                .sum::<u64>()
-        };
-        self.pinned.get(&stamp).map_or(0, pages) * PAGE_BYTES as u64
+    pub(crate) fn bytes_of_pin(&self, stamp: u64) -> HeldBytes {
+        self.pinned
+            .get(&stamp)
+            .map(|(held, _)| *held)
+            .unwrap_or_default()
+    }
+
+    /// A counter that grows by the size of each page that starts to wait for a pin.
+    pub(crate) fn ever_pinned(&self) -> u64 {
+        self.ever_pinned
+    }
+
+    /// Whether any page is waiting for a pin.
+    pub(crate) fn has_pinned(&self) -> bool {
+        !self.pinned.is_empty()
     }
 
     /// Adds pages that short readers may see until the grace period of `ticket` ends.
@@ -74,7 +94,12 @@ impl Limbo {
     fn hold(&mut self, freed: FreedRun, pins: &Pins) -> bool {
         match pins.newest_in(freed.created_stamp..freed.freed) {
             Some(stamp) => {
-                self.pinned.entry(stamp).or_default().push(freed);
+                let (held, runs) = self.pinned.entry(stamp).or_default();
+                let bytes = u64::from(freed.count) * PAGE_BYTES as u64;
+                held.file += bytes;
+                held.memory += bytes * u64::from(freed.is_dirty);
+                self.ever_pinned += bytes;
+                runs.push(freed);
                 true
             }
             None => false,
@@ -111,7 +136,7 @@ impl Limbo {
             let unpinned = unpinned
                 .iter()
                 .filter_map(|stamp| self.pinned.remove(stamp));
-            self.reclaimable.extend(unpinned);
+            self.reclaimable.extend(unpinned.map(|(_, runs)| runs));
         }
         for _ in 0..limit {
             let Some(freed) = self.next_reclaimable() else {
@@ -143,13 +168,15 @@ impl Limbo {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pages::pins::PinKind;
 
     #[test]
     fn pages_of_a_dropped_pin_are_released_in_batches() {
         let (mut limbo, mut pins) = (Limbo::default(), Pins::default());
-        let (long, short) = (pins.add(5, 0), pins.add(7, 0));
+        let [long, short] = [5, 7].map(|stamp| pins.add(stamp, 0, PinKind::Firm));
         let page = |page| FreedRun {
             chain_version: None,
+            is_dirty: false,
             page: PageNumber(page),
             count: 1,
             created_stamp: 1,

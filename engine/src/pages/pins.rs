@@ -16,14 +16,24 @@ pub struct PinInfo {
     pub held_bytes: u64,
 }
 
+/// The holder of a pin.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum PinKind {
+    /// A write-out, whose dirty pages the pin protects.
+    Job,
+    /// A reader that fails without its root, such as a snapshot.
+    Firm,
+    /// A reader that can continue on newer roots. The store aborts such pins if they hold too many pages.
+    Revocable,
+}
+
 #[derive(Debug)]
 struct Pin {
     stamp: u64,
     /// Number of write-outs finished when the root was published.
     write_outs: u64,
     aborted: bool,
-    /// The pin belongs to a write-out, whose dirty pages it protects, and not to a reader.
-    is_job: bool,
+    kind: PinKind,
 }
 
 /// All pins of a store.
@@ -41,23 +51,19 @@ pub(crate) struct Pins {
 }
 
 impl Pins {
-    /// Pins the root `stamp`, which was published after `write_outs` write-outs had finished.
-    pub(crate) fn add(&mut self, stamp: u64, write_outs: u64) -> u64 {
-        self.insert(stamp, write_outs, false)
-    }
-
     /// Pins `stamp` for a write-out.
     pub(crate) fn add_job(&mut self, stamp: u64) -> u64 {
-        self.insert(stamp, self.write_outs, true)
+        self.add(stamp, self.write_outs, PinKind::Job)
     }
 
-    fn insert(&mut self, stamp: u64, write_outs: u64, is_job: bool) -> u64 {
+    /// Pins the root `stamp`, which was published after `write_outs` write-outs had finished.
+    pub(crate) fn add(&mut self, stamp: u64, write_outs: u64, kind: PinKind) -> u64 {
         self.next += 1;
         let pin = Pin {
             stamp,
             write_outs,
             aborted: false,
-            is_job,
+            kind,
         };
         self.pins.insert(self.next, pin);
         *self.stamps.entry(stamp).or_default() += 1;
@@ -91,6 +97,13 @@ impl Pins {
     /// Whether new views of this pin are allowed.
     pub(crate) fn is_alive(&self, id: u64) -> bool {
         self.pins.get(&id).is_some_and(|pin| !pin.aborted)
+    }
+
+    /// The stamp and ID of each revocable pin that has not been aborted, newest first.
+    pub(crate) fn revocable(&self) -> impl Iterator<Item = (u64, u64)> {
+        let pins = self.pins.iter().rev();
+        pins.filter(|(_, pin)| pin.kind == PinKind::Revocable && !pin.aborted)
+            .map(|(id, pin)| (pin.stamp, *id))
     }
 
     /// The newest pinned stamp in `stamps`.
@@ -133,7 +146,7 @@ impl Pins {
     /// last one that had finished when the root was published, the one that was running then, and the next.
     pub(crate) fn needs_checksums_of(&self, index: u64) -> bool {
         let in_window = |from: u64| (from..=from + 2).contains(&index);
-        let readers = || self.pins.values().filter(|pin| !pin.is_job);
+        let readers = || self.pins.values().filter(|pin| pin.kind != PinKind::Job);
         in_window(self.published_write_outs) || readers().any(|pin| in_window(pin.write_outs))
     }
 
@@ -146,7 +159,7 @@ impl Pins {
         };
         self.pins
             .iter()
-            .filter(|(_, pin)| !pin.is_job)
+            .filter(|(_, pin)| pin.kind != PinKind::Job)
             .map(info)
             .collect()
     }

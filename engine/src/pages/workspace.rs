@@ -13,9 +13,10 @@ use super::fault::{NoSpace, Outcome};
 use super::header;
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 use super::image::{ImagePool, PageImage};
-use super::limbo::{FreedRun, Limbo};
+use super::limbo::{FreedRun, HeldBytes, Limbo};
 use super::lines::{Lines, TrackedPage};
 use super::node::Node;
+use super::pin_budget::{PinBudget, pins_above};
 use super::pins::Pins;
 use super::recycle::{BufferRecycler, ChainVersion};
 use super::residency::Presence;
@@ -52,6 +53,7 @@ pub(crate) struct Workspace {
     pins: Arc<Mutex<Pins>>,
     pub(super) allocator: Allocator,
     limbo: Limbo,
+    pin_budget: PinBudget,
     pub(super) pool: ImagePool,
     recycler: BufferRecycler,
     /// Verified copies of the clean pages that the current operation may modify.
@@ -92,6 +94,7 @@ impl Workspace {
             pins: Arc::default(),
             allocator,
             limbo: Limbo::default(),
+            pin_budget: PinBudget::default(),
             pool: ImagePool::new(POOL_IMAGES),
             recycler: BufferRecycler::new(u64::MAX),
             staged: Staged::new(),
@@ -442,6 +445,7 @@ impl Workspace {
     ) {
         self.has_changed = true;
         self.allocator.retire(page, count);
+        let is_dirty = self.dirty.contains(page.0);
         for number in page.0..page.0 + count {
             self.dirty.remove(number);
             self.settled.remove(number);
@@ -451,6 +455,7 @@ impl Workspace {
             count,
             created_stamp,
             freed: self.stamp,
+            is_dirty,
             chain_version,
         };
         if created_stamp <= self.published {
@@ -511,6 +516,14 @@ impl Workspace {
         self.participant.release();
         self.participant.after_epoch(move || lock(&pins).remove(id));
         true
+    }
+
+    /// Aborts the oldest revocable pins until the others hold no more than `limit`.
+    pub(crate) fn revoke_pins(&mut self, limit: HeldBytes) {
+        let revoked = pins_above(limit, &lock(&self.pins), &self.limbo);
+        for id in revoked {
+            self.abort_pin(id);
+        }
     }
 
     /// Whether nothing has changed since the last publication.
@@ -599,6 +612,11 @@ impl Workspace {
             });
         for freed in released {
             self.release(freed);
+        }
+        let cache_bytes = self.space.cache_bytes.load(Ordering::Relaxed);
+        let store_bytes = self.used_bytes();
+        if let Some(limit) = self.pin_budget.poll(&self.limbo, store_bytes, cache_bytes) {
+            self.revoke_pins(limit);
         }
         for _ in 0..BATCH_LIMIT {
             let first = self.written.front();

@@ -118,6 +118,9 @@ impl Housekeeping {
             cx.turn.work_left |= self.is_idle() && self.is_due(compacted, false);
         }
         let storage = &mut *cx.storage;
+        if storage.is_disk_full() {
+            storage.store.revoke_pins();
+        }
         // Without space, only deletes can help the sweep. The replay at startup is bounded, and clients are waiting for its end.
         let is_exempt = self.lacks_space || storage.is_disk_full() || storage.is_replaying();
         if is_exempt || (self.is_idle() && compacted <= self.reclaimed) {
