@@ -29,6 +29,10 @@ const DELIVERY_COST: usize = 64;
 /// Once this many bytes of events are gathered, the scan stops at the end of the current revision and delivers them.
 const BYTES_PER_SCAN: usize = 1 << 20;
 
+/// A scan costs about as much for each watcher as for an event of this size. So more watchers share a longer scan, or the total
+/// cost would be the product of watchers and events.
+const BYTES_PER_WATCHER: usize = 1024;
+
 /// A longer scan delivers live events at this interval. That advances the hub, so only a shorter scan lets its watchers become live
 /// under continuous writes.
 const LIVE_INTERVAL: Duration = Duration::from_millis(20);
@@ -44,7 +48,7 @@ pub(super) async fn catch_up(hub: &Hub, scratch: &mut Scratch) -> bool {
     let read = Rc::new(PinnedRead::new(hub.handle()));
     let mut scan = WatchScan::new(Interval::From(&[]), catch_up.from, catch_up.to, usize::MAX);
     let mut deliveries = hub.deliveries();
-    let (mut compacted, mut delivered_at) = (0, Instant::now());
+    let (mut compacted, mut delivered_at) = (None, Instant::now());
     let next = loop {
         if delivered_at.elapsed() >= LIVE_INTERVAL {
             hub.deliver_live(scratch).await;
@@ -53,7 +57,7 @@ pub(super) async fn catch_up(hub: &Hub, scratch: &mut Scratch) -> bool {
         let mut lacks_previous = None;
         let step = read.view(|view| {
             let state = State::load(view)?;
-            compacted = state.compacted;
+            compacted.get_or_insert(state.compacted);
             let mut gatherer = Gatherer {
                 catch_up: &catch_up,
                 deliveries: &mut deliveries,
@@ -98,7 +102,7 @@ pub(super) async fn catch_up(hub: &Hub, scratch: &mut Scratch) -> bool {
         deliveries,
         next,
         read,
-        compacted,
+        compacted: compacted.unwrap_or_default(),
     };
     hub.finish_scan(&catch_up, scanned).await;
     true
@@ -153,7 +157,9 @@ impl Observer for Gatherer<'_, '_> {
         let max_bytes = if budget().responses.is_exhausted() {
             LOW_MEMORY_BYTES / 2
         } else {
-            BYTES_PER_SCAN
+            // An event for many watchers is already worth their share of the cost.
+            let bytes = catch_up.members.len() * BYTES_PER_WATCHER / self.matched.len().max(1);
+            BYTES_PER_SCAN.max(bytes.min(budget().responses.limit() / 8))
         };
         if self.deliveries.has_overflowed()
             || self.deliveries.bytes() >= max_bytes

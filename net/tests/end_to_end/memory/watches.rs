@@ -284,3 +284,47 @@ fn watchers_of_previous_values_get_every_update() {
     });
     fixture.finish();
 }
+
+/// Each scan of the history takes time for each of its watchers, and sends each at most one response here.
+#[test]
+fn more_lagging_watchers_share_longer_scans() {
+    const KEYS: u64 = 4000;
+    let fixture = Fixture::new("many lagging watchers");
+    run(async {
+        let creates = (0..=KEYS).map(|number| {
+            let create = WatchCreateRequest {
+                key: key(number),
+                ..WatchCreateRequest::default()
+            };
+            let request_union = Some(RequestUnion::CreateRequest(create));
+            Bytes::from(WatchRequest { request_union }.encode_to_vec())
+        });
+        let mut watcher = fixture.client().await;
+        let responses = watcher.stream_raw(watch_methods::WATCH, tokio_stream::iter(creates));
+        let mut responses = responses.await.expect("watch failed");
+        for _ in 0..=KEYS {
+            assert!(next::<WatchResponse>(&mut responses).await.created);
+        }
+        // The events of the last watcher fill the stream, so that all others lag.
+        let mut client = fixture.client().await;
+        while fixture.metric("etcd_debugging_mvcc_slow_watcher_total") == 0.0 {
+            client
+                .put(&key(KEYS), &[0; 100_000])
+                .await
+                .expect("put failed");
+        }
+        for _ in 0..2 {
+            load(&mut client, KEYS, 300).await;
+        }
+        let (mut events, mut messages) = (0, 0);
+        while events < 2 * KEYS {
+            let response: WatchResponse = next(&mut responses).await;
+            if response.watch_id < KEYS as i64 {
+                events += response.events.len() as u64;
+                messages += 1;
+            }
+        }
+        assert!(messages < KEYS * 3 / 2, "{messages} responses");
+    });
+    fixture.finish();
+}

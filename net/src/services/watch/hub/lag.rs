@@ -43,7 +43,7 @@ pub(in super::super) struct ScanResult {
     pub(in super::super) deliveries: Deliveries,
     /// The first revision that was not scanned.
     pub(in super::super) next: i64,
-    /// The pinned version of the store that was scanned. `compacted` is its compacted revision.
+    /// The pinned version of the store that was scanned. `compacted` is the compacted revision when the scan began.
     pub(in super::super) read: Rc<PinnedRead>,
     pub(in super::super) compacted: i64,
 }
