@@ -19,11 +19,12 @@ pub(crate) struct Compares {
 }
 
 impl Compares {
-    /// Returns whether all compares hold. Evaluates them in order and stops at the first that fails.
+    /// Returns whether all compares hold at revision `at`. Evaluates them in order and stops at the first that fails.
     pub(crate) fn step<V: View>(
         &mut self,
         view: &V,
         compares: &[Compare<'_>],
+        at: i64,
         point: ReadPoint,
         budget: &mut Budget,
     ) -> Outcome<Step<bool>> {
@@ -35,13 +36,13 @@ impl Compares {
             self.walk.reads_values = matches!(compare.target, CompareTarget::Value(_));
             let holds = match compare.interval() {
                 Interval::Key(key) => {
-                    let version = single_version(view, key, point.current, point)?;
+                    let version = single_version(view, key, at, point)?;
                     if let Some(version) = version.filter(|_| self.walk.reads_values) {
                         budget.take_bytes(version.value_length());
                     }
                     holds(view, compare, version.as_ref())?
                 }
-                interval => match self.interval(view, compare, interval, point, budget)? {
+                interval => match self.interval(view, compare, interval, at, point, budget)? {
                     Step::Done(holds) => holds,
                     other => return Ok(other),
                 },
@@ -63,13 +64,14 @@ impl Compares {
         view: &V,
         compare: &Compare<'_>,
         interval: Interval<'_>,
+        at: i64,
         point: ReadPoint,
         budget: &mut Budget,
     ) -> Outcome<Step<bool>> {
         let spec = WalkSpec {
             interval,
             backward: false,
-            at: point.current,
+            at,
             point,
         };
         let found = &mut self.found;

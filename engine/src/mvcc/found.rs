@@ -64,6 +64,10 @@ struct Chunk {
 }
 
 impl Chunk {
+    fn memory(&self) -> usize {
+        self.entries.capacity() * size_of::<Entry>() + self.bytes.capacity()
+    }
+
     fn iter(&self) -> impl Iterator<Item = Found<'_>> {
         let mut rest = &self.bytes[self.start..];
         self.entries.iter().map(move |entry| {
@@ -90,6 +94,8 @@ impl Chunk {
 pub(super) struct FoundQueue {
     /// No chunk is empty.
     chunks: VecDeque<Chunk>,
+    /// The memory of all chunks but the last, which may still grow.
+    full_bytes: usize,
 }
 
 impl FoundQueue {
@@ -99,9 +105,7 @@ impl FoundQueue {
 
     /// The allocated memory in bytes.
     pub(super) fn memory(&self) -> usize {
-        let memory =
-            |chunk: &Chunk| chunk.entries.capacity() * size_of::<Entry>() + chunk.bytes.capacity();
-        self.chunks.iter().map(memory).sum()
+        self.full_bytes + self.chunks.back().map_or(0, Chunk::memory)
     }
 
     pub(super) fn push(&mut self, Found { pair, modified }: Found<'_>) {
@@ -109,6 +113,7 @@ impl FoundQueue {
         let (entries, bytes) = self.chunks.back().map_or((0, 0), used);
         let length = pair.key.len() + pair.value.len();
         if self.is_empty() || entries >= CHUNK_ENTRIES || bytes + length > CHUNK_BYTES {
+            self.full_bytes = self.memory();
             self.chunks.push_back(Chunk {
                 entries: VecDeque::with_capacity(entries),
                 bytes: Vec::with_capacity((bytes + bytes / 4).min(CHUNK_BYTES).max(length)),
@@ -140,6 +145,7 @@ impl FoundQueue {
                 chunk.start += lengths[0] as usize + lengths[1] as usize;
             }
             if chunk.entries.is_empty() {
+                self.full_bytes = self.full_bytes.saturating_sub(chunk.memory());
                 self.chunks.pop_front();
             }
         }

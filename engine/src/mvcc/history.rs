@@ -172,10 +172,20 @@ impl<'v> Version<'v> {
         }
     }
 
-    /// The same version, given a copy of its value.
-    pub(super) fn with_value(self, value: &'v [u8]) -> Self {
-        let value = ValueLocation::Inline(value);
-        Self { value, ..self }
+    /// The version of a key-value that an earlier slice found. Its value may have been left empty.
+    pub(super) fn of_pair(modified: Revision, pair: &KeyValue<'v>) -> Self {
+        let length = pair.value_length;
+        Self {
+            modified,
+            create: pair.create_revision,
+            version: pair.version,
+            lease: pair.lease,
+            value: if pair.value.len() as u64 == length {
+                ValueLocation::Inline(pair.value)
+            } else {
+                ValueLocation::InRevisions { length }
+            },
+        }
     }
 
     /// The value as it is stored. It needs the same pages as [`Version::value`].
@@ -427,18 +437,13 @@ fn version_in(
     }
 }
 
-/// Reads again the version that an earlier slice found at `revision`.
-pub(super) fn found_version<V: View>(view: &V, revision: Revision) -> Outcome<Version<'_>> {
-    found_in(revision, view.get(TreeId::Revisions, &revision.key())?)
-}
-
-/// As [`found_version`], given the change's record.
+/// The version that an earlier slice found at `revision`, given the change's record.
 #[inline]
 pub(super) fn found_in(revision: Revision, record: Option<Record<'_>>) -> Outcome<Version<'_>> {
     version_in(revision, record, i64::MAX)?.map_or_else(|| missing(revision), Ok)
 }
 
-fn missing<T>(revision: Revision) -> Outcome<T> {
+pub(super) fn missing<T>(revision: Revision) -> Outcome<T> {
     bad_record(TreeId::Revisions, &revision.key(), "it is missing")
 }
 

@@ -35,7 +35,9 @@ mod response;
 mod revision;
 mod revision_row;
 mod row_batch;
+mod sort_candidate;
 mod sorted;
+mod sorted_revisions;
 mod space_estimate;
 mod spine;
 mod state;
@@ -83,6 +85,13 @@ pub use space_estimate::{Demand, SpaceEstimate, SpacePurpose};
 pub use state::{NEVER_COMPACTED, State};
 pub use txn::{OperationResult, ReadTxnTask, TxnResult};
 pub use watch::{Observer, ScanSummary, WatchScan};
+#[doc(hidden)]
+pub use {
+    response::SORT_LIMIT_FACTOR,
+    sort_candidate::sort_bytes,
+    sorted::SortMemory,
+    txn::{BranchTask, FlatOperation},
+};
 
 #[allow(deprecated)]
 pub use crate::deprecated::mvcc::{
@@ -95,7 +104,7 @@ pub(crate) use history::{ReadPoint, Version, common_key_row};
 pub(crate) use pieces::{append_whole, is_piece, whole_blob, whole_row};
 pub(crate) use prefetch::with_blob_prefetch;
 pub(crate) use response::ResponseBudget;
-pub(crate) use txn::{FlatOperation, TxnProgress};
+pub(crate) use txn::TxnProgress;
 pub(crate) use walk::single_version;
 pub(crate) use write::{BatchedDelete, Change, NewValue, Scratch, Tombstones, validate_put};
 

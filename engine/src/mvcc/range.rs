@@ -105,7 +105,7 @@ impl<'r> RangeTask<'r> {
 pub(crate) struct RangeProgress {
     /// Longer values are only measured.
     max_value_bytes: u64,
-    search: RangeSearch,
+    pub(super) search: RangeSearch,
     found: FoundQueue,
     /// The result of the search, once it is done.
     summary: Option<RangeSummary>,

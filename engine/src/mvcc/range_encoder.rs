@@ -7,6 +7,8 @@ use super::found::{Found, FoundQueue};
 use super::history::{ReadPoint, Version};
 use super::key_value::KeyValue;
 use super::range_search::{RangeSearch, RangeSummary};
+use super::sorted::SortMemory;
+use super::sorted_revisions::SortedRevisions;
 use super::state::State;
 use crate::btree::View;
 use crate::command::{RangeRequest, SortTarget};
@@ -36,6 +38,8 @@ pub struct RangeEncoder<'r> {
     found: FoundQueue,
     /// The search for the key-values after those in `found`, if the first phase has not kept them.
     remainder: Option<Box<RangeSearch>>,
+    /// Takes the place of `remainder` in a sorted range, so that it is sorted only once.
+    sorted_remainder: Option<SortedRevisions>,
     /// The bytes of the first key-value in `found` that are already encoded.
     offset: usize,
 }
@@ -52,8 +56,14 @@ impl<'r> RangeEncoder<'r> {
             search,
             found: FoundQueue::default(),
             remainder: None,
+            sorted_remainder: None,
             offset: 0,
         }
+    }
+
+    /// Answers as if `revision` were the current one, even if the first slice uses a newer view.
+    pub fn read_as_of(&mut self, revision: i64) {
+        self.search.as_of = Some(revision);
     }
 
     /// The number of bytes that a key-value takes in the response.
@@ -63,25 +73,51 @@ impl<'r> RangeEncoder<'r> {
         1 + varint_length(length) as u64 + length
     }
 
-    /// The memory that the encoder holds between the phases.
+    /// The memory that the encoder holds between the phases, without [`order_memory`](Self::order_memory).
     #[must_use]
     pub fn memory(&self) -> usize {
         let remainder = self.remainder.as_ref().map_or(0, |search| search.memory());
         size_of::<Self>() + self.found.memory() + remainder
     }
 
-    /// Keeps no further keys, so that the second phase has to find them again. It has no effect on a sorted range, whose keys are all
-    /// in memory anyway.
+    /// The memory for the order of the sorted keys that are not kept.
+    #[must_use]
+    pub fn order_memory(&self) -> usize {
+        self.sorted_remainder
+            .as_ref()
+            .map_or(0, SortedRevisions::memory)
+    }
+
+    /// The memory that a sort holds during the first phase.
+    #[must_use]
+    pub fn sort_memory(&self) -> SortMemory {
+        self.search.sort_memory()
+    }
+
+    /// Frees the memory of a sort, which then starts again. The first phase must not have reported a key-value yet.
+    pub fn restart_sort(&mut self) {
+        self.search.restart_sort();
+    }
+
+    /// Keeps no further keys, so that the second phase has to find them again.
     pub fn stop_keeping(&mut self) {
-        if self.remainder.is_none() && self.request.sort_target == SortTarget::Key {
+        if self.is_sorted() {
+            self.sorted_remainder.get_or_insert_default();
+        } else if self.remainder.is_none() {
             self.remainder = Some(Box::new(self.search.remainder()));
         }
     }
 
-    /// Frees all kept keys, even those of a sorted range. Call it between the phases.
+    /// Frees all kept keys, unless they would have to be sorted again. Call it between the phases.
     pub fn forget(&mut self) {
-        self.found = FoundQueue::default();
-        self.remainder = Some(Box::new(self.search.repetition()));
+        if !self.is_sorted() {
+            self.found = FoundQueue::default();
+            self.remainder = Some(Box::new(self.search.repetition()));
+        }
+    }
+
+    fn is_sorted(&self) -> bool {
+        self.request.sort_target != SortTarget::Key && !self.request.range_end.is_empty()
     }
 
     /// Runs a slice of the first phase, and passes the key and the encoded length of each key-value to `sink`. `state` is that of
@@ -100,7 +136,9 @@ impl<'r> RangeEncoder<'r> {
         let mut keep = |key: &[u8], version: &Version<'_>| {
             let found = Found::new(key, version, request.keys_only);
             sink(key, Self::encoded_length(&found.pair) as usize);
-            if self.remainder.is_none() {
+            if let Some(remainder) = &mut self.sorted_remainder {
+                remainder.push(version.modified);
+            } else if self.remainder.is_none() {
                 self.found.push(found);
             }
             Ok(())
@@ -142,6 +180,11 @@ impl<'r> RangeEncoder<'r> {
                 Step::Yield if self.found.is_empty() => return Ok(Step::Yield),
                 Step::Yield | Step::Done(_) => {}
             }
+        }
+        if self.found.is_empty()
+            && let Some(remainder) = &mut self.sorted_remainder
+        {
+            remainder.refill(view, request.keys_only, budget, &mut self.found)?;
         }
         if self.found.is_empty() {
             return Ok(Step::Done(()));

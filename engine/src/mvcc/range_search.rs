@@ -2,7 +2,7 @@
 
 use super::count::Count;
 use super::history::{ReadPoint, Version};
-use super::sorted::RangeSorter;
+use super::sorted::{RangeSorter, SortMemory};
 use super::walk::{Flow, Walk, WalkCounts, WalkSpec, single_version};
 use crate::btree::View;
 use crate::command::{Interval, RangeRequest, SortOrder, SortTarget};
@@ -29,6 +29,8 @@ pub(super) struct RangeSearch {
     pub(super) known_total: Option<i64>,
     /// The bytes of whole values that a sort by value may hold.
     pub(super) sort_value_bytes: usize,
+    /// The revision that counts as the current one, if the caller fixed it before the first slice.
+    pub(super) as_of: Option<i64>,
     pinned: Option<PinnedRevisions>,
     walk: Walk,
     counts: WalkCounts,
@@ -61,9 +63,20 @@ impl RangeSearch {
     pub(super) fn repetition(&self) -> Self {
         Self {
             skips_total: true,
-            sort_value_bytes: self.sort_value_bytes,
             ..Self::default()
         }
+    }
+
+    pub(super) fn sort_memory(&self) -> SortMemory {
+        self.sorter
+            .as_ref()
+            .map(|sorter| sorter.memory)
+            .unwrap_or_default()
+    }
+
+    /// Frees the memory of a sort that has passed on no key yet. The next slice starts again, at the same revision.
+    pub(super) fn restart_sort(&mut self) {
+        (self.sorter, self.walk, self.counts) = Default::default();
     }
 
     /// The memory of a search that does not sort.
@@ -77,6 +90,7 @@ impl RangeSearch {
         request: &RangeRequest<'_>,
         ReadPoint { current, compacted }: ReadPoint,
     ) -> Result<PinnedRevisions, Refusal> {
+        let current = self.as_of.unwrap_or(current);
         let pinned = match (self.pinned, request.revision) {
             (Some(pinned), _) => pinned,
             (None, at) if at > current => return Err(Refusal::FutureRevision { current }),
@@ -154,7 +168,7 @@ impl RangeSearch {
             let new = || Box::new(RangeSorter::new(request, self.sort_value_bytes));
             let sorter = self.sorter.get_or_insert_with(new);
             if !sorter.collect(view, request, spec, walk, counts, budget)?
-                || !sorter.emit(view, budget, sink)?
+                || !sorter.emit(request.sort_target, budget, sink)?
             {
                 return Ok(None);
             }

@@ -3,6 +3,9 @@
 /// Maximum bytes of key-values in one response. They stay in memory until the client has received them.
 pub const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 
+/// A sort inside a command may require this many times the size limit of the response.
+pub const SORT_LIMIT_FACTOR: u64 = 2;
+
 /// Whether a client on this member waits for the command's response. If none does, applying the command skips the work that only
 /// the response needs: previous key-values, and ranges in transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +23,7 @@ pub(crate) struct ResponseBudget {
     response: ResponseMode,
     /// `None` once the response has exceeded its limit, which is at most [`MAX_RESPONSE_BYTES`].
     left: Option<u64>,
+    limit: u64,
 }
 
 impl ResponseBudget {
@@ -27,11 +31,25 @@ impl ResponseBudget {
         Self {
             response,
             left: Some(MAX_RESPONSE_BYTES),
+            limit: MAX_RESPONSE_BYTES,
         }
     }
 
     pub(crate) fn limit(&mut self, bytes: u64) {
         self.left = self.left.map(|left| left.min(bytes));
+        self.limit = self.limit.min(bytes);
+    }
+
+    /// The bytes of whole values that a sort by value may keep.
+    pub(super) fn sort_value_bytes(&self) -> usize {
+        (self.limit / 4) as usize
+    }
+
+    /// Gives up the response if a sort requires too much memory.
+    pub(super) fn check_sort(&mut self, required: usize) {
+        if required as u64 > self.limit * SORT_LIMIT_FACTOR {
+            self.left = None;
+        }
     }
 
     /// Whether key-values are still being collected.

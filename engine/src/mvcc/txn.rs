@@ -61,15 +61,22 @@ pub enum OperationResult {
 }
 
 /// One element of the chosen branches, flattened into execution order.
-pub(crate) enum FlatOperation<'a> {
+#[derive(Debug)]
+pub enum FlatOperation<'a> {
+    /// A read of a key or a key range.
     Range(&'a RangeRequest<'a>),
+    /// A write of one key.
     Put(&'a Put<'a>),
+    /// A deletion of a key or a key range.
     DeleteRange(&'a DeleteRange<'a>),
     /// The start of a nested transaction. Its operations follow.
     Txn {
+        /// Whether its compares held.
         succeeded: bool,
+        /// The length of its chosen branch, in which a nested transaction counts as one operation.
         operations: usize,
     },
+    /// An operation without a request, which is refused.
     Unset,
 }
 
@@ -79,6 +86,8 @@ pub(crate) struct TxnProgress {
     /// Whether the compares held, for each transaction reached, in pre-order.
     decisions: Vec<bool>,
     compares: Compares,
+    /// The revision before the transaction, if the views may be newer.
+    as_of: Option<i64>,
     decided: bool,
     checked: usize,
     pub(crate) next: usize,
@@ -102,6 +111,8 @@ impl TxnProgress {
             }
             self.decided = true;
         }
+        let current = self.as_of.unwrap_or(before.current);
+        let before = ReadPoint { current, ..before };
         let flat = self.flatten(txn);
         while let Some(operation) = flat.get(self.checked) {
             if !budget.take() {
@@ -128,9 +139,11 @@ impl TxnProgress {
         let succeeded = match self.decisions.get(*reached) {
             Some(&succeeded) => succeeded,
             None => {
-                let compares = &txn.compares;
-                let Step::Done(succeeded) = self.compares.step(view, compares, before, budget)?
-                else {
+                let at = self.as_of.unwrap_or(before.current);
+                let step = self
+                    .compares
+                    .step(view, &txn.compares, at, before, budget)?;
+                let Step::Done(succeeded) = step else {
                     return Ok(Step::Yield);
                 };
                 self.compares = Compares::default();
@@ -167,11 +180,14 @@ impl TxnProgress {
         budget: &mut Budget,
     ) -> Outcome<Step<OperationResult>> {
         let (progress, pairs) = self.range.get_or_insert_default();
+        progress.search.sort_value_bytes = response.sort_value_bytes();
         let step = progress.step(view, request, point, budget, &mut |pair| {
             if response.take(pair.encoded_length()) {
                 pairs.push(&pair);
             }
-        })?;
+        });
+        response.check_sort(progress.search.sort_memory().required);
+        let step = step?;
         if request.range_end.is_empty() {
             // A walk over several keys charges their bytes itself. Without this charge, one slice could copy gigabytes of values.
             budget.take_bytes(pairs.encoded_bytes() as u64);
@@ -279,6 +295,48 @@ fn validate_operation<V: View>(
         FlatOperation::Unset => Some(Refusal::KeyNotFound),
         FlatOperation::Range(_) | FlatOperation::DeleteRange(_) | FlatOperation::Txn { .. } => None,
     })
+}
+
+/// Chooses and checks the branches of a transaction as of a revision, without executing them. Each slice may use a newer view.
+#[derive(Debug)]
+pub struct BranchTask<'r> {
+    txn: &'r Txn<'r>,
+    progress: TxnProgress,
+}
+
+impl<'r> BranchTask<'r> {
+    /// Creates a task that evaluates the compares at `revision`.
+    #[must_use]
+    pub fn new(txn: &'r Txn<'r>, revision: i64) -> Self {
+        let progress = TxnProgress {
+            as_of: Some(revision),
+            ..TxnProgress::default()
+        };
+        Self { txn, progress }
+    }
+
+    /// Runs one slice. When done, returns whether the outermost compares held, and the chosen operations. `state` is that of `view`.
+    ///
+    /// # Errors
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
+    pub fn step<V: View>(
+        &mut self,
+        view: &V,
+        state: &State,
+        budget: &mut Budget,
+    ) -> Outcome<Step<(bool, Vec<FlatOperation<'r>>)>> {
+        let progress = &mut self.progress;
+        let compacted = state.compacted;
+        if progress.as_of < Some(compacted) {
+            return Ok(Step::Refused(Refusal::Compacted { compacted }));
+        }
+        let step = progress.decide_and_check(view, self.txn, ReadPoint::of(state), budget)?;
+        let succeeded = progress.decisions.first() == Some(&true);
+        Ok(match step {
+            Step::Done(()) => Step::Done((succeeded, progress.flatten(self.txn))),
+            other => refused_or_yield(other),
+        })
+    }
 }
 
 /// A read-only transaction, which does not go through the Raft log.

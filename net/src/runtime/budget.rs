@@ -10,7 +10,8 @@
 //! connection. Two rules keep a slow client from stalling the others through that chain:
 //!
 //! - A request that waits for `results`, for a slot or for its client first leaves `serving`; see `Responder::park`.
-//! - A request that waits while it holds `results` loses that memory if its client is too slow; see [`Reservation`].
+//! - A request that waits while it holds `results` loses that memory if its client is too slow; see [`Reservation`]. A sort never
+//!   waits while it holds any.
 
 mod reservation;
 
@@ -54,9 +55,9 @@ pub(crate) struct MemoryBudget {
     pub(crate) serving: Pool,
     /// Responses and watch events that are being built or wait for their clients. A shared buffer counts once.
     pub(crate) responses: Pool,
-    /// The state of watchers, and the requests of calls that may stay open for a long time.
+    /// The state of watchers, and what calls keep that may stay open for a long time.
     pub(crate) watchers: Pool,
-    /// Reservations for results that are built in memory as a whole: the responses to writes, and the sort keys of sorted ranges.
+    /// Reservations for results that are built in memory as a whole: the responses to writes, and the keys that are being sorted.
     pub(crate) results: Pool,
     /// Reservations for the bodies of HTTP requests, which are parsed only when they are complete.
     pub(crate) bodies: Pool,

@@ -58,6 +58,17 @@ pub(crate) fn txn_head(header: &ResponseHeader, succeeded: bool) -> Vec<u8> {
     head
 }
 
+/// The bytes of a nested transaction's result that precede its `responses`, whose encoded size is `responses_length`.
+pub(crate) fn nested_txn_head(succeeded: bool, responses_length: usize) -> Vec<u8> {
+    let fields = txn_head(&ResponseHeader::default(), succeeded);
+    let length = fields.len() + responses_length;
+    let mut head = Vec::new();
+    put_length(3, delimited_length(length), &mut head);
+    put_length(4, length, &mut head);
+    head.extend(fields);
+    head
+}
+
 /// Encodes the bytes around the `kvs` of one range result in a `TxnResponse`. `key_values_length` is the encoded size of the
 /// `kvs`.
 pub(crate) fn around_txn_range(

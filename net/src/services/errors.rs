@@ -145,6 +145,8 @@ failures! {
     response_dropped = ResourceExhausted, "the request was applied, but its response was dropped because the server is short of memory";
     /// The sort keys of a range can never fit in the memory budget.
     too_many_keys_to_sort = ResourceExhausted, "too many keys to sort for the memory limit; set a limit or sort by key";
+    /// Other clients have yet to read so many sorted ranges that the order of this one cannot be kept.
+    too_many_sorted_ranges = Unavailable, "too many unread sorted ranges for the memory limit";
     /// The client ended the watch.
     watch_canceled = Canceled, "watch canceled";
 }

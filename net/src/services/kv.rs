@@ -171,7 +171,7 @@ fn txn(
     if is_planted(Bug::GuardedPutUnconditional) && command.success.len() == 1 {
         command.compares.clear();
     }
-    if command.is_read_only() {
+    if range::only_reads(&command) {
         responder.mark_read_only();
         range::read_only_txn(handle, context, request, responder);
         return;

@@ -13,16 +13,13 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// A pin keeps pages from being reused, so it is released when the client reads nothing for this long.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The pin is also released when a slow client makes the response take this long in total.
+/// A slow client's pin is released after this long even if it holds few pages, because they can keep the file from shrinking.
 const PIN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The root that was current when a read began.
 ///
-/// If the client is too slow, the pin is released and the read continues on newer roots. The read must therefore specify its
-/// revision. It then gives the same result on any root, unless that revision has been compacted.
+/// The store revokes the oldest pins if reads hold too many pages. That can happen before any slice, and the read then continues on
+/// newer roots. It must therefore specify its revision, which gives the same result on any root unless it has been compacted.
 pub(super) struct PinnedRead {
     store: Rc<StoreReader>,
     pin: RefCell<Option<Pinned>>,
@@ -34,7 +31,7 @@ impl PinnedRead {
     pub(super) fn new(handle: &SequencerHandle) -> Self {
         let store = handle.store();
         PinnedRead {
-            pin: RefCell::new(Some(store.pin())),
+            pin: RefCell::new(Some(store.reader().pin_revocably())),
             store,
             started_at: Instant::now(),
             prefetch: RefCell::default(),
@@ -87,7 +84,7 @@ impl PinnedRead {
     pub(super) async fn wait_for_client<T>(&self, client: impl Future<Output = T>) -> T {
         let unpin = async {
             let left = PIN_TIMEOUT.saturating_sub(self.started_at.elapsed());
-            reactor::sleep(left.min(STALL_TIMEOUT)).await;
+            reactor::sleep(left).await;
             drop(self.pin.take());
             std::future::pending().await
         };

@@ -7,19 +7,18 @@
 mod found;
 mod pieces;
 mod remaining;
+mod sort_charge;
 mod stream;
 mod txn;
 
-pub(super) use txn::read_only_txn;
+pub(super) use txn::{choose_branches, only_reads, read_only_txn};
 
-use super::estimate::{Estimate, estimate, is_sorted};
 use super::pinned_read::PinnedRead;
 use super::require_leader::check_leader;
 use super::{convert, encode, errors, slow, watch};
 use crate::metrics::{Count, count};
-use crate::protocols::grpc::{RequestContext, Responder, ResponseSlot, Router, Status, decode};
+use crate::protocols::grpc::{RequestContext, Responder, Router, Status, decode};
 use crate::replica::sequencer::SequencerHandle;
-use crate::runtime::budget::{Reservation, UNRESERVED_BYTES, budget};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, yield_to_requests};
 use bytes::Bytes;
@@ -111,8 +110,8 @@ fn try_at_once(
     let view = store.view();
     let converted = convert::range(request);
     let needs = [Need::Read(converted.interval())];
-    // The few records bound the values that a sort holds.
-    let (mut range, mut message) = (FoundRange::new(converted, None, usize::MAX), Vec::new());
+    let mut range = FoundRange::new(converted, None);
+    let mut message = Vec::new();
     let step = handle
         .access
         .with_permission(&view, context, &needs, |view| {
@@ -161,23 +160,15 @@ async fn range_in_task(
     }
     let begun = Instant::now();
     let converted = convert::range(request);
-    let acquired = if is_sorted(&converted) {
-        drop(slot);
-        acquire_for_ranges(handle, context, [converted], &responder).await
-    } else {
-        Ok((SortMemory::default(), slot))
-    };
-    let (sort_memory, slot) = match acquired {
-        Ok(acquired) => acquired,
-        Err(status) => return responder.finish(Err(status)),
-    };
+    let mut slot = Some(slot);
     let read = PinnedRead::new(handle);
     let mut size = None;
     let segments = async {
-        authorize(handle, context, &read, &[Need::Read(converted.interval())]).await?;
+        let needs = [Need::Read(converted.interval())];
+        let revision = authorize(handle, context, &read, &needs).await?;
         let total = remaining.count_of(&converted);
-        let mut range = FoundRange::new(converted, total, sort_memory.value_bytes);
-        let summary = range.find_all(&read, &responder).await?;
+        let mut range = FoundRange::new(converted, total).as_of(revision);
+        let summary = range.find_all(&read, &responder, &mut slot).await?;
         size = Some((range.count, range.bytes as u64));
         remaining.record(&converted, &summary, range.last_key.as_deref());
         let pairs = Segment::of(range, &read, 0).await?;
@@ -197,91 +188,30 @@ async fn range_in_task(
     );
     drop(slot);
     match segments {
-        Ok(segments) => respond(&read, segments, sort_memory.reservation, responder).await,
+        Ok(segments) => respond(&read, segments, responder).await,
         Err(status) => responder.finish(Err(status)),
     }
 }
 
-/// The memory for sorting the ranges of a request.
-#[derive(Default)]
-struct SortMemory {
-    /// `None` if they need little or none.
-    reservation: Option<Reservation>,
-    /// The part of the memory that is for whole values.
-    value_bytes: usize,
-}
-
-/// Acquires the memory to sort `ranges`, and then a response slot. In the other order, sorts that wait for memory would keep all
-/// other reads of their connection waiting for a slot.
-async fn acquire_for_ranges(
-    handle: &SequencerHandle,
-    context: &RequestContext,
-    ranges: impl IntoIterator<Item = RangeRequest<'_>>,
-    responder: &Responder,
-) -> Result<(SortMemory, ResponseSlot), Status> {
-    let reserve = reserve_for_sorting(handle, context, ranges);
-    let mut memory = responder.wait_for(reserve).await?;
-    let slot = match &mut memory.reservation {
-        Some(reservation) => {
-            reservation
-                .wait_for_client(responder.response_slot())
-                .await??
-        }
-        None => responder.response_slot().await?,
-    };
-    Ok((memory, slot))
-}
-
-/// Waits for the memory that sorting `ranges` needs. A sort by value also gets memory for the whole values if there is plenty, so that
-/// it decompresses each only once.
-async fn reserve_for_sorting(
-    handle: &SequencerHandle,
-    context: &RequestContext,
-    ranges: impl IntoIterator<Item = RangeRequest<'_>>,
-) -> Result<SortMemory, Status> {
-    let sorted: Vec<RangeRequest<'_>> = ranges.into_iter().filter(is_sorted).collect();
-    if sorted.is_empty() {
-        return Ok(SortMemory::default());
-    }
-    let Estimate {
-        sort, sort_values, ..
-    } = estimate(handle, context, &sorted).await?;
-    let (pool, with_values) = (&budget().results, sort.saturating_add(sort_values));
-    let (charge, value_bytes) = if with_values <= UNRESERVED_BYTES {
-        (None, sort_values)
-    } else if sort_values > 0
-        && let Some(charge) = pool.reserve_spare(with_values)
-    {
-        (Some(charge), sort_values)
-    } else if sort <= UNRESERVED_BYTES {
-        (None, 0)
-    } else {
-        (Some(pool.reserve_in_time(sort).await?), 0)
-    };
-    Ok(SortMemory {
-        reservation: charge.map(Reservation::from),
-        value_bytes,
-    })
-}
-
-/// Checks the caller's permissions against the root that will be read.
+/// Checks the caller's permissions, and returns the revision at which they were checked. That is the revision to read.
 async fn authorize(
     handle: &SequencerHandle,
     context: &RequestContext,
     read: &PinnedRead,
     needs: &[Need<'_>],
-) -> Result<(), Status> {
-    if is_planted(Bug::LongReadNotAuthorized) {
-        return Ok(());
-    }
+) -> Result<i64, Status> {
     loop {
-        let step = read.view(|view| {
+        let step = read.view_with_state(|(view, state)| {
+            let done = Ok(Step::Done(state.revision));
+            if is_planted(Bug::LongReadNotAuthorized) {
+                return done;
+            }
             handle
                 .access
-                .with_permission(view, context, needs, |_| Ok(Step::Done(())))
+                .with_permission(view, context, needs, |_| done)
         });
-        if read.finish_slice(step).await?.is_some() {
-            return Ok(());
+        if let Some(revision) = read.finish_slice(step).await? {
+            return Ok(revision);
         }
     }
 }

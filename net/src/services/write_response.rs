@@ -8,7 +8,9 @@
 //! key-value only if their comparison fails, which is rare. Such a write has changed nothing, so its response can safely be
 //! dropped if memory is short.
 
-use super::estimate::{estimate, is_sorted};
+use super::estimate::{Estimate, estimate, is_sorted};
+use super::pinned_read::PinnedRead;
+use super::range::choose_branches;
 use super::write_message::WriteMessage;
 use super::{convert, errors};
 use crate::protocols::grpc::{MessageWriter, RequestContext, Responder, ResponseSlot, Status};
@@ -16,7 +18,8 @@ use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::budget::{Charge, Reservation, UNRESERVED_BYTES, budget};
 use crate::runtime::reactor;
 use reeve_api::etcdserverpb as pb;
-use reeve_engine::command::{Body, DeleteRange, Operation, Put, RangeRequest, Txn};
+use reeve_engine::command::{Body, DeleteRange, Operation, Put, RangeRequest, Txn, check};
+use reeve_engine::mvcc::FlatOperation;
 use std::rc::Rc;
 
 /// The name of the apply stage in the slow request log.
@@ -148,9 +151,7 @@ async fn wait_for_permit(
     body: &Body<'_>,
     responder: &Responder,
 ) -> Result<Permit, Status> {
-    let mut ranges = Vec::new();
-    visit_returned(body, &mut |range| ranges.push(range));
-    let estimate = estimate(handle, context, &ranges);
+    let estimate = estimate_write(handle, context, body);
     let estimate = responder.wait_for(estimate).await?;
     let bytes = estimate.response.min(response_limit()) + estimate.sort;
     if let Some(charge) = budget().results.try_reserve(bytes) {
@@ -167,6 +168,59 @@ async fn wait_for_permit(
     Ok(Permit::Slot { _slot })
 }
 
+/// Estimates the memory for the larger branch, because earlier writes can still change the result of the compares.
+async fn estimate_write(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    body: &Body<'_>,
+) -> Result<Estimate, Status> {
+    let mut ranges = Vec::new();
+    visit_returned(body, &mut |range| ranges.push(range));
+    let estimates = estimate(handle, context, &ranges).await;
+    let has_oversized_sort = estimates.iter().any(Option::is_none);
+    let mut estimates = estimates.into_iter().map(Option::unwrap_or_default);
+    let Body::Txn(txn) = body else {
+        return Ok(estimates.next().unwrap_or_default());
+    };
+    if has_oversized_sort {
+        check_chosen_sorts(handle, context, txn).await?;
+    }
+    Ok(larger_branch(txn, &mut estimates))
+}
+
+/// Refuses a transaction that would now reach a range that is too large to sort. If it reaches one only when it is applied, the
+/// engine stops the sort at the limit and drops the response.
+async fn check_chosen_sorts(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    txn: &Txn<'_>,
+) -> Result<(), Status> {
+    check::txn(txn, handle.settings.txn_operations)?;
+    handle.linearizable().await.map_err(Status::from)?;
+    let branches = choose_branches(handle, context, &PinnedRead::new(handle), txn).await?;
+    for operation in branches.operations {
+        if let FlatOperation::Range(range) = operation
+            && is_sorted(range)
+            && let [None] = estimate(handle, context, &[*range]).await[..]
+        {
+            return Err(errors::too_many_keys_to_sort());
+        }
+    }
+    Ok(())
+}
+
+/// Combines the estimates of a transaction's ranges, which are in the order of [`visit_txn`].
+fn larger_branch(txn: &Txn<'_>, estimates: &mut dyn Iterator<Item = Estimate>) -> Estimate {
+    let [success, failure] = [&txn.success, &txn.failure].map(|branch| {
+        let parts = branch.iter().filter_map(|operation| match operation {
+            Operation::Txn(nested) => Some(larger_branch(nested, estimates)),
+            other => returned_by(other).and_then(|_| estimates.next()),
+        });
+        parts.fold(Estimate::default(), Estimate::and)
+    });
+    success.or(failure)
+}
+
 /// Visits the key ranges whose key-values the response may contain.
 #[inline]
 fn visit_returned<'a>(body: &Body<'a>, visit: &mut impl FnMut(RangeRequest<'a>)) {
@@ -180,17 +234,19 @@ fn visit_returned<'a>(body: &Body<'a>, visit: &mut impl FnMut(RangeRequest<'a>))
 
 fn visit_txn<'a>(txn: &Txn<'a>, visit: &mut impl FnMut(RangeRequest<'a>)) {
     for operation in txn.success.iter().chain(&txn.failure) {
-        let returned = match operation {
-            Operation::Range(range) => (!range.count_only).then_some(*range),
-            Operation::Put(put) => previous_of_put(put),
-            Operation::DeleteRange(delete) => previous_of_delete(delete),
-            Operation::Txn(nested) => {
-                visit_txn(nested, visit);
-                None
-            }
-            Operation::Unset => None,
-        };
-        returned.into_iter().for_each(&mut *visit);
+        match operation {
+            Operation::Txn(nested) => visit_txn(nested, visit),
+            other => returned_by(other).into_iter().for_each(&mut *visit),
+        }
+    }
+}
+
+fn returned_by<'a>(operation: &Operation<'a>) -> Option<RangeRequest<'a>> {
+    match operation {
+        Operation::Range(range) => (!range.count_only).then_some(*range),
+        Operation::Put(put) => previous_of_put(put),
+        Operation::DeleteRange(delete) => previous_of_delete(delete),
+        Operation::Txn(_) | Operation::Unset => None,
     }
 }
 
@@ -244,7 +300,8 @@ fn finish_large(responder: Responder, permit: Permit, message: WriteMessage) {
     // The key-values of a response are limited to 256 MiB, so the length fits.
     let mut writer = responder.begin(message.len() as u32);
     reactor::spawn(async move {
-        match write_pieces(&mut writer, &message, charge.into()).await {
+        let reservation = Reservation::from(charge).parking_in(&budget().watchers);
+        match write_pieces(&mut writer, &message, reservation).await {
             Ok(()) => writer.finish(),
             Err(status) => writer.fail(status),
         }

@@ -38,28 +38,28 @@ impl Pool {
     /// Waits until the pool is not exhausted, and charges `bytes` to it. A small reservation is also granted while the small charges
     /// alone fill less than half of the pool. So the limit is exceeded by at most half of it, plus one reservation of each kind.
     pub(crate) async fn reserve(&'static self, bytes: usize) -> Charge {
-        let is_large = self.is_large(bytes);
-        let queue = if is_large {
+        let queue = if self.is_large(bytes) {
             &self.large_queue
         } else {
             &self.small_queue
         };
         let _first = queue.lock().await;
-        let fits = |used: usize| {
-            if is_large {
-                return used < self.limit();
-            }
-            let used_by_small = used.saturating_sub(self.used_by_large.load(Ordering::Relaxed));
-            // The other half is left to a waiting large reservation, which a stream of small ones would otherwise starve.
-            used_by_small < self.limit() / 2
-                || used < self.limit() && self.large_queue.try_lock().is_ok()
-        };
         loop {
-            if let Some(charge) = self.charge_if(bytes, fits) {
+            if let Some(charge) = self.charge_if(bytes, |used| self.admits(bytes, used)) {
                 return charge;
             }
             reactor::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    fn admits(&self, bytes: usize, used: usize) -> bool {
+        if self.is_large(bytes) {
+            return used < self.limit();
+        }
+        let used_by_small = used.saturating_sub(self.used_by_large.load(Ordering::Relaxed));
+        // The other half is left to a waiting large reservation, which a stream of small ones would otherwise starve.
+        used_by_small < self.limit() / 2
+            || used < self.limit() && self.large_queue.try_lock().is_ok()
     }
 
     /// Like [`reserve`](Self::reserve), but gives up after [`RESERVE_TIMEOUT`].
@@ -111,9 +111,26 @@ impl Pool {
     }
 }
 
+impl Charge {
+    /// Sets the charge to `bytes`, unless it grows and a reservation of that size would have to wait for the other charges.
+    pub(crate) fn try_resize(&mut self, bytes: usize) -> bool {
+        let pool = self.pool;
+        let others = pool.used().saturating_sub(self.bytes);
+        let fits = bytes <= self.bytes.max(UNRESERVED_BYTES) || pool.admits(bytes, others);
+        if fits {
+            self.set_exactly(bytes);
+        }
+        fits
+    }
+}
+
 /// Reserved memory that stays in use until a client has sent or read some data.
 pub(crate) struct Reservation {
     charge: Charge,
+    /// The pool that granted the reservation.
+    pool: &'static Pool,
+    /// The pool to which the charge can still move.
+    parking: Option<&'static Pool>,
     next_check: Option<Pin<Box<dyn Future<Output = ()>>>>,
     /// The number of checks at which other requests were waiting. This and `transferred` are reset when the client makes enough
     /// progress.
@@ -124,6 +141,8 @@ pub(crate) struct Reservation {
 impl From<Charge> for Reservation {
     fn from(charge: Charge) -> Self {
         Reservation {
+            pool: charge.pool,
+            parking: None,
             charge,
             next_check: None,
             checks: 0,
@@ -133,6 +152,12 @@ impl From<Charge> for Reservation {
 }
 
 impl Reservation {
+    /// Lets the charge move to the spare memory of `pool` when other requests wait for it.
+    pub(crate) fn parking_in(mut self, pool: &'static Pool) -> Self {
+        self.parking = Some(pool);
+        self
+    }
+
     /// Returns the memory above `bytes` to the pool.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         self.charge.set_exactly(bytes.min(self.charge.bytes));
@@ -142,13 +167,8 @@ impl Reservation {
     pub(crate) fn record_transfer(&mut self, bytes: usize) {
         self.transferred += bytes;
         if self.transferred >= PROGRESS_BYTES {
-            self.restart_timeout();
+            (self.checks, self.transferred) = (0, 0);
         }
-    }
-
-    /// Restarts the client's progress timeout.
-    pub(crate) fn restart_timeout(&mut self) {
-        (self.checks, self.transferred) = (0, 0);
     }
 
     /// Ready once the reservation must be given up. Poll it while waiting for the client.
@@ -157,7 +177,14 @@ impl Reservation {
             let sleep = || Box::pin(reactor::sleep(CHECK_INTERVAL)) as _;
             ready!(self.next_check.get_or_insert_with(sleep).as_mut().poll(cx));
             self.next_check = None;
-            self.checks += u32::from(self.charge.pool.has_waiters());
+            if self.pool.has_waiters() {
+                self.checks += 1;
+                let bytes = self.charge.bytes;
+                if let Some(parked) = self.parking.and_then(|pool| pool.reserve_spare(bytes)) {
+                    self.charge = parked;
+                    self.parking = None;
+                }
+            }
         }
         Poll::Ready(TooSlow)
     }

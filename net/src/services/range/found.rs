@@ -2,7 +2,8 @@
 //! client receives them.
 
 use super::remaining::MAX_KEY_BYTES;
-use crate::protocols::grpc::{Allowance, Responder, Status};
+use super::sort_charge::SortCharge;
+use crate::protocols::grpc::{Allowance, Responder, ResponseSlot, Status};
 use crate::runtime::budget::{Charge, budget};
 use crate::services::estimate::is_sorted;
 use crate::services::pinned_read::PinnedRead;
@@ -22,7 +23,8 @@ const MAX_BUFFERED_BYTES: usize = 256 << 10;
 const LOW_MEMORY_BUFFERED_BYTES: usize = 4 << 10;
 
 /// A range keeps the keys that it has found in about this much memory, and only while less than a quarter of the budget for
-/// responses is used. It finds the remaining keys again when it sends them.
+/// responses is used. It finds the remaining keys again when it sends them. That costs a sorted range a lookup per key, so
+/// it keeps keys until half of that budget is used.
 const MAX_KEPT_BYTES: usize = 4 << 20;
 
 /// An upper bound on the size of a response without its key-values.
@@ -32,8 +34,10 @@ const SUMMARY_BYTES: usize = 64;
 pub(super) struct FoundRange<'r> {
     request: RangeRequest<'r>,
     encoder: RangeEncoder<'r>,
-    /// The charge for the kept keys. Those of a sorted range belong to the sort's reservation instead.
+    /// The charge for the kept keys.
     charge: Charge,
+    /// `None` unless the range is sorted.
+    sort: Option<SortCharge>,
     /// The number of key-values, and their encoded size.
     pub(super) count: i64,
     pub(super) bytes: usize,
@@ -42,20 +46,29 @@ pub(super) struct FoundRange<'r> {
 }
 
 impl<'r> FoundRange<'r> {
-    /// The arguments are those of [`RangeEncoder::new`].
-    pub(super) fn new(
-        request: RangeRequest<'r>,
-        total: Option<i64>,
-        sort_value_bytes: usize,
-    ) -> Self {
+    /// `total` is as for [`RangeEncoder::new`].
+    pub(super) fn new(request: RangeRequest<'r>, total: Option<i64>) -> Self {
+        let sort = is_sorted(&request).then(SortCharge::new);
+        let sort_value_bytes = sort.as_ref().map_or(0, |_| SortCharge::value_allowance());
         FoundRange {
             request,
             encoder: RangeEncoder::new(request, total, sort_value_bytes),
             charge: budget().responses.charge(),
+            sort,
             count: 0,
             bytes: 0,
             last_key: None,
         }
+    }
+
+    /// See [`RangeEncoder::read_as_of`].
+    pub(super) fn as_of(mut self, revision: i64) -> Self {
+        self.encoder.read_as_of(revision);
+        self
+    }
+
+    pub(super) fn is_sorted(&self) -> bool {
+        self.sort.is_some()
     }
 
     /// Finds the key-values in up to `records` further records, and passes the encoded size of each to `found`.
@@ -65,10 +78,7 @@ impl<'r> FoundRange<'r> {
         records: u32,
         mut found: impl FnMut(usize),
     ) -> Outcome<Step<RangeSummary>> {
-        let pool = &budget().responses;
-        if !self.request.range_end.is_empty()
-            && (self.charge.bytes() >= MAX_KEPT_BYTES || pool.used() >= pool.limit() / 4)
-        {
+        if !self.may_keep_keys() {
             self.encoder.stop_keeping();
         }
         let mut add = |key: &[u8], length: usize| {
@@ -83,34 +93,61 @@ impl<'r> FoundRange<'r> {
             .find(view, state, &mut Budget::new(records), &mut add)
     }
 
+    fn may_keep_keys(&self) -> bool {
+        let pool = &budget().responses;
+        if self.is_sorted() {
+            return pool.used() < pool.limit() / 2;
+        }
+        self.request.range_end.is_empty()
+            || self.charge.bytes() < MAX_KEPT_BYTES && pool.used() < pool.limit() / 4
+    }
+
     /// Like [`find`](Self::find), for one slice of a long read. Returns `None` unless that was the last.
     pub(super) async fn find_slice(
         &mut self,
         read: &PinnedRead,
         found: impl FnMut(usize),
     ) -> Result<Option<RangeSummary>, Status> {
+        if let Some(sort) = &mut self.sort {
+            sort.wait_for_turn().await?;
+        }
         let step = read.view_with_state(|at| self.find(at, RECORDS_PER_SLICE, found));
         self.count_memory();
+        match &mut self.sort {
+            Some(sort) if matches!(step, Ok(Step::Done(_))) => sort.finish(&self.encoder)?,
+            // A sort only shrinks once it reports key-values.
+            Some(sort) if self.count == 0 => sort.update(&mut self.encoder)?,
+            _ => {}
+        }
         read.finish_slice(step).await
     }
 
-    /// Finds all key-values.
+    /// Finds all key-values. A sort that waits for memory gives up its `slot` until it is done, so that the other reads of its
+    /// connection continue.
     pub(super) async fn find_all(
         &mut self,
         read: &PinnedRead,
         responder: &Responder,
+        slot: &mut Option<ResponseSlot>,
     ) -> Result<RangeSummary, Status> {
         loop {
             if responder.is_closed() {
                 return Err(Status::canceled());
             }
+            if let Some(sort @ SortCharge::Waiting) = &mut self.sort {
+                *slot = None;
+                responder.wait_for(sort.wait_for_turn()).await?;
+            }
             if let Some(summary) = self.find_slice(read, |_| {}).await? {
+                if slot.is_none() {
+                    *slot = Some(responder.response_slot().await?);
+                }
                 return Ok(summary);
             }
         }
     }
 
-    /// Frees the kept keys.
+    /// See [`RangeEncoder::forget`].
     pub(super) fn forget(&mut self) {
         self.encoder.forget();
         self.last_key = None;
@@ -118,9 +155,7 @@ impl<'r> FoundRange<'r> {
     }
 
     fn count_memory(&mut self) {
-        if !is_sorted(&self.request) {
-            self.charge.set_exactly(self.encoder.memory());
-        }
+        self.charge.set_exactly(self.encoder.memory());
     }
 
     /// Whether to encode the key-values at once, if `held` bytes of the same response are already in memory.

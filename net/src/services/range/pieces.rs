@@ -1,8 +1,8 @@
 //! Sends a response of ranges. The values of a large range are read only as fast as the client receives them.
 
 use super::found::FoundRange;
-use crate::protocols::grpc::{Disconnected, MessageWriter, Responder, Status, check_length};
-use crate::runtime::budget::{Reservation, budget};
+use crate::protocols::grpc::{MessageWriter, Responder, Status, check_length};
+use crate::runtime::budget::budget;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::services::pinned_read::PinnedRead;
 
@@ -26,7 +26,7 @@ impl<'r> Segment<'r> {
         Ok(Segment::Unread(Box::new(range)))
     }
 
-    fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         match self {
             Segment::Encoded(bytes) => bytes.len(),
             Segment::Unread(range) => range.bytes,
@@ -34,11 +34,10 @@ impl<'r> Segment<'r> {
     }
 }
 
-/// Sends a response that consists of `segments`. `sort_reservation` is the reservation for the sort keys of its ranges.
+/// Sends a response that consists of `segments`.
 pub(super) async fn respond(
     read: &PinnedRead,
     segments: Vec<Segment<'_>>,
-    mut sort_reservation: Option<Reservation>,
     mut responder: Responder,
 ) {
     let length = segments.iter().map(Segment::len).sum();
@@ -67,10 +66,9 @@ pub(super) async fn respond(
     let mut writer = responder.begin(length as u32);
     let written = async {
         for (before, mut range) in parts {
-            wait_for_client(read, &mut sort_reservation, writer.write(before)).await?;
-            write_range(read, &mut range, &mut sort_reservation, &mut writer).await?;
+            read.wait_for_client(writer.write(before)).await?;
+            write_range(read, &mut range, &mut writer).await?;
         }
-        drop(sort_reservation);
         Ok::<_, Status>(read.wait_for_client(writer.write(tail)).await?)
     };
     match written.await {
@@ -79,41 +77,16 @@ pub(super) async fn respond(
     }
 }
 
-/// Awaits a future that depends on the client. Fails if the client keeps other requests waiting for `sort_reservation`.
-pub(super) async fn wait_for_client<T>(
-    read: &PinnedRead,
-    sort_reservation: &mut Option<Reservation>,
-    client: impl Future<Output = Result<T, Disconnected>>,
-) -> Result<T, Status> {
-    let client = read.wait_for_client(client);
-    match sort_reservation {
-        Some(reservation) => Ok(reservation.wait_for_client(client).await??),
-        None => Ok(client.await?),
-    }
-}
-
-/// Records that `piece` has been produced for the client. An empty piece means that the range is still being sorted, which is not
-/// the client's fault.
-pub(super) fn record_progress(sort_reservation: &mut Option<Reservation>, piece: &[u8]) {
-    match sort_reservation {
-        Some(reservation) if piece.is_empty() => reservation.restart_timeout(),
-        Some(reservation) => reservation.record_transfer(piece.len()),
-        None => {}
-    }
-}
-
 async fn write_range(
     read: &PinnedRead,
     range: &mut FoundRange<'_>,
-    sort_reservation: &mut Option<Reservation>,
     writer: &mut MessageWriter,
 ) -> Result<(), Status> {
     let mut missing = range.bytes;
     while missing > 0 {
-        let allowance = wait_for_client(read, sort_reservation, writer.allowance()).await?;
+        let allowance = read.wait_for_client(writer.allowance()).await?;
         let piece = range.next_piece(read, allowance, missing).await?;
         missing -= piece.len();
-        record_progress(sort_reservation, &piece);
         writer.write(piece).await?;
     }
     Ok(())

@@ -3,12 +3,10 @@
 //! The keys of each message are found just before its values are read and sent in pieces, so no message has to be held in memory as
 //! a whole.
 
+use super::authorize;
 use super::found::{FoundRange, RECORDS_PER_SLICE};
-use super::pieces::{record_progress, wait_for_client};
-use super::{authorize, reserve_for_sorting};
 use crate::protocols::grpc::{RequestContext, RequestStream, ResponseSink, Status, decode};
 use crate::replica::sequencer::SequencerHandle;
-use crate::runtime::budget::Reservation;
 use crate::services::pinned_read::PinnedRead;
 use crate::services::require_leader::check_leader;
 use crate::services::{convert, encode};
@@ -45,24 +43,17 @@ pub(super) async fn range_stream(
     if !request.serializable {
         handle.linearizable().await.map_err(Status::from)?;
     }
-    let sort_memory = reserve_for_sorting(&handle, &context, [converted]).await?;
     let read = PinnedRead::new(&handle);
-    authorize(
-        &handle,
-        &context,
-        &read,
-        &[Need::Read(converted.interval())],
-    )
-    .await?;
-    let range = FoundRange::new(converted, None, sort_memory.value_bytes);
-    send(&handle, &read, range, sort_memory.reservation, &sink).await
+    let needs = [Need::Read(converted.interval())];
+    let revision = authorize(&handle, &context, &read, &needs).await?;
+    let range = FoundRange::new(converted, None).as_of(revision);
+    send(&handle, &read, range, &sink).await
 }
 
 async fn send(
     handle: &SequencerHandle,
     read: &PinnedRead,
     mut range: FoundRange<'_>,
-    mut sort_reservation: Option<Reservation>,
     sink: &ResponseSink,
 ) -> Result<(), Status> {
     let mut chunks = Chunks::new(handle.settings.request_bytes / 2);
@@ -75,10 +66,9 @@ async fn send(
         let head = encode::range_stream_head(missing + tail.len());
         sink.begin(head.len() + missing + tail.len(), head)?;
         while missing > 0 {
-            let allowance = wait_for_client(read, &mut sort_reservation, sink.allowance()).await?;
+            let allowance = read.wait_for_client(sink.allowance()).await?;
             let piece = range.next_piece(read, allowance, missing).await?;
             missing -= piece.len();
-            record_progress(&mut sort_reservation, &piece);
             sink.push_piece(piece)?;
         }
         if summary.is_some() {
@@ -89,8 +79,10 @@ async fn send(
 
 /// Divides the key-values into messages.
 struct Chunks {
-    /// The encoded sizes of the measured key-values that are not assigned to a message yet.
+    /// The encoded sizes of the key-values in each unsent message. The last message may still grow.
     lengths: VecDeque<usize>,
+    /// The number of key-values in the last message.
+    last_pairs: usize,
     summary: Option<RangeSummary>,
     /// A message is full once it has `pairs` key-values or `bytes` bytes, whichever comes first.
     pairs: usize,
@@ -101,6 +93,7 @@ impl Chunks {
     fn new(bytes: usize) -> Self {
         Chunks {
             lengths: VecDeque::new(),
+            last_pairs: 0,
             summary: None,
             pairs: FIRST_CHUNK,
             bytes: bytes.max(1),
@@ -113,22 +106,24 @@ impl Chunks {
         read: &PinnedRead,
         range: &mut FoundRange<'_>,
     ) -> Result<(usize, Option<RangeSummary>), Status> {
-        // Measure one key-value more than fits, to know whether this message is the last.
-        while self.summary.is_none() && self.lengths.len() <= self.pairs {
-            let found = |length| self.lengths.push_back(length);
-            self.summary = range.find_slice(read, found).await?;
+        // Only the start of another message shows that this one is not the last. A sort must end before the client can delay it.
+        while self.summary.is_none() && (self.lengths.len() < 2 || range.is_sorted()) {
+            self.summary = range.find_slice(read, |length| self.push(length)).await?;
         }
-        let (mut pairs, mut bytes) = (0, 0);
-        while pairs < self.pairs
-            && bytes < self.bytes
-            && let Some(length) = self.lengths.pop_front()
-        {
-            pairs += 1;
-            bytes += length;
-        }
-        if bytes < self.bytes {
+        let bytes = self.lengths.pop_front().unwrap_or(0);
+        Ok((bytes, self.summary.filter(|_| self.lengths.is_empty())))
+    }
+
+    fn push(&mut self, length: usize) {
+        if let Some(last) = self.lengths.back_mut().filter(|last| **last < self.bytes) {
+            if self.last_pairs < self.pairs {
+                *last += length;
+                self.last_pairs += 1;
+                return;
+            }
             self.pairs = (self.pairs * 2).min(RECORDS_PER_SLICE as usize);
         }
-        Ok((bytes, self.summary.filter(|_| self.lengths.is_empty())))
+        self.lengths.push_back(length);
+        self.last_pairs = 1;
     }
 }

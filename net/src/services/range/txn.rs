@@ -1,12 +1,12 @@
-//! Transactions that contain only ranges. They are served on this reactor from one pinned version of the store, and their responses
-//! are sent like those of single ranges.
+//! Transactions that contain only ranges, at any depth. They are served on this reactor at one revision, and their responses are sent
+//! like those of single ranges.
 
+use super::authorize;
 use super::found::{FoundRange, RECORDS_PER_SLICE};
 use super::pieces::{Segment, respond};
-use super::{acquire_for_ranges, authorize};
 use crate::protocols::grpc::{RequestContext, Responder, Status};
 use crate::replica::sequencer::SequencerHandle;
-use crate::runtime::budget::{Reservation, budget};
+use crate::runtime::budget::budget;
 use crate::runtime::reactor::{self, yield_to_requests};
 use crate::services::operations::count_read_only_txn;
 use crate::services::pinned_read::PinnedRead;
@@ -14,8 +14,17 @@ use crate::services::{convert, encode};
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::auth::Need;
 use reeve_engine::command::{Operation, Txn, check};
-use reeve_engine::mvcc::{Budget, ReadTxnTask};
+use reeve_engine::mvcc::{BranchTask, Budget, FlatOperation};
 use std::rc::Rc;
+
+/// Whether no branch writes. Unlike [`Txn::is_read_only`], this looks into nested transactions.
+pub(in crate::services) fn only_reads(txn: &Txn<'_>) -> bool {
+    let mut operations = txn.success.iter().chain(&txn.failure);
+    operations.all(|operation| match operation {
+        Operation::Txn(nested) => only_reads(nested),
+        other => matches!(other, Operation::Range(_)),
+    })
+}
 
 pub(in crate::services) fn read_only_txn(
     handle: &Rc<SequencerHandle>,
@@ -27,13 +36,40 @@ pub(in crate::services) fn read_only_txn(
     reactor::spawn(async move {
         let txn = convert::txn(&request);
         match find_ranges(&handle, &context, &txn, &responder).await {
-            Ok((read, segments, sort_reservation)) => {
-                respond(&read, segments, sort_reservation, responder).await;
-            }
+            Ok((read, segments)) => respond(&read, segments, responder).await,
             Err(status) => responder.finish(Err(status)),
         }
     })
     .detach();
+}
+
+/// The branches that a transaction takes at a revision.
+pub(in crate::services) struct Branches<'r> {
+    revision: i64,
+    succeeded: bool,
+    pub(in crate::services) operations: Vec<FlatOperation<'r>>,
+}
+
+/// Authorizes a transaction and evaluates its compares.
+pub(in crate::services) async fn choose_branches<'r>(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    read: &PinnedRead,
+    txn: &'r Txn<'r>,
+) -> Result<Branches<'r>, Status> {
+    let revision = authorize(handle, context, read, &Need::of_txn(txn)).await?;
+    let mut task = BranchTask::new(txn, revision);
+    loop {
+        let units = &mut Budget::new(RECORDS_PER_SLICE);
+        let step = read.view_with_state(|(view, state)| task.step(view, state, units));
+        if let Some((succeeded, operations)) = read.finish_slice(step).await? {
+            return Ok(Branches {
+                revision,
+                succeeded,
+                operations,
+            });
+        }
+    }
 }
 
 async fn find_ranges<'r>(
@@ -41,55 +77,65 @@ async fn find_ranges<'r>(
     context: &RequestContext,
     txn: &'r Txn<'r>,
     responder: &Responder,
-) -> Result<(PinnedRead, Vec<Segment<'r>>, Option<Reservation>), Status> {
+) -> Result<(PinnedRead, Vec<Segment<'r>>), Status> {
     check::txn(txn, handle.settings.txn_operations)?;
     if !txn.is_serializable() {
         handle.linearizable().await.map_err(Status::from)?;
     }
-    let operations = txn.success.iter().chain(&txn.failure);
-    let ranges = operations.filter_map(|operation| match operation {
-        Operation::Range(range) => Some(*range),
-        _ => None,
-    });
-    let (sort_memory, _slot) = acquire_for_ranges(handle, context, ranges, responder).await?;
+    let mut slot = Some(responder.response_slot().await?);
     yield_to_requests().await;
     let read = PinnedRead::new(handle);
-    authorize(handle, context, &read, &Need::of_txn(txn)).await?;
-    let mut task = ReadTxnTask::new(txn);
-    let (revision, succeeded) = loop {
-        let step = read.view(|view| task.decide(view, &mut Budget::new(RECORDS_PER_SLICE)));
-        if let Some(decision) = read.finish_slice(step).await? {
-            break decision;
-        }
-    };
-    let branch = if succeeded {
-        &txn.success
-    } else {
-        &txn.failure
-    };
-    let mut segments = vec![Segment::Encoded(encode::txn_head(
-        &handle.header(revision),
-        succeeded,
-    ))];
+    let branches = choose_branches(handle, context, &read, txn).await?;
+    let mut ranges = Vec::new();
     let (mut held, mut charge) = (0, budget().responses.charge());
-    for operation in branch {
-        let Operation::Range(request) = operation else {
-            unreachable!("the transaction must be read-only");
+    for operation in &branches.operations {
+        let FlatOperation::Range(request) = operation else {
+            continue;
         };
-        let mut range = FoundRange::new(*request, None, sort_memory.value_bytes);
-        let summary = range.find_all(&read, responder).await?;
+        let mut range = FoundRange::new(**request, None).as_of(branches.revision);
+        let summary = range.find_all(&read, responder, &mut slot).await?;
         let (head, tail) = encode::around_txn_range(&summary, range.bytes);
         let mut segment = Segment::of(range, &read, held).await?;
         match &mut segment {
             Segment::Encoded(bytes) => held += bytes.len(),
             // The memory limits allow for the keys of one range at a time.
-            Segment::Unread(range) if branch.len() > 1 => range.forget(),
+            Segment::Unread(range) if branches.operations.len() > 1 => range.forget(),
             Segment::Unread(_) => {}
         }
-        charge.set(held);
-        segments.extend([Segment::Encoded(head), segment, Segment::Encoded(tail)]);
+        charge.set(held + size_of_val(&*ranges));
+        ranges.push([Segment::Encoded(head), segment, Segment::Encoded(tail)]);
         yield_to_requests().await;
     }
-    count_read_only_txn(txn.compares.len(), succeeded, branch.len());
-    Ok((read, segments, sort_memory.reservation))
+    count_read_only_txn(txn.compares.len(), branches.succeeded, ranges.len());
+    let head = encode::txn_head(&handle.header(branches.revision), branches.succeeded);
+    Ok((read, assemble(head, &branches.operations, ranges)))
+}
+
+/// Joins the results of the ranges into a response. It works backwards, because a nested result starts with its length.
+fn assemble<'r>(
+    head: Vec<u8>,
+    operations: &[FlatOperation<'_>],
+    mut ranges: Vec<[Segment<'r>; 3]>,
+) -> Vec<Segment<'r>> {
+    let mut segments = Vec::with_capacity(3 * operations.len() + 1);
+    // The lengths of the results whose transaction has not been reached yet.
+    let mut lengths: Vec<usize> = Vec::new();
+    for operation in operations.iter().rev() {
+        if let FlatOperation::Txn {
+            succeeded,
+            operations,
+        } = *operation
+        {
+            let length = lengths.drain(lengths.len() - operations..).sum();
+            let head = encode::nested_txn_head(succeeded, length);
+            lengths.push(head.len() + length);
+            segments.push(Segment::Encoded(head));
+        } else if let Some(range) = ranges.pop() {
+            lengths.push(range.iter().map(Segment::len).sum());
+            segments.extend(range.into_iter().rev());
+        }
+    }
+    segments.push(Segment::Encoded(head));
+    segments.reverse();
+    segments
 }

@@ -43,6 +43,7 @@ async fn is_served<T>(request: impl Future<Output = Result<T, tonic::Status>>) -
 fn requests_that_wait_for_results_do_not_stall_other_requests() {
     let fixture = Fixture::new("waiting for results");
     let _unread = exhaust_results(&fixture);
+    let started = fixture.metric(STARTED_METRIC);
     run(async {
         let mut calls = JoinSet::new();
         // These are large, and wait for large results. Together they exceed the `serving` pool three times.
@@ -64,7 +65,8 @@ fn requests_that_wait_for_results_do_not_stall_other_requests() {
             let (mut client, range) = (client.clone(), newest_first().encode_to_vec());
             calls.spawn(async move { client.call_raw(kv_methods::RANGE, range.into()).await });
         }
-        wait_until_parked(&fixture, 25e6).await;
+        // The last of them can only start after the first are parked.
+        wait_until_started(&fixture, started + 25.0 + 70.0).await;
 
         // A response of several keys needs a slot.
         let keys = RangeRequest {
@@ -90,9 +92,9 @@ fn requests_that_wait_for_results_do_not_stall_other_requests() {
 }
 
 /// Unlike [`Fixture::wait_for_metric`], this lets the clients on this thread run.
-async fn wait_until_parked(fixture: &Fixture, bytes: f64) {
+async fn wait_until_started(fixture: &Fixture, calls: f64) {
     is_served(async {
-        while fixture.metric(PARKED_METRIC) < bytes {
+        while fixture.metric(STARTED_METRIC) < calls {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         Ok(())

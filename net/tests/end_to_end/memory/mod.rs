@@ -16,6 +16,8 @@ mod large_delete;
 mod ranges;
 mod requests;
 mod results;
+mod slow_lists;
+mod sorts;
 mod v2;
 mod watches;
 

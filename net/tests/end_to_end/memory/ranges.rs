@@ -213,7 +213,7 @@ fn a_range_sorted_by_value_does_not_hold_the_values() {
     run(async {
         let method = kv_methods::RANGE;
         let mut open_responses = Vec::new();
-        // All values differ only in their last bytes, so every comparison reads two of them. Large runs have time for few sorts.
+        // All values differ only in their last bytes, so every merge reads two of them. Large runs have time for few sorts.
         for _ in 0..(1000 / keys).clamp(1, 12) {
             open_responses.push(fetch(&fixture, method, sorted(SortOrder::Ascend, 0)).await);
         }

@@ -38,6 +38,11 @@ fn one_key() -> RangeRequest {
     }
 }
 
+pub fn branch(requests: impl IntoIterator<Item = Request>) -> Vec<RequestOp> {
+    let requests = requests.into_iter().map(Some);
+    requests.map(|request| RequestOp { request }).collect()
+}
+
 /// A transaction that reads `range` and writes another key.
 pub fn read_and_write(range: RangeRequest) -> TxnRequest {
     let put = PutRequest {
@@ -46,11 +51,7 @@ pub fn read_and_write(range: RangeRequest) -> TxnRequest {
     };
     let operations = [Request::RequestRange(range), Request::RequestPut(put)];
     TxnRequest {
-        success: operations
-            .map(|request| RequestOp {
-                request: Some(request),
-            })
-            .into(),
+        success: branch(operations),
         ..TxnRequest::default()
     }
 }
@@ -148,11 +149,7 @@ fn a_response_that_outgrows_its_estimate_is_dropped_when_memory_is_short() {
         });
         let operations = std::iter::once(put).chain(std::iter::repeat_n(read, 127));
         let txn = TxnRequest {
-            success: operations
-                .map(|request| RequestOp {
-                    request: Some(request),
-                })
-                .collect(),
+            success: branch(operations),
             ..TxnRequest::default()
         };
         send_without_reading(&fixture, kv_methods::TXN, &txn.encode_to_vec())
@@ -174,10 +171,8 @@ fn clients_that_do_not_read_lose_their_reservations() {
     fixture.start_bystander(None);
     // Each of the two requests reserves 12 MB, and together they exhaust the pool.
     let txn = read_and_write(everything()).encode_to_vec();
-    let mut unread = [
-        send_without_reading(&fixture, kv_methods::TXN, &txn),
-        send_without_reading(&fixture, kv_methods::RANGE, &newest_first().encode_to_vec()),
-    ];
+    let send = |_| send_without_reading(&fixture, kv_methods::TXN, &txn);
+    let mut unread = [0, 1].map(send);
     fixture.wait_for_metric(RESERVED_METRIC, |bytes| bytes >= 24e6);
     run(async {
         let mut client = fixture.client().await;
@@ -191,10 +186,7 @@ fn clients_that_do_not_read_lose_their_reservations() {
         assert!(fixture.metric(RESERVED_METRIC) >= 24e6);
     });
     // These requests keep the pool contended until both clients have been evicted.
-    let sorted = newest_first().encode_to_vec();
-    let _waiting: Vec<Connection> = (0..scaled(50).max(30))
-        .map(|_| send_without_reading(&fixture, kv_methods::RANGE, &sorted))
-        .collect();
+    let _waiting: Vec<Connection> = (0..scaled(50).max(30)).map(send).collect();
     for connection in &mut unread {
         while connection.frame(std::time::Duration::from_secs(120)).0 != RST_STREAM {}
     }
@@ -253,7 +245,7 @@ fn a_sort_that_can_never_fit_is_refused() {
     let fixture = Fixture::new("too many keys to sort");
     run(async {
         let mut client = fixture.client().await;
-        load(&mut client, 220_000, 8).await;
+        load_long_keys(&mut client, 70, 1_000_000).await;
         let by_value = RangeRequest {
             sort_target: SortTarget::Value.into(),
             sort_order: SortOrder::Ascend.into(),
@@ -282,10 +274,8 @@ fn a_sort_that_can_never_fit_is_refused() {
             ..by_value
         };
         let response = client.call::<RangeResponse>(kv_methods::RANGE, &limited);
-        assert_eq!(
-            response.await.expect("range failed").kvs[0].key,
-            key(219_999)
-        );
+        let pairs = response.await.expect("range failed").kvs;
+        assert!(pairs[0].key.starts_with(&key(0)));
     });
     fixture.finish();
 }
