@@ -430,6 +430,26 @@ impl Allocator {
         }
     }
 
+    /// Asserts that writing `pages` destroys nothing that a checkpoint on disk needs.
+    pub(crate) fn assert_writable(&self, pages: &Bitmap) {
+        // The simulator has to find this bug by its effects.
+        if is_planted(PlantedBug::PageReusedTooEarly) {
+            return;
+        }
+        for index in 0..pages.words() {
+            let kept = pages.word(index) & (self.current.word(index) | self.previous.word(index));
+            assert!(
+                kept == 0,
+                "page {} would be overwritten while a checkpoint references it",
+                index * 64 + kept.trailing_zeros() as usize
+            );
+        }
+        assert!(
+            pages.last() < Some(self.end),
+            "a page would be written that was never allocated"
+        );
+    }
+
     /// Keeps the pages of `image` while its checkpoint is being written.
     pub(crate) fn begin_image(&mut self, image: Arc<Bitmap>) {
         assert!(
@@ -502,6 +522,24 @@ mod tests {
     fn free(allocator: &mut Allocator, page: PageNumber) {
         allocator.retire(page, 1);
         allocator.release(page, 1);
+    }
+
+    #[test]
+    fn a_page_is_writable_only_after_two_checkpoints_without_it() {
+        let mut allocator = Allocator::new(zone::ZONE_PAGES, zone::ZONE_PAGES);
+        let page = allocator.take().unwrap();
+        let mut dirty = Bitmap::default();
+        dirty.insert(page.0);
+        let is_writable_after_checkpoint = |allocator: &mut Allocator| {
+            allocator.begin_image(Arc::new(allocator.used_image()));
+            allocator.finish_image();
+            let allocator = &*allocator;
+            std::panic::catch_unwind(|| allocator.assert_writable(&dirty)).is_ok()
+        };
+        assert!(!is_writable_after_checkpoint(&mut allocator));
+        free(&mut allocator, page);
+        assert!(!is_writable_after_checkpoint(&mut allocator));
+        assert!(is_writable_after_checkpoint(&mut allocator));
     }
 
     #[test]

@@ -17,6 +17,7 @@ use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 use super::meta::Meta;
 use super::used_map::{MapLocations, UsedMapPage};
 use super::written::WrittenPages;
+use super::zone;
 use crate::checksum::{Xxh3, xxh3_64};
 use crate::disk::{AlignedBuffer, BufferPool, Completion, Disk, DiskError, FileHandle, Operation};
 use std::sync::Arc;
@@ -204,7 +205,7 @@ impl CheckpointJob {
                 self.phase = Phase::Done;
             }
             match self.phase {
-                Phase::Done if self.in_flight == 0 => return Progress::Finished,
+                Phase::Done if self.is_finished() => return Progress::Finished,
                 Phase::Done => return Progress::Waiting,
                 Phase::Gathering if self.frozen.gather(IMAGES_PER_STEP) => self.next_phase(),
                 Phase::Gathering => return Progress::Paced,
@@ -231,6 +232,10 @@ impl CheckpointJob {
                 Phase::Meta => self.write_meta(disk),
             }
         }
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.phase == Phase::Done && self.in_flight == 0
     }
 
     fn is_phase_over(&self) -> bool {
@@ -281,6 +286,10 @@ impl CheckpointJob {
     }
 
     fn sync(&mut self, disk: &mut impl Disk) {
+        assert!(
+            self.in_flight == 0,
+            "an fsync does not cover writes that are still in flight"
+        );
         self.is_syncing = true;
         self.unsynced = 0;
         self.in_flight += 1;
@@ -327,6 +336,10 @@ impl CheckpointJob {
         assert!(
             number == self.frozen.pages()[self.next].page,
             "the page number in the header does not match the page being written"
+        );
+        assert!(
+            !zone::is_fixed(number.0),
+            "page {number} would overwrite a meta page or the used-page map"
         );
         if !header::is_tree_page(page) {
             let checksum = || (xxh3_64(target), self.generation);
@@ -376,6 +389,10 @@ impl CheckpointJob {
     }
 
     fn write_meta(&mut self, disk: &mut impl Disk) {
+        assert!(
+            self.unsynced == 0 && self.in_flight == 0 && self.failure.is_none(),
+            "the meta page would reference pages that are not durable"
+        );
         let (written, earlier_checksums) = (&mut self.written, &self.earlier_checksums);
         let Some(parts) = &mut self.checkpoint else {
             unreachable!("only a checkpoint may write a meta page")

@@ -108,6 +108,10 @@ impl Workspace {
 
     /// Freezes the images selected by `take`, and pins `stamp` to keep them.
     fn freeze(&mut self, stamp: u64, take: fn(&mut Workspace) -> Bitmap) -> FrozenPages {
+        assert!(
+            self.can_write_out(),
+            "a write-out must not start while another one is running or has failed"
+        );
         self.on_disk.job_pin = Some(self.pin_for_job(stamp));
         self.space().is_writing.store(true, Ordering::Release);
         {
@@ -117,6 +121,7 @@ impl Workspace {
             self.space().write_outs.fetch_add(1, Ordering::AcqRel);
         }
         let dirty = take(self);
+        self.allocator.assert_writable(&dirty);
         // SAFETY: dirty pages have images, images up to the sealed stamp are immutable, and the pin keeps them until the job is
         // returned.
         unsafe { FrozenPages::new(dirty, Arc::clone(self.space())) }
@@ -142,6 +147,10 @@ impl Workspace {
         if job.failure.is_some() {
             return true;
         }
+        assert!(
+            job.is_finished(),
+            "pages would be marked clean before they are written"
+        );
         if !std::mem::replace(&mut job.checksums_recorded, true) {
             // Drop the job's references to the checksum maps of earlier write-outs, so that the new checksums can be merged into
             // those maps.
@@ -178,6 +187,10 @@ impl Workspace {
         };
         if let Some(parts) = job.checkpoint {
             let on_disk = &mut self.on_disk;
+            assert!(
+                parts.slot != on_disk.slot && job.generation > on_disk.last_generation,
+                "a checkpoint must replace the older one, with a higher generation"
+            );
             on_disk.last_generation = job.generation;
             on_disk.previous = Some(std::mem::replace(&mut on_disk.current, parts.meta.summary));
             on_disk.previous_locations =

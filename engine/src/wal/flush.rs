@@ -3,8 +3,7 @@
 
 use super::format::blocks_for;
 use super::gather::{ClosedGroup, Watermark};
-use super::group::GroupBuilder;
-use super::segments::Segment;
+use super::segments::{FIRST_GROUP, Segment};
 use super::{Event, Position, Space, Wal, WalError};
 use crate::disk::{
     AlignedBuffer, BLOCK_BYTES, Completion, Disk, DiskError, FileHandle, Operation, Outcome,
@@ -88,6 +87,11 @@ impl Wal {
             let blocks = 1 + blocks_for(self.written.encode().len()) + blocks;
             let bytes = (blocks * BLOCK_BYTES) as u64;
             if let Some(next) = self.preparation.take_ready_for(bytes) {
+                assert!(
+                    next.id == self.segments.current().id + 1,
+                    "segment {} would leave a gap in the WAL",
+                    next.id
+                );
                 let mut segment = Segment::new(next.id, next.path, next.file, next.bytes);
                 segment.unfilled = next.unfilled;
                 self.segments.push(segment);
@@ -98,24 +102,15 @@ impl Wal {
         }
         let is_first = self.segments.current().is_unused();
         if is_first {
-            group.builder = self.with_head(group.builder);
+            // The head record summarizes the state after all earlier groups.
+            let head = self.written.encode();
+            group.builder = group.builder.with_prefix(&head, &mut self.pool);
         }
         self.write(group, is_first, disk);
     }
 
-    /// Prepends a head record, which starts each segment and summarizes the state after all earlier groups.
-    fn with_head(&mut self, builder: GroupBuilder) -> GroupBuilder {
-        let builder = builder.with_prefix(&self.written.encode(), &mut self.pool);
-        let blocks = builder.blocks();
-        assert!(
-            self.segments.current().fits(blocks),
-            "a group and its head record must fit in a segment, but this group \
-             takes {blocks} blocks"
-        );
-        builder
-    }
-
     fn write(&mut self, group: ClosedGroup, is_first: bool, disk: &mut dyn Disk) {
+        self.assert_may_write(&group);
         let ClosedGroup {
             builder,
             number,
@@ -146,6 +141,28 @@ impl Wal {
             needs_submit: true,
         });
         self.submit_pending_write(disk);
+    }
+
+    /// Recovery takes an invalid last group for a torn tail, so a misplaced write could silently lose acknowledged entries.
+    fn assert_may_write(&self, group: &ClosedGroup) {
+        let number = group.number;
+        let segment = self.segments.current();
+        assert!(
+            self.poisoned.is_none(),
+            "group {number} would follow a failed write"
+        );
+        assert!(
+            self.in_flight.is_none() && number == self.durable_position.0 + 1,
+            "group {number} would be written before its predecessor is durable"
+        );
+        assert!(
+            segment.end >= FIRST_GROUP && segment.end.is_multiple_of(BLOCK_BYTES as u64),
+            "group {number} would overwrite a block of an earlier write"
+        );
+        assert!(
+            segment.fits(group.builder.blocks()),
+            "group {number} would extend past the end of its segment"
+        );
     }
 
     /// Submits the in-flight group if it is waiting to be written or retried.
@@ -194,6 +211,11 @@ impl Wal {
             "group {} became durable out of order, after group {}",
             write.number,
             self.durable_position.0
+        );
+        assert!(
+            write.watermark.last_index <= self.log.last_index(),
+            "superseded entry {} would count as durable",
+            write.watermark.last_index
         );
         self.durable_position = Position(write.number);
         self.durable = write.watermark;

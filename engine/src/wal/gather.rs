@@ -124,7 +124,12 @@ impl GroupQueue {
             .builder
             .get_or_insert_with(|| GroupBuilder::with_blocks(self.expected_blocks, pool));
         builder.reserve(bytes, pool);
+        let end = builder.length() + bytes;
         record.encode(resets, builder);
+        assert!(
+            builder.length() == end,
+            "a record's length must match its encoding"
+        );
         let last_kept_index = match &record {
             Record::Entry(entry) => {
                 let index = entry.index;

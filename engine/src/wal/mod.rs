@@ -619,6 +619,12 @@ impl Wal {
         if retired > 0
             && let Some(segment) = self.segments.take_front()
         {
+            let successor = self.segments.get(segment.id + 1);
+            assert!(
+                successor.is_some_and(|successor| !successor.is_unused()),
+                "segment {} would be retired before a head record replaces it",
+                segment.id
+            );
             self.preparation.retire(segment, disk);
         } else if self.needs_space() {
             // The group is waiting for space, as overwrites need new space on this file system. Delete a spare file to free some.

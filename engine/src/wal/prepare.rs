@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 
 use super::format::SegmentIdentity;
 use super::job::{Job, Purpose, Spare, Step};
-use super::segments::{Segment, segment_path, spare_path};
+use super::segments::{SPARE_SUFFIX, Segment, segment_path, spare_path};
 use super::sizing::{MAX_SPARES, Sizing};
 use super::zeros::Zeros;
 use super::{Identity, WalOptions};
@@ -353,6 +353,12 @@ impl Preparation {
         let Some(job) = &mut self.job else { return };
         job.started = true;
         let path = job.path.clone();
+        let overwrites = matches!(job.step, Step::Zero { .. } | Step::WriteIdentity);
+        assert!(
+            !overwrites || path.to_string_lossy().ends_with(SPARE_SUFFIX),
+            "{} would be overwritten while recovery reads it",
+            path.display()
+        );
         let operation = match (job.step, job.file) {
             (Step::RenameToSpare, _) => Operation::Rename {
                 from: path,
