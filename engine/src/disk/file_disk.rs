@@ -52,13 +52,9 @@ impl FileDisk {
     /// Uses io_uring if the host allows it, and the thread pool otherwise.
     ///
     /// # Errors
-    /// If the process's resource limits are too low.
+    /// If the thread pool cannot be started either.
     pub fn for_this_host() -> Result<Self, DiskUnavailable> {
-        match UringDisk::new() {
-            Ok(disk) => Ok(FileDisk::Ring(disk)),
-            Err(reason) if reason.is_permanent() => Self::new(Access::Threads),
-            Err(reason) => Err(reason.into()),
-        }
+        Self::new(Access::Ring).or_else(|_| Self::new(Access::Threads))
     }
 
     /// Keeps these files open until the last operation completes, even if the process is killed first. A lock on one of them

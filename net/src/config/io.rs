@@ -1,7 +1,8 @@
 //! Selects the disk I/O backend. It is chosen once at startup, and only the disk layer depends on it.
 
-use reeve_engine::disk::{Access, UringDisk, UringUnavailable};
+use reeve_engine::disk::{Access, DiskUnavailable, FileDisk, UringDisk, UringUnavailable};
 use std::fmt;
+use std::os::fd::BorrowedFd;
 use std::str::FromStr;
 
 /// The value of `--io`.
@@ -47,26 +48,43 @@ impl Io {
         }
     }
 
-    /// Resolves `Auto` by trying io_uring. A fallback to threads logs one warning with the cause and the performance impact.
+    /// Tries io_uring before the data directory is touched. `Auto` becomes the thread pool, with a warning, if that fails. Otherwise
+    /// it stays `Auto`, because the member's own ring can still exceed a limit.
     ///
     /// # Errors
-    /// io_uring is unavailable, and either it was requested explicitly or raising a resource limit would make it available.
+    /// io_uring is unavailable, and it was requested explicitly.
     pub fn chosen(self) -> Result<Io, UringUnavailable> {
         if self == Io::Only(Access::Threads) {
             return Ok(self);
         }
-        match (self, UringDisk::new()) {
-            (_, Ok(_)) => Ok(Io::Only(Access::Ring)),
-            (Io::Auto, Err(reason)) if reason.is_permanent() => {
-                crate::warn!(
-                    "io_uring cannot be used; falling back to a thread pool for disk I/O. Writes are equally durable, but may \
-                     be slower when the CPUs are busy",
-                    "cause" => reason.to_string(),
-                );
-                Ok(Io::Only(Access::Threads))
-            }
-            (_, Err(reason)) => Err(reason),
+        match UringDisk::new() {
+            Ok(_) => Ok(self),
+            Err(cause) => self.fall_back(cause),
         }
+    }
+
+    /// Starts the backend, which keeps `locks` open until its last operation has completed.
+    pub(crate) fn start(self, locks: &[BorrowedFd<'_>]) -> Result<FileDisk, DiskUnavailable> {
+        let started = FileDisk::new(self.access()).and_then(|mut disk| {
+            disk.hold(locks)?;
+            Ok(disk)
+        });
+        match started {
+            Err(DiskUnavailable::Ring(cause)) => self.fall_back(cause)?.start(locks),
+            started => started,
+        }
+    }
+
+    fn fall_back(self, cause: UringUnavailable) -> Result<Io, UringUnavailable> {
+        if self != Io::Auto {
+            return Err(cause);
+        }
+        crate::warn!(
+            "io_uring cannot be used; falling back to a thread pool for disk I/O. Writes are equally durable, but may be slower \
+             when the CPUs are busy",
+            "cause" => cause.to_string(),
+        );
+        Ok(Io::Only(Access::Threads))
     }
 }
 

@@ -8,7 +8,7 @@ use crate::metrics::TimedDisk;
 pub(crate) use reeve_datadir::REBUILD_ADVICE as REBUILD;
 use reeve_datadir::layout::has_wal;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
-use reeve_engine::disk::{Disk, DiskError, DiskUnavailable, FileDisk, OptionalFsync};
+use reeve_engine::disk::{Disk, DiskError, DiskUnavailable, OptionalFsync};
 use reeve_engine::pages::{
     CheckpointSummary, Corruption, MappedSource, OpenError, PAGE_BYTES, PageSource,
     create_page_file, newest_applied,
@@ -129,9 +129,7 @@ pub(crate) fn open_storage(
             there: pages.to_path_buf(),
         });
     }
-    let mut disk = FileDisk::new(config.io.access())?;
-    disk.hold(&locks.files())?;
-    let mut disk = OptionalFsync::new(disk);
+    let mut disk = OptionalFsync::new(config.io.start(&locks.files())?);
     if config.unsafe_no_fsync {
         disk.disable_fsync();
     }
