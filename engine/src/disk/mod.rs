@@ -148,7 +148,8 @@ pub enum Operation {
         file: FileHandle,
     },
     /// Preallocates a range (`fallocate`), so that writes to it cannot hit a full disk, and extends the file to cover it. If the
-    /// file system cannot preallocate, the file is extended by writing zeros and the result is [`Outcome::Zeroed`].
+    /// file system cannot preallocate, the file is extended by writing zeros and the result is [`Outcome::Zeroed`]. A range
+    /// inside a file without holes succeeds even on a full disk.
     Allocate {
         /// The file to allocate space for.
         file: FileHandle,

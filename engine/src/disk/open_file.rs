@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use super::{Action, DirectoryEntry, DiskError, FileHandle, OpenOptions, Outcome};
+use super::{Action, BLOCK_BYTES, DirectoryEntry, DiskError, FileHandle, OpenOptions, Outcome};
 
 /// Files and directories that the engine creates are accessible only to their owner.
 pub(super) const FILE_MODE: libc::mode_t = 0o600;
@@ -43,6 +43,11 @@ pub(super) fn open_flags(options: OpenOptions, direct: bool) -> libc::c_int {
         flags |= libc::O_DIRECT;
     }
     flags
+}
+
+/// Whether direct I/O needs larger blocks than the engine's. Opening such a file with `O_DIRECT` succeeds, but each write fails.
+pub(super) fn has_large_sectors(status: &libc::statx) -> bool {
+    status.stx_dio_offset_align as usize > BLOCK_BYTES
 }
 
 /// Looks up the open file for a handle.

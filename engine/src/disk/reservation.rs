@@ -2,6 +2,7 @@
 //! systems), the file is extended by writing zeros in chunks.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 
 use super::open_file::OpenFile;
 use super::transfer::{Direction, Transfer};
@@ -9,6 +10,9 @@ use super::{AlignedBuffer, BLOCK_BYTES};
 
 /// Size of each write of zeros.
 const CHUNK_BYTES: u64 = 1 << 20;
+
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// An `Allocate` in progress.
 #[derive(Debug)]
@@ -28,6 +32,20 @@ impl Reservation {
         }
     }
 
+    /// Whether the range has its space, given this result of `fallocate`.
+    ///
+    /// XFS demands free space for the whole range even if its blocks are allocated already, so on a full disk the file's block count
+    /// decides. That count includes metadata and can hide a small hole. A write to such a hole waits for space.
+    pub(super) fn is_allocated(&self, file: &OpenFile, result: i32) -> bool {
+        if ![libc::ENOSPC, libc::EDQUOT].contains(&-result) {
+            return result >= 0;
+        }
+        file.file.metadata().is_ok_and(|metadata| {
+            self.offset + self.length <= metadata.len()
+                && metadata.len() <= metadata.blocks() * STAT_BLOCK_BYTES
+        })
+    }
+
     /// Prepares the next chunk of zeros. Returns false if none is left.
     pub(super) fn next_chunk(&mut self, file: &OpenFile) -> io::Result<bool> {
         let start = match &self.zeros {
@@ -44,7 +62,7 @@ impl Reservation {
     }
 }
 
-/// Whether this result of `fallocate` means that the file system does not support it.
+/// Whether this result of `fallocate` means that the file system does not support it, or that a sandbox forbids it.
 pub(super) fn is_unsupported(result: i32) -> bool {
-    [libc::EOPNOTSUPP, libc::ENOSYS].contains(&-result)
+    [libc::EOPNOTSUPP, libc::ENOSYS, libc::EPERM].contains(&-result)
 }

@@ -1,7 +1,7 @@
-//! Wraps the disk to measure fsync latency, because the engine reads no clock.
+//! Wraps the disk to measure fsync latency, and to warn about a slow disk, because the engine has no clock and no logger.
 
 use super::{DurationHistogram, Gauge, PutTracePoint, adjust_gauge, observe, record_trace_point};
-use reeve_engine::disk::{Completion, Disk, Operation};
+use reeve_engine::disk::{Completion, Disk, Operation, Outcome};
 use std::{
     os::fd::{AsFd, BorrowedFd},
     time::{Duration, Instant},
@@ -21,6 +21,7 @@ pub(crate) struct TimedDisk {
     disk: Inner,
     /// The operation token, target histogram and start time of each fsync in flight. There are only a few, so a `Vec` is enough.
     fsyncs: Vec<(u64, DurationHistogram, Instant)>,
+    has_warned_of_zeroing: bool,
 }
 
 impl TimedDisk {
@@ -29,11 +30,18 @@ impl TimedDisk {
         TimedDisk {
             disk: disk.into(),
             fsyncs: Vec::new(),
+            has_warned_of_zeroing: false,
         }
     }
 
     fn record(&mut self, completions: &[Completion]) {
         for completion in completions {
+            if matches!(completion.result, Ok(Outcome::Zeroed)) && !self.has_warned_of_zeroing {
+                self.has_warned_of_zeroing = true;
+                crate::warn!(
+                    "fallocate cannot be used; reserving disk space by writing zeros, which is slower"
+                );
+            }
             let has_token = |fsync: &(u64, DurationHistogram, Instant)| fsync.0 == completion.token;
             let Some(at) = self.fsyncs.iter().position(has_token) else {
                 continue;

@@ -8,7 +8,9 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::disk::open_file::{DIRECTORY_MODE, FILE_MODE, OpenFile, failure, open_flags, truncate};
+use crate::disk::open_file::{
+    DIRECTORY_MODE, FILE_MODE, OpenFile, failure, has_large_sectors, open_flags, truncate,
+};
 use crate::disk::reservation::{Reservation, is_unsupported};
 use crate::disk::transfer::{Direction, Progress, Request, Transfer, is_transient};
 use crate::disk::{Action, DiskError, OpenOptions};
@@ -144,10 +146,11 @@ fn open(path: &Arc<Path>, options: OpenOptions) -> Result<TaskOutput, DiskError>
     };
     let mut direct = options.direct;
     let mut opened = attempt(direct);
-    if let Err(error) = &opened
-        && direct
-        && error.raw_os_error() == Some(libc::EINVAL)
-    {
+    let rejects_direct = match &opened {
+        Ok(file) => direct && has_large_sectors(&alignment_of(file)),
+        Err(error) => direct && error.raw_os_error() == Some(libc::EINVAL),
+    };
+    if rejects_direct {
         direct = false;
         opened = attempt(direct);
     }
@@ -159,6 +162,22 @@ fn open(path: &Arc<Path>, options: OpenOptions) -> Result<TaskOutput, DiskError>
         direct,
     };
     Ok(TaskOutput::Opened { file, length })
+}
+
+/// The file's alignment for direct I/O, or zeros if the kernel does not report it.
+fn alignment_of(file: &File) -> libc::statx {
+    // SAFETY: all zeros is a valid `statx`, the path is a C string, and the descriptor stays open while the file is borrowed.
+    unsafe {
+        let mut status = std::mem::zeroed::<libc::statx>();
+        libc::statx(
+            file.as_raw_fd(),
+            c"".as_ptr(),
+            libc::AT_EMPTY_PATH,
+            libc::STATX_DIOALIGN,
+            &raw mut status,
+        );
+        status
+    }
 }
 
 /// Closes a file and reports errors, which dropping it would ignore.
@@ -212,8 +231,8 @@ fn allocate(file: &OpenFile, reservation: &mut Reservation) -> Result<TaskOutput
         match reserve(file, reservation.offset, reservation.length) {
             refused if is_unsupported(refused) => break,
             interrupted if is_transient(interrupted) => {}
-            refused @ ..0 => return Err(-refused),
-            _ => return Ok(TaskOutput::Done),
+            result if reservation.is_allocated(file, result) => return Ok(TaskOutput::Done),
+            refused => return Err(-refused),
         }
     }
     let failed = |error: io::Error| error.raw_os_error().unwrap_or(libc::EIO);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use io_uring::squeue::{Entry, Flags};
 use io_uring::{opcode, types};
 
-use crate::disk::open_file::{DIRECTORY_MODE, FILE_MODE, OpenFile, open_flags};
+use crate::disk::open_file::{DIRECTORY_MODE, FILE_MODE, OpenFile, has_large_sectors, open_flags};
 use crate::disk::reservation::{Reservation, is_unsupported};
 use crate::disk::transfer::{Direction, Effect, Progress, Request, Transfer, is_transient};
 use crate::disk::{Action, AlignedBuffer, DiskError, FileHandle, OpenOptions, Outcome};
@@ -79,7 +79,7 @@ pub(super) enum Task {
     },
 }
 
-/// An open in up to three steps: with `O_DIRECT`, without it if that is rejected, then `statx` for the length.
+/// An open followed by `statx` for the length. It starts over without `O_DIRECT` if either step shows that direct I/O cannot be used.
 #[derive(Debug)]
 pub(super) struct OpenTask {
     pub(super) path: Arc<Path>,
@@ -123,7 +123,7 @@ impl OpenTask {
                 status.cast::<types::statx>(),
             )
             .flags(libc::AT_EMPTY_PATH)
-            .mask(libc::STATX_SIZE)
+            .mask(libc::STATX_SIZE | libc::STATX_DIOALIGN)
             .build();
         }
         opcode::OpenAt::new(types::Fd(libc::AT_FDCWD), self.name.as_ptr())
@@ -149,6 +149,10 @@ impl OpenTask {
             self.descriptor = Some(unsafe { OwnedFd::from_raw_fd(result) });
             return StepResult::Again;
         };
+        if self.direct && has_large_sectors(&self.status) {
+            self.direct = false;
+            return StepResult::Again;
+        }
         let file = OpenFile {
             file: Arc::new(File::from(descriptor)),
             path: Arc::clone(&self.path),
@@ -289,10 +293,12 @@ fn complete_reservation_step(
         let error = DiskError::from_errno(Action::Allocate, &file.path, errno);
         StepResult::Finished(Err(error))
     };
+    if reservation.zeros.is_none() && reservation.is_allocated(file, result) {
+        return StepResult::Finished(Ok(Outcome::Done));
+    }
     match &mut reservation.zeros {
         None if is_unsupported(result) => {}
-        None if result < 0 => return refused(-result),
-        None => return StepResult::Finished(Ok(Outcome::Done)),
+        None => return refused(-result),
         Some(zeros) => match zeros.on_result(Some(result), None) {
             Progress::Again => return StepResult::Again,
             Progress::Failed(_, errno) => return refused(errno),

@@ -1,5 +1,8 @@
 //! Runs the server on various file systems, and tests writes that complete after their process has died.
 
+mod fallbacks;
+mod full;
+
 use reeve_testing::random::Random;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
