@@ -391,7 +391,7 @@ fn shutdown_finishes_unary_calls_and_aborts_streams() {
 
 #[test]
 fn connections_are_spread_and_capped() {
-    let server = serve(local(), Limits::default(), 150 + 200);
+    let server = serve(local(), Limits::default(), 165 + 200);
     let mut clients: Vec<Client> = (0..200).map(|_| server.client()).collect();
     for client in &mut clients {
         assert_eq!(client.call(1, "/t.T/Echo", b"x").status, "0");

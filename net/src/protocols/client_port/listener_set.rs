@@ -14,6 +14,20 @@ const MIN_ACCEPT_QUEUE_CAPACITY: usize = 512;
 /// File descriptors reserved for purposes other than client connections, as in etcd.
 const RESERVED_DESCRIPTORS: u64 = 150;
 
+/// Each reactor also holds an epoll instance and an eventfd.
+const DESCRIPTORS_PER_REACTOR: u64 = 2;
+
+/// One in this many descriptors is reserved for WAL segments, which all stay open. With a limit of 65,536, that allows for 66 GiB.
+const WAL_DESCRIPTOR_DIVISOR: u64 = 32;
+
+/// The limit on client connections. They must never take the last descriptor, because a member stops if it cannot open a WAL segment.
+fn max_connections(descriptors: u64, reactors: usize) -> usize {
+    let reserved = RESERVED_DESCRIPTORS
+        + DESCRIPTORS_PER_REACTOR * reactors as u64
+        + descriptors / WAL_DESCRIPTOR_DIVISOR;
+    usize::try_from(descriptors.saturating_sub(reserved).max(1)).unwrap_or(usize::MAX)
+}
+
 /// The client listeners and the reactors' queues of accepted connections. It is created before the reactors start, and each reactor
 /// then takes its part.
 #[derive(Debug)]
@@ -44,8 +58,7 @@ impl ListenerSet {
             part.arrivals = Some(receiver);
             senders.push(sender);
         }
-        let connections = descriptors.saturating_sub(RESERVED_DESCRIPTORS).max(1);
-        let placement = Placement::new(senders, usize::try_from(connections).unwrap_or(usize::MAX));
+        let placement = Placement::new(senders, max_connections(descriptors, reactors));
         let first = &mut parts[serving.start];
         first.listeners = listeners
             .into_iter()

@@ -1,12 +1,14 @@
 //! Thousands of active and idle connections.
 
+use std::fs;
 use std::time::Duration;
 
 use reeve_testing::background_client::BackgroundClient;
 use reeve_testing::grpc::Client;
 use reeve_testing::http2::{Connection, PREFACE};
 use reeve_testing::process::{limit_open_files, raise_open_file_limit, resident_bytes};
-use reeve_testing::programs::only_for_reeve;
+use reeve_testing::programs::{only_for_reeve, under_test};
+use reeve_testing::random::incompressible;
 use reeve_testing::server::Launch;
 use reeve_testing::{ports, rounds, run, scheduler};
 
@@ -20,7 +22,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(20);
 fn connection_limit() -> u64 {
     let files = raise_open_file_limit();
     let target_count = rounds("REEVE_CONNECTIONS", 1000, 3000);
-    let count = target_count.min(files.saturating_sub(200));
+    let count = target_count.min(files * 3 / 4);
     if count < target_count {
         reeve_testing::skip(&format!(
             "connections beyond {count}: only {files} files may be open"
@@ -79,6 +81,42 @@ fn running_out_of_file_descriptors_is_logged() {
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         client.get(b"key").await.expect("the server must recover");
+    });
+}
+
+#[test]
+fn leaked_connections_leave_descriptors_for_the_wal_with_many_reactors() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("leaked_connections_leave_descriptors_for_the_wal_with_many_reactors") {
+        return;
+    }
+    raise_open_file_limit();
+    let folder = tempfile::tempdir().expect("failed to create a temp dir");
+    let [source, limited] = ["limited.sh", "limited"].map(|name| folder.path().join(name));
+    let script = format!(
+        "#!/bin/sh\nulimit -n 400\nexec '{}' \"$@\"\n",
+        under_test().display()
+    );
+    fs::write(&source, script).expect("failed to write the file");
+    super::startup::install_program(&source, &limited);
+    let launch = Launch::program(limited).argument("--reactors=96");
+    let server = launch.start_serving();
+    run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        client.put(b"key", b"").await.expect("put failed");
+        let leak = |_| {
+            let mut connection = Connection::without_preface(&server.endpoint());
+            connection.send(PREFACE);
+            connection
+        };
+        let _leaked = Vec::from_iter((0..250).map(leak));
+        let is_full = |lines: &[String]| lines.concat().contains("not accepting connections");
+        assert!(server.stderr.wait(LONGEST_WAIT, is_full), "timed out");
+        // These need several new segments.
+        let value = incompressible(1 << 20);
+        for _ in 0..16 {
+            client.put(b"key", &value).await.expect("put failed");
+        }
     });
 }
 
