@@ -1,20 +1,17 @@
-//! CPU profiles: SIGPROF fires 100 times per second of CPU time, and each signal records the current stack.
+//! CPU profiles: runs one at a time, and encodes its samples.
 
 use super::format::{Profile, SourceLocation};
+use super::sampler::{Recording, Sample, Sampler};
+use super::thread_timers::PERIOD;
 use crate::runtime::thread_reply::ThreadReply;
-use pprof::{Error, Frames, ProfilerGuardBuilder, Report, Symbol};
-use signal_hook::consts::SIGPROF;
-use signal_hook::low_level::raise;
+use pprof::{Error, Symbol};
 use std::sync::{Arc, Mutex, TryLockError};
 use std::time::{Duration, Instant};
 
-/// Samples per second of CPU time, as in Go.
-const FREQUENCY: i32 = 100;
-
-/// Held for the duration of a profile, because the `pprof` crate releases its own lock between [`prepare`] and the sampling.
+/// Held for the duration of a profile, because the `pprof` crate releases its own lock while [`Sampler::start`] runs.
 static IN_PROGRESS: Mutex<()> = Mutex::new(());
 
-/// How often to check whether the client is still waiting.
+/// How often to check whether the client is still waiting, and whether threads have started.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why profiling failed.
@@ -63,10 +60,7 @@ fn record_profile(time: Duration, is_awaited: impl Fn() -> bool) -> Result<Vec<u
         Err(TryLockError::Poisoned(guard)) => guard.into_inner(),
         Ok(guard) => guard,
     };
-    prepare()?;
-    let profiler = ProfilerGuardBuilder::default()
-        .frequency(FREQUENCY)
-        .build()?;
+    let mut sampler = Sampler::start()?;
     let end = Instant::now() + time;
     loop {
         if !is_awaited() {
@@ -78,30 +72,19 @@ fn record_profile(time: Duration, is_awaited: impl Fn() -> bool) -> Result<Vec<u
             break;
         }
         std::thread::sleep(left.min(POLL_INTERVAL));
+        sampler.poll();
     }
-    let report = profiler.report().build()?;
-    drop(profiler);
-    Ok(write(&report))
+    Ok(write(&sampler.finish()?))
 }
 
-/// Triggers one sample in advance. The first sample allocates memory in the signal handler, which is unsafe if the signal
-/// interrupts another allocation. So raise the first signal here, where this thread is not allocating.
-fn prepare() -> Result<(), CpuError> {
-    let profiler = ProfilerGuardBuilder::default().frequency(1).build()?;
-    let raised = raise(SIGPROF);
-    drop(profiler);
-    raised.map_err(|error| CpuError::Failed(error.to_string()))
-}
-
-fn write(report: &Report) -> Vec<u8> {
+fn write(recording: &Recording) -> Vec<u8> {
     let mut profile = Profile::new(&[("samples", "count"), ("cpu", "nanoseconds")]);
-    let period = 1_000_000_000 / i64::from(FREQUENCY);
-    let timing = &report.timing;
-    profile.set_time(timing.start_time, timing.duration, period);
-    for (frames, count) in &report.data {
-        let count = i64::try_from(*count).unwrap_or(i64::MAX);
+    let period = PERIOD.as_nanos() as i64;
+    profile.set_time(recording.started_at, recording.duration, period);
+    for sample in &recording.samples {
+        let count = i64::try_from(sample.count).unwrap_or(i64::MAX);
         let values = vec![count, count.saturating_mul(period)];
-        profile.add(&stack(frames), values, &frames.thread_name);
+        profile.add(&stack(sample), values, &sample.thread);
     }
     profile.finish()
 }
@@ -118,7 +101,18 @@ fn display_name(function: String, file: &str) -> String {
     }
 }
 
-fn stack(frames: &Frames) -> Vec<Vec<SourceLocation>> {
+fn stack(sample: &Sample) -> Vec<Vec<SourceLocation>> {
+    if sample.frames.is_empty() {
+        let function = if sample.thread.starts_with("iou-") {
+            "io_uring workers (kernel)"
+        } else {
+            "not sampled"
+        };
+        return vec![vec![SourceLocation {
+            function: function.to_owned(),
+            ..SourceLocation::default()
+        }]];
+    }
     let source = |symbol: &Symbol| {
         let (function, file) = (symbol.name(), symbol.filename().into_owned());
         SourceLocation {
@@ -128,7 +122,7 @@ fn stack(frames: &Frames) -> Vec<Vec<SourceLocation>> {
         }
     };
     let frame = |symbols: &Vec<Symbol>| symbols.iter().map(source).collect();
-    frames.frames.iter().map(frame).collect()
+    sample.frames.iter().map(frame).collect()
 }
 
 #[cfg(test)]

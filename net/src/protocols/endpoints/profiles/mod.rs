@@ -2,6 +2,8 @@
 
 mod cpu;
 mod format;
+mod sampler;
+mod thread_timers;
 mod threads;
 
 use crate::config::without_secrets;
