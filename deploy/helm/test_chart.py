@@ -98,6 +98,8 @@ class Cluster:
         for variable in container["env"]:
             field = variable.get("valueFrom", {}).get("fieldRef")
             env[variable["name"]] = variable.get("value", fields[field["fieldPath"]] if field else PASSWORD)
+            if reference := variable.get("valueFrom", {}).get("configMapKeyRef"):
+                env[variable["name"]] = self.objects["ConfigMap"]["data"][reference["key"]]
         command = [re.sub(r"\$\$", "$", word) for word in container["command"]]
         for mount in container["volumeMounts"]:
             volume = self.root / (pod if mount["name"] == "data" else mount["name"])
@@ -175,11 +177,12 @@ def run_hook_before_install(cluster: Cluster) -> None:
     """Argo CD runs the upgrade hook before the first sync, when no Secret and no DNS record exists."""
     template = cluster.objects["Job"]["spec"]["template"]
     [volume] = template["spec"]["volumes"]
-    [password] = [variable for variable in template["spec"]["containers"][0]["env"] if "valueFrom" in variable]
+    [password, checksum] = [variable for variable in template["spec"]["containers"][0]["env"] if "valueFrom" in variable]
     assert volume["secret"]["optional"] and password["valueFrom"]["secretKeyRef"]["optional"]
+    assert checksum["valueFrom"]["configMapKeyRef"]["optional"]
     assert "optional" not in json.dumps(cluster.objects["StatefulSet"])
     command, env = cluster.container(template)
-    del env[password["name"]]
+    del env[password["name"]], env[checksum["name"]]
     env = {name: text.replace("/tls/", "/missing/").replace(DOMAIN, "absent.invalid") for name, text in env.items()}
     subprocess.run(command, env=env, stdin=subprocess.DEVNULL, check=True, timeout=TIMEOUT_SECONDS)
 
@@ -219,6 +222,32 @@ def live_through(cluster):
     command, env = cluster.container(backup)
     subprocess.run(command, env=env, check=True, timeout=TIMEOUT_SECONDS)
     assert list((cluster.root / "backups").glob("backup-*.db"))
+
+
+def upgrade_while_degraded(cluster: Cluster) -> None:
+    """The hook refuses only an upgrade that would restart a member that the quorum needs."""
+    restart = ",resources.limits.memory=2Gi"
+
+    def is_allowed(values: str) -> bool:
+        command, env = cluster.container(render(3, upgrade=True, values=values)["Job"]["spec"]["template"])
+        result = subprocess.run(command, env=env, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+        assert result.returncode == 0 or "restarting db-2 would end the quorum" in result.stderr, result.stderr
+        return result.returncode == 0
+
+    # A deleted pod has no DNS record. With one, the hook would assume a scale-down.
+    cluster.hosts.write_text(cluster.hosts.read_text().replace("db-3.", "deleted."))
+    wait_until("a healthy cluster may restart", lambda: is_allowed(restart))
+    cluster.kill(0)
+    wait_until("two members have a leader", lambda: cluster.ctl("member list"))
+    assert not is_allowed(restart)
+    assert is_allowed(restart + ",allowQuorumLoss=true")
+    assert is_allowed(",backup.keep=3"), "this restarts no pod"
+    cluster.kill(2)
+    assert is_allowed(restart), "the quorum is lost already"
+    cluster.start(0)
+    wait_until("two members have a leader", lambda: cluster.ctl("member list"))
+    assert is_allowed(restart), "the broken pod restarts first, as in a rollback of a bad image"
+    cluster.start(2)
 
 
 def restart_with_stale_names(cluster: Cluster) -> None:
@@ -324,6 +353,7 @@ def main():
         try:
             run_hook_before_install(cluster)
             live_through(cluster)
+            upgrade_while_degraded(cluster)
             restart_with_stale_names(cluster)
             recover(cluster)
             skip_continuous_restore(cluster)

@@ -13,6 +13,9 @@ replicas: 3
 # restart waits this long after each pod, and a new pod waits at most this long for all its peers before it becomes ready.
 minReadySeconds: 35
 
+# Whether an upgrade may restart a healthy member that the quorum needs because another member is down. Set it back afterwards.
+allowQuorumLoss: false
+
 # Whether pods without data create a new, empty cluster if no member responds. With null, they do so only within an hour of
 # `helm install`. Argo CD and `helm template` treat every rendering as an install, so set false there once the pods are ready.
 bootstrap: null

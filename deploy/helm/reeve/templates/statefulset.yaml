@@ -2,9 +2,6 @@
 {{- $restore := .Values.restore | default dict -}}
 {{- if and $restore.file (ne (int .Values.replicas) 1) }}{{ fail "restore.file needs replicas=1; scale up afterwards" }}{{ end -}}
 {{- if and (not .Values.tls.enabled) (or .Values.tls.existingSecret .Values.tls.issuerRef) }}{{ fail "tls.existingSecret and tls.issuerRef need tls.enabled=true" }}{{ end -}}
-{{- /* With --reuse-values, an upgrade does not get the defaults of new values. */ -}}
-{{- $minReady := hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 35 | int -}}
-{{- $scheme := include "reeve.scheme" . -}}
 # These change without restarting the members, so they are not in the pod template.
 apiVersion: v1
 kind: ConfigMap
@@ -13,6 +10,8 @@ metadata:
   labels: {{- include "reeve.labels" . | nindent 4 }}
 data:
   REPLICAS: {{ int .Values.replicas | quote }}
+  {{- /* The next upgrade's hook compares this with its own, to learn whether pods will restart. */}}
+  POD_CHECKSUM: {{ include "reeve.memberPod" . | sha256sum | quote }}
   {{- if kindIs "bool" .Values.bootstrap }}
   MAY_BOOTSTRAP: {{ .Values.bootstrap | quote }}
   {{- else if .Values.bootstrap }}
@@ -39,10 +38,36 @@ spec:
   replicas: {{ int .Values.replicas }}
   # A member becomes ready only with a quorum.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ $minReady }}
+  minReadySeconds: {{ include "reeve.minReadySeconds" . }}
   selector:
     matchLabels: {{- include "reeve.selector" . | nindent 6 }}
-  template:
+  template: {{- include "reeve.memberPod" . }}
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClassName }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: { requests: { storage: {{ quote .Values.persistence.size }} } }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "reeve.name" . }}
+  labels: {{- include "reeve.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "reeve.selector" . | nindent 6 }}
+
+{{- /* With --reuse-values, an upgrade does not get the defaults of new values. */}}
+{{- define "reeve.minReadySeconds" }}{{ hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 35 | int }}{{ end }}
+
+{{- define "reeve.memberPod" }}
+    {{- $restore := .Values.restore | default dict }}
+    {{- $minReady := include "reeve.minReadySeconds" . }}
+    {{- $scheme := include "reeve.scheme" . }}
     metadata:
       labels: {{- include "reeve.selector" . | nindent 8 }}
     spec:
@@ -136,21 +161,4 @@ spec:
         - { name: backups, persistentVolumeClaim: { claimName: {{ required "restore.file needs restore.existingClaim" $restore.existingClaim | quote }} } }
         {{- end }}
         {{- include "reeve.restoreContinuousVolumes" . | nindent 8 }}
-  volumeClaimTemplates:
-    - metadata: { name: data }
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.persistence.storageClassName }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources: { requests: { storage: {{ quote .Values.persistence.size }} } }
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: {{ include "reeve.name" . }}
-  labels: {{- include "reeve.labels" . | nindent 4 }}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {{- include "reeve.selector" . | nindent 6 }}
+{{- end }}

@@ -8,19 +8,26 @@ metadata:
   annotations:
     helm.sh/hook: pre-upgrade,pre-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
   activeDeadlineSeconds: 240
+  backoffLimit: 3
   template:
     spec:
       {{- include "reeve.pod" . | nindent 6 }}
-      restartPolicy: OnFailure
+      # With OnFailure, the pod and its log would be deleted when the Job fails.
+      restartPolicy: Never
       containers:
         - name: remove-surplus
           {{- include "reeve.container" . | nindent 10 }}
-          command: [/bin/sh, -c, {{ .Files.Get "files/remove-surplus.sh" | replace "$" "$$" | toJson }}]
+          command: [/bin/sh, -c, {{ .Files.Get "files/before-upgrade.sh" | replace "$" "$$" | toJson }}]
           env:
             {{- include "reeve.clientEnv" $hook | nindent 12 }}
             - { name: REPLICAS, value: {{ int .Values.replicas | quote }} }
             - { name: ETCDCTL_ENDPOINTS, value: {{ include "reeve.endpoints" . | quote }} }
+            - { name: ALLOW_QUORUM_LOSS, value: {{ .Values.allowQuorumLoss | default false | quote }} }
+            - { name: NEW_POD_CHECKSUM, value: {{ include "reeve.memberPod" . | sha256sum | quote }} }
+            - name: POD_CHECKSUM
+              valueFrom: { configMapKeyRef: { name: {{ include "reeve.name" . }}-cluster, key: POD_CHECKSUM, optional: true } }
           volumeMounts: {{- include "reeve.tlsMount" . | nindent 12 }}
       volumes: {{- include "reeve.tlsVolume" $hook | nindent 8 }}
