@@ -16,7 +16,8 @@ jobs:
     # The tests compare Reeve with Debian 12's etcd 3.4, and need root, FUSE, loop devices and namespaces.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --volume /dev:/dev
+      # Only the host's root cgroup can enable the I/O controller, and /tmp must be on a block device instead of overlayfs.
+      options: --privileged --cgroupns=host --volume /dev:/dev --volume /tmp
     steps:
       - uses: actions/checkout@v5
         with:

@@ -16,7 +16,8 @@ jobs:
     timeout-minutes: 240
     container:
       image: rust:1.95-bookworm
-      options: --privileged --volume /dev:/dev
+      # Only the host's root cgroup can enable the I/O controller, and /tmp must be on a block device instead of overlayfs.
+      options: --privileged --cgroupns=host --volume /dev:/dev --volume /tmp
     steps:
       - uses: actions/checkout@v5
         with:
@@ -33,6 +34,8 @@ jobs:
       - run: |
           apt-get update
           apt-get install --yes buildah dnsmasq-base gcc-aarch64-linux-gnu iproute2 mmdebstrap podman python3-venv qemu-user-static rpm runc skopeo
+          apt-get install --yes qemu-system-x86
+          GOBIN=/usr/local/bin GOTOOLCHAIN=auto go install github.com/anchore/syft/cmd/syft@v1.44.0
           rustup target add aarch64-unknown-linux-gnu
           git config --global --add safe.directory "$PWD"
       - run: .ci/run check_release

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -33,8 +33,8 @@ pub fn signal(pid: u32, signal: Signal) {
     let _ = kill_process(pid, signal);
 }
 
-/// The number of flush requests completed by the block device that holds `path`, or `None` if there is no such device.
-pub fn completed_flushes(path: &Path) -> Option<u64> {
+/// The sysfs directory of the disk that holds `path`, if there is one. A partition has neither flush counters nor I/O limits.
+pub(crate) fn whole_disk(path: &Path) -> Option<PathBuf> {
     let device = rustix::fs::stat(path).expect("stat failed").st_dev;
     let numbers = format!(
         "{}:{}",
@@ -43,10 +43,14 @@ pub fn completed_flushes(path: &Path) -> Option<u64> {
     );
     let mut folder = fs::canonicalize(format!("/sys/dev/block/{numbers}")).ok()?;
     if folder.join("partition").exists() {
-        // Flushes are counted for the whole disk only.
         folder.pop();
     }
-    let statistics = fs::read_to_string(folder.join("stat")).ok()?;
+    Some(folder)
+}
+
+/// The number of flush requests completed by the block device that holds `path`, or `None` if there is no such device.
+pub fn completed_flushes(path: &Path) -> Option<u64> {
+    let statistics = fs::read_to_string(whole_disk(path)?.join("stat")).ok()?;
     // The file has 11 fields for reads and writes and 4 for discards, followed by the completed flush requests (kernel iostats,
     // since 5.5).
     statistics.split_whitespace().nth(15)?.parse().ok()

@@ -38,16 +38,17 @@ impl SlowDisk {
         );
         let is_unified = Path::new(UNIFIED).join("cgroup.controllers").exists();
         if is_unified {
-            // This has no effect if the controller is already enabled.
-            let _ = fs::write(format!("{UNIFIED}/cgroup.subtree_control"), "+io");
+            // This has no effect if the controller is already enabled. It fails in a cgroup that has processes, except for the
+            // host's root.
+            fs::write(format!("{UNIFIED}/cgroup.subtree_control"), "+io")
+                .map_err(|error| format!("{error}; a container needs --cgroupns=host"))?;
         }
         let root = if is_unified { UNIFIED } else { LEGACY };
         let group = Path::new(root).join(name);
         let text = |error: std::io::Error| error.to_string();
+        let disk = crate::process::whole_disk(path).ok_or("it is not a block device")?;
+        let device = fs::read_to_string(disk.join("dev")).map_err(text)?;
         fs::create_dir(&group).map_err(text)?;
-        let device = rustix::fs::stat(path)
-            .map_err(|error| error.to_string())?
-            .st_dev;
         let file = if is_unified {
             "io.max"
         } else {
@@ -56,11 +57,7 @@ impl SlowDisk {
         let slow = SlowDisk {
             limit: group.join(file),
             group,
-            device: format!(
-                "{}:{}",
-                rustix::fs::major(device),
-                rustix::fs::minor(device)
-            ),
+            device: device.trim().to_owned(),
             is_unified,
             pid,
         };
