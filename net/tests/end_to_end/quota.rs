@@ -351,3 +351,27 @@ fn kubernetes_can_compact_a_store_that_is_over_its_quota() {
         assert!(result.expect("the write must be exempt").succeeded);
     });
 }
+
+/// Tools take the difference between the two sizes for what a defragmentation would free. This test also passes with etcd.
+#[test]
+fn the_reported_size_omits_preallocated_space() {
+    let _permit = scheduler::shared();
+    let server = Launch::under_test().start();
+    let file = server.data_dir().join("member/snap/db");
+    run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        let value = incompressible(VALUE_BYTES);
+        client.put(b"key", &value).await.expect("put failed");
+        await_until!(
+            WAIT_TIMEOUT,
+            status(&mut client).await.db_size > VALUE_BYTES as i64,
+            "the size does not include the value"
+        );
+        let reported = status(&mut client).await.db_size;
+        let length = file.metadata().expect("stat failed").len();
+        assert!(
+            reported < 1 << 20 && length > 4 << 20,
+            "{reported} of {length} bytes"
+        );
+    });
+}
