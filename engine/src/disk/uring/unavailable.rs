@@ -3,7 +3,10 @@
 use std::{fs, io};
 
 /// The oldest Linux version that Reeve supports. The documentation states it too.
-pub const MINIMUM_LINUX_VERSION: &str = "6.1";
+pub const MINIMUM_LINUX_VERSION: &str = "5.10";
+
+/// The first Linux version whose io_uring has all required operations.
+const URING_LINUX_VERSION: &str = "5.15";
 
 /// io_uring is missing, forbidden or out of resources.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -11,7 +14,7 @@ pub enum UringUnavailable {
     /// The system call does not exist, or a sandbox hides it.
     #[error(
         "io_uring is not available: the kernel or the sandbox does not support it. \
-         Run on Linux {MINIMUM_LINUX_VERSION} or later; in a container, allow the system calls io_uring_setup, \
+         Run on Linux {URING_LINUX_VERSION} or later; in a container, allow the system calls io_uring_setup, \
          io_uring_enter and io_uring_register in its seccomp profile"
     )]
     Missing,
@@ -32,10 +35,10 @@ pub enum UringUnavailable {
          --security-opt seccomp=<profile>; Kubernetes: securityContext.seccompProfile)"
     )]
     Forbidden,
-    /// The limit on locked memory is too small for the ring (kernels before 5.12).
+    /// The limit on locked memory is too small for the ring. Some kernels charge it with the rings of all of the user's processes.
     #[error(
-        "io_uring cannot be set up within the limit on locked memory. Raise it: ulimit -l 8192, or \
-         LimitMEMLOCK=8M in the service's unit"
+        "io_uring cannot be set up within the limit on locked memory, which all processes of the user share. \
+         Raise it with ulimit -l, or with LimitMEMLOCK= in the service's unit"
     )]
     LockedMemory,
     /// The process or the system is out of file descriptors.
@@ -45,7 +48,7 @@ pub enum UringUnavailable {
     NoDescriptor,
     /// The kernel's io_uring lacks required operations.
     #[error(
-        "this kernel's io_uring is too old: it lacks {missing}. Run on Linux {MINIMUM_LINUX_VERSION} or later"
+        "this kernel's io_uring is too old: it lacks {missing}. Run on Linux {URING_LINUX_VERSION} or later"
     )]
     TooOld {
         /// The missing operations.
