@@ -10,8 +10,9 @@ use super::options::{RateList, Workload};
 use super::plan::Plan;
 use super::report::printer;
 use super::result::{Campaign, RunResult};
-use super::run::{Outcome, run};
+use super::run::{Outcome, run_with_threads};
 use super::servers::Servers;
+use super::threads::ThreadCosts;
 
 /// Connects to a workload's servers and loads the keys that it needs.
 ///
@@ -66,8 +67,17 @@ pub fn once(
     servers: &Servers,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<Outcome> {
+    once_with_threads(workload, servers, stop).map(|(outcome, _)| outcome)
+}
+
+/// Like [`once`], and also returns the cost of each server thread.
+pub(crate) fn once_with_threads(
+    workload: &Workload,
+    servers: &Servers,
+    stop: &Arc<AtomicBool>,
+) -> BenchResult<(Outcome, ThreadCosts)> {
     let plan = Plan::new(workload, || Ok(servers.client()?.count(b"\0", b"\0")?.1))?;
-    run(&plan, workload.run_options(), servers, stop)
+    run_with_threads(&plan, workload.run_options(), servers, stop)
 }
 
 fn with_rate(workload: &Workload, rate: Option<f64>) -> Workload {

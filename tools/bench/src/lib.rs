@@ -52,6 +52,7 @@ pub mod sessions;
 pub mod sizes;
 pub mod storm;
 pub mod target;
+mod threads;
 mod tls;
 mod variables;
 pub mod verify;

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use crate::campaign::{once, prepare, search, stepped};
+use serde::Serialize;
+
+use crate::campaign::{once_with_threads, prepare, search, stepped};
 use crate::control_plane::{self, ControlPlaneOptions};
 use crate::error::{BenchError, BenchResult};
 use crate::files::{check_writable, to_json, write};
@@ -14,6 +16,15 @@ use crate::plan::warm_up;
 use crate::report::{hdr_log, html, printer, table};
 use crate::result::{OperationResult, RunResult};
 use crate::run::Outcome;
+use crate::threads::ThreadCosts;
+
+/// The JSON of a single run.
+#[derive(Serialize)]
+struct RunJson<'a> {
+    #[serde(flatten)]
+    result: &'a RunResult,
+    thread_costs: &'a ThreadCosts,
+}
 
 /// Runs a workload: once, once per rate step, or repeatedly to find the maximum rate.
 /// `control_plane` is set for `kubernetes --nodes`.
@@ -41,9 +52,15 @@ pub(crate) fn measure(
         Some(limit) => search(workload, limit, &servers, stop, print_step)?,
         None if rates.len() > 1 => stepped(workload, rates, &servers, stop, print_step)?,
         None => {
-            let outcome = once(workload, &servers, stop)?;
+            let (outcome, threads) = once_with_threads(workload, &servers, stop)?;
             printer::line(table::run(&outcome.result));
-            write_files(&outcome, options, &observer.end(&servers))?;
+            threads.lines().for_each(printer::line);
+            let json = RunJson {
+                result: &outcome.result,
+                thread_costs: &threads,
+            };
+            let sections = threads.html() + &observer.end(&servers);
+            write_files(&outcome, &json, options, &sections)?;
             return check_result(&outcome.result);
         }
     };
@@ -79,10 +96,15 @@ fn check_output(options: &RunOptions) -> BenchResult<()> {
     Ok(())
 }
 
-fn write_files(outcome: &Outcome, options: &RunOptions, sections: &str) -> BenchResult<()> {
+fn write_files(
+    outcome: &Outcome,
+    json: &impl Serialize,
+    options: &RunOptions,
+    sections: &str,
+) -> BenchResult<()> {
     let output = &options.output;
     if let Some(path) = &output.json {
-        write(path, &to_json(&outcome.result)?)?;
+        write(path, &to_json(json)?)?;
     }
     if let Some(path) = &output.html {
         write(path, &html::run_with(&outcome.result, sections))?;

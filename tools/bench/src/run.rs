@@ -23,6 +23,7 @@ use super::process::{ThreadUsage, own_cpu_seconds};
 use super::report::live::LiveLine;
 use super::result::{FORMAT, GeneratorCost, Latency, OperationResult, RunResult, Shape, curve};
 use super::servers::Servers;
+use super::threads::{ThreadCosts, ThreadSample, Work};
 use super::worker::Worker;
 
 /// Time between the moment every worker is ready and the start of the load.
@@ -55,6 +56,9 @@ struct Progress {
     own_cpu_before: Option<f64>,
     own_cpu_after: Option<f64>,
     servers: ObservedServers,
+    processes: Vec<(u32, String)>,
+    /// The servers' threads at the start and at the end of the measurement.
+    threads: Vec<ThreadSample>,
     ended_at: Nanos,
     leases: Vec<i64>,
 }
@@ -83,6 +87,16 @@ pub fn run(
     servers: &Servers,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<Outcome> {
+    run_with_threads(plan, run, servers, stop).map(|(outcome, _)| outcome)
+}
+
+/// Like [`run`], and also returns the cost of each server thread.
+pub(crate) fn run_with_threads(
+    plan: &Plan,
+    run: &RunOptions,
+    servers: &Servers,
+    stop: &Arc<AtomicBool>,
+) -> BenchResult<(Outcome, ThreadCosts)> {
     let environment = Environment::read(run.output.probe_dir.as_deref())?;
     let metrics_before = servers.scrape();
     let started = SystemTime::now()
@@ -116,12 +130,7 @@ pub fn run(
     let ended_early = interrupted.or_else(|| progress.failures.first().cloned());
     let seconds = measured as f64 / SECOND as f64;
     let operations = operations(plan, &progress.collector, seconds);
-    // CPU time is measured only until the end of the run, so later responses do not count toward CPU time per request.
-    let totals = &progress.collector.totals;
-    let completed = match plan.cost_per {
-        Some(operation) => totals[operation].in_time,
-        None => totals.iter().map(|totals| totals.in_time).sum(),
-    };
+    let completed = progress.completed(plan);
     let result = RunResult {
         format: FORMAT,
         workload: plan.name.clone(),
@@ -147,10 +156,29 @@ pub fn run(
         metrics,
         environment,
     };
-    Ok(Outcome {
-        result,
-        collector: progress.collector,
-    })
+    let threads = match &progress.threads[..] {
+        [before, after] => after.since(before, completed, counted_work(plan, &result)),
+        _ => ThreadCosts::default(),
+    };
+    let collector = progress.collector;
+    Ok((Outcome { result, collector }, threads))
+}
+
+fn counted_work(plan: &Plan, result: &RunResult) -> Work {
+    const WRITES: [&str; 4] = ["put", "delete", "txn-put", "write"];
+    const QUEUED_WRITES: &str = "reeve_write_queue_duration_seconds_count";
+    let counted = match plan.cost_per {
+        Some(operation) => &plan.operations[operation..=operation],
+        None => &plan.operations[..],
+    };
+    let mut changed = result.metrics.iter();
+    if counted.iter().all(|name| WRITES.contains(&name.as_str())) {
+        Work::Writes
+    } else if changed.any(|metrics| metrics.contains_key(QUEUED_WRITES)) {
+        Work::Mixed
+    } else {
+        Work::Reads
+    }
 }
 
 /// The command line for the results, with the password redacted.
@@ -227,6 +255,8 @@ impl Progress {
             own_cpu_before: None,
             own_cpu_after: None,
             servers: ObservedServers::new(&servers.processes),
+            processes: servers.processes.clone(),
+            threads: Vec::new(),
             ended_at: 0,
             leases: Vec::new(),
         }
@@ -271,6 +301,7 @@ impl Progress {
     fn begin(&mut self) {
         if self.own_cpu_before.is_none() {
             self.own_cpu_before = Some(own_cpu_seconds());
+            self.threads.push(ThreadSample::read(&self.processes));
             self.servers.sample();
         }
     }
@@ -280,7 +311,17 @@ impl Progress {
         if self.own_cpu_after.is_none() {
             self.own_cpu_after = Some(own_cpu_seconds());
             self.servers.sample();
+            self.threads.push(ThreadSample::read(&self.processes));
             self.ended_at = at;
+        }
+    }
+
+    /// The divisor of CPU time per request. CPU time is measured only until the end of the run, so later responses do not count.
+    fn completed(&self, plan: &Plan) -> u64 {
+        let totals = &self.collector.totals;
+        match plan.cost_per {
+            Some(operation) => totals[operation].in_time,
+            None => totals.iter().map(|totals| totals.in_time).sum(),
         }
     }
 

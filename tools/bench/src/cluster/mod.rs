@@ -11,15 +11,19 @@ use std::process::Child;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use self::binary::server_command;
 use crate::arguments;
 use crate::error::{BenchError, BenchResult, check_stop};
 use crate::options::{TargetOptions, Workload};
+use crate::report::printer;
 use crate::servers::Servers;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Large enough for the history of the longest profile.
@@ -38,6 +42,22 @@ struct Member {
     process: Child,
     endpoint: String,
     log: PathBuf,
+}
+
+impl Member {
+    /// Stops the member gracefully, so that it flushes its log, and returns that log.
+    fn shut_down(mut self) -> Option<Vec<u8>> {
+        kill(
+            Pid::from_raw(self.process.id().cast_signed()),
+            Signal::SIGTERM,
+        )
+        .ok()?;
+        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
+        while matches!(self.process.try_wait(), Ok(None)) && Instant::now() < deadline {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        fs::read(&self.log).ok()
+    }
 }
 
 impl Drop for Member {
@@ -75,6 +95,30 @@ pub(crate) fn temporary_directory(parent: &Path) -> BenchResult<TempDir> {
         .prefix("reeve-bench-")
         .tempdir_in(parent);
     created.map_err(BenchError::local(what))
+}
+
+/// Prints and returns a warning if `reeve` is a development build. Such a server says so only in its log, at a level that the measured
+/// servers omit, so this starts a member of its own.
+pub(crate) fn warn_of_development_build(
+    reeve: &Binary,
+    parent: &Path,
+    stop: &AtomicBool,
+) -> Option<String> {
+    // The start of the measured servers reports any failure.
+    let directory = temporary_directory(parent).ok()?;
+    let ports = reserve_ports(None, 2).ok()?;
+    let flags = ["--log-level=info".to_owned()];
+    let mut cluster = Cluster::start(reeve, directory.path(), &ports, &flags, stop).ok()?;
+    let log = cluster.members.pop()?.shut_down()?;
+    if !String::from_utf8_lossy(&log).contains("development build") {
+        return None;
+    }
+    let warning = format!(
+        "WARNING: {} is a development build, which is several times slower than a release. To measure Reeve, build it with cargo build --release.",
+        reeve.path.display()
+    );
+    printer::line(&warning);
+    Some(warning)
 }
 
 impl Cluster {

@@ -30,6 +30,7 @@ use crate::observer::Observer;
 use crate::options::RunOptions;
 use crate::report::{html, printer};
 use crate::servers::Servers;
+use crate::threads::{ThreadCosts, ThreadSample, Work};
 use crate::worker::Worker;
 use api_servers::{ApiServers, WriteStats};
 use lists::{ListStats, Lister};
@@ -63,6 +64,7 @@ pub(crate) fn run(
     }
     let objects = Arc::new(objects.with_versions(!options.no_key_versions));
     let mut report = Report::default();
+    let mut threads = ThreadCosts::default();
     if !run.data.no_load {
         let (start, end) = objects.all_keys();
         if servers.client()?.count(&start, &end)?.0 > 0 {
@@ -70,9 +72,9 @@ pub(crate) fn run(
             let text = format!("keys under {prefix} exist: delete them or set --key-prefix");
             return Err(BenchError::Options(text));
         }
-        report = write_load(options, run, &servers, &objects, observer, stop)?;
+        (report, threads) = write_load(options, run, &servers, &objects, observer, stop)?;
     }
-    let sections = observer.end(&servers);
+    let sections = threads.html() + &observer.end(&servers);
     if !options.heartbeats_only {
         let mut lister = Lister::new(&servers, &objects, options.list);
         let before = usage_when_idle(&servers, run.timeout, stop);
@@ -81,6 +83,7 @@ pub(crate) fn run(
         report.add_idle_list(&listed, used);
     }
     printer::line(&report);
+    threads.lines().for_each(printer::line);
     if let Some(path) = &run.output.html {
         let body = format!("<pre>{report}</pre>{sections}");
         write(path, &html::page("Kubernetes control plane", &body))?;
@@ -111,7 +114,7 @@ fn write_load(
     objects: &Arc<Objects>,
     observer: &mut dyn Observer,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<Report> {
+) -> BenchResult<(Report, ThreadCosts)> {
     let stats = Arc::new(Mutex::new(WriteStats::new()?));
     let driver = ApiServers::new(options, run, objects, &stats, stop);
     let connection_count = options.api_servers * Resource::ALL.len();
@@ -133,6 +136,7 @@ fn write_load(
     run_until(Nanos::MAX)?;
     observer.begin(servers, Duration::ZERO, run.duration);
     let before = Usage::read(servers);
+    let threads_before = ThreadSample::read(&servers.processes);
     let is_over = AtomicBool::new(false);
     let (written, listed, compacted, memory) = std::thread::scope(|scope| {
         let lists = scope.spawn(|| list_repeatedly(options, servers, objects, &is_over));
@@ -149,9 +153,12 @@ fn write_load(
     let stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
     let used = Usage::read(servers).since(&before);
     let mut report = Report::of_writes(&stats, run.duration, &used, &listed?);
+    let threads_after = ThreadSample::read(&servers.processes);
+    let threads = threads_after.since(&threads_before, stats.latency.len(), Work::Writes);
+    report.add_sequencer(&threads);
     let status = servers.client()?.call(Method::Status, |_| {})?;
     report.add_sizes(&status, memory);
-    Ok(report)
+    Ok((report, threads))
 }
 
 /// Sleeps until `time`. Returns false if the run ends earlier.

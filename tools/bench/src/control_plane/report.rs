@@ -12,6 +12,7 @@ use crate::messages::responses;
 use crate::process::ProcessSample;
 use crate::report::number::number;
 use crate::servers::Servers;
+use crate::threads::ThreadCosts;
 
 /// The total resource usage of the local server processes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -94,6 +95,12 @@ impl Report {
             figures.insert("device_bytes_per_byte", amplification);
         }
         Self(figures)
+    }
+
+    pub(super) fn add_sequencer(&mut self, threads: &ThreadCosts) {
+        if let Some(cost) = threads.sequencer_cpu_us() {
+            self.0.insert("sequencer_cpu_us_per_write", cost);
+        }
     }
 
     /// `status` is the server's response to a Status request.

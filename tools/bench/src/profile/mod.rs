@@ -20,15 +20,17 @@ use self::findings::Findings;
 use self::pprof::ProfileError;
 use self::write_time::WriteTime;
 use crate::campaign::prepare;
-use crate::cluster::{Binary, Cluster, reserve_ports, temporary_directory};
+use crate::cluster::{
+    Binary, Cluster, reserve_ports, temporary_directory, warn_of_development_build,
+};
 use crate::control_plane::ControlPlaneOptions;
 use crate::error::{BenchError, BenchResult, check_stop};
 use crate::files::check_writable;
 use crate::measure::measure;
 use crate::metrics;
 use crate::observer::Observer;
-use crate::options::Workload;
-use crate::report::printer;
+use crate::options::{RunOptions, Workload};
+use crate::report::{html, printer};
 use crate::servers::Servers;
 
 pub(crate) const ABOUT: &str =
@@ -72,60 +74,18 @@ pub(crate) struct Request {
 /// Runs the workload and writes the report. No server and no data directory outlives this call.
 pub(crate) fn run(mut request: Request, stop: &Arc<AtomicBool>) -> BenchResult<()> {
     let run = request.workload.run_options_mut();
-    let report = run.output.html.get_or_insert_with(|| DEFAULT_REPORT.into());
-    let report = report.clone();
-    check_writable(&report)?;
-    let mut _temporary = None;
-    if request.starts_server {
-        // Ctrl-C also reaches the servers, so it would otherwise be reported as their failure.
-        let started = start_cluster(&request.options, stop);
-        let (cluster, directory) =
-            started.map_err(|error| check_stop(stop).err().unwrap_or(error))?;
-        cluster.set_target(&mut run.target);
-        run.target.target_leader = true;
-        run.output
-            .probe_dir
-            .get_or_insert_with(|| directory.path().to_owned());
-        _temporary = Some((cluster, directory));
-        // `range` reads existing keys, and this server has none.
-        if let Workload::Range { read, run, .. } = &*request.workload {
-            let (read, run) = (read.clone(), run.clone());
-            prepare(&Workload::Get { read, run }, stop)?;
-        }
-    } else if request.options != ProfileOptions::default() {
-        let text = "--members, --reeve, --dir and --server-flag describe a temporary server, and cannot be used with --endpoints";
-        return Err(BenchError::Options(text.into()));
+    let mut profiler = Profiler::new(&request.options, request.starts_server, &[], run, stop)?;
+    // `range` reads existing keys, and a temporary server has none.
+    if let Workload::Range { read, run, .. } = &*request.workload
+        && request.starts_server
+    {
+        let (read, run) = (read.clone(), run.clone());
+        prepare(&Workload::Get { read, run }, stop)?;
     }
-    let mut profiler = Profiler {
-        stop,
-        started: None,
-        has_ended: false,
-    };
-    let outcome = measure(
-        &request.workload,
-        request.control_plane.as_ref(),
-        &mut profiler,
-        stop,
-    );
-    if profiler.has_ended && report.exists() {
-        printer::line(format!("report: {}", report.display()));
-    }
+    let control_plane = request.control_plane.as_ref();
+    let outcome = measure(&request.workload, control_plane, &mut profiler, stop);
+    profiler.finish();
     outcome
-}
-
-/// The cluster comes first, so that its members end before their directory is deleted.
-fn start_cluster(options: &ProfileOptions, stop: &AtomicBool) -> BenchResult<(Cluster, TempDir)> {
-    let reeve = Binary::reeve(options.reeve.as_deref())?;
-    let directory = temporary_directory(options.dir.as_deref().unwrap_or(Path::new(".")))?;
-    let ports = reserve_ports(None, 2 * options.members.unwrap_or(1))?;
-    let flags = [&["--enable-pprof".to_owned()], &options.server_flag[..]].concat();
-    let cluster = Cluster::start(&reeve, directory.path(), &ports, &flags, stop)?;
-    printer::line(format!(
-        "started {} in {}",
-        reeve.name,
-        directory.path().display()
-    ));
-    Ok((cluster, directory))
 }
 
 /// Records the CPU profile and the metrics of the first endpoint.
@@ -134,6 +94,70 @@ struct Profiler<'a> {
     /// The recording, and the metrics at its start.
     started: Option<(Recording, Option<String>)>,
     has_ended: bool,
+    report: PathBuf,
+    /// The cluster comes first, so that its members end before their directory is deleted.
+    temporary: Option<(Cluster, TempDir)>,
+    /// Set if the temporary server is a development build.
+    warning: Option<String>,
+}
+
+impl<'a> Profiler<'a> {
+    /// Points `run` at the report and, with `starts_server`, at a temporary cluster that gets the workload's `flags`.
+    fn new(
+        options: &ProfileOptions,
+        starts_server: bool,
+        flags: &[String],
+        run: &mut RunOptions,
+        stop: &'a AtomicBool,
+    ) -> BenchResult<Self> {
+        let report = run.output.html.get_or_insert_with(|| DEFAULT_REPORT.into());
+        check_writable(report)?;
+        let mut profiler = Self {
+            stop,
+            started: None,
+            has_ended: false,
+            report: report.clone(),
+            temporary: None,
+            warning: None,
+        };
+        if starts_server {
+            // Ctrl-C also reaches the servers, so it would otherwise be reported as their failure.
+            let started = profiler.start_cluster(options, flags, run);
+            started.map_err(|error| check_stop(stop).err().unwrap_or(error))?;
+        } else if *options != ProfileOptions::default() {
+            let text = "--members, --reeve, --dir and --server-flag describe a temporary server, and cannot be used with --endpoints";
+            return Err(BenchError::Options(text.into()));
+        }
+        Ok(profiler)
+    }
+
+    fn start_cluster(
+        &mut self,
+        options: &ProfileOptions,
+        flags: &[String],
+        run: &mut RunOptions,
+    ) -> BenchResult<()> {
+        let reeve = Binary::reeve(options.reeve.as_deref())?;
+        let directory = temporary_directory(options.dir.as_deref().unwrap_or(Path::new(".")))?;
+        let path = directory.path();
+        self.warning = warn_of_development_build(&reeve, path, self.stop);
+        let ports = reserve_ports(None, 2 * options.members.unwrap_or(1))?;
+        let flags = [flags, &["--enable-pprof".to_owned()], &options.server_flag].concat();
+        let cluster = Cluster::start(&reeve, path, &ports, &flags, self.stop)?;
+        printer::line(format!("started {} in {}", reeve.name, path.display()));
+        cluster.set_target(&mut run.target);
+        run.target.target_leader = true;
+        run.output.probe_dir.get_or_insert_with(|| path.to_owned());
+        self.temporary = Some((cluster, directory));
+        Ok(())
+    }
+
+    fn finish(self) {
+        if self.has_ended && self.report.exists() {
+            self.warning.iter().for_each(printer::line);
+            printer::line(format!("report: {}", self.report.display()));
+        }
+    }
 }
 
 impl Observer for Profiler<'_> {
@@ -158,6 +182,7 @@ impl Observer for Profiler<'_> {
             findings.stacks = recording.finish(self.stop);
         }
         printer::line(findings.text());
-        findings.html()
+        let banner = self.warning.as_deref().map(html::banner);
+        findings.html() + &banner.unwrap_or_default()
     }
 }

@@ -122,6 +122,28 @@ pub(crate) fn escape(text: &str) -> String {
         .replace('"', "&quot;")
 }
 
+/// A paragraph of plain text. The classes `bad` and `note` highlight it.
+pub(crate) fn paragraph(class: &str, text: &str) -> String {
+    format!("<p class='{class}'>{}</p>", escape(text))
+}
+
+/// A warning at the top of the window, wherever it is in the document.
+pub(crate) fn banner(text: &str) -> String {
+    let style = "<style>body{padding-top:2.5em}.banner{position:fixed;inset:0 0 auto;margin:0;font-weight:bold}</style>";
+    style.to_owned() + &paragraph("bad banner", text)
+}
+
+/// A table of plain text.
+pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
+    let mut html = "<table><tr>".to_owned();
+    html.extend(header.iter().map(|name| format!("<th>{}", escape(name))));
+    for row in rows {
+        html += "<tr>";
+        html.extend(row.iter().map(|cell| format!("<td>{}", escape(cell))));
+    }
+    html + "</table>"
+}
+
 fn head(result: &RunResult) -> String {
     let mut text = format!(
         "<p>{} connections, {} clients, {} threads; {:.1} s measured. Server version: {}.<br>\

@@ -2,6 +2,7 @@
 
 mod summary;
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -9,8 +10,10 @@ use std::sync::atomic::AtomicBool;
 use clap::{Args, value_parser};
 
 use self::summary::{BenchmarkResult, Summary};
-use crate::campaign::once;
-use crate::cluster::{Binary, Cluster, reserve_ports, temporary_directory};
+use crate::campaign::{once, once_with_threads};
+use crate::cluster::{
+    Binary, Cluster, reserve_ports, temporary_directory, warn_of_development_build,
+};
 use crate::compactions::compact;
 use crate::compare::run_rounds;
 use crate::environment::Environment;
@@ -109,6 +112,7 @@ fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchRe
         servers: [etcd.name.clone(), reeve.name.clone()],
         members: options.members,
         environment: Environment::read(Some(directory.path()))?,
+        warning: warn_of_development_build(&reeve, directory.path(), stop),
         benchmarks: Vec::new(),
     };
     printer::line(summary.heading());
@@ -185,12 +189,15 @@ fn measure(
     } = benchmark;
     let command = format!("{clients} {workload} --total={total}");
     printer::line(format!("{}: {command}", benchmark.name));
+    let thread_costs = [Cell::default(), Cell::default()];
     let run_on = |side: usize| {
         let (workload, servers) = clusters[side].connect(&command)?;
         let put_key = |out: &mut Vec<u8>| requests::put(out, b"YOUR_KEY", &[b'v'; 256], 0);
         servers.client()?.call(Method::Put, put_key)?;
         compact(&servers, true)?;
-        Ok(once(&workload, &servers, stop)?.result)
+        let (outcome, threads) = once_with_threads(&workload, &servers, stop)?;
+        thread_costs[side].set(threads);
+        Ok(outcome.result)
     };
     let names = [&*clusters[0].name, &*clusters[1].name];
     let (comparison, failures) = match run_rounds(options.rounds.into(), names, run_on) {
@@ -208,6 +215,7 @@ fn measure(
         name: benchmark.name,
         command,
         comparison,
+        thread_costs: thread_costs[1].take(),
         failures,
     }
 }

@@ -5,10 +5,11 @@ use std::fmt::Write as _;
 use serde::Serialize;
 
 use crate::environment::Environment;
-use crate::report::html::{escape, page};
+use crate::report::html::{banner, escape, page};
 use crate::report::number::number;
 use crate::report::table::{cost, figures, latency, size};
 use crate::result::{Comparison, Figure};
+use crate::threads::ThreadCosts;
 
 /// The length of the longer bar of a pair, in characters.
 const BAR_LENGTH: f64 = 40.0;
@@ -31,6 +32,8 @@ pub(super) struct Summary {
     pub(super) servers: [String; 2],
     pub(super) members: u16,
     pub(super) environment: Environment,
+    /// Set if Reeve is a development build.
+    pub(super) warning: Option<String>,
     pub(super) benchmarks: Vec<BenchmarkResult>,
 }
 
@@ -40,6 +43,8 @@ pub(super) struct BenchmarkResult {
     pub(super) command: String,
     /// `None` if the first round could not start.
     pub(super) comparison: Option<Comparison>,
+    /// Reeve's threads in the last round.
+    pub(super) thread_costs: ThreadCosts,
     pub(super) failures: Vec<String>,
 }
 
@@ -83,10 +88,11 @@ impl Summary {
         lines
     }
 
-    /// One line for each benchmark that the load generator or the host limited.
+    /// One line for each benchmark that the sequencer, the load generator or the host limited.
     fn bottlenecks(&self) -> impl Iterator<Item = String> {
         self.benchmarks.iter().filter_map(|benchmark| {
-            let why = benchmark.comparison.as_ref()?.bottleneck()?;
+            let sequencer = benchmark.thread_costs.limit.as_deref();
+            let why = sequencer.or(benchmark.comparison.as_ref()?.bottleneck())?;
             Some(format!("{}: {why}", benchmark.name))
         })
     }
@@ -146,11 +152,15 @@ impl Summary {
         for note in self.bottlenecks() {
             let _ = writeln!(text, "NOTE: {note}");
         }
+        if let Some(warning) = &self.warning {
+            let _ = writeln!(text, "{warning}");
+        }
         text + "\n" + CAVEAT
     }
 
     pub(super) fn html(&self) -> String {
         let mut body = format!("<p>{}. {}</p>", escape(&self.heading()), escape(CAVEAT));
+        body.extend(self.warning.as_deref().map(banner));
         for failure in self.failures() {
             let _ = write!(body, "<p class=bad>Not counted: {}</p>", escape(&failure));
         }

@@ -1,6 +1,7 @@
 //! Tests of `profile`, and of the variables that `reeve local` prints, with real servers.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -25,6 +26,43 @@ fn succeed(directory: &Path, line: &str) -> String {
     let output = shell(directory, line);
     assert_success!(output.status.code(), "{line}: {}", errors(&output));
     String::from_utf8(output.stdout).unwrap()
+}
+
+/// Writes a script that runs `reeve` with `line` as the only message below the error level, whichever way `reeve` was built.
+pub(crate) fn write_logging_wrapper(path: &Path, reeve: &Path, line: &str) {
+    let script = format!(
+        "#!/bin/sh\ncase \"$*\" in *--log-level=info) echo '{line}' >&2; esac\nexec '{}' \"$@\" --log-level=error\n",
+        reeve.display()
+    );
+    fs::write(path, script).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+#[test]
+fn threads_are_reported_and_only_a_development_build_gets_a_warning() {
+    let Some(reeve) = built_program("reeve") else {
+        return;
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let read = |name| fs::read_to_string(directory.join(name)).unwrap();
+    for (line, has_warning) in [("this is a development build", true), ("ready", false)] {
+        write_logging_wrapper(&directory.join("reeve"), &reeve, line);
+        let text = succeed(
+            directory,
+            "$BENCH profile put --total=200 --conns=4 --reeve=./reeve --server-flag=--reactors=4 --json=run.json",
+        );
+        for report in [text, read("profile.html")] {
+            assert_eq!(report.contains("is a development build"), has_warning);
+            assert!(report.contains("CPU per write") && report.contains("sequencer"));
+        }
+        let json: serde_json::Value = serde_json::from_str(&read("run.json")).unwrap();
+        let threads = json["thread_costs"]["threads"].as_array().unwrap();
+        let sequencers = threads
+            .iter()
+            .filter(|thread| thread["name"] == "sequencer");
+        assert_eq!(sequencers.count(), 1);
+    }
 }
 
 /// Searches and zooms as a user does, and puts the outcome into the document.
@@ -52,7 +90,12 @@ fn a_mix_is_profiled_on_a_temporary_server() {
         directory,
         "ETCDCTL_ENDPOINTS=production.invalid:2379 $BENCH profile mix '<b>.toml' --clients=200 --duration=4s",
     );
-    for expected in ["fsync", "hottest functions", "report: profile.html"] {
+    for expected in [
+        "fsync",
+        "sequencer ",
+        "hottest functions",
+        "report: profile.html",
+    ] {
         assert!(text.contains(expected), "{text}");
     }
     // Only the mix and the report remain.
