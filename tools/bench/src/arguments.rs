@@ -7,7 +7,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use super::error::{BenchError, BenchResult};
 use super::keys::KeySpace;
-use super::options::{Cli, Command, Workload};
+use super::options::{Cli, Command, RunOptions, Workload};
 
 /// The default of `--key-prefix`.
 const KEY_PREFIX: &str = "bench/";
@@ -71,6 +71,11 @@ pub(crate) fn workload<'a>(words: impl IntoIterator<Item = &'a str>) -> BenchRes
             "only a workload can be compared".into(),
         )),
     }
+}
+
+/// The options of a workload without any flags.
+pub(crate) fn default_run_options() -> BenchResult<RunOptions> {
+    Ok(workload(["put"])?.run_options().clone())
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! The `compare` command: runs one workload against two servers in interleaved rounds.
 
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use clap::Args;
+use clap::{Args, CommandFactory, FromArgMatches};
 use reeve_client::escape_controls;
 
 use super::arguments;
@@ -13,8 +14,9 @@ use super::compactions::compact;
 use super::error::{BenchError, BenchResult};
 use super::files::{check_writable, to_json, write};
 use super::load::put_all;
-use super::options::{CompareOptions, Workload};
+use super::options::{CompareOptions, OutputOptions, RunOptions, Workload};
 use super::plan::Plan;
+use super::replay::{self, Destination, Replay, Script};
 use super::report::number::{number, spread};
 use super::report::table::figures;
 use super::report::{compare_html, printer};
@@ -51,21 +53,95 @@ pub(crate) fn compare_with(
     if options.rounds == 0 {
         return Err(BenchError::Options("--rounds must be at least 1".into()));
     }
+    if options
+        .workload
+        .first()
+        .is_some_and(|word| word == replay::NAME)
+    {
+        return compare_replays(options, cleanup, stop);
+    }
     let workloads = [&options.a, &options.b].map(|text| workload_for(options, text));
     let [a, b] = workloads;
     let (a, b) = (a?, b?);
-    let output = &a.run_options().output;
-    let json = options.json.as_ref().or(output.json.as_ref());
-    let html = options.html.as_ref().or(output.html.as_ref());
-    for path in json.into_iter().chain(html) {
-        check_writable(path)?;
-    }
+    let output = output_files(options, a.run_options())?;
     check_compaction(&a, cleanup)?;
     let sides = [Side::prepare(&a, cleanup)?, Side::prepare(&b, cleanup)?];
     for side in &sides {
         side.write_keys(stop)?;
     }
     let comparison = run_rounds(options.rounds, NAMES, |side| sides[side].run(stop))?;
+    report(options, &output, comparison)
+}
+
+fn compare_replays(
+    options: &CompareOptions,
+    cleanup: &CleanupOptions,
+    stop: &Arc<AtomicBool>,
+) -> BenchResult<()> {
+    let replay = reeve_cli::with_go_booleans(Replay::command())
+        .try_get_matches_from(&options.workload)
+        .and_then(|matches| Replay::from_arg_matches(&matches))
+        .map_err(|error| BenchError::Options(format!("the workload to compare: {error}")))?;
+    let mut run = replay.run_options()?;
+    let output = output_files(options, &run)?;
+    let script = Script::read(&replay.options, false, stop)?;
+    let mut connect = |endpoints| {
+        direct(&mut run, endpoints)?;
+        Destination::connect(&run)
+    };
+    let mut sides = [connect(&options.a)?, connect(&options.b)?];
+    let compacts = cleanup.compact || sides.iter().all(|side| side.compacts);
+    sides.iter_mut().for_each(|side| side.compacts = compacts);
+    printer::line(script.description());
+    let runs = Cell::new(0);
+    let verdict = RefCell::new(Ok(()));
+    let comparison = run_rounds(options.rounds, NAMES, |side| {
+        let is_last_round = runs.replace(runs.get() + 1) / 2 + 1 == options.rounds;
+        let mut playback = sides[side].replay(&script, replay.options.speed, &mut (), stop)?;
+        // After a failed check, the store may hold another client's keys, so nothing is deleted.
+        if let Err(error) = playback.check(NAMES[side]) {
+            playback
+                .outcome
+                .result
+                .ended_early
+                .get_or_insert(error.to_string());
+            *verdict.borrow_mut() = Err(error);
+        } else if !(is_last_round && cleanup.keep_data) {
+            sides[side].clear(&script)?;
+        }
+        Ok(playback.outcome.result)
+    })?;
+    for (name, count) in comparison
+        .rounds
+        .iter()
+        .take(1)
+        .flat_map(|(a, _)| &a.counters)
+    {
+        printer::line(format!("NOTE: {name}: {count}"));
+    }
+    verdict
+        .into_inner()
+        .and(report(options, &output, comparison))?;
+    printer::line("A and B ended with the recorded keys and values, and delivered every event.");
+    Ok(())
+}
+
+/// The result files, which may be named before or after the workload.
+fn output_files(options: &CompareOptions, run: &RunOptions) -> BenchResult<OutputOptions> {
+    let mut output = run.output.clone();
+    output.json = options.json.clone().or(output.json);
+    output.html = options.html.clone().or(output.html);
+    for path in output.json.iter().chain(&output.html) {
+        check_writable(path)?;
+    }
+    Ok(output)
+}
+
+fn report(
+    options: &CompareOptions,
+    output: &OutputOptions,
+    comparison: Comparison,
+) -> BenchResult<()> {
     printer::line(table(options, &comparison));
     let notes = missed_keys(&comparison).chain(keys_per_request(&comparison));
     let bottleneck = comparison.bottleneck().map(|why| format!("NOTE: {why}"));
@@ -74,10 +150,10 @@ pub(crate) fn compare_with(
     for failure in &failures {
         printer::line(format!("NOT COUNTED: {failure}"));
     }
-    if let Some(path) = json {
+    if let Some(path) = &output.json {
         write(path, &to_json(&comparison)?)?;
     }
-    if let Some(path) = html {
+    if let Some(path) = &output.html {
         write(path, &compare_html::comparison(&comparison))?;
     }
     let problem = comparison.ended_early.or(failures.into_iter().next());
@@ -226,7 +302,11 @@ fn name(rounds: &[(RunResult, RunResult)]) -> String {
 /// Parses the workload's arguments and directs it at `endpoints`.
 fn workload_for(options: &CompareOptions, endpoints: &str) -> BenchResult<Workload> {
     let mut workload = arguments::workload(options.workload.iter().map(String::as_str))?;
-    let run = workload.run_options_mut();
+    direct(workload.run_options_mut(), endpoints)?;
+    Ok(workload)
+}
+
+fn direct(run: &mut RunOptions, endpoints: &str) -> BenchResult<()> {
     if run.search_p99.is_some() || run.rate.0.len() > 1 {
         let text = "compare runs one rate: --search-p99 and stepped rates do not apply";
         return Err(BenchError::Options(text.into()));
@@ -237,7 +317,7 @@ fn workload_for(options: &CompareOptions, endpoints: &str) -> BenchResult<Worklo
     }
     run.target.endpoints = endpoints.split(',').map(str::to_owned).collect();
     run.target.server_pid.clear();
-    Ok(workload)
+    Ok(())
 }
 
 /// Extracts one figure from a result, or `None` if the result lacks it.

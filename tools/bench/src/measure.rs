@@ -82,7 +82,7 @@ pub(crate) fn measure(
 }
 
 /// Checks the output options before the run, so that a bad option cannot lose the results after the run.
-fn check_output(options: &RunOptions) -> BenchResult<()> {
+pub(crate) fn check_output(options: &RunOptions) -> BenchResult<()> {
     let output = &options.output;
     let several = options.rate.0.len() > 1 || options.search_p99.is_some();
     if several && output.hdr_log.is_some() {
@@ -96,7 +96,7 @@ fn check_output(options: &RunOptions) -> BenchResult<()> {
     Ok(())
 }
 
-fn write_files(
+pub(crate) fn write_files(
     outcome: &Outcome,
     json: &impl Serialize,
     options: &RunOptions,

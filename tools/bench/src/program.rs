@@ -20,6 +20,8 @@ use super::files::to_json;
 use super::measure::measure;
 use super::options::{Cli, Command, CompareOptions, Workload};
 use super::profile::{self, ProfileOptions};
+use super::record::{self, RecordOptions};
+use super::replay::{self, Replay};
 use super::report::printer;
 use super::variables;
 use super::verify::verify;
@@ -37,10 +39,14 @@ pub fn main() -> ExitCode {
         }
     };
     let stop = Arc::clone(&crate::client::STOP_REQUESTED);
-    let has_servers = matches!(invocation, Invocation::Versus(_) | Invocation::Profile(_));
+    let has_servers = matches!(
+        invocation,
+        Invocation::Versus(_) | Invocation::Profile(_) | Invocation::ProfileReplay { .. }
+    );
+    let handles_hangups = has_servers || matches!(invocation, Invocation::Record(_));
     for signal in [SIGINT, SIGTERM]
         .into_iter()
-        .chain((has_servers && !ignores_hangups()).then_some(SIGHUP))
+        .chain((handles_hangups && !ignores_hangups()).then_some(SIGHUP))
     {
         // A second signal terminates the process immediately, unless that would leave servers and their data behind.
         if !has_servers {
@@ -51,6 +57,13 @@ pub fn main() -> ExitCode {
     let outcome = match invocation {
         Invocation::Command(command, nodes) => execute(command, nodes.as_ref(), &stop),
         Invocation::Profile(request) => profile::run(request, &stop),
+        Invocation::ProfileReplay {
+            options,
+            replay,
+            starts_server,
+        } => profile::run_replay(&options, &replay, starts_server, &stop),
+        Invocation::Record(options) => record::run(&options, &stop),
+        Invocation::Replay(replay) => replay.run(&stop),
         Invocation::Bystander(options) => bystander::run(&options, &stop),
         Invocation::Compare(options, cleanup) => compare_with(&options, &cleanup, &stop),
         Invocation::Versus(options) => versus::run(&options, &stop),
@@ -83,6 +96,7 @@ const KUBERNETES: &str = "kubernetes";
 const BYSTANDER: &str = "bystander";
 const COMPARE: &str = "compare";
 const PROFILE: &str = "profile";
+const RECORD: &str = "record";
 const VERSUS: &str = "versus";
 
 const BAD_ARGUMENTS: u8 = 128;
@@ -94,6 +108,13 @@ enum Invocation {
     Bystander(BystanderOptions),
     Compare(CompareOptions, CleanupOptions),
     Profile(profile::Request),
+    ProfileReplay {
+        options: ProfileOptions,
+        replay: Replay,
+        starts_server: bool,
+    },
+    Record(RecordOptions),
+    Replay(Replay),
     Versus(VersusOptions),
 }
 
@@ -105,14 +126,20 @@ fn program() -> clap::Command {
             ControlPlaneOptions::augment_args(kubernetes).about(about)
         })
     };
+    let replay = Replay::command().mut_arg("endpoints", |flag| flag.hide_default_value(true));
     let profile = with_nodes(Workload::augment_subcommands(clap::Command::new(PROFILE)));
     let profile = ProfileOptions::augment_args(profile).subcommand_required(true);
     let profile = profile
+        .subcommand(replay.clone())
         .about(profile::ABOUT)
         .after_help(profile::AFTER_HELP);
     let command = with_nodes(Cli::command()).subcommand(profile);
     let bystander = BystanderOptions::augment_args(clap::Command::new(BYSTANDER));
     let command = command.subcommand(bystander.about(bystander::ABOUT));
+    let record = RecordOptions::augment_args(clap::Command::new(RECORD))
+        .mut_arg("target_leader", |flag| flag.hide(true))
+        .mut_arg("server_pid", |flag| flag.hide(true));
+    let command = command.subcommands([record.about(record::ABOUT), replay]);
     let versus = VersusOptions::augment_args(clap::Command::new(VERSUS));
     let command = command.subcommand(versus.about(versus::ABOUT));
     let command = command.mut_subcommand(COMPARE, |compare| {
@@ -135,6 +162,9 @@ fn parse_arguments(
         args.extend(subcommand_first(profile, rest));
     }
     let mut matches = program.try_get_matches_from_mut(&args)?;
+    if let Some(invocation) = trace_command(&matches, &variable)? {
+        return Ok(invocation);
+    }
     if has_default_endpoints(&matches) {
         let endpoints = variables::endpoints(variable)
             .map_err(|error| clap::Error::raw(ErrorKind::ValueValidation, format!("{error}\n")))?;
@@ -170,6 +200,41 @@ fn parse_arguments(
         command_of(&matches)?,
         control_plane(&matches)?,
     ))
+}
+
+/// Parses `record`, `replay` and `profile replay`, which have their own rules for the default endpoints.
+fn trace_command(
+    matches: &ArgMatches,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<Option<Invocation>, clap::Error> {
+    let invocation = match matches.subcommand() {
+        Some((RECORD, flags)) => {
+            let mut options = RecordOptions::from_arg_matches(flags)?;
+            // A recording only reads, so production is a safe default.
+            if has_default_endpoints(matches)
+                && let Some(list) = variable("ETCDCTL_ENDPOINTS").filter(|list| !list.is_empty())
+            {
+                options.target.endpoints = list.split(',').flat_map(reeve_cli::list_item).collect();
+            }
+            Invocation::Record(options)
+        }
+        Some((replay::NAME, _)) if has_default_endpoints(matches) => {
+            let text = "replay writes the recorded keys, so it has no default server. Name an empty one with --endpoints, or use \
+                        `reeve-bench versus replay` or `reeve-bench profile replay`, which start temporary ones\n";
+            return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, text));
+        }
+        Some((replay::NAME, flags)) => Invocation::Replay(Replay::from_arg_matches(flags)?),
+        Some((PROFILE, profile)) => match profile.subcommand_matches(replay::NAME) {
+            Some(flags) => Invocation::ProfileReplay {
+                options: ProfileOptions::from_arg_matches(profile)?,
+                replay: Replay::from_arg_matches(flags)?,
+                starts_server: has_default_endpoints(profile),
+            },
+            None => return Ok(None),
+        },
+        _ => return Ok(None),
+    };
+    Ok(Some(invocation))
 }
 
 /// Whether the subcommand takes `--endpoints`, and the command line omits it.
@@ -238,6 +303,21 @@ mod tests {
                 starts_server.then_some(3),
                 "{line}"
             );
+        }
+    }
+
+    #[test]
+    fn record_uses_the_endpoints_of_the_shell_and_replay_never_does() {
+        let parse = |line: &str, endpoints: &str| {
+            parse_arguments(line.split(' '), |_| Some(endpoints.into()))
+        };
+        let Ok(Invocation::Record(options)) = parse("reeve-bench record file", "a:1,b:2") else {
+            panic!("parsed as the wrong subcommand");
+        };
+        assert_eq!(options.target.endpoints, ["a:1", "b:2"]);
+        for endpoints in ["", "a:1"] {
+            assert!(parse("reeve-bench replay file", endpoints).is_err());
+            assert!(parse("reeve-bench replay file --endpoints=a:1", endpoints).is_ok());
         }
     }
 

@@ -213,7 +213,7 @@ fn schedule(run: &RunOptions) -> Schedule {
     } else {
         end
     };
-    let is_long_run = run.total.is_none() && run.duration > Duration::from_secs(120);
+    let is_long_run = run.duration > Duration::from_secs(120);
     Schedule {
         start,
         measure,

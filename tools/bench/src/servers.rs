@@ -31,17 +31,8 @@ impl Servers {
     /// # Errors
     /// [`BenchError`] if the endpoints are not etcd v3 servers of a single cluster, or authentication fails.
     pub fn connect(options: &TargetOptions) -> BenchResult<Self> {
-        let files = TlsFiles {
-            cacert: options.cacert.clone(),
-            cert: options.cert.clone(),
-            key: options.key.clone(),
-            skip_verify: options.insecure_skip_tls_verify,
-        };
-        let mut target = Target::new(&options.endpoints, &files, options.dial_timeout)?;
-        if let Some(user) = &options.user {
-            let (name, password) = user
-                .split_once(':')
-                .ok_or_else(|| BenchError::Options("--user must be NAME:PASSWORD".into()))?;
+        let mut target = resolve(options)?;
+        if let Some((name, password)) = credentials(options)? {
             target.login = Some(Arc::new(Login::new(&target, name, password)?));
         }
         let mut statuses = statuses(&target, options.dial_timeout)?;
@@ -115,6 +106,25 @@ impl Servers {
             }
         }
     }
+}
+
+/// Resolves the endpoints and loads the TLS files, without connecting.
+pub(crate) fn resolve(options: &TargetOptions) -> BenchResult<Target> {
+    let files = TlsFiles {
+        cacert: options.cacert.clone(),
+        cert: options.cert.clone(),
+        key: options.key.clone(),
+        skip_verify: options.insecure_skip_tls_verify,
+    };
+    Target::new(&options.endpoints, &files, options.dial_timeout)
+}
+
+/// The name and password in `--user`.
+pub(crate) fn credentials(options: &TargetOptions) -> BenchResult<Option<(&str, &str)>> {
+    let invalid = || BenchError::Options("--user must be NAME:PASSWORD".into());
+    let user = options.user.as_deref();
+    user.map(|user| user.split_once(':').ok_or_else(invalid))
+        .transpose()
 }
 
 /// The status of every endpoint. Fails unless they all belong to one cluster.

@@ -6,13 +6,12 @@ pub(crate) use binary::Binary;
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use self::binary::server_command;
@@ -23,7 +22,6 @@ use crate::report::printer;
 use crate::servers::Servers;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Large enough for the history of the longest profile.
@@ -42,22 +40,6 @@ struct Member {
     process: Child,
     endpoint: String,
     log: PathBuf,
-}
-
-impl Member {
-    /// Stops the member gracefully, so that it flushes its log, and returns that log.
-    fn shut_down(mut self) -> Option<Vec<u8>> {
-        kill(
-            Pid::from_raw(self.process.id().cast_signed()),
-            Signal::SIGTERM,
-        )
-        .ok()?;
-        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
-        while matches!(self.process.try_wait(), Ok(None)) && Instant::now() < deadline {
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        fs::read(&self.log).ok()
-    }
 }
 
 impl Drop for Member {
@@ -93,6 +75,8 @@ pub(crate) fn temporary_directory(parent: &Path) -> BenchResult<TempDir> {
     );
     let created = tempfile::Builder::new()
         .prefix("reeve-bench-")
+        // A replay stores the secrets of its trace here.
+        .permissions(fs::Permissions::from_mode(0o700))
         .tempdir_in(parent);
     created.map_err(BenchError::local(what))
 }
@@ -108,8 +92,8 @@ pub(crate) fn warn_of_development_build(
     let directory = temporary_directory(parent).ok()?;
     let ports = reserve_ports(None, 2).ok()?;
     let flags = ["--log-level=info".to_owned()];
-    let mut cluster = Cluster::start(reeve, directory.path(), &ports, &flags, stop).ok()?;
-    let log = cluster.members.pop()?.shut_down()?;
+    let cluster = Cluster::start(reeve, directory.path(), &ports, &flags, stop).ok()?;
+    let log = fs::read(&cluster.members.first()?.log).ok()?;
     if !String::from_utf8_lossy(&log).contains("development build") {
         return None;
     }

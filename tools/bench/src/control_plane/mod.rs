@@ -35,7 +35,8 @@ use crate::worker::Worker;
 use api_servers::{ApiServers, WriteStats};
 use lists::{ListStats, Lister};
 use objects::{Objects, Resource};
-use report::{Report, Usage};
+use report::Report;
+pub(crate) use report::Usage;
 
 /// The interval at which background threads check for the end of the run, and at which the servers' memory is sampled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -94,7 +95,11 @@ pub(crate) fn run(
 
 /// Waits for the servers to finish their background work, such as compaction, and returns their usage at that time. Returns `None`
 /// if there is no local server, or if the wait times out or is interrupted.
-fn usage_when_idle(servers: &Servers, timeout: Duration, stop: &AtomicBool) -> Option<Usage> {
+pub(crate) fn usage_when_idle(
+    servers: &Servers,
+    timeout: Duration,
+    stop: &AtomicBool,
+) -> Option<Usage> {
     let end = now() + nanos(timeout);
     let mut usage = Usage::read(servers);
     while usage.processes > 0 && now() < end && sleep_until(now() + nanos(IDLE_INTERVAL), stop) {

@@ -16,16 +16,16 @@ use crate::threads::ThreadCosts;
 
 /// The total resource usage of the local server processes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Usage {
+pub(crate) struct Usage {
     /// The number of server processes that were found.
     pub(super) processes: usize,
-    pub(super) cpu_seconds: f64,
+    pub(crate) cpu_seconds: f64,
     written_bytes: u64,
-    pub(super) anonymous_bytes: u64,
+    pub(crate) anonymous_bytes: u64,
 }
 
 impl Usage {
-    pub(super) fn read(servers: &Servers) -> Self {
+    pub(crate) fn read(servers: &Servers) -> Self {
         let samples = servers.processes.iter();
         let samples = samples.filter_map(|(pid, _)| ProcessSample::read(*pid));
         samples.fold(Self::default(), |sum, sample| Self {

@@ -30,6 +30,7 @@ use crate::measure::measure;
 use crate::metrics;
 use crate::observer::Observer;
 use crate::options::{RunOptions, Workload};
+use crate::replay::{self, Replay, Script};
 use crate::report::{html, printer};
 use crate::servers::Servers;
 
@@ -84,6 +85,27 @@ pub(crate) fn run(mut request: Request, stop: &Arc<AtomicBool>) -> BenchResult<(
     }
     let control_plane = request.control_plane.as_ref();
     let outcome = measure(&request.workload, control_plane, &mut profiler, stop);
+    profiler.finish();
+    outcome
+}
+
+/// Like [`run`], for `replay`.
+pub(crate) fn run_replay(
+    options: &ProfileOptions,
+    replay: &Replay,
+    starts_server: bool,
+    stop: &Arc<AtomicBool>,
+) -> BenchResult<()> {
+    let script = Script::read(&replay.options, starts_server, stop)?;
+    let mut run = replay.run_options()?;
+    let mut profiler = Profiler::new(
+        options,
+        starts_server,
+        &script.server_flags(),
+        &mut run,
+        stop,
+    )?;
+    let outcome = replay::measure(&script, &run, &mut profiler, stop);
     profiler.finish();
     outcome
 }

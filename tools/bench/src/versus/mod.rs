@@ -1,14 +1,17 @@
 //! `reeve-bench versus`: starts an etcd cluster and a Reeve cluster, and runs etcd's published benchmarks on both.
 
+mod options;
+mod replay;
 mod summary;
 
+pub(crate) use options::VersusOptions;
+
 use std::cell::Cell;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use clap::{Args, value_parser};
-
+use self::options::VersusWorkload;
 use self::summary::{BenchmarkResult, Summary};
 use crate::campaign::{once, once_with_threads};
 use crate::cluster::{
@@ -22,48 +25,10 @@ use crate::files::{check_writable, to_json, write};
 use crate::messages::requests;
 use crate::method::Method;
 use crate::profile::{Recording, flame_graph};
+use crate::replay::Script;
 use crate::report::printer;
 
-pub(crate) const ABOUT: &str =
-    "Start etcd and Reeve on this host, and compare them with etcd's published benchmarks";
-
-/// Options of `versus`.
-#[derive(Debug, Args)]
-pub(crate) struct VersusOptions {
-    /// Path to etcd [default: the first etcd or etcd.distrib on the PATH that is not Reeve]
-    #[arg(long)]
-    etcd: Option<PathBuf>,
-    /// Path to Reeve [default: reeve next to this program, or on the PATH]
-    #[arg(long)]
-    reeve: Option<PathBuf>,
-    /// Members of each cluster
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..=7))]
-    members: u16,
-    /// Rounds of each benchmark; the order of the servers alternates
-    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=100))]
-    rounds: u16,
-    /// Limit the requests of each benchmark to this many, for a quick check
-    #[arg(long, value_parser = value_parser!(u64).range(1..))]
-    max_requests: Option<u64>,
-    /// Directory on the disk to measure; the servers' data goes into a temporary subdirectory
-    #[arg(long, default_value = ".")]
-    dir: PathBuf,
-    /// First of the 4 ports per member that the clusters use on 127.0.0.1 [default: any free ports]
-    #[arg(long, value_parser = value_parser!(u16).range(1..=65_500))]
-    first_port: Option<u16>,
-    /// Write the table and the chart as one HTML file
-    #[arg(long)]
-    html: Option<PathBuf>,
-    /// Write the results as JSON
-    #[arg(long)]
-    json: Option<PathBuf>,
-    /// Profile Reeve's leader during an additional run of puts, and write a flame graph to this SVG file
-    #[arg(long)]
-    flame_graph: Option<PathBuf>,
-    /// Length of that profile in seconds
-    #[arg(long, default_value_t = 5, value_parser = value_parser!(u64).range(1..=30))]
-    profile_seconds: u64,
-}
+pub(crate) const ABOUT: &str = "Start etcd and Reeve on this host, and compare them with etcd's published benchmarks or a trace";
 
 /// One command of the "Performance" page in etcd's operations guide.
 struct Benchmark {
@@ -105,6 +70,7 @@ fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchRe
     for path in [&options.html, &options.json, &options.flame_graph] {
         path.as_deref().map_or(Ok(()), check_writable)?;
     }
+    let script = read_trace(options, stop)?;
     let ports = reserve_ports(options.first_port, 4 * options.members)?;
     let (etcd_ports, reeve_ports) = ports.split_at(ports.len() / 2);
     let directory = temporary_directory(&options.dir)?;
@@ -116,6 +82,9 @@ fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchRe
         benchmarks: Vec::new(),
     };
     printer::line(summary.heading());
+    if let Some(script) = &script {
+        return replay::run(options, script, [&etcd, &reeve], &summary, stop);
+    }
     let profiling = Vec::from_iter(
         options
             .flame_graph
@@ -146,6 +115,17 @@ fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchRe
         return Err(BenchError::Partial(format!("{text}: {failure}")));
     }
     Ok(())
+}
+
+fn read_trace(options: &VersusOptions, stop: &AtomicBool) -> BenchResult<Option<Script>> {
+    let Some(VersusWorkload::Replay(replay)) = &options.workload else {
+        return Ok(None);
+    };
+    if options.rounds > 1 || options.max_requests.is_some() || options.flame_graph.is_some() {
+        let text = "--rounds, --max-requests and --flame-graph do not apply to replay; see compare and profile";
+        return Err(BenchError::Options(text.into()));
+    }
+    Script::read(replay, true, stop).map(Some)
 }
 
 fn write_flame_graph(

@@ -10,6 +10,7 @@ mod etcd;
 mod fake;
 mod login;
 mod profile;
+mod replay;
 mod report;
 mod run;
 mod verify;

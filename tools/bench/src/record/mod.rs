@@ -1,0 +1,297 @@
+//! `reeve-bench record`: saves a cluster's keys and changes as a [trace](crate::trace), and changes nothing in the cluster.
+
+mod anonymize;
+mod levels;
+mod output;
+mod source;
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::{Args, value_parser};
+use indicatif::ProgressBar;
+use reeve_api::etcdserverpb::{
+    MemberListResponse, StatusResponse, cluster_methods, kv_methods, maintenance_methods,
+};
+use reeve_client::{Client, Connection, describe_status, escape_controls};
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Streaming};
+
+use self::levels::{Levels, Scraper};
+use self::output::Output;
+use self::source::{POLL_INTERVAL, Source, SourceError, probe};
+use crate::clock::parse_duration;
+use crate::error::{BenchError, BenchResult};
+use crate::options::TargetOptions;
+use crate::report::printer;
+use crate::servers::{credentials, resolve};
+use crate::target::Target;
+use crate::trace::Summary;
+use crate::{http2, variables};
+
+pub(crate) const ABOUT: &str =
+    "Save a cluster's keys and changes as a trace for replay; only reads from the cluster";
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Limits the wait for the last changes, and for the cluster's size.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval of progress lines if stderr is not a terminal.
+const PROGRESS_SECONDS: u64 = 10;
+
+/// Options of `record`.
+#[derive(Debug, Args)]
+pub(crate) struct RecordOptions {
+    /// The file to create
+    trace: PathBuf,
+    /// How long to record; the recording continues until all keys are listed
+    #[arg(long, value_parser = parse_duration, default_value = "1m")]
+    duration: Duration,
+    /// Record only the keys with this prefix
+    #[arg(long, default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// Replace keys and values; their shape, sizes and times remain visible
+    #[arg(long)]
+    anonymize: bool,
+    /// Maximum rate of listing the existing keys, in MB/s
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u32).range(1..))]
+    list_rate: u32,
+    #[command(flatten)]
+    pub(crate) target: TargetOptions,
+}
+
+/// Records a trace. If the recording ends early, the file holds everything until then.
+pub(crate) fn run(options: &RecordOptions, stop: &AtomicBool) -> BenchResult<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.map_err(BenchError::local("event loop"))?;
+    let _context = runtime.enter();
+    let target = resolve(&options.target)?;
+    let client = client(&options.target, &target)?;
+    match runtime.block_on(record(options, client, target, stop)) {
+        Ok(None) => Ok(()),
+        Ok(Some(reason)) => Err(BenchError::Partial(reason)),
+        Err(SourceError::Output(error)) => Err(BenchError::local(
+            options.trace.display().to_string(),
+        )(error)),
+        Err(SourceError::Request(status)) => Err(refusal(&status)),
+        Err(other) => Err(BenchError::Unreachable(other.to_string())),
+    }
+}
+
+fn client(options: &TargetOptions, target: &Target) -> BenchResult<Client> {
+    let default_ca = || variables::cacert().filter(|_| target.tls.is_some());
+    let connection = Connection {
+        cacert: options.cacert.clone().or_else(default_ca),
+        skips_verification: options.insecure_skip_tls_verify,
+        identity: options.cert.clone().zip(options.key.clone()),
+        login: credentials(options)?.map(|(name, password)| (name.into(), password.into())),
+        dial_timeout: options.dial_timeout,
+        waits_for_server: false,
+        limit: REQUEST_TIMEOUT,
+        ..Connection::default()
+    };
+    let urls = Vec::from_iter(target.endpoints.iter().map(|endpoint| {
+        let scheme = if endpoint.secure { "https" } else { "http" };
+        format!("{scheme}://{}", endpoint.authority)
+    }));
+    Client::new(&connection, &urls).map_err(|error| BenchError::Options(error.to_string()))
+}
+
+fn refusal(status: &tonic::Status) -> BenchError {
+    let what = match status.code() {
+        Code::PermissionDenied => "pass a --prefix that the user may read",
+        Code::InvalidArgument | Code::Unauthenticated => "pass a valid --user NAME:PASSWORD",
+        _ => return BenchError::Unreachable(describe_status(status)),
+    };
+    let code = http2::Code(status.code() as u32);
+    BenchError::Refused {
+        what: what.to_owned(),
+        status: http2::Status::new(code, escape_controls(status.message())),
+    }
+}
+
+/// Returns the reason if the trace is incomplete. An error leaves no file.
+async fn record(
+    options: &RecordOptions,
+    client: Client,
+    target: Target,
+    stop: &AtomicBool,
+) -> Result<Option<String>, SourceError> {
+    let path = options.trace.display();
+    let prefix = options.prefix.as_bytes();
+    client.call(kv_methods::RANGE, &probe(prefix, 0)).await?;
+    // The members and the status may need permissions that the user lacks.
+    let cluster = client.call_decoded(cluster_methods::MEMBER_LIST, &()).await;
+    let cluster: MemberListResponse = cluster.unwrap_or_default();
+    let scraper = Scraper::new(target, &cluster.members);
+    let mut notes = scope_notes(options, scraper.members.len(), cluster.members.len());
+    let output = Output::create(&options.trace, options.anonymize)?;
+    let source = Source::new(client.clone(), prefix, output).await?;
+    // The watch comes before the listing, because etcd loads the backlog of a late watch under its lock.
+    let mut watch = source.open_watch().await?;
+    let contents = if options.anonymize {
+        "keys and values are replaced, but their shape, sizes and times remain visible"
+    } else {
+        "it holds the keys and values, INCLUDING SECRETS, unless you pass --anonymize"
+    };
+    printer::line(format!("recording to {path} with mode 0600; {contents}"));
+    let (is_recording, end) = channel();
+    let levels = tokio::task::spawn_blocking(move || scraper.run(&end));
+    let mut last_revision = 0;
+    let problem = match follow(options, &source, &mut watch, &mut last_revision, stop).await {
+        Err(SourceError::Output(error)) => return Err(error.into()),
+        Err(error) => Some(error.to_string()),
+        Ok(()) if !source.has_all_keys.get() => Some("interrupted".to_owned()),
+        Ok(()) => None,
+    };
+    let micros = source.micros();
+    drop(is_recording);
+    let mut summary = summarize(
+        &source,
+        micros,
+        last_revision,
+        levels.await.unwrap_or_default(),
+    );
+    let status = client.call_decoded::<StatusResponse>(maintenance_methods::STATUS, &());
+    if let Ok(Ok(status)) = timeout(FINISH_TIMEOUT, status).await {
+        summary.version = status.version;
+        summary.bytes_in_use = status.db_size_in_use.unsigned_abs();
+    }
+    let is_behind = prefix.is_empty() && source.revision.get() < last_revision;
+    notes.extend(gap_notes(&source, problem.is_some(), is_behind));
+    summary.notes = notes;
+    let output = source.output.into_inner();
+    let recorded = output.progress();
+    // The time without a working watch would count as idle, and inflate the capacity of both servers.
+    let is_complete = problem.is_none() && !is_behind;
+    output.finish(is_complete.then_some(micros), &summary)?;
+    printer::line(format!(
+        "recorded {recorded}, up to revision {}",
+        source.revision.get()
+    ));
+    for note in &summary.notes {
+        printer::line(format!("NOTE: {note}"));
+    }
+    printer::line(format!(
+        "next: reeve-bench versus --etcd PATH_TO_ETCD replay {path}"
+    ));
+    Ok(problem)
+}
+
+/// An error's text can hold an address, so it stays out of the trace.
+fn gap_notes(source: &Source, has_failed: bool, is_behind: bool) -> impl Iterator<Item = String> {
+    let notes = [
+        (has_failed, "The recording ended early."),
+        (
+            is_behind,
+            "The watch lagged, so the last changes are missing.",
+        ),
+        (
+            !source.has_all_keys.get(),
+            "Only some of the existing keys were listed.",
+        ),
+        (
+            source.has_reconnected.get(),
+            "The watch was interrupted; the changes of that time appear as a burst.",
+        ),
+    ];
+    notes
+        .into_iter()
+        .filter(|(applies, _)| *applies)
+        .map(|(_, note)| note.to_owned())
+}
+
+fn scope_notes(options: &RecordOptions, scraped: usize, members: usize) -> Vec<String> {
+    let mut notes = Vec::new();
+    if scraped == 0 {
+        notes.push(
+            "No member's metrics were reachable; replay takes --watchers and --read-rate instead."
+                .to_owned(),
+        );
+    } else if scraped < members {
+        notes.push(format!(
+            "Watchers, reads and CPU were recorded on only {scraped} of {members} members."
+        ));
+    }
+    if !options.prefix.is_empty() {
+        notes.push("One prefix was recorded, but the recorded watchers, reads, CPU and size are those of all keys.".to_owned());
+    }
+    if options.anonymize {
+        notes.push("The trace is anonymized. Its filler takes less CPU time to compress than real values do.".to_owned());
+    }
+    notes
+}
+
+/// Records until the time is over or a signal arrives. Each task writes whole responses, so it can be canceled at any `await`.
+async fn follow(
+    options: &RecordOptions,
+    source: &Source,
+    watch: &mut Streaming<Bytes>,
+    last_revision: &mut i64,
+    stop: &AtomicBool,
+) -> Result<(), SourceError> {
+    let until_end = async {
+        tokio::select! {
+            Err(error) = source.list_keys(f64::from(options.list_rate) * 1e6) => return Err(error),
+            () = show_progress(source, options.duration, stop) => {}
+        }
+        timeout(FINISH_TIMEOUT, source.catch_up(last_revision))
+            .await
+            .unwrap_or(Ok(()))
+    };
+    tokio::select! {
+        Err(error) = source.follow_changes(watch) => Err(error),
+        Err(error) = source.follow_leases() => Err(error),
+        Err(error) = source.follow_compactions() => Err(error),
+        outcome = until_end => outcome,
+    }
+}
+
+/// Returns when the recording should end.
+async fn show_progress(source: &Source, duration: Duration, stop: &AtomicBool) {
+    let bar = ProgressBar::new_spinner();
+    let mut printed_at = 0;
+    let mut is_listing = true;
+    while !stop.load(Ordering::Relaxed)
+        && (source.started.elapsed() < duration || !source.has_all_keys.get())
+    {
+        let seconds = source.started.elapsed().as_secs();
+        let recorded = source.output.borrow().progress();
+        let line = if is_listing {
+            format!("{seconds} s, listing keys: {recorded}")
+        } else {
+            format!("{seconds} of {} s: {recorded}", duration.as_secs())
+        };
+        if is_listing && source.has_all_keys.get() {
+            is_listing = false;
+            bar.suspend(|| {
+                printer::line("all keys are listed; Ctrl-C ends the recording and keeps the trace")
+            });
+        }
+        if bar.is_hidden() && seconds >= printed_at + PROGRESS_SECONDS {
+            printed_at = seconds;
+            printer::error_line(&line);
+        }
+        bar.set_message(line);
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Subtracts the recorder's own watcher and reads from the metrics.
+fn summarize(source: &Source, micros: u64, last_revision: i64, levels: Levels) -> Summary {
+    let seconds = micros as f64 / 1e6;
+    let own_events = source.output.borrow().changes as f64;
+    // The revisions include the changes outside the prefix.
+    let changes = own_events.max((last_revision - source.first.revision) as f64);
+    Summary {
+        watchers: (levels.watchers - 1.0).round() as u32,
+        fan_out: (levels.events - own_events).max(0.0) / changes.max(1.0),
+        reads_per_second: (levels.reads - source.own_reads.get() as f64).max(0.0) / seconds,
+        cores: levels.cpu_seconds / seconds,
+        ..Summary::default()
+    }
+}

@@ -1,0 +1,319 @@
+//! Reads the recorded cluster: its changes, keys, leases and compactions.
+
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::io;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use prost::Message;
+use reeve_api::etcdserverpb::{
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader,
+    WatchResponse, kv_methods, lease_methods, watch_methods,
+};
+use reeve_api::mvccpb::event::EventType;
+use reeve_client::{Client, describe_status};
+use tokio::time::sleep;
+use tokio_stream::StreamExt;
+use tonic::{Code, Status, Streaming};
+
+use super::output::Output;
+use crate::http2::status::refuses_token;
+use crate::messages::requests;
+use crate::pages::Page;
+use crate::trace::Kind;
+
+/// The recording ends if the cluster is unavailable for this long.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause after each request for a lease's TTL.
+const LEASE_PAUSE: Duration = Duration::from_millis(1);
+
+/// Why a recording cannot continue.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SourceError {
+    #[error("the watch fell behind a compaction")]
+    Compacted,
+    #[error("the cluster was replaced or restored")]
+    Replaced,
+    #[error("{}", describe_status(.0))]
+    Request(#[from] Status),
+    #[error(transparent)]
+    Output(#[from] io::Error),
+}
+
+pub(super) struct Source {
+    client: Client,
+    prefix: Vec<u8>,
+    /// The cluster's ID and revision at the start.
+    pub(super) first: ResponseHeader,
+    pub(super) started: Instant,
+    pub(super) output: RefCell<Output>,
+    /// All changes up to this revision have been recorded.
+    pub(super) revision: Cell<i64>,
+    pub(super) own_reads: Cell<u64>,
+    pub(super) has_reconnected: Cell<bool>,
+    pub(super) has_all_keys: Cell<bool>,
+    /// The oldest revision of the recording that was readable at the last check.
+    oldest_revision: Cell<i64>,
+}
+
+/// The cheapest read at `revision` that needs only the permission for `prefix`.
+pub(super) fn probe(prefix: &[u8], revision: i64) -> RangeRequest {
+    RangeRequest {
+        key: Page::first(prefix).key.into(),
+        revision,
+        count_only: true,
+        ..RangeRequest::default()
+    }
+}
+
+fn is_compacted(status: &Status) -> bool {
+    status.message().ends_with("has been compacted")
+}
+
+/// Repeats a request while members restart, catch up or elect a leader.
+async fn retry<T>(request: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
+    const PERMANENT: [Code; 3] = [
+        Code::InvalidArgument,
+        Code::OutOfRange,
+        Code::PermissionDenied,
+    ];
+    let is_temporary = |status: &Status| {
+        !PERMANENT.contains(&status.code()) || status.message().ends_with("future revision")
+    };
+    let deadline = Instant::now() + OUTAGE_TIMEOUT;
+    loop {
+        match request().await {
+            Err(status) if is_temporary(&status) && Instant::now() < deadline => {
+                sleep(RETRY_DELAY).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn next_response(stream: &mut Streaming<Bytes>) -> Option<WatchResponse> {
+    WatchResponse::decode(stream.message().await.ok()??).ok()
+}
+
+impl Source {
+    pub(super) async fn new(client: Client, prefix: &[u8], output: Output) -> Result<Self, Status> {
+        let response: RangeResponse = client
+            .call_decoded(kv_methods::RANGE, &probe(prefix, 0))
+            .await?;
+        let first = response.header.unwrap_or_default();
+        Ok(Self {
+            client,
+            prefix: prefix.to_vec(),
+            started: Instant::now(),
+            output: RefCell::new(output),
+            revision: Cell::new(first.revision),
+            own_reads: Cell::new(1),
+            has_reconnected: Cell::new(false),
+            has_all_keys: Cell::new(false),
+            oldest_revision: Cell::new(first.revision),
+            first,
+        })
+    }
+
+    pub(super) fn micros(&self) -> u64 {
+        self.started.elapsed().as_micros() as u64
+    }
+
+    async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Status> {
+        self.own_reads.update(|count| count + 1);
+        retry(async || self.client.call_decoded(kv_methods::RANGE, request).await).await
+    }
+
+    async fn header(&self) -> Result<ResponseHeader, Status> {
+        Ok(self
+            .range(&probe(&self.prefix, 0))
+            .await?
+            .header
+            .unwrap_or_default())
+    }
+
+    /// Watches from the first revision that has not been recorded.
+    pub(super) async fn open_watch(&self) -> Result<Streaming<Bytes>, SourceError> {
+        let all = Page::first(&self.prefix);
+        let mut create = Vec::new();
+        requests::watch_create_with_progress(
+            &mut create,
+            &all.key,
+            &all.end(),
+            self.revision.get() + 1,
+        );
+        let (header, stream) = retry(async || {
+            // This request also renews an expired token.
+            let header = self.header().await?;
+            let requests =
+                tokio_stream::once(Bytes::from(create.clone())).chain(tokio_stream::pending());
+            let mut stream = self.client.stream(watch_methods::WATCH, requests).await?;
+            match next_response(&mut stream).await {
+                Some(created) if !created.canceled => Ok((header, stream)),
+                Some(refused) if !refuses_token(&refused.cancel_reason) => {
+                    Err(Status::permission_denied(refused.cancel_reason))
+                }
+                _ => Err(Status::unavailable("the watch could not be created")),
+            }
+        })
+        .await?;
+        if header.cluster_id != self.first.cluster_id || header.revision < self.revision.get() {
+            return Err(SourceError::Replaced);
+        }
+        Ok(stream)
+    }
+
+    pub(super) async fn follow_changes(
+        &self,
+        stream: &mut Streaming<Bytes>,
+    ) -> Result<Infallible, SourceError> {
+        loop {
+            match next_response(stream).await {
+                Some(response) if response.compact_revision != 0 => {
+                    return Err(SourceError::Compacted);
+                }
+                Some(response) if !response.canceled => self.add_events(response)?,
+                _ => {
+                    self.has_reconnected.set(true);
+                    sleep(RETRY_DELAY).await;
+                    *stream = self.open_watch().await?;
+                }
+            }
+        }
+    }
+
+    fn add_events(&self, response: WatchResponse) -> io::Result<()> {
+        let micros = self.micros();
+        if let Some(progress) = response.header.filter(|_| response.events.is_empty()) {
+            self.revision
+                .update(|revision| revision.max(progress.revision));
+        }
+        for event in response.events {
+            let kind = match event.r#type() {
+                EventType::Put => Kind::Put,
+                EventType::Delete => Kind::Delete,
+            };
+            let change = event.kv.unwrap_or_default();
+            self.revision.set(change.mod_revision);
+            self.output
+                .borrow_mut()
+                .add_key_value(kind, micros, change)?;
+        }
+        Ok(())
+    }
+
+    /// After a compaction, the remaining keys come from a newer revision. Replaying all changes still leads to the same final state.
+    pub(super) async fn list_keys(&self, bytes_per_second: f64) -> Result<(), SourceError> {
+        let mut page = Page::first(&self.prefix);
+        let mut revision = self.first.revision;
+        let mut due = Instant::now();
+        while !self.has_all_keys.get() {
+            // The timer would round every short pause up to a millisecond.
+            if due > Instant::now() + POLL_INTERVAL {
+                tokio::time::sleep_until(due.into()).await;
+            }
+            due = due.max(Instant::now());
+            let request = RangeRequest {
+                key: page.key.clone().into(),
+                range_end: page.end().into(),
+                limit: page.limit,
+                // The revision fixes the result, so a page need not wait for the leader or for writes.
+                serializable: true,
+                revision,
+                ..RangeRequest::default()
+            };
+            let response = match self.range(&request).await {
+                Err(status) if is_compacted(&status) => {
+                    revision = self.header().await?.revision;
+                    continue;
+                }
+                other => other?,
+            };
+            let bytes = response.encoded_len();
+            due += Duration::from_secs_f64(bytes as f64 / bytes_per_second);
+            let keys = Vec::from_iter(response.kvs.iter().map(|found| &found.key[..]));
+            self.has_all_keys
+                .set(!page.advance(&keys, bytes, response.count));
+            for found in response.kvs {
+                self.output
+                    .borrow_mut()
+                    .add_key_value(Kind::Key, 0, found)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn follow_leases(&self) -> Result<Infallible, SourceError> {
+        loop {
+            let next = self.output.borrow().new_leases.front().copied();
+            let Some((id, number)) = next else {
+                sleep(POLL_INTERVAL).await;
+                continue;
+            };
+            let request = LeaseTimeToLiveRequest { id, keys: false };
+            let response = self
+                .client
+                .call_decoded(lease_methods::LEASE_TIME_TO_LIVE, &request);
+            // The lease may have ended already, and a replay does not depend on its TTL.
+            if let Ok(LeaseTimeToLiveResponse {
+                granted_ttl: ttl @ 1..,
+                ..
+            }) = response.await
+            {
+                self.output.borrow_mut().add_lease(number, ttl)?;
+            }
+            self.output.borrow_mut().new_leases.pop_front();
+            sleep(LEASE_PAUSE).await;
+        }
+    }
+
+    pub(super) async fn follow_compactions(&self) -> Result<Infallible, SourceError> {
+        loop {
+            sleep(COMPACTION_POLL_INTERVAL).await;
+            self.check_compaction().await?;
+        }
+    }
+
+    /// Searches for the oldest readable revision, which needs neither metrics nor further permissions.
+    async fn check_compaction(&self) -> Result<(), SourceError> {
+        let is_readable = async |revision| match self.range(&probe(&self.prefix, revision)).await {
+            Err(status) if is_compacted(&status) => Ok(false),
+            other => other.map(|_| true),
+        };
+        let mut compacted = self.oldest_revision.get();
+        if is_readable(compacted).await? {
+            return Ok(());
+        }
+        let mut readable = self.header().await?.revision;
+        while readable - compacted > 1 {
+            let middle = compacted.midpoint(readable);
+            if is_readable(middle).await? {
+                readable = middle;
+            } else {
+                compacted = middle;
+            }
+        }
+        if readable > self.oldest_revision.get() {
+            self.oldest_revision.set(readable);
+            self.output
+                .borrow_mut()
+                .add_compaction(self.micros(), readable)?;
+        }
+        Ok(())
+    }
+
+    /// Stores the cluster's revision in `last`, and waits until everything up to it is recorded. That never happens if the last change
+    /// is outside the prefix.
+    pub(super) async fn catch_up(&self, last: &mut i64) -> Result<(), SourceError> {
+        *last = self.header().await?.revision;
+        self.check_compaction().await?;
+        while self.revision.get() < *last || !self.output.borrow().new_leases.is_empty() {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,463 @@
+//! Tests of `record` and `replay`, with real servers. `REEVE_BIN` selects the recorded server.
+
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use reeve_bench::client::Client;
+use reeve_bench::messages::{requests, responses};
+use reeve_bench::method::Method;
+use reeve_bench::target::{Target, TlsFiles};
+use reeve_launch::{Process, Signal};
+use reeve_testing::certificates::{CertificateAuthority, Subject};
+use reeve_testing::programs::{Oracle, built_program};
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::wait_until;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::etcd::Etcd;
+use crate::fake::{Fake, Fault};
+use crate::profile::write_logging_wrapper;
+
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// A directory in which `reeve-bench` runs. The trace is the file `trace`.
+struct Workspace {
+    directory: TempDir,
+    reeve: PathBuf,
+}
+
+impl Workspace {
+    fn new() -> Option<Self> {
+        Some(Self {
+            reeve: built_program("reeve")?,
+            directory: tempfile::tempdir().unwrap(),
+        })
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    fn empty_server(&self) -> Server {
+        Launch::program(self.reeve.clone()).start()
+    }
+
+    fn spawn(&self, line: &str) -> Process {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_reeve-bench"));
+        command
+            .args(line.split_whitespace())
+            .current_dir(&self.directory);
+        Process::logging_to(&mut command, File::create(self.path("log")).unwrap()).unwrap()
+    }
+
+    #[track_caller]
+    fn finish(&self, mut process: Process, code: i32, texts: &[&str]) {
+        let status = process.wait(TIMEOUT).and_then(|status| status.code());
+        let log = self.read("log");
+        assert_eq!(status, Some(code), "{log}");
+        assert!(
+            texts.iter().all(|text| log.contains(text)),
+            "{texts:?}: {log}"
+        );
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str, code: i32, texts: &[&str]) {
+        self.finish(self.spawn(line), code, texts);
+    }
+
+    /// Returns once the watch is open.
+    fn record(&self, endpoint: &str, flags: &str) -> Process {
+        let recorder = self.spawn(&format!("record trace --endpoints={endpoint} {flags}"));
+        wait_until!(
+            TIMEOUT,
+            self.read("log").contains("mode 0600"),
+            "{}",
+            self.read("log")
+        );
+        recorder
+    }
+
+    /// Records the changes that `write` makes, and ends the recording with Ctrl-C.
+    fn record_during(&self, endpoint: &str, flags: &str, write: impl FnOnce()) {
+        let mut recorder = self.record(endpoint, &format!("--duration=1h {flags}"));
+        wait_until!(
+            TIMEOUT,
+            self.read("log").contains("listed"),
+            "{}",
+            self.read("log")
+        );
+        write();
+        recorder.signal(Signal::INT);
+        self.finish(recorder, 0, &[]);
+    }
+
+    #[track_caller]
+    fn replay(&self, endpoint: &str, code: i32, texts: &[&str]) {
+        self.run(
+            &format!("replay trace --speed=max --endpoints={endpoint}"),
+            code,
+            texts,
+        );
+    }
+}
+
+struct Store(Client);
+
+impl Store {
+    fn of(server: &Server) -> Self {
+        let target = Target::new(&[server.endpoint()], &TlsFiles::default(), TIMEOUT).unwrap();
+        Self(Client::connect(&target, &target.endpoints[0], TIMEOUT).unwrap())
+    }
+
+    fn call(&mut self, method: Method, encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+        self.0.call(method, encode).unwrap()
+    }
+
+    fn put(&mut self, key: &str, value: impl AsRef<[u8]>, lease: i64) {
+        self.call(Method::Put, |out| {
+            requests::put(out, key.as_bytes(), value.as_ref(), lease)
+        });
+    }
+
+    fn revision(&mut self) -> i64 {
+        self.0.count(b"\0", b"").unwrap().1
+    }
+
+    fn compact(&mut self, revision: i64) {
+        self.call(Method::Compact, |out| {
+            requests::compact(out, revision, true)
+        });
+    }
+
+    /// Each key at `revision`, its value, and whether it has a lease. `None` if the revision is compacted.
+    fn contents(&mut self, revision: i64) -> Option<Vec<(String, Vec<u8>, bool)>> {
+        let all = requests::Range {
+            key: b"\0",
+            end: b"\0",
+            revision,
+            ..Default::default()
+        };
+        let response = self.0.call(Method::Range, |out| all.write(out)).ok()?;
+        let keys = responses::range_keys(&response);
+        Some(
+            keys.map(|found| {
+                (
+                    found.key.escape_ascii().to_string(),
+                    found.value.to_vec(),
+                    found.lease != 0,
+                )
+            })
+            .collect(),
+        )
+    }
+}
+
+/// Records 42 revisions: one deletes 150 keys, and the last 10 follow the compacted one.
+fn record_mixed_changes(workspace: &Workspace) -> Server {
+    let source = Launch::under_test().start();
+    let mut store = Store::of(&source);
+    let [revoked, kept] = [600, 900].map(|ttl| {
+        responses::lease(&store.call(Method::LeaseGrant, |out| requests::lease_grant(out, ttl))).0
+    });
+    (0..150).for_each(|number| store.put(&format!("old/{number}"), "old", revoked));
+    store.put("kept", "", kept);
+    let last = store.revision() + 42;
+    workspace.record_during(&source.endpoint(), "", || {
+        store.call(Method::LeaseRevoke, |out| requests::lease(out, revoked));
+        store.call(Method::Txn, |out| {
+            requests::Txn(out)
+                .then_put(b"\xff", b"1", kept)
+                .then_put(b"\0", b"2", 0);
+        });
+        for number in 0..40 {
+            store.put("hot", number.to_string(), 0);
+            store.revision();
+        }
+        store.compact(last - 10);
+    });
+    assert!(workspace.read("log").contains("SECRETS"));
+    assert_eq!(store.revision(), last, "the recorder must not write");
+    source
+}
+
+#[test]
+fn a_replay_repeats_the_changes_and_compactions_on_an_empty_server_only() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    let source = record_mixed_changes(&workspace);
+    let mode = workspace
+        .path("trace")
+        .metadata()
+        .unwrap()
+        .permissions()
+        .mode();
+    assert_eq!(mode & 0o777, 0o600);
+    workspace.run(
+        &format!("record trace --endpoints={}", source.endpoint()),
+        6,
+        &["exists"],
+    );
+    let before = Store::of(&source).revision();
+    workspace.replay(&source.endpoint(), 128, &["is not empty"]);
+    assert_eq!(Store::of(&source).revision(), before);
+
+    let server = workspace.empty_server();
+    let texts = [
+        "151 initial keys and 42 writes",
+        "2 leases (TTL up to 900 s)",
+        "server's limits: 1",
+    ];
+    workspace.replay(&server.endpoint(), 0, &texts);
+    let mut store = Store::of(&server);
+    assert_eq!(store.contents(0), Store::of(&source).contents(0));
+    let last = store.revision();
+    assert!(store.contents(last - 10).is_some() && store.contents(last - 11).is_none());
+
+    store.call(Method::DeleteRange, |out| {
+        requests::delete(out, b"\0", b"\0")
+    });
+    workspace.replay(&server.endpoint(), 0, &["the server is not new: 1"]);
+    assert!(store.contents(last).is_some());
+}
+
+#[test]
+fn versus_profile_and_compare_take_a_trace() {
+    let oracle = Oracle::find("versus_profile_and_compare_take_a_trace");
+    let Some((oracle, workspace)) = oracle.zip(Workspace::new()) else {
+        return;
+    };
+    record_mixed_changes(&workspace);
+    write_logging_wrapper(
+        &workspace.path("reeve"),
+        &workspace.reeve,
+        "development build",
+    );
+    std::os::unix::fs::symlink(oracle.etcd(), workspace.path("etcd")).unwrap();
+    let texts = [
+        "delivered every event",
+        "CPU, cores",
+        "times the recorded load",
+        "failed comparisons",
+        "is a development build",
+    ];
+    workspace.run(
+        "versus --etcd=./etcd --reeve=./reeve replay trace --members=1 --watchers=9 --json=v.json",
+        0,
+        &texts,
+    );
+    let page = workspace.read("replay.html");
+    assert!(texts.iter().all(|text| page.contains(text)));
+    assert_eq!(page.matches("<svg").count(), 5);
+    let json: Value = serde_json::from_str(&workspace.read("v.json")).unwrap();
+    for run in [&json["servers"][0]["run"], &json["servers"][1]["run"]] {
+        let [writes, reads, events, compactions] =
+            [0, 1, 2, 3].map(|index| run["operations"][index]["count"].as_u64().unwrap());
+        // The limits of a temporary server fit the largest revision.
+        assert_eq!([writes, events, compactions], [42, 42, 1]);
+        assert!((37..=40).contains(&reads), "{reads}");
+        assert!(run["seconds"].as_f64() >= json["trace"]["seconds"].as_f64());
+    }
+    workspace.run(
+        "profile replay trace --speed=2",
+        0,
+        &["CPU per write", "report: profile.html"],
+    );
+
+    let servers = [workspace.empty_server(), workspace.empty_server()];
+    let [a, b] = servers.each_ref().map(Server::endpoint);
+    workspace.run(
+        &format!("compare --rounds=2 {a} {b} replay trace --speed=max"),
+        0,
+        &["2 of 2 rounds counted"],
+    );
+    assert_eq!(Store::of(&servers[0]).contents(0), Some(Vec::new()));
+}
+
+#[test]
+fn a_lost_write_is_reported() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    let source = Launch::under_test().start();
+    let mut store = Store::of(&source);
+    // The second trace overwrites the keys that the first one creates.
+    for problem in ["is missing", "has another value"] {
+        workspace.record_during(&source.endpoint(), "", || {
+            (0..60).for_each(|number| store.put(&format!("key{number}"), problem, 0));
+        });
+        let lost = [
+            "differs in 1 key: \"key",
+            problem,
+            "59 events instead of 60",
+        ];
+        for (fault, code, texts) in [(Fault::None, 0, &[][..]), (Fault::DroppedWrite, 4, &lost)] {
+            let server = workspace.empty_server();
+            let proxy = Fake::in_front_of(&server.endpoint(), fault);
+            workspace.replay(&proxy.endpoint(), code, texts);
+        }
+        fs::remove_file(workspace.path("trace")).unwrap();
+    }
+}
+
+#[test]
+fn a_bad_file_is_refused_before_anything_is_written() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    record_mixed_changes(&workspace);
+    let good = fs::read(workspace.path("trace")).unwrap();
+    let flipped = |index: usize| {
+        let mut bytes = good.clone();
+        bytes[index] ^= 3;
+        bytes
+    };
+    let server = workspace.empty_server();
+    for (bytes, text) in [
+        (Vec::new(), "not a trace"),
+        (zstd::encode_all(&good[..], 1).unwrap(), "not a trace"),
+        (flipped(19), "has version 2"),
+        (good[..20].to_vec(), "truncated"),
+        (good[..good.len() / 2].to_vec(), "truncated"),
+        (good[..good.len() - 1].to_vec(), "truncated"),
+        (flipped(100), "corrupt"),
+        (flipped(good.len() - 1), "corrupt"),
+        (good.repeat(2), "corrupt"),
+    ] {
+        fs::write(workspace.path("trace"), bytes).unwrap();
+        workspace.replay(&server.endpoint(), 6, &[text]);
+    }
+    assert_eq!(Store::of(&server).revision(), 1);
+}
+
+#[test]
+fn a_recording_survives_a_restart_unless_it_falls_behind_a_compaction() {
+    for (compacts, code, text) in [
+        (false, 0, "watch was interrupted"),
+        (true, 3, "behind a compaction"),
+    ] {
+        let Some(workspace) = Workspace::new() else {
+            return;
+        };
+        let mut source = Launch::under_test().start();
+        Store::of(&source).put("before", "1", 0);
+        let mut recorder = workspace.record(&source.endpoint(), "--duration=1h");
+        wait_until!(
+            TIMEOUT,
+            workspace.read("log").contains("listed"),
+            "no keys were listed"
+        );
+        recorder.signal(Signal::STOP);
+        source.kill();
+        source.restart();
+        let mut store = Store::of(&source);
+        (0..3).for_each(|number| store.put("after", number.to_string(), 0));
+        if compacts {
+            store.compact(5);
+        } else {
+            recorder.signal(Signal::INT);
+        }
+        recorder.signal(Signal::CONT);
+        workspace.finish(recorder, code, &[text]);
+        let text = if compacts {
+            "1 initial key and 0 writes in 0.0 s"
+        } else {
+            "1 initial key and 3 writes"
+        };
+        workspace.replay(&workspace.empty_server().endpoint(), 0, &[text]);
+    }
+}
+
+#[test]
+fn a_listing_continues_after_a_compaction() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    let source = Launch::under_test().start();
+    let mut store = Store::of(&source);
+    (0..6).for_each(|number| store.put(&number.to_string(), vec![7; 1 << 20], 0));
+    // At this rate, the last key is listed after five seconds.
+    let mut recorder = workspace.record(&source.endpoint(), "--duration=0s --list-rate=1");
+    recorder.signal(Signal::STOP);
+    store.call(Method::DeleteRange, |out| requests::delete(out, b"5", b""));
+    (0..5).for_each(|number| store.put(&number.to_string(), "new", 0));
+    store.compact(8);
+    recorder.signal(Signal::CONT);
+    workspace.finish(recorder, 0, &["5 keys and 6 changes"]);
+    let server = workspace.empty_server();
+    workspace.replay(&server.endpoint(), 0, &["deletes that found no key: 1"]);
+    assert_eq!(Store::of(&server).contents(0), store.contents(0));
+}
+
+#[test]
+fn a_reader_of_one_prefix_records_over_tls_and_can_anonymize() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let authority = CertificateAuthority::new("ca");
+    let ca = format!("--cacert={}", authority.write(folder.path()).display());
+    let files = authority.issue(folder.path(), "server", Subject::LOCAL);
+    let [certificate, key] = [&files.certificate, &files.key].map(|path| path.to_str().unwrap());
+    let flags = [
+        "--cert-file",
+        certificate,
+        "--key-file",
+        key,
+        "--bcrypt-cost=4",
+    ];
+    let test = "a_reader_of_one_prefix_records_over_tls_and_can_anonymize";
+    let Some(etcd) = Etcd::start_with(test, folder, "https", &flags) else {
+        return;
+    };
+    let endpoint = format!("https://{}", etcd.endpoint);
+    let control = |line: &str| {
+        let flags = ["--endpoints", &endpoint, &ca].into_iter();
+        etcd.control(&Vec::from_iter(flags.chain(line.split(' '))));
+    };
+    [
+        "put /SECRET-1/SECRET-2 SECRET-3",
+        "put /other value",
+        "user add root:root",
+        "user grant-role root root",
+        "user add reader:reader",
+        "role add reader",
+        "role grant-permission reader --prefix read /SECRET-1/",
+        "user grant-role reader reader",
+        "auth enable",
+    ]
+    .into_iter()
+    .for_each(control);
+    let reader = format!("{ca} --user=reader:reader");
+    workspace.run(
+        &format!("record trace --endpoints={endpoint} {reader}"),
+        1,
+        &["--prefix"],
+    );
+    for anonymize in [false, true] {
+        let flags = format!("{reader} --prefix=/SECRET-1/ --anonymize={anonymize}");
+        workspace.record_during(&endpoint, &flags, || {
+            control("--user=root:root put /SECRET-1/SECRET-2 SECRET-4")
+        });
+        let plain = zstd::decode_all(File::open(workspace.path("trace")).unwrap()).unwrap();
+        assert_eq!(
+            String::from_utf8_lossy(&plain).contains("SECRET"),
+            !anonymize
+        );
+        workspace.replay(
+            &workspace.empty_server().endpoint(),
+            0,
+            &["1 initial key and 1 write"],
+        );
+        fs::remove_file(workspace.path("trace")).unwrap();
+    }
+}
