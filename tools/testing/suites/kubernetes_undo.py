@@ -72,21 +72,20 @@ def path_of(resource: str, namespace: str) -> str:
 
 
 class ControlPlane:
-    """Reeve, kube-apiserver and kube-controller-manager on loopback. Without nodes, pods stay pending."""
+    """kube-apiserver and kube-controller-manager for the store on port 2379. Without nodes, pods stay pending."""
 
-    def __init__(self, directory: Path, cleanup: contextlib.ExitStack) -> None:
+    def __init__(self, directory: Path, cleanup: contextlib.ExitStack, flags: Sequence[str] = ()) -> None:
         self.directory = directory
         self.cleanup = cleanup
         self.certificate = directory / "apiserver.crt"
-        cleanup.enter_context(process([REEVE, f"--data-dir={directory}/data"], "reeve.log"))
-        self.start_api_server()
+        self.start_api_server(flags)
         retry(lambda: require({"default", "kube-system"} <= self.listing("/api/v1/namespaces").keys(), "not ready"))
 
     def write(self, name: str, content: Json) -> Path:
         (self.directory / name).write_text(json.dumps(content))
         return self.directory / name
 
-    def start_api_server(self) -> None:
+    def start_api_server(self, extra_flags: Sequence[str]) -> None:
         key, tokens = self.directory / "service-account.key", self.directory / "tokens.csv"
         run("openssl", "genrsa", "-out", key, "2048")
         tokens.write_text(f"{TOKEN},admin,1,system:masters\n")
@@ -110,6 +109,7 @@ class ControlPlane:
             f"--service-account-signing-key-file={key}",
             "--service-account-issuer=https://kubernetes.default.svc",
             f"--encryption-provider-config={self.write('encryption.json', encryption)}",
+            *extra_flags,
         ]
         self.cleanup.enter_context(process([KUBERNETES / "kube-apiserver", *flags], "kube-apiserver.log"))
 
@@ -143,14 +143,17 @@ class ControlPlane:
         self.create("configmaps", "default", {"metadata": {"name": "orphan", "ownerReferences": [owner]}})
         retry(lambda: require("orphan" not in self.objects("configmaps", "default"), "no garbage is collected"))
 
-    def request(self, method: str, path: str, body: Json | None = None, accept: str = "application/json") -> Json:
+    def send(self, method: str, path: str, body: Json | None = None, accept: str = "*/*") -> tuple[int, bytes]:
         context = ssl.create_default_context(cafile=self.certificate)
         headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json", "Accept": accept}
         with contextlib.closing(http.client.HTTPSConnection("127.0.0.1", 6443, context=context, timeout=90)) as server:
             server.request(method, path, json.dumps(body) if body else None, headers)
             response = server.getresponse()
-            content = response.read()
-        require(response.status < 300, f"{method} {path}: {response.status} {content[:300]!r}")
+            return response.status, response.read()
+
+    def request(self, method: str, path: str, body: Json | None = None, accept: str = "application/json") -> Json:
+        status, content = self.send(method, path, body, accept)
+        require(status < 300, f"{method} {path}: {status} {content[:300]!r}")
         return dict(json.loads(content))
 
     def create(self, resource: str, namespace: str, body: Json) -> str:
@@ -267,6 +270,14 @@ def test(options: argparse.Namespace, plane: ControlPlane) -> None:
     require(not failed and kept == len(namespaces), f"lost objects: {lost}")
 
 
+def isolate() -> None:
+    """Run the script again, with --isolated, in a network namespace of its own."""
+    unshare = ["unshare", "--net"] if os.geteuid() == 0 else ["unshare", "--net", "--map-root-user"]
+    # The servers must not inherit proxy settings or ETCD_* variables.
+    env = {name: value for name, value in os.environ.items() if not re.search("^ETCD|_PROXY$", name.upper())}
+    os.execvpe("unshare", [*unshare, sys.executable, "-u", *sys.argv, "--isolated"], env)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--namespaces", type=int, default=20, help="namespaces to delete and restore (default: 20)")
@@ -279,16 +290,14 @@ def main() -> None:
         if not program.is_file():
             sys.exit(f"{program} does not exist: see --help")
     if not options.isolated:
-        isolate = ["unshare", "--net"] if os.geteuid() == 0 else ["unshare", "--net", "--map-root-user"]
-        # The servers must not inherit proxy settings or ETCD_* variables.
-        env = {name: value for name, value in os.environ.items() if not re.search("^ETCD|_PROXY$", name.upper())}
-        os.execvpe("unshare", [*isolate, sys.executable, "-u", *sys.argv, "--isolated"], env)
+        isolate()
 
     shutil.rmtree(LOGS, ignore_errors=True)
     LOGS.mkdir(parents=True)
     try:
         run("ip", "link", "set", "lo", "up")
         with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as cleanup:
+            cleanup.enter_context(process([REEVE, f"--data-dir={directory}/data"], "reeve.log"))
             test(options, ControlPlane(Path(directory), cleanup))
     except Failure as failure:
         sys.exit(f"FAIL: {failure}\nlogs are in {LOGS.relative_to(ROOT)}")
