@@ -2,6 +2,7 @@
 
 use crate::names::{
     FENCED, FORCED, IMPORTED, MIGRATING, PENDING_PROMOTION, REBUILD_PLAN, RECORD, RESTORING,
+    etcd_segment_name,
 };
 use crate::plan::{Plan, Step};
 use crate::refusal::{DataDirectoryError, Reason, Refusal};
@@ -33,6 +34,13 @@ impl State {
         self.check_readable()?;
         if imports_etcd && matches!(self.kind(), Kind::Etcd | Kind::Fenced) {
             return Ok(Start::Import);
+        }
+        let mut wal_files = self.reeve_wal().names();
+        if self.move_restored_wal().is_some()
+            && wal_files.any(|name| etcd_segment_name(name).is_some())
+        {
+            // The obstacle is etcd's old WAL in `--wal-dir`, not the restored directory.
+            self.check_restored()?;
         }
         self.check_is_reeve()?;
         self.check_markers()?;
