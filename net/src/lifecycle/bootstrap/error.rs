@@ -32,6 +32,12 @@ pub(crate) enum BootstrapError {
     )]
     PeerInStandby { error: FetchError },
     #[error(
+        "this member has no data, and a peer was restored from a snapshot but has never had a leader. Restore the same snapshot here, \
+         or set --initial-cluster-state=existing to copy that peer's data. If this member has served since the restore, either would \
+         lose writes: start the other members and run `reeve rebuild` instead"
+    )]
+    PeerRestored,
+    #[error(
         "member {member:x} has already been bootstrapped, but its data is missing, including its votes and acknowledged entries. \
          {REBUILD}. Nothing was changed"
     )]

@@ -148,7 +148,7 @@ impl Bootstrap {
         let urls = others.flat_map(|member| &member.peer_urls);
         let urls: Vec<Url> = urls.filter_map(|url| Url::parse(url).ok()).collect();
         let serves = |member: &MemberRecord| !member.client_urls.is_empty();
-        let mut began_with_data = false;
+        let mut with_data = Vec::new();
         for remote in joining::fetch_from_each(&urls, credentials) {
             let remote = match remote {
                 Ok(remote) => remote,
@@ -157,7 +157,6 @@ impl Bootstrap {
                 }
                 Err(_) => continue,
             };
-            began_with_data |= remote.began_with_data && remote.id == self.cluster;
             self.check_same_cluster(&remote)?;
             let own = remote
                 .members
@@ -183,8 +182,19 @@ impl Bootstrap {
                     cluster: self.cluster,
                 });
             }
+            if remote.began_with_data && remote.id == self.cluster {
+                with_data.extend(remote.members);
+            }
         }
-        if began_with_data {
+        if !with_data.is_empty() && !self.founders.is_empty() {
+            // A restored peer that has never had a leader cannot know whether this member has run. Only a migration begins with
+            // learners.
+            if !with_data
+                .iter()
+                .any(|member| serves(member) || member.learner)
+            {
+                return Err(BootstrapError::PeerRestored);
+            }
             self.founders.clear();
         }
         Ok(())
