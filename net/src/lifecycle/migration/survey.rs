@@ -3,8 +3,8 @@
 
 use crate::config::Url;
 use crate::replica::peer::http::{
-    CLUSTER_ID, ORIGIN, PeerClient, PeerClientError, PeerResponse, REEVE_VERSION, STANDBY,
-    read_listing,
+    CLUSTER_ID, ORIGIN, PeerClient, PeerClientError, PeerResponse, REEVE_VERSION, RESTORED,
+    STANDBY, read_listing,
 };
 use reeve_import::election::Report;
 use reeve_import::origin::Origin;
@@ -83,8 +83,13 @@ impl Survey {
             return;
         }
         let members = read_listing(&response.body).unwrap_or_default();
+        let is_restored = response.header(RESTORED).is_some() && response.header(ORIGIN).is_none();
         if members.is_empty() {
             // The peer has joined the Reeve cluster, but has not received its snapshot yet.
+        } else if is_restored && members.iter().all(|member| member.client_urls.is_empty()) {
+            // Its cluster has never served, so it counts as down, and cannot keep a majority from migrating.
+            self.errors
+                .push(format!("member {peer:x} was restored from a snapshot"));
         } else if response.header(REEVE_VERSION).is_some() {
             let origin = response.header(ORIGIN).map(str::as_bytes);
             self.origins

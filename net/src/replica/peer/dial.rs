@@ -250,7 +250,7 @@ async fn exchange_hello(
             return match frame.kind {
                 FrameKind::Welcome if rest.is_empty() || direction == Direction::Reverse => {
                     let origin = StatedOrigin::from_bytes(Welcome::read_origin(&frame.content)?);
-                    origin::check(links.origin.stated_to(hello.to), origin)?;
+                    links.origin.check(hello.to, origin)?;
                     Ok(Connected {
                         origin,
                         stream: Rc::new(stream),

@@ -162,7 +162,7 @@ async fn handshake(
     // The origin comes before the membership, or a foreign member could convince the dialer that it has been removed.
     if let Ok(ReceivedHello { hello, origin, .. }) = &received
         && hello.from.cluster == links.local.cluster
-        && let Err(mismatch) = origin::check(links.origin.stated_to(hello.from.member), *origin)
+        && let Err(mismatch) = links.origin.check(hello.from.member, *origin)
     {
         links.note_foreign(hello.from.member);
         links.log_rejection(mismatch.to_string());
@@ -433,7 +433,9 @@ fn process_frames(links: &Links, link: &mut AcceptedLink, mut bytes: &[u8]) -> R
             kind => return Err(format!("unexpected {kind:?} frame after the handshake")),
         };
         // Either origin may have changed since the handshake.
-        origin::check(links.origin.stated_to(from), *origin)
+        links
+            .origin
+            .check(from, *origin)
             .map_err(|mismatch| mismatch.to_string())?;
         links.inbox.put(inbound.lane, arrived);
     }

@@ -205,12 +205,19 @@ impl Links {
         self.has_leader.set(has_leader);
     }
 
+    /// Refuses restored peers until this member has received the data that was migrated from etcd.
+    pub(crate) fn expect_migrated_data(&self) {
+        self.origin.joins_migration.set(true);
+    }
+
     /// States the origin of the node's log. Call it before sending the messages of a turn.
     pub(crate) fn state_origin_of(&self, node: &Node<impl Disk>) {
         let restored_index = node.state().digest.since;
-        let never_ran =
-            restored_index != 0 && node.consensus().last_point().index == restored_index;
         let table = node.member_records();
+        // A restore makes every member a voter, whereas the seed of a migration lists its peers as learners.
+        let never_ran = restored_index != 0
+            && node.consensus().last_point().index == restored_index
+            && table.members.values().all(|member| !member.learner);
         let members = table.members.values();
         let started = members.filter(|member| !member.client_urls.is_empty());
         // Otherwise this member would make a restored one exit as removed.

@@ -51,6 +51,8 @@ impl StatedOrigin {
 pub(super) struct OwnOrigin {
     common: Cell<Option<StatedOrigin>>,
     started: RefCell<Vec<MemberId>>,
+    /// This member has left etcd without data, and expects that of the migration's seed.
+    pub(super) joins_migration: Cell<bool>,
 }
 
 impl OwnOrigin {
@@ -79,6 +81,21 @@ impl OwnOrigin {
         }
         Some(stated)
     }
+
+    /// Fails if `peer`, which has stated this origin, is foreign.
+    pub(super) fn check(
+        &self,
+        peer: MemberId,
+        stated: Option<StatedOrigin>,
+    ) -> Result<(), OriginMismatch> {
+        let own = self.stated_to(peer);
+        let is_restored = stated.is_some_and(|stated| stated.flags & SENDER_NEVER_RAN != 0);
+        // The seed serves as the only voter, so a vote for a restored peer would create a second cluster.
+        if own.is_none() && self.joins_migration.get() && is_restored {
+            return Err(OriginMismatch::NotMigrated);
+        }
+        check(own, stated)
+    }
 }
 
 const REMEDY: &str =
@@ -97,13 +114,14 @@ pub(super) enum OriginMismatch {
          {REMEDY}"
     )]
     RestoredAgain(&'static str),
+    #[error(
+        "origin mismatch: this member waits for the data that was migrated from etcd, and the peer was restored from a snapshot"
+    )]
+    NotMigrated,
 }
 
 /// Fails if both origins are known and conflict.
-pub(super) fn check(
-    own: Option<StatedOrigin>,
-    peer: Option<StatedOrigin>,
-) -> Result<(), OriginMismatch> {
+fn check(own: Option<StatedOrigin>, peer: Option<StatedOrigin>) -> Result<(), OriginMismatch> {
     let Some((own, peer)) = own.zip(peer) else {
         return Ok(());
     };

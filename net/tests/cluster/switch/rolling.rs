@@ -181,6 +181,71 @@ pub(super) fn restore(oracle: &Oracle, launch: &Launch, snapshot: &str) {
     assert!(succeeded, "{printed}");
 }
 
+/// Three restored members. The first has never run, and the others run etcd and have written the key `a`.
+fn restored_without_first(oracle: &Oracle) -> Cluster {
+    let mut cluster = etcd_cluster(oracle, 3);
+    let snapshot = cluster.members[0].data_dir().with_file_name("snapshot");
+    let snapshot = snapshot.display().to_string();
+    ctl(
+        oracle,
+        &cluster.members[0],
+        &format!("snapshot save {snapshot}"),
+    );
+    for member in 0..3 {
+        cluster.kill(member);
+        restore(oracle, &cluster.members[member].launch(), &snapshot);
+    }
+    (1..3).for_each(|member| cluster.respawn(member));
+    await_serving(&mut cluster, &[1, 2]);
+    ctl(oracle, &cluster.members[1], "put a 1");
+    cluster
+}
+
+#[test]
+fn a_restored_member_does_not_keep_the_majority_from_migrating() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle("switch::restored_first") else {
+        return;
+    };
+    let mut cluster = restored_without_first(&oracle);
+    (1..3).for_each(|member| cluster.kill(member));
+    replace(&mut cluster, 0, &programs::under_test());
+    await_log(&cluster.members[0], "failed to reach the peer");
+    (1..3).for_each(|member| replace(&mut cluster, member, &programs::under_test()));
+    await_serving(&mut cluster, &[1, 2]);
+    await_log(&cluster.members[0], "this member cannot serve");
+    cluster.kill(0);
+    let snapshot = cluster.members[0].data_dir().with_file_name("snapshot");
+    restore(
+        &oracle,
+        &cluster.members[0].launch(),
+        &snapshot.display().to_string(),
+    );
+    cluster.restart(0);
+    for server in &cluster.members {
+        assert_eq!(ctl(&oracle, server, "get a"), "a\n1\n");
+    }
+}
+
+#[test]
+fn a_member_that_awaits_the_seed_does_not_elect_a_restored_member() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle("switch::restored_candidate") else {
+        return;
+    };
+    let mut cluster = restored_without_first(&oracle);
+    (1..3).for_each(|member| cluster.kill(member));
+    Switch::open(Layout::new(cluster.members[1].data_dir(), None))
+        .and_then(|mut switch| switch.advance(Stage::Joins))
+        .expect("a fence");
+    (0..2).for_each(|member| replace(&mut cluster, member, &programs::under_test()));
+    let joining = &cluster.members[1];
+    await_true("a refusal or an election", || {
+        has_logged(joining, "the peer was restored from a snapshot") || has_logged(joining, READY)
+    });
+    assert!(!has_logged(joining, READY), "the snapshot's data is served");
+}
+
 /// The member that never ran is part of the migration, because its peers have later writes.
 #[test]
 fn a_restored_member_whose_peers_went_on_under_etcd_is_migrated() {
@@ -188,21 +253,7 @@ fn a_restored_member_whose_peers_went_on_under_etcd_is_migrated() {
     let Some(oracle) = oracle("switch::restored") else {
         return;
     };
-    let mut cluster = etcd_cluster(&oracle, 3);
-    let snapshot = cluster.members[0].data_dir().with_file_name("snapshot");
-    let snapshot = snapshot.display().to_string();
-    ctl(
-        &oracle,
-        &cluster.members[0],
-        &format!("snapshot save {snapshot}"),
-    );
-    for member in 0..3 {
-        cluster.kill(member);
-        restore(&oracle, &cluster.members[member].launch(), &snapshot);
-    }
-    (1..3).for_each(|member| cluster.respawn(member));
-    await_serving(&mut cluster, &[1, 2]);
-    ctl(&oracle, &cluster.members[1], "put a 1");
+    let mut cluster = restored_without_first(&oracle);
     replace(&mut cluster, 0, &programs::under_test());
     await_log(&cluster.members[0], FORWARDING);
     replace(&mut cluster, 1, &programs::under_test());

@@ -47,6 +47,9 @@ impl Member {
             foreign: self.published.foreign.clone(),
         };
         let links = Links::new(local, options, self.published.activity.clone());
+        if self.joining.is_some() {
+            links.expect_migrated_data();
+        }
         let listeners = self.peer_listeners.lock();
         let listeners = std::mem::take(&mut *listeners.unwrap_or_else(PoisonError::into_inner));
         let port = PeerPort::start(listeners, &links, http);
