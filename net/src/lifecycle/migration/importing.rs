@@ -2,7 +2,9 @@
 
 use super::OUTAGE_INTERVAL;
 use super::log_transfer::{self, TransferError};
+use super::preflight;
 use super::survey::Survey;
+use crate::config::Config;
 use crate::replica::peer::http::PeerClient;
 use reeve_import::election::{Imported, Stage, Step};
 use reeve_import::etcd::Replayed;
@@ -82,7 +84,11 @@ fn log_progress(total: u64) -> impl FnMut(u64) {
 }
 
 /// Imports a directory that `etcdutl` has restored, unless its peers have gone on under etcd and expect it in their migration.
-pub(super) fn import_if_restored(switch: &mut Switch, client: &PeerClient) -> Result<(), Failure> {
+pub(super) fn import_if_restored(
+    config: &Config,
+    switch: &mut Switch,
+    client: &PeerClient,
+) -> Result<(), Failure> {
     if !switch.is_unused_restore() {
         return Ok(());
     }
@@ -96,6 +102,7 @@ pub(super) fn import_if_restored(switch: &mut Switch, client: &PeerClient) -> Re
     if survey.has_etcd_log_that_awaits(own.member) {
         return Ok(());
     }
+    preflight::check_restore(config, switch)?;
     let revision = switch.import_restore(&mut log_progress(switch.database_bytes()))?;
     crate::info!("imported a restored snapshot", "revision" => revision);
     Ok(())

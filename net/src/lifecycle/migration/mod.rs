@@ -140,7 +140,8 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
     if layout.kind() == Kind::Etcd && !layout.can_link_database() {
         crate::warn!(preflight::NO_HARD_LINK);
     }
-    let restored = importing::import_if_restored(&mut switch, &client).map_err(SwitchError::from);
+    let restored =
+        importing::import_if_restored(config, &mut switch, &client).map_err(SwitchError::from);
     let peers = match restored.and_then(|()| elect(config, &mut switch, &standby, &client)) {
         Ok(peers) => peers,
         Err(error @ SwitchError::Files(_)) => {

@@ -70,6 +70,14 @@ pub(super) fn check_joining(config: &Config, switch: &mut Switch) -> Result<(), 
     }
 }
 
+/// Like [`check_data`], for a restored snapshot, which has no v2 store. If Reeve saved it, the settings have already taken effect.
+pub(super) fn check_restore(config: &Config, switch: &Switch) -> Result<(), Failure> {
+    if switch.is_from_reeve()? {
+        return Ok(());
+    }
+    check_access(config, switch, &V2Summary::default())
+}
+
 fn v2_clients(config: &Config) -> V2Clients {
     if !config.enable_v2 {
         V2Clients::None

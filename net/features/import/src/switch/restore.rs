@@ -19,7 +19,16 @@ impl Switch {
             .is_some_and(|source| source.is_unused_restore)
     }
 
-    /// Imports such files and fences the directory, after which [`Switch::install`] can run. `progress` is called with the size of
+    /// Whether the database has a cluster identity, which only Reeve writes.
+    #[doc(hidden)]
+    pub fn is_from_reeve(&self) -> Result<bool, Failure> {
+        let Some(source) = &self.source else {
+            return Ok(false);
+        };
+        Ok(lineage::read(&source.file)?.identity != 0)
+    }
+
+    /// Imports an unused restore and fences the directory, after which [`Switch::install`] can run. `progress` is called with the size of
     /// each record. Returns the revision.
     #[doc(hidden)]
     pub fn import_restore(&mut self, progress: &mut dyn FnMut(u64)) -> Result<i64, Failure> {
