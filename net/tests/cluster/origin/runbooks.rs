@@ -186,12 +186,16 @@ fn empty_members_join_one_restored_member() {
     };
     let mut cluster = Plan::new(3).without_proxies().start();
     let saved = back_up(&operator, &cluster.members[0]);
-    for (tool, state) in tools.iter().rev().zip(["existing", "new"]) {
+    for tool in tools.iter().rev() {
         kill_all(&mut cluster);
         operator.restore_with(tool, &mut cluster.members[0], "backup", SAME_TOKEN);
         cluster.respawn(0);
         assert_logs(&cluster.members[0], &["failed to reach the peer"]);
-        for server in &mut cluster.members[1..] {
+        // This could be a wiped member that has served with the third. Only the flag or a serving peer rules that out.
+        shell(host(&cluster.members[2]), "rm -r data/member");
+        let exit = cluster.members[2].launch().run_until_exit();
+        assert!(exit.stderr.contains("has never had a leader"), "{exit:?}");
+        for (server, state) in cluster.members[1..].iter_mut().zip(["existing", "new"]) {
             shell(host(server), "rm -r data");
             *server = server
                 .launch()
@@ -244,12 +248,15 @@ fn the_wal_directory_may_be_named_only_after_the_restore() {
 #[test]
 fn etcds_wal_is_applied_only_if_it_is_newer_than_the_restore() {
     let _permit = scheduler::shared();
-    let Some((operator, [etcdutl, _])) = tools("runbooks::etcd_wal") else {
+    let Some((operator, [etcdutl, reeveutl])) = tools("runbooks::etcd_wal") else {
         return;
     };
     let mut etcd = with_wal_dir(Launch::program(etcdutl.with_file_name("etcd"))).start();
     let reeve = etcd.launch().with_program(&programs::under_test());
     back_up(&operator, &etcd);
+    operator.restore_with(&reeveutl, &mut etcd, "backup", SAME_TOKEN);
+    let exit = reeve.clone().run_until_exit();
+    assert!(exit.stderr.contains("/wal: this WAL was not"), "{exit:?}");
     operator.restore_with(&etcdutl, &mut etcd, "backup", SAME_TOKEN);
     let exit = reeve.clone().run_until_exit();
     assert!(exit.stderr.contains("on top of a restored"), "{exit:?}");
@@ -258,6 +265,27 @@ fn etcds_wal_is_applied_only_if_it_is_newer_than_the_restore() {
     put(&etcd, "later");
     etcd.terminate();
     assert_eq!(count(&reeve.start()), 2);
+}
+
+#[test]
+fn wider_access_needs_consent_only_if_etcd_saved_the_snapshot() {
+    let _permit = scheduler::shared();
+    let Some((operator, [etcdutl, _])) = tools("runbooks::access") else {
+        return;
+    };
+    let etcd = Launch::program(etcdutl.with_file_name("etcd"));
+    let mut server = etcd.environment("ETCD_ENABLE_V2", "true").start();
+    server.wait_for_etcd_versions();
+    let reeve = server.launch().with_program(&programs::under_test());
+    operator.ctl(&server, "snapshot save etcd");
+    operator.restore_with(&etcdutl, &mut server, "etcd", SAME_TOKEN);
+    let consent = "--accept-wider-access=enable-v2";
+    let exit = reeve.clone().run_until_exit();
+    assert!(exit.stderr.contains(consent), "{exit:?}");
+    server = reeve.clone().argument(consent).start();
+    let saved = back_up(&operator, &server);
+    operator.restore_with(&etcdutl, &mut server, "backup", SAME_TOKEN);
+    assert_eq!(contents(&reeve.start()), saved);
 }
 
 #[test]
