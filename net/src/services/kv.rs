@@ -163,21 +163,20 @@ fn txn(
     responder: Responder,
 ) {
     let decode = |message| decode_txn(message, handle.settings.txn_operations);
-    let Some((request, mut responder)) = decode_by(decode, handle, context, message, responder)
-    else {
+    let Some((request, responder)) = decode_by(decode, handle, context, message, responder) else {
         return;
     };
     let mut command = convert::txn(&request);
     if is_planted(Bug::GuardedPutUnconditional) && command.success.len() == 1 {
         command.compares.clear();
     }
-    if range::only_reads(&command) {
-        responder.mark_read_only();
+    let compares = command.compares.len();
+    let body = Body::Txn(command);
+    if range::is_local_read(handle, &body) {
         range::read_only_txn(handle, context, request, responder);
         return;
     }
-    let compares = command.compares.len();
-    let write = (&request, &Body::Txn(command));
+    let write = (&request, &body);
     admit(
         handle,
         context,

@@ -11,7 +11,7 @@ mod sort_charge;
 mod stream;
 mod txn;
 
-pub(super) use txn::{choose_branches, only_reads, read_only_txn};
+pub(super) use txn::{choose_branches, is_local_read, read_only_txn};
 
 use super::pinned_read::PinnedRead;
 use super::require_leader::check_leader;

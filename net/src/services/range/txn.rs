@@ -5,36 +5,58 @@ use super::authorize;
 use super::found::{FoundRange, RECORDS_PER_SLICE};
 use super::pieces::{Segment, respond};
 use crate::protocols::grpc::{RequestContext, Responder, Status};
+use crate::replica::auth::Proposer;
 use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::budget::budget;
 use crate::runtime::reactor::{self, yield_to_requests};
 use crate::services::operations::count_read_only_txn;
 use crate::services::pinned_read::PinnedRead;
-use crate::services::{convert, encode};
+use crate::services::{alarm, convert, encode};
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::auth::Need;
-use reeve_engine::command::{Operation, Txn, check};
+use reeve_engine::command::{Body, Operation, Refusal, Txn, check, size};
 use reeve_engine::mvcc::{BranchTask, Budget, FlatOperation};
 use std::rc::Rc;
 
-/// Whether no branch writes. Unlike [`Txn::is_read_only`], this looks into nested transactions.
-pub(in crate::services) fn only_reads(txn: &Txn<'_>) -> bool {
-    let mut operations = txn.success.iter().chain(&txn.failure);
-    operations.all(|operation| match operation {
-        Operation::Txn(nested) => only_reads(nested),
-        other => matches!(other, Operation::Range(_)),
-    })
+/// Each unsent range holds about 1 KiB, and nesting multiplies the operations that `--max-txn-ops` allows. A transaction with more
+/// operations than this is proposed like a write, whose response is compact and has a size limit.
+const MAX_NESTED_OPERATIONS: usize = 1024;
+
+/// Whether to serve a transaction without a Raft entry. etcd proposes every nested transaction, so it refuses one that exceeds
+/// `--max-request-bytes`. That refusal is left to the write path.
+pub(in crate::services) fn is_local_read(handle: &SequencerHandle, body: &Body<'_>) -> bool {
+    let Body::Txn(txn) = body else {
+        return false;
+    };
+    txn.is_read_only()
+        || count_reads(txn).is_some_and(|count| count <= MAX_NESTED_OPERATIONS)
+            && size::request_bytes(body) <= handle.settings.request_bytes
+}
+
+/// The number of operations in all branches at any depth, or `None` if one of them writes.
+fn count_reads(txn: &Txn<'_>) -> Option<usize> {
+    let operations = txn.success.iter().chain(&txn.failure);
+    let counts = operations.map(|operation| match operation {
+        Operation::Range(_) => Some(1),
+        Operation::Txn(nested) => Some(1 + count_reads(nested)?),
+        _ => None,
+    });
+    counts.sum()
 }
 
 pub(in crate::services) fn read_only_txn(
     handle: &Rc<SequencerHandle>,
     context: &RequestContext,
     request: pb::TxnRequest,
-    responder: Responder,
+    mut responder: Responder,
 ) {
     let (handle, context) = (Rc::clone(handle), context.clone());
     reactor::spawn(async move {
         let txn = convert::txn(&request);
+        // etcd's metrics count a nested transaction as a write.
+        if txn.is_read_only() {
+            responder.mark_read_only();
+        }
         match find_ranges(&handle, &context, &txn, &responder).await {
             Ok((read, segments)) => respond(&read, segments, responder).await,
             Err(status) => responder.finish(Err(status)),
@@ -81,6 +103,13 @@ async fn find_ranges<'r>(
     check::txn(txn, handle.settings.txn_operations)?;
     if !txn.is_serializable() {
         handle.linearizable().await.map_err(Status::from)?;
+    }
+    // etcd refuses a nested transaction like a write: after it has checked the token, and before it checks permissions.
+    if !txn.is_read_only() && alarm::table(handle).await?.is_corrupt() {
+        let auth = handle.published.auth();
+        let caller = handle.access.proposer(Proposer::Client(context), &auth);
+        caller.map_err(Refusal::from)?;
+        return Err(Refusal::Corrupt.into());
     }
     let mut slot = Some(responder.response_slot().await?);
     yield_to_requests().await;

@@ -99,7 +99,12 @@ async fn check_txn(mut client: Client, range: RangeRequest, keys: u64) {
 pub fn send_without_reading(fixture: &Fixture, path: &str, request: &[u8]) -> Connection {
     let mut connection = Connection::open(&fixture.server.endpoint());
     connection.send(&frame(HEADERS, END_HEADERS, 1, &call_headers(path)));
-    connection.send(&frame(DATA, END_STREAM, 1, &message(request)));
+    let message = message(request);
+    let mut parts = message.chunks(16_384).peekable();
+    while let Some(part) = parts.next() {
+        let flags = parts.peek().map_or(END_STREAM, |_| 0);
+        connection.send(&frame(DATA, flags, 1, part));
+    }
     connection
 }
 

@@ -1,12 +1,17 @@
 //! Requests are charged for the memory that they use, and a slow client delays no other.
 
+use std::time::Duration;
+
 use prost::Message as _;
 use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::response_op::Response;
 use reeve_api::etcdserverpb::*;
 
 use super::fixture::{Fixture, begin, key, load, next, value};
-use super::results::{branch, everything, load_long_keys, newest_first, read_and_write};
+use super::results::{
+    branch, everything, load_long_keys, newest_first, read_and_write, send_without_reading,
+};
+use reeve_testing::http2::DATA;
 use reeve_testing::run;
 
 fn txn_of(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
@@ -96,5 +101,25 @@ fn slow_readers_of_large_results_do_not_delay_other_clients() {
             check(next(&mut responses).await);
         }
     });
+    fixture.finish();
+}
+
+#[test]
+fn unread_nested_reads_of_many_keys_hold_little_more_than_their_response() {
+    let fixture = Fixture::new("many nested reads");
+    run(async { fixture.client().await.put(b"k", &[0; 100]).await }).expect("put failed");
+    let mut read = Request::RequestRange(RangeRequest {
+        key: "k".into(),
+        ..RangeRequest::default()
+    });
+    for _ in 0..3 {
+        read = Request::RequestTxn(txn_of(vec![read; 20]));
+    }
+    let request = txn_of([read]).encode_to_vec();
+    let mut unread = send_without_reading(&fixture, kv_methods::TXN, &request);
+    while unread.frame(Duration::from_secs(60)).0 != DATA {}
+    // The response has 1 MB.
+    let held = fixture.metric("reeve_client_memory_bytes");
+    assert!(held < 2.5e6, "{held} bytes");
     fixture.finish();
 }
