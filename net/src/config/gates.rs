@@ -54,7 +54,7 @@ const SET_MEMBER_LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
 
 const NO_LEASE_CHECKPOINTS: &str = "a leader change resets each lease to its full TTL";
 
-/// The gates of etcd 3.7.
+/// The gates of etcd 3.7, and `NonBlockingDefrag` of etcd 3.8.
 const GATES: &[Gate] = &[
     (COMPACT_HASH_CHECK, Alpha, None),
     (
@@ -65,6 +65,11 @@ const GATES: &[Gate] = &[
     (INITIAL_CORRUPT_CHECK, Alpha, None),
     (LEASE_CHECKPOINT, Alpha, Some(NO_LEASE_CHECKPOINTS)),
     (LEASE_CHECKPOINT_PERSIST, Alpha, Some(NO_LEASE_CHECKPOINTS)),
+    (
+        "NonBlockingDefrag",
+        Beta,
+        Some("defragmentation never blocks requests"),
+    ),
     (
         "PriorityRequest",
         Alpha,
@@ -221,7 +226,9 @@ mod tests {
             ("InitialCorruptCheck=false,AllAlpha=true", "CS", 4),
             ("AllAlpha=false,InitialCorruptCheck=true", "I", 0),
             ("AllBeta=true,FastLeaseKeepAlive=true", "", 0),
-            ("AllBeta=false", "", 2),
+            ("AllBeta=false", "", 3),
+            ("NonBlockingDefrag=true", "", 0),
+            ("NonBlockingDefrag=false", "", 1),
         ] {
             assert_eq!(effect(value), (on.to_owned(), warnings), "{value}");
         }
