@@ -1,9 +1,13 @@
-//! Refuses a start that would ignore a setting which restricts access, or which names the directory that holds the data. Other
-//! ignored settings are only logged.
+//! Refuses a start if ignoring a setting would widen access, weaken TLS, or start an empty store next to data. Other ignored
+//! settings are only logged.
 
 use super::defaults::Config;
 use super::file_keys::FILE_ONLY;
 use super::flags::{self, Flag};
+use super::load::{Notice, notice};
+use super::strictness::is_stricter;
+use super::url::Url;
+use reeve_log::Level;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -84,21 +88,22 @@ const PREFIXES: [&str; 7] = ["", "client", "peer", "peerclient", "cert", "client
 /// Shorter names must be spelled exactly, because a small change turns them into unrelated words.
 const MIN_LETTERS_FOR_TYPOS: usize = 8;
 
-/// Checks that `config` has the effect that each ignored setting asks for.
+/// Checks that `config` is at least as strict as it would be with each ignored setting.
 pub(super) fn check(
     config: &Config,
     ignored: Vec<Ignored>,
     environment: &BTreeMap<String, String>,
+    notices: &mut Vec<Notice>,
 ) -> Result<(), Refusal> {
+    let intended = with_ignored_listeners(config, &ignored);
     for Ignored { name, value, cause } in ignored {
-        let Some(flag) = guarded_flag(&name) else {
+        let Some(flag) = guarded_flag(&name).filter(|_| !value.is_empty()) else {
             continue;
         };
         if flag.name == DATA_DIR {
-            let (used, has_data) = (config.data_directory(), |path: &Path| {
-                path.join("member").exists()
-            });
-            if !value.is_empty() && has_data(Path::new(&value)) && !has_data(&used) {
+            let used = config.data_directory();
+            let has_data = |path: &Path| path.join("member").exists();
+            if has_data(Path::new(&value)) && !has_data(&used) {
                 return Err(Refusal::Data {
                     name,
                     cause,
@@ -106,25 +111,49 @@ pub(super) fn check(
                     used: used.display().to_string(),
                 });
             }
-        } else if restricts(flag, &value) && changes(config, flag, &value) {
+        } else if is_stricter(&with_setting(&intended, flag, &value), config) {
             let flag = flag.name;
             return Err(Refusal::Restriction { name, cause, flag });
+        } else if matches!(cause, Cause::ConfigFile) {
+            // The other causes are logged where they are detected.
+            notices.push(notice(
+                Level::Warn,
+                format!("ignoring {name}, because {cause}"),
+                vec![],
+            ));
         }
     }
     check_root_password(environment)
 }
 
-fn restricts(flag: &Flag, value: &str) -> bool {
-    let widens = (flag.name, value) == ("console", "write");
-    !value.is_empty() && !widens && changes(&Config::default(), flag, value)
+/// Adds the ignored listen URLs. A plaintext port makes TLS settings irrelevant only if it was meant to be plaintext.
+fn with_ignored_listeners(config: &Config, ignored: &[Ignored]) -> Config {
+    let mut intended = config.clone();
+    for Ignored { name, value, .. } in ignored {
+        let name = name.to_ascii_lowercase();
+        if name.contains("listen")
+            && let Ok(urls) = Url::parse_list(value)
+        {
+            if name.contains("peer") {
+                intended.listen_peer_urls.extend(urls);
+            } else {
+                intended.listen_client_urls.extend(urls);
+            }
+        }
+    }
+    intended
 }
 
-/// An invalid value counts as a change.
-fn changes(config: &Config, flag: &Flag, value: &str) -> bool {
+fn with_setting(config: &Config, flag: &Flag, value: &str) -> Config {
+    let value = match &*value.to_ascii_lowercase() {
+        "yes" | "on" if flag.kind.is_bool() => "true",
+        "no" | "off" if flag.kind.is_bool() => "false",
+        _ => value,
+    };
     let mut changed = config.clone();
-    let is_valid = flag.set(&mut changed, value).is_ok();
-    changed.given.clone_from(&config.given);
-    !is_valid || changed != *config
+    // An invalid value could not restrict anything.
+    let _ = flag.set(&mut changed, value);
+    changed
 }
 
 /// The guarded flag that a name stands for, whatever its case, separators and section, and with up to one typing error.
@@ -153,17 +182,7 @@ fn guarded_flag(name: &str) -> Option<&'static Flag> {
 
 /// Whether one letter is missing, added or replaced, or two adjacent ones are swapped.
 fn is_typo_of(written: &str, name: &str) -> bool {
-    let (mut written, mut name) = (written.as_bytes(), name.as_bytes());
-    while !name.is_empty() && written.first() == name.first() {
-        (written, name) = (&written[1..], &name[1..]);
-    }
-    while !name.is_empty() && written.last() == name.last() {
-        (written, name) = (&written[..written.len() - 1], &name[..name.len() - 1]);
-    }
-    match (written, name) {
-        ([a, b], [c, d]) => (a, b) == (d, c),
-        _ => written.len() <= 1 && name.len() <= 1,
-    }
+    written.len().abs_diff(name.len()) <= 1 && strsim::osa_distance(written, name) <= 1
 }
 
 fn check_root_password(environment: &BTreeMap<String, String>) -> Result<(), Refusal> {

@@ -23,6 +23,7 @@ mod retired;
 mod root_password;
 mod security;
 mod settings;
+mod strictness;
 mod suggestion;
 mod table;
 mod tracing;

@@ -1,8 +1,10 @@
-//! Refuses checks of client and peer certificates that no listener would apply. etcd starts with them, and accepts everyone.
+//! Refuses certificate checks that a TLS port would not apply. etcd starts with them, and accepts everyone.
 
 use super::defaults::Config;
-use super::security::{TransportSecurity, is_unset};
+use super::load::{Notice, notice};
+use super::security::TransportSecurity;
 use super::url::Url;
+use reeve_log::Level;
 
 /// A port's certificate checks would have no effect. Each variant has the prefix of the port's flags.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,52 +18,66 @@ pub(crate) enum Unenforced {
         "the CRL and the allowed names would be ignored, because no certificate is required. Set {0}trusted-ca-file, or remove them"
     )]
     NoCertificate(&'static str),
-    #[error(
-        "no URL in {1} uses TLS, so {0}client-cert-auth, {0}trusted-ca-file, the CRL and the allowed names would be ignored. Listen \
-         on https, or remove those settings"
-    )]
-    NoTls(&'static str, &'static str),
 }
 
 impl Config {
-    /// Checks that each port applies its certificate checks on at least one listener. A plaintext listener next to that one is
-    /// the operator's choice.
+    /// The listen URLs to which the client port's TLS settings apply.
+    pub(super) fn urls_with_client_settings(&self) -> impl Iterator<Item = &Url> {
+        let urls = self.listen_client_urls.iter();
+        urls.chain(&self.listen_client_http_urls)
+            .chain(&self.listen_metrics_urls)
+    }
+
+    pub(super) fn has_client_tls(&self) -> bool {
+        self.urls_with_client_settings().any(Url::is_secure)
+    }
+
+    /// While a cluster moves to TLS, a member that listens on http uses TLS to dial the others.
+    pub(super) fn has_peer_tls(&self) -> bool {
+        self.listen_peer_urls.iter().any(Url::is_secure) || self.initial_cluster.contains("=https:")
+    }
+
+    /// Checks that each port that uses TLS applies its certificate checks.
     pub(crate) fn check_restrictions(&self) -> Result<(), Unenforced> {
-        let (clients, peers) = (
-            &self.client_transport_security,
-            &self.peer_transport_security,
-        );
-        check_certificates(clients, "--")?;
-        check_certificates(peers, "--peer-")?;
-        let client_urls = self.listen_client_urls.iter();
-        let mut client_urls = client_urls
-            .chain(&self.listen_client_http_urls)
-            .chain(&self.listen_metrics_urls);
-        if clients.verifies_certificates() && !client_urls.any(Url::is_secure) {
-            return Err(Unenforced::NoTls("--", "--listen-client-urls"));
+        if self.has_client_tls() {
+            check_certificates(&self.client_transport_security, "--")?;
         }
-        // While a cluster moves to TLS, a member that listens on http needs the CA to dial the others.
-        let checks_incoming = peers.client_cert_auth || has_lists(peers);
-        if checks_incoming && !self.listen_peer_urls.iter().any(Url::is_secure) {
-            return Err(Unenforced::NoTls("--peer-", "--listen-peer-urls"));
+        if self.has_peer_tls() {
+            check_certificates(&self.peer_transport_security, "--peer-")?;
         }
         Ok(())
+    }
+
+    /// A plaintext URL is the operator's choice, and setting the TLS flags is the step before changing it.
+    pub(super) fn warn_about_plaintext_ports(&self, notices: &mut Vec<Notice>) {
+        for (port, security, urls) in [
+            (
+                "client",
+                &self.client_transport_security,
+                &self.listen_client_urls,
+            ),
+            (
+                "peer",
+                &self.peer_transport_security,
+                &self.listen_peer_urls,
+            ),
+        ] {
+            if security.verifies_certificates() && !urls.iter().any(Url::is_secure) {
+                let message = format!(
+                    "no URL in --listen-{port}-urls uses TLS, so {port}s can connect without a certificate"
+                );
+                notices.push(notice(Level::Warn, message, vec![]));
+            }
+        }
     }
 }
 
 fn check_certificates(port: &TransportSecurity, prefix: &'static str) -> Result<(), Unenforced> {
     if port.auto_tls && port.is_empty() && port.verifies_certificates() {
         Err(Unenforced::AutoTls(prefix))
-    } else if has_lists(port) && !port.asks_for_certificates() {
+    } else if port.verifies_certificates() && !port.asks_for_certificates() {
         Err(Unenforced::NoCertificate(prefix))
     } else {
         Ok(())
     }
-}
-
-/// Whether the port has a CRL or allowed names.
-fn has_lists(port: &TransportSecurity) -> bool {
-    !port.allowed_names.is_empty()
-        || !port.allowed_hostnames.is_empty()
-        || !is_unset(&port.revocation_list_file)
 }

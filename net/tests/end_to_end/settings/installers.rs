@@ -1,12 +1,13 @@
-//! Starts a member on the settings that installers write. The files in `installers` have flags, variables or a configuration file.
+//! Starts a member on the settings that installers and guides write, with etcd as the control. The files in `installers` have
+//! flags, variables, a configuration file or a systemd unit.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use reeve_testing::certificates::{CertificateAuthority, Subject};
-use reeve_testing::command::Running;
-use reeve_testing::programs::{only_for_reeve, under_test};
+use reeve_testing::command::{self, Running};
+use reeve_testing::programs::{Oracle, only_for_reeve, under_test};
 use reeve_testing::{ports, scheduler};
 
 use super::sources::{load, warnings};
@@ -24,35 +25,186 @@ const INSTALLERS: [(&str, bool); 9] = [
     ("talos.flags", true),
 ];
 
-/// Fills in the placeholders, and returns the arguments and the variables.
-fn settings(name: &str, folder: &Path) -> (Vec<String>, Vec<String>) {
-    let fixtures =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/end_to_end/settings/installers");
-    let mut text = std::fs::read_to_string(fixtures.join(name)).expect("failed to read the file");
-    let ca = CertificateAuthority::new("ca");
-    let files = ca.issue(folder, "member", Subject::LOCAL);
-    for (placeholder, path) in [
-        ("@DIR@", folder),
-        ("@CA@", &ca.write(folder)),
-        ("@CERT@", &files.certificate),
-        ("@KEY@", &files.key),
-    ] {
-        text = text.replace(placeholder, &path.display().to_string());
-    }
-    for placeholder in ["@CLIENT@", "@HTTP@", "@METRICS@", "@PEER@"] {
-        text = text.replace(placeholder, &ports::free().to_string());
-    }
-    let lines = text.lines().map(str::to_owned).collect();
-    match name.rsplit('.').next() {
-        Some("flags") => (lines, Vec::new()),
-        Some("env") => (Vec::new(), lines),
-        _ => {
-            let path = folder.join(name);
-            std::fs::write(&path, text).expect("failed to write the file");
-            let flag = format!("--config-file={}", path.display());
-            (vec![flag], Vec::new())
+const READY: &str = "\"ready to serve client requests\"";
+
+/// An installer's files and certificates in a directory of their own.
+struct Installation {
+    folder: tempfile::TempDir,
+    arguments: Vec<String>,
+    variables: Vec<String>,
+    /// The client port and the peer port.
+    ports: [u16; 2],
+}
+
+impl Installation {
+    /// Writes the files with their placeholders filled in, after replacing the first text of each edit with the second.
+    fn new(name: &str, edits: &[(&str, &str)]) -> Installation {
+        let folder =
+            tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
+        let root = folder.path();
+        let ca = CertificateAuthority::new("ca");
+        ca.issue(root, "member", Subject::LOCAL);
+        std::fs::copy(ca.write(root), root.join("copy-of-ca.pem")).expect("failed to copy the CA");
+        std::os::unix::fs::symlink(root, root.join("link")).expect("failed to create the link");
+        let ports = [ports::free(), ports::free()];
+        let install = |name: &str| {
+            let fixtures =
+                Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/end_to_end/settings/installers");
+            let text =
+                std::fs::read_to_string(fixtures.join(name)).expect("failed to read the file");
+            let text = edits
+                .iter()
+                .fold(text, |text, (old, new)| text.replace(old, new))
+                .replace("@CA@", "@DIR@/ca.pem")
+                .replace("@CERT@", "@DIR@/member.pem")
+                .replace("@KEY@", "@DIR@/member.key")
+                .replace("@DIR@", &root.to_string_lossy())
+                .replace("@CLIENT@", &ports[0].to_string())
+                .replace("@PEER@", &ports[1].to_string())
+                .replace("@HTTP@", &ports::free().to_string())
+                .replace("@METRICS@", &ports::free().to_string());
+            std::fs::write(root.join(name), &text).expect("failed to write the file");
+            text
+        };
+        // A unit refers to this file.
+        install("binary-install.yaml");
+        let text = install(name).replace("\\\n", " ");
+        let lines = |prefix: &str| -> Vec<String> {
+            text.lines()
+                .filter_map(|line| line.strip_prefix(prefix))
+                .map(str::to_owned)
+                .collect()
+        };
+        let (arguments, variables) = match name.rsplit('.').next() {
+            Some("flags") => (lines(""), Vec::new()),
+            Some("env") => (Vec::new(), lines("")),
+            Some("service") => {
+                let command = lines("ExecStart=").concat();
+                (
+                    command
+                        .split_whitespace()
+                        .skip(1)
+                        .map(str::to_owned)
+                        .collect(),
+                    lines("Environment="),
+                )
+            }
+            _ => (
+                vec![format!("--config-file={}", root.join(name).display())],
+                Vec::new(),
+            ),
+        };
+        Installation {
+            folder,
+            arguments,
+            variables,
+            ports,
         }
     }
+
+    fn start(&self, program: &Path) -> Running {
+        let variables = self
+            .variables
+            .iter()
+            .filter_map(|line| line.split_once('='));
+        Running::start(
+            Command::new(program)
+                .args(&self.arguments)
+                .current_dir(&self.folder)
+                .env_clear()
+                .envs(variables),
+        )
+    }
+
+    /// Starts a member, and returns whether each port serves a request without a certificate. Both must serve one with it.
+    fn open_ports(&self, program: &Path, scheme: &str) -> [bool; 2] {
+        let member = self.start(program);
+        member.wait_for_log(READY);
+        self.ports.map(|port| {
+            let is_served = |identity: &[&str]| {
+                let mut curl = Command::new("curl");
+                curl.current_dir(&self.folder)
+                    .args([
+                        "--fail",
+                        "--http1.1",
+                        "--noproxy",
+                        "*",
+                        "--cacert",
+                        "ca.pem",
+                    ])
+                    .args(identity);
+                curl.arg(format!("{scheme}://127.0.0.1:{port}/version"));
+                command::run(&mut curl, b"", Duration::from_secs(60)).code == Some(0)
+            };
+            assert!(
+                is_served(&["--cert", "member.pem", "--key", "member.key"]),
+                "port {port}: {}",
+                member.printed()
+            );
+            is_served(&[])
+        })
+    }
+}
+
+/// Each installation also runs with `http` URLs, which is the step before a move to TLS.
+#[test]
+fn what_starts_etcd_starts_reeve_and_admits_the_same_clients() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = Oracle::find("what_starts_etcd_starts_reeve_and_admits_the_same_clients")
+    else {
+        return;
+    };
+    let check = |name: &str| {
+        for scheme in ["https", "http"] {
+            for program in [oracle.etcd(), under_test()] {
+                let installation = Installation::new(name, &[("https", scheme)]);
+                let open = installation.open_ports(&program, scheme);
+                assert_eq!(open, [scheme == "http"; 2], "{name}: {program:?}");
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for name in [
+            "binary-install.yaml",
+            "hard-way.service",
+            "kubeadm-etcd-3.6.flags",
+            "kubespray.env",
+            "leftovers.service",
+        ] {
+            scope.spawn(move || check(name));
+        }
+    });
+    let plaintext = Installation::new("hard-way.service", &[("https", "http")]);
+    let warnings = warnings(&load(&plaintext.arguments, &[]).expect("refused")).concat();
+    assert_eq!(
+        warnings
+            .matches("can connect without a certificate")
+            .count(),
+        2,
+        "{warnings}"
+    );
+}
+
+#[test]
+fn a_file_that_leaves_etcds_peer_port_open_is_refused() {
+    let _permit = scheduler::shared();
+    let test = "a_file_that_leaves_etcds_peer_port_open_is_refused";
+    let Some(oracle) = Oracle::find(test).filter(|_| only_for_reeve(test)) else {
+        return;
+    };
+    let without_ca = (
+        "peer-client-cert-auth: true\n  trusted-ca-file: '@CA@'",
+        "peer-client-cert-auth: true",
+    );
+    let installation = Installation::new("binary-install.yaml", &[without_ca]);
+    let refused = installation
+        .start(&under_test())
+        .finish(Duration::from_secs(60));
+    assert!(refused.stderr.contains("restricts access"), "{refused:?}");
+    assert_eq!(
+        installation.open_ports(&oracle.etcd(), "https"),
+        [false, true]
+    );
 }
 
 #[test]
@@ -62,10 +214,9 @@ fn a_member_starts_on_the_settings_of_each_installer() {
         return;
     }
     for (name, is_checked) in INSTALLERS {
-        let folder =
-            tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
-        let (arguments, variables) = settings(name, folder.path());
-        let loaded = load(&arguments, &variables).unwrap_or_else(|error| panic!("{name}: {error}"));
+        let installation = Installation::new(name, &[]);
+        let loaded = load(&installation.arguments, &installation.variables)
+            .unwrap_or_else(|error| panic!("{name}: {error}"));
         let config = &loaded.config;
         assert_eq!(
             config.feature_gates.initial_corrupt_check(),
@@ -79,11 +230,6 @@ fn a_member_starts_on_the_settings_of_each_installer() {
         let warnings = warnings(&loaded);
         assert_eq!(warnings.len(), expected, "{name}: {warnings:?}");
 
-        let mut command = Command::new(under_test());
-        command
-            .args(arguments)
-            .env_clear()
-            .envs(variables.iter().filter_map(|line| line.split_once('=')));
-        Running::start(&mut command).wait_for_log("\"ready to serve client requests\"");
+        installation.start(&under_test()).wait_for_log(READY);
     }
 }

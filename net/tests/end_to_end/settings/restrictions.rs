@@ -1,4 +1,4 @@
-//! A setting that restricts access is honored, or the start is refused.
+//! An ignored setting stops the start if ignoring it does harm, and only then.
 
 use std::process::Command;
 use std::time::Duration;
@@ -19,6 +19,32 @@ fn refusal(file: &str, settings: &str) -> Option<String> {
     load(&flags, &variables).err()
 }
 
+/// Like [`refusal`], for a member with TLS on both ports and a second, plaintext client URL.
+fn refusal_with_tls(file: &str, settings: &str) -> Option<String> {
+    let urls = [
+        (
+            "listen-client-urls",
+            "https://127.0.0.1:1,http://127.0.0.1:2",
+        ),
+        ("advertise-client-urls", "https://127.0.0.1:1"),
+        ("listen-peer-urls", "https://127.0.0.1:3"),
+    ];
+    if file.is_empty() {
+        refusal(
+            "",
+            &(urls
+                .map(|(flag, urls)| format!("--{flag}={urls} "))
+                .concat()
+                + settings),
+        )
+    } else {
+        refusal(
+            &(urls.map(|(key, urls)| format!("{key}: {urls}\n")).concat() + file),
+            settings,
+        )
+    }
+}
+
 #[test]
 fn an_ignored_restriction_is_refused() {
     #[rustfmt::skip]
@@ -28,6 +54,12 @@ fn an_ignored_restriction_is_refused() {
         ("name: a", "--console=off", "console"),
         ("name: a", "ETCD_TLS_MIN_VERSION=TLS1.3", "tls-min-version"),
         ("host-whitelist: a", "ETCD_HOST_WHITELIST=b", "host-whitelist"),
+        ("name: a", "ETCD_CLIENT_CERT_AUTH=yes", "client-cert-auth"),
+        ("name: a", "--enable-grpc-gateway=false", "enable-grpc-gateway"),
+        ("cipher-suites: [A, B]", "--cipher-suites=A", "cipher-suites"),
+        ("client-transport-security: {client-cert-auth: true}", "--trusted-ca-file=ca", "trusted-ca-file"),
+        ("client-transport-security: {trusted-ca-file: ca}", "--client-crl-file=crl", "client-crl-file"),
+        ("peer-transport-security: {trusted-ca-file: ca, allowed-cn: [a, b]}", "--peer-cert-allowed-cn=a", "peer-cert-allowed-cn"),
         ("client_cert_auth: yes", "", "client-cert-auth"),
         ("client-transport-security: {client-cert-auht: true}", "", "client-cert-auth"),
         ("client-transport-security: {crl-file: crl}", "", "client-crl-file"),
@@ -44,7 +76,7 @@ fn an_ignored_restriction_is_refused() {
         ("", "ETCD_PEER_ALLOWED_CN=a", "peer-cert-allowed-cn"),
     ];
     for (file, settings, flag) in cases {
-        let error = refusal(file, settings).unwrap_or_default();
+        let error = refusal_with_tls(file, settings).unwrap_or_default();
         let remedy = format!("Set {flag} in");
         assert!(error.contains(&remedy), "{file} {settings}: {error}");
     }
@@ -64,14 +96,59 @@ fn an_ignored_setting_that_changes_no_restriction_is_accepted() {
     let cases = [
         ("client-transport-security: {client-cert-auth: true}", "ETCD_CLIENT_CERT_AUTH=false ETCD_TRUSTED_CA_FILE="),
         ("client-transport-security: {trusted-ca-file: ca}", "ETCD_TRUSTED_CA_FILE=\"ca\" ETCD_CFG_TRUSTED_CA_FILE=ca"),
-        ("peer-transport-security: {allowed-cn: [a, b]}", "--peer-cert-allowed-cn=a,b"),
+        ("peer-transport-security: {trusted-ca-file: ca, allowed-cn: [a, b]}", "--peer-cert-allowed-cn=c,b,a"),
+        ("peer-transport-security: {trusted-ca-file: ca, peer-client-cert-auth: true}", ""),
+        ("client-transport-security: {trusted-ca-file: ca, ca-file: deleted}", "--client-cert-auth"),
+        ("cipher-suites: [A, B]", "--cipher-suites=B,C,A"),
+        ("tls-min-version: TLS1.3", "--cipher-suites=A --tls-min-version=TLS1.2"),
+        ("host-whitelist: a\nenable-grpc-gateway: false", "--host-whitelist=a,b --console=off"),
         ("client-transport-security: {ca-file: '', unknown: 1}", "--console=write --cors=* --name=a"),
         ("", "ETCD_CA_FILE=ca ETCD_CLIENT_CERT_PATH=c ETCD_CORE=1 ETCD_TLS_SERVICE_PORT=1"),
         ("", "ETCD_ROOT_PASSWORD=a REEVE_ROOT_PASSWORD=a"),
         ("", "ETCD_ROOT_PASSWORD=a ETCD_DAEMON_USER=etcd"),
     ];
     for (file, settings) in cases {
-        assert_eq!(refusal(file, settings), None, "{file} {settings}");
+        assert_eq!(refusal_with_tls(file, settings), None, "{file} {settings}");
+    }
+}
+
+#[test]
+fn ignored_tls_settings_are_accepted_on_a_port_that_is_meant_to_be_plaintext() {
+    for (port, flag) in [
+        ("client", "--client-cert-auth"),
+        ("peer", "--peer-trusted-ca-file=ca"),
+        ("peer", "--tls-min-version=TLS1.3"),
+    ] {
+        for scheme in ["http", "https"] {
+            let flags = format!("{flag} --listen-{port}-urls={scheme}://127.0.0.1:1");
+            assert_eq!(
+                refusal("name: a", &flags).is_some(),
+                scheme == "https",
+                "{flags}"
+            );
+        }
+    }
+}
+
+#[test]
+fn ignored_ca_and_crl_files_are_compared_by_content() {
+    let folder = tempfile::tempdir().expect("failed to create a temp dir");
+    let [one, copy, bundle] =
+        [("one", "a\n"), ("copy", "a\r\n"), ("bundle", "b\na\n")].map(|(name, text)| {
+            let path = folder.path().join(name);
+            std::fs::write(&path, text).expect("failed to write the file");
+            path.display().to_string()
+        });
+    for (flag, used, ignored, is_refused) in [
+        ("trusted-ca-file", &one, &copy, false),
+        ("trusted-ca-file", &one, &bundle, false),
+        ("trusted-ca-file", &bundle, &one, true),
+        ("client-crl-file", &bundle, &one, false),
+        ("client-crl-file", &one, &bundle, true),
+    ] {
+        let file = format!("client-cert-auth: true\n{flag}: {used}");
+        let error = refusal_with_tls(&file, &format!("--{flag}={ignored}"));
+        assert_eq!(error.is_some(), is_refused, "{file}, {ignored}");
     }
 }
 
@@ -98,10 +175,6 @@ fn certificate_checks_that_no_listener_applies_are_refused() {
     }
     #[rustfmt::skip]
     let cases = [
-        ("--client-cert-auth", "no URL in --listen-client-urls"),
-        ("--trusted-ca-file=ca --cert-file=c --key-file=k", "no URL in --listen-client-urls"),
-        ("--peer-client-cert-auth", "no URL in --listen-peer-urls"),
-        ("--peer-trusted-ca-file=ca --peer-cert-allowed-cn=a", "no URL in --listen-peer-urls"),
         ("--auto-tls --trusted-ca-file=ca", "--auto-tls accepts any"),
         ("--peer-auto-tls --peer-client-cert-auth", "--peer-auto-tls accepts any"),
         ("--client-crl-file=crl", "Set --trusted-ca-file"),
@@ -109,7 +182,11 @@ fn certificate_checks_that_no_listener_applies_are_refused() {
     ];
     for (flags, error) in cases {
         let launch = Launch::under_test().arguments(&Vec::from_iter(flags.split(' ')));
-        let mut server = launch.spawn();
+        let peer_url = format!(
+            "--listen-peer-urls=https://127.0.0.1:{}",
+            launch.peer_listen_port()
+        );
+        let mut server = launch.client_scheme("https").argument(peer_url).spawn();
         assert!(!server.wait_until_ready(), "{flags}: the member serves");
         let exit = server.wait_for_exit();
         assert!(exit.stderr.contains(error), "{flags}: {}", exit.stderr);

@@ -1,0 +1,91 @@
+//! Decides whether one configuration refuses something that another allows.
+
+use super::defaults::Config;
+use super::security::{TransportSecurity, is_unset};
+use super::url::Url;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// Larger CA and CRL files are compared only by their paths.
+const MAX_FILE_BYTES: u64 = 16 << 20;
+
+/// Whether `wanted` refuses a client, a peer or a TLS parameter that `used` allows.
+pub(super) fn is_stricter(wanted: &Config, used: &Config) -> bool {
+    let clients = checks_more(
+        &wanted.client_transport_security,
+        &used.client_transport_security,
+    );
+    let peers = checks_more(
+        &wanted.peer_transport_security,
+        &used.peer_transport_security,
+    );
+    // The cipher suites of TLS 1.3 are not configurable.
+    let needs_tls13 = |config: &Config| config.tls_min_version.ends_with('3');
+    let protocol = !needs_tls13(used)
+        && (needs_tls13(wanted) || allows_fewer(&wanted.cipher_suites, &used.cipher_suites));
+    (wanted.has_client_tls() && (clients || protocol))
+        || (wanted.has_peer_tls() && (peers || protocol))
+        || serves_less_http(wanted, used)
+}
+
+fn checks_more(wanted: &TransportSecurity, used: &TransportSecurity) -> bool {
+    if !used.asks_for_certificates() {
+        return wanted != used && wanted.verifies_certificates();
+    }
+    // A path to a deleted CA is a leftover, if the member has another CA.
+    let is_leftover = !is_unset(&used.trusted_ca_file)
+        && matches!(wanted.trusted_ca_file.try_exists(), Ok(false));
+    !(is_leftover || includes(&wanted.trusted_ca_file, &used.trusted_ca_file))
+        || !includes(&used.revocation_list_file, &wanted.revocation_list_file)
+        || allows_fewer(&wanted.allowed_names, &used.allowed_names)
+        || allows_fewer(&wanted.allowed_hostnames, &used.allowed_hostnames)
+}
+
+fn serves_less_http(wanted: &Config, used: &Config) -> bool {
+    let list = |names: &BTreeSet<String>| -> Vec<String> {
+        if names.contains("*") {
+            Vec::new()
+        } else {
+            names.iter().cloned().collect()
+        }
+    };
+    #[cfg(feature = "full")]
+    if used.enable_grpc_gateway
+        && wanted.console == reeve_console::Mode::Off
+        && used.console != wanted.console
+    {
+        return true;
+    }
+    let checks_hosts = !used.urls_with_client_settings().all(Url::is_secure);
+    (used.enable_grpc_gateway && !wanted.enable_grpc_gateway)
+        || allows_fewer(&list(&wanted.cors), &list(&used.cors))
+        || (checks_hosts
+            && allows_fewer(&list(&wanted.host_whitelist), &list(&used.host_whitelist)))
+}
+
+/// An empty list allows everything.
+fn allows_fewer(wanted: &[String], used: &[String]) -> bool {
+    !wanted.is_empty() && (used.is_empty() || used.iter().any(|name| !wanted.contains(name)))
+}
+
+/// Whether `whole` is the same file as `part`, a copy of it, or a bundle with all its lines.
+fn includes(whole: &Path, part: &Path) -> bool {
+    let lines = |path: &Path| -> Option<BTreeSet<Vec<u8>>> {
+        // Reading a pipe could block, and would consume its content.
+        path.metadata()
+            .ok()
+            .filter(|file| file.is_file() && file.len() <= MAX_FILE_BYTES)?;
+        let bytes = std::fs::read(path).ok()?;
+        let lines = bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+        Some(
+            lines
+                .filter(|line| !line.is_empty())
+                .map(<[u8]>::to_vec)
+                .collect(),
+        )
+    };
+    whole == part
+        || lines(whole)
+            .zip(lines(part))
+            .is_some_and(|(whole, part)| whole.is_superset(&part))
+}
