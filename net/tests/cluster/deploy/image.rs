@@ -189,9 +189,13 @@ fn the_image_drops_no_setting_and_no_data_of_bitnamis() {
         std::fs::write(&path, text).expect("failed to write the file");
         path.display().to_string()
     };
-    let url = format!("http://127.0.0.1:{}", ports::free());
+    let url = format!("https://127.0.0.1:{}", ports::free());
     let assert_refused = |variable: (&str, &str), error: &str| {
-        let variables = [("ETCD_LISTEN_CLIENT_URLS", &*url), variable];
+        let variables = [
+            ("ETCD_LISTEN_CLIENT_URLS", &*url),
+            ("ETCD_AUTO_TLS", "true"),
+            variable,
+        ];
         let mut server = start_script(folder.path(), &variables).spawn();
         assert!(
             !server.wait_until_ready(),
@@ -201,9 +205,12 @@ fn the_image_drops_no_setting_and_no_data_of_bitnamis() {
         assert!(exit.stderr.contains(error), "{}", exit.stderr);
     };
     let (yes, nothing) = (write("yes", "true\n"), ("ETCD_NAME", ""));
-    assert_refused(("ETCD_CLIENT_CERT_AUTH_FILE", &yes), "uses TLS");
+    assert_refused(
+        ("ETCD_CLIENT_CERT_AUTH_FILE", &yes),
+        "accepts any certificate",
+    );
     assert_refused(("ETCD_TRUSTED_CA_FILE_FILE", "missing"), "cannot read");
-    assert_refused(("ETCD_CFG_PEER_ALLOWED_CN", "a"), "restricts access");
+    assert_refused(("ETCD_CFG_CLIENT_ALLOWED_CN", "a"), "restricts access");
     assert_refused(("ETCD_ON_K8S", "yes"), "Helm chart");
     write("snapshots/db", "");
     assert_refused(("ETCD_DISASTER_RECOVERY", "yes"), "restore a file");
@@ -216,9 +223,9 @@ fn the_image_drops_no_setting_and_no_data_of_bitnamis() {
     );
     write(
         config,
-        &format!("{urls}client-transport-security: {{client-cert-auth: true}}\n"),
+        &format!("{urls}client-transport-security: {{auto-tls: true, client-cert-auth: true}}\n"),
     );
-    assert_refused(nothing, "uses TLS");
+    assert_refused(nothing, "accepts any certificate");
     assert_refused(("ETCD_CFG_NAME", "a"), "move their settings");
     assert_refused(("ETCD_CONFIG_FILE", &yes), "names another file");
 

@@ -33,7 +33,7 @@ fn unsupported_installers_are_blocked() {
     };
     check("ETCD_INITIAL_CLUSTER_TOKEN=k8s_etcd", 0, "kubespray");
     check("ETCD_ON_K8S=yes", BLOCKED, "Bitnami's Helm chart");
-    check("ETCD_CLIENT_CERT_AUTH=true", BLOCKED, "would be ignored");
+    check("ETCD_HOST_WHITELST=a", BLOCKED, "would be ignored");
 
     std::fs::write(data.join("name"), "server1-0a1b2c3d").expect("a file");
     check("", BLOCKED, "k3s and RKE2");
