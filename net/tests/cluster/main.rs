@@ -63,3 +63,5 @@ mod replaced;
 mod session;
 #[cfg(test)]
 mod switch;
+#[cfg(test)]
+mod twin;

@@ -9,7 +9,7 @@ mod partitions;
 mod pauses;
 mod permanent;
 mod slow_disks;
-mod volume;
+pub mod volume;
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! A file system of its own that can be frozen, so that every write to it hangs.
 
 use crate::power_loss::disk::execute;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 /// The image is sparse.
@@ -15,7 +15,12 @@ pub struct Frozen<'a>(&'a Volume);
 impl Volume {
     /// Prints a skip notice and returns `None` without root, loop devices or `mkfs.ext4`.
     pub fn mount(test: &str) -> Option<Volume> {
-        let volume = Volume(tempfile::tempdir().expect("no temporary directory"));
+        Volume::mount_in(test, &std::env::temp_dir())
+    }
+
+    /// Like [`Volume::mount`], with the image below `parent`.
+    pub fn mount_in(test: &str, parent: &Path) -> Option<Volume> {
+        let volume = Volume(tempfile::tempdir_in(parent).expect("no temporary directory"));
         let image = volume.0.path().join("image");
         let created = std::fs::File::create(&image).and_then(|file| file.set_len(BYTES));
         created.expect("failed to create the image");
