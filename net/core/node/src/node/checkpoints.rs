@@ -177,7 +177,7 @@ impl Checkpoints {
         let is_throttled = self.pace.should_throttle(storage, &self.file, now_ms);
         let due = (self.schedule).due(storage, &self.file, activity, is_throttled, now_ms);
         let is_required = due.is_some_and(Due::is_required);
-        (self.schedule).track_wal_lag(storage, is_required, now_ms, turn);
+        (self.schedule).track_wal_lag(storage, due, now_ms, turn);
         if let Some(due) = due
             && self.start_checkpoint(storage, now_ms)
         {

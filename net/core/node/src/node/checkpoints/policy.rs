@@ -37,7 +37,7 @@ const SWEEP_LIMIT_DIVISOR: u64 = 64;
 const WRITE_BACK_EXTRA_EIGHTHS: u64 = 3;
 
 /// A checkpoint is due at the latest this long after the previous one started, if anything has changed.
-const MAX_AGE_MS: u64 = 300_000;
+pub(super) const MAX_AGE_MS: u64 = 300_000;
 
 /// After this long, a checkpoint starts as soon as it is cheap.
 const MIN_CHEAP_AGE_MS: u64 = 10_000;

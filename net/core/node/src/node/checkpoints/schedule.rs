@@ -175,17 +175,20 @@ impl Schedule {
         self.written_wal_bytes(storage) - padding.min(self.options.padding_bytes)
     }
 
-    /// Tracks whether a due checkpoint is blocked by applied entries that this member's WAL has not fsynced yet.
+    /// Tracks whether an urgent checkpoint is blocked by applied entries that this member's WAL has not fsynced yet.
     pub(super) fn track_wal_lag(
         &mut self,
         storage: &Storage,
-        is_due: bool,
+        due: Option<Due>,
         now_ms: u64,
         turn: &mut Turn,
     ) {
         let applied = storage.state().applied_index;
+        // A checkpoint that is merely convenient must not stop reads and events during a stall of the WAL.
+        let is_old = now_ms.saturating_sub(self.unchanged_at_ms) >= policy::MAX_AGE_MS;
+        let is_urgent = due.is_some_and(|due| due.is_required() && (!due.is_timed || is_old));
         let since = &mut self.wal_lag_since_ms;
-        if is_due && applied > storage.wal.durable_index() {
+        if is_urgent && applied > storage.wal.durable_index() {
             since.get_or_insert(now_ms);
         } else {
             // Applying may have been paused.
