@@ -139,7 +139,7 @@ impl<D: Disk> Node<D> {
             applying: (raft.commit_index() > applied).then_some(steps),
             read_index: (raft.waiting_reads() > 0).then_some(reads.indexes_received()),
             page_loads: self.progress.page_loads,
-            awaited_index: reads.awaited_index(),
+            highest_read_index: reads.highest_index(),
             waits_for_pages: self.applying.waits_for_pages()
                 || (sweep.is_some() && self.background.waits_for_pages),
             lacks_space: self.admission.lacks_space(),

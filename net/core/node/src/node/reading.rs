@@ -8,10 +8,13 @@ use crate::apply::Pipeline;
 use crate::lookahead::Lookahead;
 use crate::reads::WaitingReads;
 use bytes::Bytes;
-use reeve_raft::{Raft, ReadReady};
+use reeve_raft::{Raft, ReadId, ReadReady};
 
 /// The most keys that [`Reads::pending_lease_keys`] returns.
 const MAX_PENDING_KEYS: usize = 4096;
+
+/// The ID of the reads that the node sends only to learn the leader's commit index.
+pub(super) const PROBE: ReadId = ReadId::MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Reads {
@@ -19,6 +22,7 @@ pub(super) struct Reads {
     lookahead: Lookahead,
     pub(super) auth: AuthConfirmations,
     indexes_received: u64,
+    highest_index: u64,
 }
 
 impl Reads {
@@ -27,14 +31,17 @@ impl Reads {
         self.indexes_received
     }
 
-    /// The lowest index that a linearizable read waits for.
-    pub(super) fn awaited_index(&self) -> Option<u64> {
-        self.waiting.first_index()
+    /// The highest read index so far.
+    pub(super) fn highest_index(&self) -> u64 {
+        self.highest_index
     }
 
     /// Takes the reads that have just received their read index.
     pub(super) fn take_from(&mut self, reads: &mut Vec<ReadReady>, leases: &mut Leases) {
         self.indexes_received += reads.len() as u64;
+        let indexes = reads.iter().map(|read| read.index);
+        self.highest_index = indexes.fold(self.highest_index, u64::max);
+        reads.retain(|read| read.id != PROBE);
         self.auth.take_from(reads);
         leases.requests.take_from(reads);
         self.waiting.await_index(reads.drain(..));

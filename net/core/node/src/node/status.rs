@@ -87,7 +87,7 @@ impl<D: Disk> Node<D> {
         self.progress.stall()
     }
 
-    /// Whether this member is stalled while another one leads, so that its clients should use another member.
+    /// Whether this member cannot serve current reads while another one leads, so that its clients should use another member.
     #[doc(hidden)]
     #[must_use]
     pub fn is_left_behind(&self) -> bool {

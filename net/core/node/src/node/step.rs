@@ -140,6 +140,15 @@ impl<D: Disk> Node<D> {
         self.progress.page_loads = completed;
     }
 
+    /// Reports which peers the host is connected to. Call it before each tick.
+    #[doc(hidden)]
+    pub fn report_connections(&mut self, is_connected: impl Fn(MemberId) -> bool) {
+        let raft = &self.raft;
+        let voters = raft.configuration().voters().iter().copied();
+        let others = voters.filter(|id| *id != raft.id() && Some(*id) != raft.leader());
+        self.progress.delivery.unreachable_voters = others.filter(|id| !is_connected(*id)).count();
+    }
+
     /// Handles a node message (a peer message outside Raft) from the member `from`.
     ///
     /// # Errors

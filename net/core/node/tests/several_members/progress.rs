@@ -247,8 +247,45 @@ fn a_member_whose_wal_cannot_grow_is_left_behind() {
         cluster.delay(hung, LONG_HANG_MS, |request| {
             is_wal(request) && request.action == Action::Allocate
         });
-        cluster.write_for(follower % 3 + 1, 200_000, 10_000);
+        // It applies entries from memory for as long as it receives them.
+        let healthy = follower % 3 + 1;
+        let has_stopped = (0..30).any(|_| {
+            cluster.write_for(healthy, 200_000, 1000);
+            cluster.node(hung).state().revision + 5 < cluster.node(healthy).state().revision
+        });
+        assert!(has_stopped);
+        cluster.idle_for(3500);
         assert_eq!(cluster.node(hung).stall(), Some(Stall::Wal));
         assert!(cluster.node(hung).is_left_behind());
+    }
+}
+
+#[test]
+fn a_follower_with_a_hung_disk_is_left_behind_only_once_it_lacks_entries() {
+    let (mut cluster, leader, follower) = cluster_of(3);
+    cluster.delay(follower, LONG_HANG_MS, |_| true);
+    for _ in 0..30 {
+        cluster.write_for(leader, 10, 100);
+        cluster.idle_for(900);
+        assert!(!cluster.node(follower).is_left_behind());
+    }
+    assert!(cluster.node(follower).stall().is_some());
+    cluster.write_for(leader, 200_000, 10_000);
+    assert!(cluster.node(follower).is_left_behind());
+}
+
+/// An election would only interrupt reads and renewals, and end the streams that require a leader.
+#[test]
+fn a_leader_whose_large_packets_are_lost_stays_if_no_other_voter_can_win() {
+    for voters in [2, 3] {
+        let (mut cluster, leader, follower) = cluster_of(voters);
+        let term = cluster.term();
+        let down = (1..=voters).filter(|id| ![leader, follower].contains(id));
+        cluster.partitioned.extend(down);
+        cluster.node(follower).report_connections(|id| id == leader);
+        cluster.loses_large_packets = Some(leader);
+        assert!(cluster.write_for(leader, 5000, 10_000) > 9000);
+        assert_eq!((cluster.leader(), cluster.term()), (Some(leader), term));
+        assert!(!cluster.node(follower).is_left_behind());
     }
 }

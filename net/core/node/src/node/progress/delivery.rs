@@ -4,7 +4,7 @@
 //! A heartbeat response says how much the follower has received, durable or not, so slow disks are not mistaken for that. The
 //! leader sends queries to a follower that receives nothing, which thereby learns that it lacks entries. The follower responds with
 //! a report only if data is arriving although its log does not show that: over a slow link, for a snapshot, or on a full disk.
-//! Earlier releases do not respond.
+//! It also responds if it reaches too few voters to elect another leader. Releases before 0.4.0 do not respond.
 //!
 //! A member that has stepped down sends large queries over the bulk lane, and yields in elections until all are answered.
 //!
@@ -24,9 +24,6 @@ const PADDING: [u8; 10_000] = [0; 10_000];
 
 /// How long a member that has stepped down waits for a report. Its peers may run an earlier release, or have been removed.
 const MAX_SUSPICION_MS: u64 = 300_000;
-
-/// The timeout doubles at most this often.
-const MAX_DOUBLINGS: u32 = 5;
 
 /// A follower as its leader sees it.
 #[derive(Debug, Default)]
@@ -59,15 +56,13 @@ pub(in crate::node) struct Delivery {
     /// The followers in `term`, which this member leads.
     followers: BTreeMap<MemberId, Follower>,
     term: u64,
-    /// How often this member has stepped down without another one taking over. Each time doubles the timeout.
-    futile_resignations: u32,
     suspicion: Option<Suspicion>,
     /// When this member, as a follower, last had data from the leader arriving or waiting.
     arrived_ms: Option<u64>,
     /// When this member, as a follower, last got a query from the leader.
     queried_ms: Option<u64>,
-    /// The highest commit index in a leader's message, even if this member had to hold that back.
-    leader_commit: u64,
+    /// The number of voters, other than the leader, to which the host has no connection.
+    pub(in crate::node) unreachable_voters: usize,
     /// The members that get a report in the next turn.
     reports: BTreeSet<MemberId>,
 }
@@ -90,10 +85,6 @@ impl Delivery {
         self.arrived_ms
     }
 
-    pub(super) fn leader_commit(&self) -> u64 {
-        self.leader_commit
-    }
-
     /// Whether the leader has entries that do not reach this member's log.
     pub(super) fn lacks_entries(&self) -> bool {
         (self.queried_ms).is_some_and(|ms| self.now_ms - ms <= self.timeout_ms)
@@ -112,14 +103,7 @@ impl Delivery {
             // A member that campaigns does not follow this one.
             Body::PreVote { .. } => {}
             _ if message.term != raft.term() => {}
-            Body::Append {
-                entries, commit, ..
-            } => {
-                self.leader_commit = self.leader_commit.max(*commit);
-                if !entries.is_empty() {
-                    self.note_arrival(raft, from);
-                }
-            }
+            Body::Append { entries, .. } if !entries.is_empty() => self.note_arrival(raft, from),
             body if raft.is_leader() && raft.configuration().is_voter(from) => {
                 let has_returned = !self.responds(from);
                 let follower = self.followers.entry(from).or_default();
@@ -159,8 +143,11 @@ impl Delivery {
             self.queried_ms = Some(self.now_ms);
         }
         let is_recent = |ms| self.now_ms - ms <= self.timeout_ms / 3;
-        let is_receiving = raft.leader() == Some(from) && self.arrived_ms.is_some_and(is_recent);
-        if is_receiving || (!padding.is_empty() && raft.configuration().contains(from)) {
+        let voters = raft.configuration().voters().len();
+        let can_elect = voters.saturating_sub(1 + self.unreachable_voters) > voters / 2;
+        let keeps_leader =
+            raft.leader() == Some(from) && (self.arrived_ms.is_some_and(is_recent) || !can_elect);
+        if keeps_leader || (!padding.is_empty() && raft.configuration().contains(from)) {
             self.reports.insert(from);
         }
     }
@@ -190,9 +177,6 @@ impl Delivery {
             self.followers.clear();
         }
         let last = raft.last_point().index;
-        if raft.leader().is_some() && (!raft.is_leader() || raft.commit_index() == last) {
-            self.futile_resignations = 0;
-        }
         (self.suspicion).take_if(|suspicion| now_ms - suspicion.since_ms > MAX_SUSPICION_MS);
         for peer in raft.peers() {
             if let Some(follower) = self.followers.get_mut(&peer.member) {
@@ -221,8 +205,7 @@ impl Delivery {
                 turn.send(voter, KIND_DELIVERY_QUERY, &[]);
             }
         }
-        let timeout_ms = self.timeout_ms << self.futile_resignations.min(MAX_DOUBLINGS);
-        let voters = self.missing_for_quorum(raft, timeout_ms);
+        let voters = self.missing_for_quorum(raft);
         let Some(first) = voters.first() else {
             return false;
         };
@@ -241,7 +224,6 @@ impl Delivery {
             });
         let successor = logs.max().map(|(_, member)| member);
         raft.step_down(successor);
-        self.futile_resignations += 1;
         self.suspicion = Some(Suspicion {
             voters,
             since_ms: self.now_ms,
@@ -268,12 +250,12 @@ impl Delivery {
         followers.filter(|(id, _)| raft.configuration().is_voter(*id) && self.responds(*id))
     }
 
-    /// The voters that respond but have lacked entries or heartbeats for `duration_ms`, if there is a quorum only with them.
-    fn missing_for_quorum(&self, raft: &Raft, duration_ms: u64) -> Vec<MemberId> {
+    /// The voters that respond but have lacked entries or heartbeats for the timeout, if there is a quorum only with them.
+    fn missing_for_quorum(&self, raft: &Raft) -> Vec<MemberId> {
         let mut missing = Vec::new();
         let mut supplied = usize::from(raft.configuration().is_voter(raft.id()));
         for (member, follower) in self.responding_voters(raft) {
-            if self.now_ms - follower.supplied_ms.min(follower.heartbeat_ms) >= duration_ms {
+            if self.now_ms - follower.supplied_ms.min(follower.heartbeat_ms) >= self.timeout_ms {
                 missing.push(member);
             } else {
                 supplied += 1;

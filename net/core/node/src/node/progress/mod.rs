@@ -5,6 +5,9 @@
 //! the disk is full. A stalled leader transfers leadership to a voter that is ahead of it (`handover`). A leader whose entries do not
 //! reach a quorum steps down (`delivery`). Such a member yields in elections until its fault has ended.
 //!
+//! A stalled member may still serve current reads and events, so clients are sent elsewhere only if it is also *left behind*: another
+//! member leads, and a linearizable read makes no progress. A follower with a sign of trouble sends such reads itself.
+//!
 //! Time is counted in ticks, so a pause of the process is not mistaken for a stall.
 
 mod delivery;
@@ -15,6 +18,7 @@ pub(super) use delivery::{KIND_DELIVERY_QUERY, KIND_DELIVERY_REPORT};
 pub(super) use watched_disk::WatchedDisk;
 
 use super::Turn;
+use super::reading::PROBE;
 use super::storage::Storage;
 use crate::{NodeOptions, Planted};
 use delivery::Delivery;
@@ -67,8 +71,8 @@ pub(super) struct Work {
     pub(super) read_index: Option<u64>,
     /// The page loads of all threads, including those for clients.
     pub(super) page_loads: Option<u64>,
-    /// The lowest index that a read waits for.
-    pub(super) awaited_index: Option<u64>,
+    /// The highest read index that this member has received.
+    pub(super) highest_read_index: u64,
     pub(super) waits_for_pages: bool,
     pub(super) lacks_space: bool,
     /// This member has data from the leader that it has not passed to Raft yet.
@@ -77,11 +81,10 @@ pub(super) struct Work {
     pub(super) oldest_operation: Option<(u64, u64)>,
 }
 
-/// A tick, and the term and the last index of the log at that tick.
+/// A tick, and the last index of the log at that tick.
 #[derive(Clone, Copy, Debug, Default)]
 struct Moment {
     ms: u64,
-    term: u64,
     last_index: u64,
 }
 
@@ -109,6 +112,7 @@ struct Waits {
     slow_wal: Wait,
     read_index: Wait,
     entries: Wait,
+    reading: Wait,
 }
 
 #[derive(Debug, Default)]
@@ -124,7 +128,7 @@ pub(super) struct Progress {
     storage_stall: Option<(Stall, Moment)>,
     /// After storage was overdue, the number of ticks without a waiting operation that are still needed to trust it again.
     probation_ticks: u8,
-    /// The stall that is reported, and whether the cluster goes on without this member.
+    /// The stall that is reported, and whether this member is left behind.
     reported: Option<(Stall, bool)>,
     /// Why the last tick asked for a transfer, and the index that the transferee must have.
     transfer_request: Option<(Reason, u64)>,
@@ -147,12 +151,12 @@ impl Progress {
         }
     }
 
-    /// What this member has been waiting for, if it cannot serve.
+    /// What this member has been waiting for, if it is stalled.
     pub(super) fn stall(&self) -> Option<Stall> {
         self.reported.map(|(stall, _)| stall)
     }
 
-    /// Whether this member is stalled while another one leads and may serve its clients better.
+    /// Whether this member cannot serve current reads while another one leads.
     pub(super) fn is_left_behind(&self) -> bool {
         matches!(self.reported, Some((_, true)))
     }
@@ -167,7 +171,6 @@ impl Progress {
     ) {
         self.now = Moment {
             ms: self.now.ms + self.tick_ms,
-            term: raft.term(),
             last_index: raft.last_point().index,
         };
         (self.delivery).tick(self.now.ms, raft, work.holds_entries, awaits_snapshot);
@@ -184,6 +187,12 @@ impl Progress {
             .map(|(reason, since)| (reason, since.last_index))
             .filter(|(_, index)| elsewhere >= *index);
         self.report(work, raft, storage);
+        // Heartbeats carry no commit index, so only a read shows whether the cluster goes on without this member.
+        let has_doubt = is_overdue || self.delivery.lacks_entries();
+        if has_doubt && !raft.is_leader() && raft.waiting_reads() == 0 {
+            // An empty queue of reads cannot overflow.
+            let _ = raft.read_index(PROBE);
+        }
     }
 
     /// Updates the stall of the storage. Returns whether the storage is overdue, even if no work waits for it yet, or was and has
@@ -247,19 +256,22 @@ impl Progress {
         } else {
             (self.delivery.arrived_ms().unwrap_or(0), Stall::Leader)
         };
-        let lacks_entries = work.awaited_index > Some(commit) || self.delivery.lacks_entries();
+        let lacks_entries = work.highest_read_index > commit;
         let entries = (follows && lacks_entries).then_some(commit + arrived_ms);
         let entries = self.waits.entries.observe(entries, now, timeout_ms);
         let read_index = (work.read_index.filter(|_| follows)).map(|count| count + raft.term());
+        // With stalled storage, a read that waits for an election timeout is not merely slow.
+        let reading = if work.highest_read_index > raft.applied_index() {
+            work.applying.or(Some(commit))
+        } else {
+            read_index
+        };
+        let reading = self.waits.reading.observe(reading, now, timeout_ms / 3);
         let read_index = self.waits.read_index.observe(read_index, now, timeout_ms);
         let cut_off = (entries.map(|_| lacking)).or(read_index.map(|_| Stall::Leader));
         self.reported = match self.storage_stall {
             Some((stall, since)) if now.ms - since.ms >= timeout_ms => {
-                // If nothing is committed and no leader elected without this member's WAL, the other WALs are probably stalled too.
-                let committed = commit.max(self.delivery.leader_commit());
-                let has_moved_on = committed > raft.durable_index() || now.term > since.term;
-                let is_shared = stall == Stall::Wal && !has_moved_on;
-                Some((stall, cut_off.is_some() || (follows && !is_shared)))
+                Some((stall, cut_off.is_some() || (follows && reading.is_some())))
             }
             _ => cut_off.map(|stall| (stall, true)),
         };
