@@ -5,16 +5,18 @@
 
 use super::Gateway;
 use crate::protocols::http::{BodyAborted, BodyStream, Request, Response};
+use crate::runtime::budget::{Charge, budget};
 use bytes::{Bytes, BytesMut};
 use futures_lite::Stream;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
+use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 use tungstenite::handshake::derive_accept_key;
-use tungstenite::protocol::frame::Frame;
+use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
 use tungstenite::protocol::{Role, WebSocketConfig};
 use tungstenite::{Error, Message, WebSocket};
@@ -28,8 +30,17 @@ const MESSAGE_OVERHEAD: usize = 64;
 /// The size of the WebSocket's read buffer.
 const BUFFER_BYTES: usize = 4 * 1024;
 
-/// A longer response message is sent in fragments, so that it is never held in memory as a whole.
-const FRAGMENT_BYTES: usize = 64 * 1024;
+/// Some clients drop fragmented messages, and etcd sends none. But a frame starts with its length, so it must be in memory as a whole.
+/// A message is therefore fragmented above a quarter of the memory budget for responses, clamped to this range.
+const FRAME_BYTES: RangeInclusive<usize> = 64 << 10..=64 << 20;
+
+fn frame_limit() -> usize {
+    let pool = &budget().responses;
+    if pool.is_exhausted() {
+        return *FRAME_BYTES.start();
+    }
+    (pool.limit() / 4).clamp(*FRAME_BYTES.start(), *FRAME_BYTES.end())
+}
 
 /// Whether a request asks for a WebSocket upgrade.
 pub(super) fn is_wanted(request: &Request) -> bool {
@@ -65,8 +76,8 @@ pub(super) fn respond(gateway: Gateway, request: &Request, body: BodyStream) -> 
         stage: Stage::Waiting(Box::pin(async move {
             gateway.respond_plain(&inner, inbound_body).await
         })),
-        line: BytesMut::new(),
-        searched_bytes: 0,
+        line: Vec::new(),
+        line_charge: budget().responses.charge(),
         is_fragmented: false,
     };
     let response = Response::upgrade("websocket", Box::pin(session));
@@ -176,9 +187,9 @@ struct Session {
     body: BodyStream,
     inbound: Rc<RefCell<Inbound>>,
     stage: Stage,
-    /// An incomplete line of the response. Its first `searched_bytes` bytes contain no newline.
-    line: BytesMut,
-    searched_bytes: usize,
+    /// An incomplete line of the response.
+    line: Vec<u8>,
+    line_charge: Charge,
     /// The start of that line has already been sent.
     is_fragmented: bool,
 }
@@ -227,7 +238,7 @@ impl Session {
                 Stage::Done => return Poll::Ready(Ok(())),
                 Stage::Waiting(waiting) => {
                     let response = ready!(waiting.as_mut().poll(cx));
-                    self.line.extend_from_slice(&response.body);
+                    self.send_lines(&response.body)?;
                     self.stage = Stage::Responding(response);
                 }
                 Stage::Responding(response) => {
@@ -237,49 +248,54 @@ impl Session {
                     };
                     let Some(Ok(piece)) = piece else {
                         self.stage = Stage::Done;
-                        self.line.extend_from_slice(b"\n");
-                        self.send_lines()?;
+                        self.send_lines(b"\n")?;
                         self.socket.close(None)?;
                         continue;
                     };
-                    self.line.extend_from_slice(&piece);
+                    self.send_lines(&piece)?;
+                    if self.socket.get_ref().output.is_empty() {
+                        // Other tasks run between the pieces of a long message.
+                        cx.waker().wake_by_ref();
+                    }
+                    return Poll::Pending;
                 }
-            }
-            self.send_lines()?;
-            if !self.socket.get_ref().output.is_empty() {
-                return Poll::Pending;
             }
         }
     }
 
-    fn send_lines(&mut self) -> Result<(), Error> {
-        let new = |line: &BytesMut, from| line.get(from..)?.iter().position(|byte| *byte == b'\n');
-        while let Some(end) = new(&self.line, self.searched_bytes) {
-            let mut line = self.line.split_to(self.searched_bytes + end + 1);
-            self.searched_bytes = 0;
-            line.truncate(line.len() - 1);
-            if !line.is_empty() || self.is_fragmented {
-                self.send_fragment(line, true)?;
+    /// Sends the lines that `text` completes, and keeps the rest.
+    fn send_lines(&mut self, text: &[u8]) -> Result<(), Error> {
+        for (index, part) in text.split(|byte| *byte == b'\n').enumerate() {
+            if index > 0 && (!self.line.is_empty() || self.is_fragmented) {
+                self.send_frame(true)?;
             }
+            self.line.extend_from_slice(part);
         }
-        if self.line.len() >= FRAGMENT_BYTES {
-            let start = std::mem::take(&mut self.line);
-            self.send_fragment(start, false)?;
+        if self.line.len() >= frame_limit() {
+            self.send_frame(false)?;
         }
-        self.searched_bytes = self.line.len();
+        self.line_charge.set(self.line.len());
         Ok(())
     }
 
-    /// Sends a part of a text message. The JSON writer produces only valid UTF-8, and a fragment may end inside a character.
-    fn send_fragment(&mut self, text: BytesMut, is_last: bool) -> Result<(), Error> {
+    /// Sends the buffered part of a line. The JSON writer produces only valid UTF-8, and a fragment may end inside a character.
+    fn send_frame(&mut self, is_last: bool) -> Result<(), Error> {
         let is_continued = std::mem::replace(&mut self.is_fragmented, !is_last);
         let kind = if is_continued {
             Data::Continue
         } else {
             Data::Text
         };
-        let frame = Frame::message(text.freeze(), OpCode::Data(kind), is_last);
-        self.socket.send(Message::Frame(frame))
+        let header = FrameHeader {
+            is_final: is_last,
+            opcode: OpCode::Data(kind),
+            ..FrameHeader::default()
+        };
+        // The library's write buffer is bypassed, because it would keep the size of the largest frame.
+        let output = &mut self.socket.get_mut().output;
+        header.format(self.line.len() as u64, output)?;
+        output.extend(std::mem::take(&mut self.line));
+        Ok(())
     }
 }
 

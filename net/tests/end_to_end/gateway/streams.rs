@@ -167,3 +167,24 @@ fn a_single_call_over_a_websocket() {
     assert!(next_frame(&mut http).1.contains(r#""revision":"2""#));
     assert_eq!(next_frame(&mut http).0, 8);
 }
+
+#[test]
+fn a_large_event_is_one_websocket_frame() {
+    let _permit = scheduler::shared();
+    let (server, mut http) = start_and_connect();
+    assert_eq!(http.request("GET", "/v3/watch", UPGRADE, "").status, 101);
+    let create = br#"{"create_request":{"key":"YQ==","prev_kv":true}}"#;
+    http.send(&frame(1, create));
+    next_frame(&mut http);
+    for triples in [20_000, 500_000, 500_000] {
+        let value = "QUJD".repeat(triples);
+        let request = format!(r#"{{"key":"YQ==","value":"{value}"}}"#);
+        put(&server.endpoint(), &request);
+        // The final frame of a text message, with a 64-bit length.
+        assert_eq!(http.take(2), [0x81, 127]);
+        let length = u64::from_be_bytes(http.take(8).try_into().expect("no length"));
+        let text = http.take(length as usize);
+        let event: serde_json::Value = serde_json::from_slice(&text).expect("invalid JSON");
+        assert!(event["result"]["events"][0]["kv"]["value"] == value);
+    }
+}
