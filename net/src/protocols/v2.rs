@@ -39,15 +39,14 @@ pub(crate) struct V2Api {
 }
 
 impl V2Api {
-    /// Starts the task that deletes expired keys, if it belongs on this reactor.
-    pub(crate) fn start_expiry(&self, router: &Rc<Router>, reactor: usize) {
+    /// Deletes expired keys, if that is the job of this reactor.
+    pub(crate) async fn expire_keys(&self, router: &Rc<Router>, reactor: usize) {
         if !self.expires_keys {
             return;
         }
         let remote = RemoteAddress::Ip(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
         let backend = self.backend(router, remote, reactor, ClientLoad::new(reactor));
-        let service = Arc::clone(&self.service);
-        reactor::spawn(async move { service.expire_keys(backend).await }).detach();
+        self.service.expire_keys(backend).await;
     }
 
     /// Serves a request.
@@ -115,7 +114,6 @@ fn to_http(response: reeve_v2::Response, memory: Option<Reservation>) -> Respons
         (Body::Full(body), _) => http.body = body,
         (Body::Events(events), _) => {
             http.body_stream = Some(Box::pin(events.map(Ok)));
-            http.is_endless = true;
         }
     }
     http

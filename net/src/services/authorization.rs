@@ -1,6 +1,7 @@
 //! Authorizes each call before its handler runs, and gives handlers the permission checks that depend on the request.
 
 use super::errors;
+use super::failover::unless_left_behind;
 use super::require_leader::check_leader;
 use crate::protocols::grpc::{Method, RequestContext, Router, Status};
 use crate::replica::sequencer::{Failure, SequencerHandle};
@@ -11,13 +12,14 @@ use reeve_api::policy::{self, Freshness, Rule};
 use reeve_engine::auth::{AuthRefusal, Need, PermissionCheck};
 use reeve_engine::mvcc::{Budget, Step};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The units of work per slice (one bounded step) of a permission check.
 const WORK_PER_SLICE: u32 = 512;
 
-/// How often to check whether the Raft entry that issued a token has been applied.
+/// How often to check whether the Raft entry that issued a token has been applied. The interval doubles up to the maximum.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long, in election timeouts, a [`Freshness::NotOutdated`] request waits for confirmation that this member's auth state is
 /// current.
@@ -56,7 +58,7 @@ fn with_policy(method: Method, handle: &Rc<SequencerHandle>, policy: Policy) -> 
                 }
                 let (handle, serve) = (Rc::clone(&handle), Rc::clone(&serve));
                 reactor::spawn(async move {
-                    match admit(&handle, &context, policy).await {
+                    match responder.wait_for(admit(&handle, &context, policy)).await {
                         Ok(()) => serve(context, message, responder),
                         Err(status) => responder.finish(Err(status)),
                     }
@@ -69,6 +71,10 @@ fn with_policy(method: Method, handle: &Rc<SequencerHandle>, policy: Policy) -> 
             Method::Streaming(Box::new(move |context, requests, responses| {
                 let (handle, serve) = (Rc::clone(&handle), Rc::clone(&serve));
                 Box::pin(async move {
+                    // The handlers of watches and keepalives authorize each message.
+                    if matches!(policy.freshness, Freshness::InHandler) {
+                        handle.wait_for_stream_token(&context).await?;
+                    }
                     if !needs_no_check(&handle, &context, policy) {
                         admit(&handle, &context, policy).await?;
                     }
@@ -196,27 +202,49 @@ impl SequencerHandle {
         awaited.is_some_and(|index| index > self.published.applied())
     }
 
-    /// Waits until the Raft entry that issued the call's token is applied. A token of another cluster may name an entry that will
-    /// never exist. A valid token's entry is committed, so the wait also ends once this member has caught up with the leader. Without
-    /// a quorum, it ends after a timeout. The token is then checked against the current state.
-    pub(super) async fn wait_for_token_entry(
+    /// Waits until the Raft entry that issued the call's token is applied. As in etcd, only the client's deadline limits the wait.
+    async fn wait_for_token_entry(&self, context: &RequestContext) -> Result<(), Failure> {
+        loop {
+            match self.catch_up(|| self.is_token_ahead(context)).await {
+                Err(Failure::TimedOut) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Waits until this member can judge the token of a watch or keepalive stream, or fails with `Unavailable`. Such a stream has no
+    /// deadline, and clients take a refusal as final.
+    pub(super) async fn wait_for_stream_token(
         &self,
         context: &RequestContext,
-    ) -> Result<(), Failure> {
-        let until = Instant::now() + self.settings.timeout;
-        let applied = async {
-            while self.is_token_ahead(context) && Instant::now() < until {
-                self.published.check_serving()?;
-                reactor::sleep(POLL_INTERVAL).await;
-            }
-            Ok(())
+    ) -> Result<(), Status> {
+        let is_ahead = || {
+            let state = self.published.auth();
+            // A JWT has no entry, but its user or permissions may be newer than this member's.
+            let is_newer = || {
+                let caller = self.access.identify(context, &state);
+                caller.is_ok_and(|caller| caller.revision > state.revision)
+            };
+            state.enabled && (self.is_token_ahead(context) || is_newer())
         };
         let caught_up = async {
-            if self.linearizable().await.is_err() {
-                future::pending::<()>().await;
+            let outcome = self.catch_up(is_ahead).await;
+            outcome.map_err(|_| errors::auth_state_outdated())
+        };
+        unless_left_behind(self, caught_up).await
+    }
+
+    /// Waits while a token `is_ahead` of this member. A token of another cluster may name an entry that will never exist, so the wait
+    /// also ends once this member has caught up with the leader.
+    async fn catch_up(&self, is_ahead: impl Fn() -> bool) -> Result<(), Failure> {
+        let applied = async {
+            let mut interval = POLL_INTERVAL;
+            while is_ahead() {
+                reactor::sleep(interval).await;
+                interval = MAX_POLL_INTERVAL.min(interval * 2);
             }
             Ok(())
         };
-        future::or(applied, caught_up).await
+        future::or(applied, self.linearizable()).await
     }
 }

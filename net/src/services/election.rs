@@ -2,8 +2,9 @@
 
 mod leaders;
 
+use super::failover::end_of_events;
 use super::queues::{LockElectionContext, Queue, charge_name, is_delete};
-use super::require_leader::{check_leader, while_current};
+use super::require_leader::{check_leader, with_leader};
 use super::watch::{InternalWatch, WatchedKeys};
 use crate::protocols::grpc::{
     Code, RequestContext, RequestStream, ResponseSink, Router, ServingCharge, Status, decode,
@@ -66,7 +67,9 @@ pub(super) fn register(router: &mut Router, queues: &Rc<LockElectionContext>) {
         async move {
             let (guard_queues, guard_context) = (Rc::clone(&queues), context.clone());
             let observed = observe(queues, &leaders, context, requests, sink);
-            while_current(&guard_queues.handle, &guard_context, observed).await
+            let ended = async { Err(end_of_events(&guard_queues.handle).await) };
+            let observed = futures_lite::future::or(observed, ended);
+            with_leader(&guard_queues.handle, &guard_context, observed).await
         }
     });
 }

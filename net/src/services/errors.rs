@@ -58,7 +58,7 @@ failures! {
     overloaded = Unavailable, "the member is overloaded; try again";
     /// No leader is known.
     no_leader = Unavailable, "no leader";
-    /// Ends a stream of events. etcd has no such error. Its client resumes a watch after this code, unless the text is `no leader`.
+    /// Sends a client to another member. etcd has no such error. Its client resumes a watch after this code, unless the text is `no leader`.
     stalled = Unavailable, "this member is stalled; use another member";
     /// The request was not committed in time, and the leader changed meanwhile.
     timed_out_leader_failed = Unavailable, "request timed out, possibly due to previous leader failure";

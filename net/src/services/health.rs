@@ -1,5 +1,6 @@
 //! The `grpc.health.v1` service, and the member state behind the HTTP health endpoints.
 
+use super::failover::until_shutdown;
 use super::require_leader::check_leader;
 use super::{alarm, readings};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
@@ -49,7 +50,8 @@ pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
     );
     let watch_handle = Rc::clone(handle);
     router.streaming(health_methods::WATCH, move |_, requests, sink| {
-        watch(Rc::clone(&watch_handle), requests, sink)
+        let handle = Rc::clone(&watch_handle);
+        async move { until_shutdown(&handle, watch(&handle, requests, sink)).await }
     });
 }
 
@@ -77,13 +79,13 @@ fn check(
 }
 
 async fn watch(
-    handle: Rc<SequencerHandle>,
+    handle: &SequencerHandle,
     requests: RequestStream,
     sink: ResponseSink,
 ) -> Result<(), Status> {
     let request: HealthCheckRequest = decode(requests.single().await?)?;
     loop {
-        let response = check(&handle, &request).unwrap_or(HealthCheckResponse {
+        let response = check(handle, &request).unwrap_or(HealthCheckResponse {
             status: ServingStatus::ServiceUnknown as i32,
         });
         if sink.send(response.encode_to_vec().into()).await.is_err() {

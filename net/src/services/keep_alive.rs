@@ -4,6 +4,7 @@
 //! arrived are renewed as one batch, and several batches are in flight at once. Responses keep the order of the requests.
 
 use super::errors;
+use super::failover::unless_left_behind;
 use super::require_leader::check_leader;
 use crate::metrics::{Count, count};
 use crate::protocols::grpc::{
@@ -139,7 +140,7 @@ async fn renew(
     context: RequestContext,
     ids: Vec<i64>,
 ) -> RenewedBatch {
-    let outcome = try_renew(&handle, &context, ids).await;
+    let outcome = unless_left_behind(&handle, try_renew(&handle, &context, ids)).await;
     outcome.unwrap_or_else(|status| RenewedBatch {
         failure: Some(status),
         ..RenewedBatch::default()
@@ -152,10 +153,8 @@ async fn try_renew(
     mut ids: Vec<i64>,
 ) -> Result<RenewedBatch, Status> {
     handle.confirm_auth_state().await.map_err(leader_error)?;
-    if handle.published.auth().enabled {
-        // The stream may have been admitted before this member had enabled auth.
-        handle.wait_for_token_entry(context).await?;
-    }
+    // The stream may have been admitted before this member had enabled auth.
+    handle.wait_for_stream_token(context).await?;
     handle.require_user(context)?;
     let is_allowed = is_certainly_allowed(handle, context, &ids).await;
     if !is_allowed {

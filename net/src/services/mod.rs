@@ -12,6 +12,7 @@ mod election;
 mod encode;
 pub(crate) mod errors;
 mod estimate;
+mod failover;
 mod health;
 mod journal;
 mod keep_alive;
@@ -62,6 +63,8 @@ pub(crate) fn serve(
 ) -> (Router, Endpoints) {
     let mut router = Router::new();
     guard(&mut router, handle);
+    let shutdown_handle = Rc::clone(handle);
+    router.on_shutdown = Some(Box::new(move || shutdown_handle.begin_shutdown()));
     router.report_slow_calls(slow::calls(&handle.settings));
     kv::register(&mut router, handle);
     watch::register(&mut router, hub);

@@ -68,6 +68,8 @@ mod session;
 #[cfg(test)]
 mod settings;
 #[cfg(test)]
+mod shutdown;
+#[cfg(test)]
 mod slow_requests;
 #[cfg(test)]
 mod snapshots;

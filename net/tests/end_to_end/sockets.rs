@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
 use reeve_testing::programs::under_test_is_reeve;
 use reeve_testing::server::Launch;
 use reeve_testing::{ports, run, scheduler};
@@ -93,6 +94,25 @@ fn idle_connections_are_probed() {
         }
         panic!("the connection has no keepalive timer");
     });
+}
+
+/// With `TCP_USER_TIMEOUT`, the kernel would close the connection, as it would during a network outage.
+#[test]
+fn a_client_may_stop_reading_for_longer_than_the_keepalive_timeout() {
+    const VALUE_BYTES: usize = 1 << 20;
+    let _permit = scheduler::shared();
+    let launch = Launch::under_test().argument("--grpc-keepalive-timeout=1s");
+    let server = launch.start();
+    run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        let value = vec![7; VALUE_BYTES];
+        client.put(b"a", &value).await.expect("put failed");
+    });
+    let mut http = Http::connect(&server.endpoint());
+    http.send(b"POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: 14\r\n\r\n");
+    http.send(br#"{"key":"YQ=="}"#);
+    std::thread::sleep(Duration::from_secs(5));
+    assert!(http.response("POST").body.len() > VALUE_BYTES);
 }
 
 /// The time until the next keepalive probe on the server's side of a connection to this endpoint (proc(5), `/proc/net/tcp`).

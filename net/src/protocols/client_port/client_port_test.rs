@@ -348,7 +348,7 @@ fn bidirectional_streaming_works() {
 }
 
 #[test]
-fn shutdown_finishes_unary_calls_and_aborts_streams() {
+fn shutdown_finishes_the_calls_in_flight() {
     let mut server = start(Limits::default());
     let mut busy = server.client();
     busy.headers(1, "/t.T/Held", &[]);
@@ -375,10 +375,13 @@ fn shutdown_finishes_unary_calls_and_aborts_streams() {
     assert_eq!(goaway.payload, [0; 8]);
     assert!(idle.next().is_none());
     watcher.until(7);
+    watcher.message(1, b"more", true);
+    assert_eq!(message_of(&watcher.until(0).payload), b"more");
     let end = watcher.until(1);
     assert_eq!(end.flags & 1, 1);
     let last = busy.until(0);
     assert_eq!(message_of(&last.payload), b"last");
+    drop((busy, watcher, idle));
     server.reactors.take().unwrap().join().unwrap();
     assert!(
         started_at.elapsed() < Duration::from_millis(1500),

@@ -25,14 +25,11 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
     let socket = Rc::new(Socket::new(stream));
     // Setting an option fails only if the connection is already closed, which the first read reports.
     let _ = socket.limit_unsent(budget().unsent_limit());
-    if !server.limits.ping_after_idle.is_zero() {
-        let _ = socket.set_user_timeout(server.limits.ping_timeout);
-    }
     if detects_tls {
         is_secure = starts_with_tls(&server, &socket).await;
     }
     let stream = if is_secure {
-        match tls_handshake(&server, socket, &remote).await {
+        match tls_handshake(&server, socket, &remote, traffic).await {
             Some(stream) => stream,
             None => return,
         }
@@ -93,8 +90,14 @@ async fn tls_handshake(
     server: &Server,
     socket: Rc<Socket>,
     remote: &RemoteAddress,
+    traffic: Traffic,
 ) -> Option<TransportStream> {
-    let handshake = Handshake::new(&socket, server.limits.encryption_timeout);
+    // On a port without HTTP, etcd applies gRPC's longer timeout.
+    let timeout = match traffic {
+        Traffic::Grpc => server.limits.handshake_timeout,
+        Traffic::Http | Traffic::Any => server.limits.encryption_timeout,
+    };
+    let handshake = Handshake::new(&socket, timeout);
     server
         .connections
         .supervise(Handshake::supervised(&handshake));

@@ -5,7 +5,7 @@ use super::encryption::TlsAcceptor;
 use crate::protocols::endpoints::Endpoints;
 use crate::protocols::grpc::Router;
 use crate::protocols::http2::Limits;
-use crate::runtime::reactor::{self, MailboxReceiver};
+use crate::runtime::reactor::{self, MailboxReceiver, Signal};
 use crate::runtime::tls::Credentials;
 use crate::runtime::transport::{Arrival, Connections};
 use std::rc::Rc;
@@ -39,6 +39,7 @@ pub struct Server {
     pub(super) endpoints: Endpoints,
     pub(super) encryption: Option<Rc<TlsAcceptor>>,
     pub(super) connections: Rc<Connections>,
+    stopping: Signal,
 }
 
 impl Server {
@@ -51,15 +52,21 @@ impl Server {
             endpoints: options.endpoints,
             encryption: options.credentials.map(TlsAcceptor::new),
             connections: Connections::new(),
+            stopping: Signal::default(),
         })
     }
 
     /// Serves incoming connections and checks their deadlines. Never returns.
     pub async fn run(self: Rc<Self>, mut arrivals: MailboxReceiver<Arrival>) {
         self.connections.run();
-        if let Some(v2) = &self.endpoints.v2 {
-            v2.start_expiry(&self.router, self.reactor);
-        }
+        let server = Rc::clone(&self);
+        let expiry = async move {
+            if let Some(v2) = &server.endpoints.v2 {
+                let expiry = v2.expire_keys(&server.router, server.reactor);
+                futures_lite::future::or(server.stopping.wait(), expiry).await;
+            }
+        };
+        reactor::spawn(expiry).detach();
         loop {
             arrivals.ready().await;
             arrivals.drain(CONNECTIONS_PER_TURN, |_, arrival| {
@@ -79,6 +86,10 @@ impl Server {
 
     /// Drains all connections, waits up to `grace` for requests in flight, then closes the remaining connections.
     pub async fn stop(&self, grace: Duration) {
+        self.stopping.raise();
+        if let Some(on_shutdown) = &self.router.on_shutdown {
+            on_shutdown();
+        }
         self.connections.stop(grace).await;
     }
 }

@@ -43,7 +43,7 @@ pub(super) async fn stream(receiver: ResponseReceiver, descriptor: &'static Mess
     match poll_fn(|cx| receiver.poll_next(cx)).await {
         ResponseEvent::Begin(length) => {
             let body_stream = Messages::new(receiver, descriptor, length, true);
-            success(Response::endless(JSON, Box::pin(body_stream)))
+            success(Response::stream(200, JSON, Box::pin(body_stream)))
         }
         ResponseEvent::End(Err(status)) => {
             Response::new(http_status(status.code), JSON, last_line(&status))

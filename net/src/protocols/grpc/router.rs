@@ -47,6 +47,8 @@ pub struct Router {
     unknown: Option<Status>,
     guard: Option<Guard>,
     slow: Option<Rc<SlowCalls>>,
+    /// Runs when the server begins to shut down, so that handlers can end the streams that have no end of their own.
+    pub(crate) on_shutdown: Option<Box<dyn Fn()>>,
 }
 
 impl Router {

@@ -32,8 +32,6 @@ pub(crate) struct Response {
     pub(crate) body: Vec<u8>,
     /// A streamed body, which replaces `body`.
     pub(crate) body_stream: Option<ResponseBodyStream>,
-    /// The streamed body may never end, like that of a watch.
-    pub(crate) is_endless: bool,
 }
 
 impl std::fmt::Debug for Response {
@@ -56,7 +54,6 @@ impl Response {
             headers: Vec::new(),
             body: body.into(),
             body_stream: None,
-            is_endless: false,
         }
     }
 
@@ -64,7 +61,6 @@ impl Response {
     pub(crate) fn upgrade(protocol: &'static str, body_stream: ResponseBodyStream) -> Self {
         let mut response = Response::empty(101);
         response.body_stream = Some(body_stream);
-        response.is_endless = true;
         response
             .with("Upgrade", protocol)
             .with("Connection", "Upgrade")
@@ -83,13 +79,6 @@ impl Response {
     ) -> Self {
         let mut response = Response::new(status, content_type, "");
         response.body_stream = Some(body_stream);
-        response
-    }
-
-    /// A response with a streamed body that may never end.
-    pub(crate) fn endless(content_type: &'static str, body_stream: ResponseBodyStream) -> Self {
-        let mut response = Response::stream(200, content_type, body_stream);
-        response.is_endless = true;
         response
     }
 
@@ -113,7 +102,6 @@ impl Response {
             headers: Vec::new(),
             body: Vec::new(),
             body_stream: None,
-            is_endless: false,
         }
     }
 

@@ -187,7 +187,6 @@ impl Session<'_> {
         if keep && !request.accepts_chunked && response.body_stream.is_none() {
             response = response.with("Connection", "keep-alive");
         }
-        let is_endless = response.is_endless;
         let Some(body_stream) = response.body_stream.take() else {
             let encoded = response.encode(!keep, head, now);
             drop(response);
@@ -202,11 +201,6 @@ impl Session<'_> {
         let close = !keep && response.status != 101;
         self.write(&response.encode_head(framing, close, now))
             .await?;
-        // Mark an endless response as idle, so that shutdown closes its connection immediately.
-        self.connection.is_idle.set(is_endless);
-        if is_endless && self.connection.is_draining.get() {
-            return Ok(false);
-        }
         let is_whole = self.send_body_stream(body_stream, framing).await?;
         Ok(keep && is_whole)
     }

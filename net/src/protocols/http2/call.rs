@@ -17,8 +17,8 @@ pub(super) enum BodyHandling {
     Served,
     /// The handler takes the messages one by one.
     Streaming,
-    /// The request is not gRPC and goes to the HTTP handler. `is_endless` is set if the response may never end.
-    Plain { is_endless: bool },
+    /// The request is not gRPC and goes to the HTTP handler.
+    Plain,
     /// The request is not gRPC and is rejected. Its body is discarded, and then the client gets this HTTP status and text.
     Refused(u16, String),
 }

@@ -26,9 +26,6 @@ use std::time::{Duration, Instant};
 /// How long a client has to acknowledge the first GOAWAY. Calls that it starts until then are still served.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// How long a client has to read the rest of a streamed message when the server stops.
-const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// A call that is ready to run.
 #[derive(Debug)]
 pub(super) enum ReadyCall {
@@ -117,7 +114,7 @@ impl Calls {
         now: Instant,
     ) -> Calls {
         Calls {
-            connection: Connection::new(limits.connection(budget), Duration::ZERO),
+            connection: Connection::new(limits.connection(budget, traffic), Duration::ZERO),
             limits,
             budget,
             info,
@@ -318,9 +315,6 @@ impl Calls {
         }
         self.table.insert(call);
         self.streaming += 1;
-        if self.drain_started_at.is_some() {
-            return self.abort(id, server_stopped());
-        }
         read_context.ready.push(ReadyCall::Streaming {
             call: id,
             method: index,
@@ -413,7 +407,7 @@ impl Calls {
         self.recount_unsent(call.outgoing.counted, UnsentData::default());
         self.inflow.forget(&call.incoming);
         self.streaming -= usize::from(matches!(call.body_handling, BodyHandling::Streaming));
-        self.plain -= usize::from(matches!(call.body_handling, BodyHandling::Plain { .. }));
+        self.plain -= usize::from(matches!(call.body_handling, BodyHandling::Plain));
         call.wake_all();
     }
 
@@ -431,34 +425,13 @@ impl Calls {
         }
     }
 
-    /// Starts a graceful shutdown with GOAWAY. Streaming calls may never finish, so they are aborted. The connection closes after
-    /// its last unary call.
+    /// Starts a graceful shutdown with GOAWAY. The connection closes after its last call.
     pub(super) fn drain(&mut self, now: Instant) {
         if self.drain_started_at.is_some() || self.is_finished() {
             return;
         }
         self.drain_started_at = Some(now);
         self.connection.shut_down();
-        let endless = |call: &&Call| {
-            matches!(
-                call.body_handling,
-                BodyHandling::Streaming | BodyHandling::Plain { is_endless: true }
-            )
-        };
-        let endless = self.table.iter().filter(endless);
-        for call in endless.map(|call| call.id).collect::<Vec<_>>() {
-            self.abort(call, server_stopped());
-            if let Some(call) = self.table.get(call) {
-                let deadline = Some(now + LAST_MESSAGE_TIMEOUT);
-                call.deadline = deadline;
-                self.track_deadline(deadline);
-            }
-        }
-    }
-
-    /// Whether a graceful shutdown has begun.
-    pub(super) fn is_draining(&self) -> bool {
-        self.drain_started_at.is_some()
     }
 
     /// Aborts calls whose deadline has passed. With `sweep`, which is set about once a second, also checks the connection's
@@ -526,10 +499,6 @@ impl Calls {
     }
 }
 
-fn server_stopped() -> Status {
-    Status::unavailable("etcdserver: server stopped")
-}
-
 /// Splits `body` into messages. The message of a unary call makes the call ready, and those of a streaming call are queued for its
 /// handler.
 fn split_messages(
@@ -539,7 +508,7 @@ fn split_messages(
     inflow: &mut Inflow,
     ready: &mut Vec<ReadyCall>,
 ) -> Option<Status> {
-    if matches!(call.body_handling, BodyHandling::Plain { .. }) && !body.is_empty() {
+    if matches!(call.body_handling, BodyHandling::Plain) && !body.is_empty() {
         call.incoming.push(Bytes::copy_from_slice(body), false);
         call.wake_message();
     }

@@ -289,31 +289,13 @@ fn a_message_that_cannot_be_finished_resets_its_stream() {
 }
 
 #[test]
-fn shutdown_completes_the_message_that_is_being_sent() {
-    let mut host = Host::with_window(1000);
-    let (reading, stalled) = (host.call(1, STREAMING), host.call(3, STREAMING));
-    for call in [reading, reading, stalled] {
-        host.calls
-            .send(call, Some(prefix(5000)), vec![7; 5000].into())
-            .unwrap();
+fn pings_are_restricted_only_on_a_port_without_http() {
+    for (mut host, is_restricted) in [(Host::new(), true), (Host::with_http(), false)] {
+        for _ in 0..10 {
+            host.frame(PING, 0, 0, &[0; 8]);
+        }
+        assert_eq!(host.calls.is_finished(), is_restricted);
     }
-    host.calls.drain(host.now);
-    host.frame(WINDOW_UPDATE, 0, 1, &1_000_000_u32.to_be_bytes());
-    let frames = host.written();
-    assert_eq!(body(&frames, 1), message(&[7; 5000]));
-    let headers = frames.iter().filter(|frame| frame.kind == HEADERS);
-    let trailers = headers
-        .map(|frame| host.fields(frame))
-        .collect::<Vec<_>>()
-        .pop();
-    assert_eq!(trailers.unwrap()[0], "grpc-status: 14");
-    host.calls.tick(host.now + Duration::from_secs(2), false);
-    assert!(
-        host.written()
-            .iter()
-            .any(|frame| frame.kind == RESET && frame.stream == 3)
-    );
-    host.calls.assert_empty();
 }
 
 #[test]
@@ -338,27 +320,24 @@ fn calls_expire_in_deadline_order() {
 }
 
 #[test]
-fn shutdown_serves_started_unary_calls_and_ends_streams() {
+fn shutdown_serves_started_calls() {
     let mut host = Host::new();
     let unary = host.call(1, UNARY);
     let streaming = host.call(3, STREAMING);
     host.calls.drain(host.now);
     let frames = host.written();
     assert_eq!(
-        frames.iter().map(|frame| frame.kind).collect::<Vec<_>>()[..3],
-        [GOAWAY, PING, HEADERS]
+        frames.iter().map(|frame| frame.kind).collect::<Vec<_>>(),
+        [GOAWAY, PING]
     );
-    assert_eq!(host.fields(&frames[2])[2], "grpc-status: 14");
-    assert!(!host.calls.is_open(streaming));
-    // Calls that start before the client has acknowledged the GOAWAY: a unary call is served, and a streaming call is aborted.
+    // These calls start before the client has acknowledged the GOAWAY.
     let late = host.call(5, UNARY);
-    host.headers(7, STREAMING, &[GRPC], 0);
-    assert!(host.ready.is_empty());
+    let late_streaming = host.call(7, STREAMING);
     host.frame(PING, ACK, 0, &frames[1].payload);
     host.headers(9, UNARY, &[GRPC], 0);
     host.frame(DATA, END_STREAM, 9, &message(b""));
     assert!(host.ready.is_empty());
-    for call in [unary, late] {
+    for call in [unary, late, streaming, late_streaming] {
         assert!(!host.calls.is_finished());
         host.calls.finish(call, Ok(Some(Bytes::new())));
     }

@@ -1,6 +1,7 @@
 //! Per-connection limits and timeouts of the client port.
 
 use crate::runtime::budget::MemoryBudget;
+use crate::runtime::transport::Traffic;
 use reeve_http2::Config;
 use std::time::Duration;
 
@@ -43,16 +44,22 @@ impl Default for Limits {
 
 impl Limits {
     /// The configuration of the HTTP/2 state machine for these limits.
-    pub(super) fn connection(&self, budget: &MemoryBudget) -> Config {
+    pub(super) fn connection(&self, budget: &MemoryBudget, traffic: Traffic) -> Config {
         let (stream_window, connection_window) = windows(budget);
-        let never = self.ping_after_idle.is_zero();
+        // On a TLS port that also serves HTTP, etcd neither sends pings nor restricts them, and clients have come to rely on that.
+        let is_lenient = traffic != Traffic::Grpc;
+        let never = is_lenient || self.ping_after_idle.is_zero();
         Config {
             max_concurrent_streams: self.max_concurrent_streams,
             stream_window,
             connection_window,
             held_head_bytes: HELD_HEAD_BYTES,
-            min_ping_interval: self.ping_min_interval,
-            permit_ping_without_stream: false,
+            min_ping_interval: if is_lenient {
+                Duration::ZERO
+            } else {
+                self.ping_min_interval
+            },
+            permit_ping_without_stream: is_lenient,
             keepalive_time: if never {
                 Duration::MAX
             } else {

@@ -36,8 +36,6 @@ pub(super) struct ResponseHead<'a> {
     /// Names are in lower case.
     pub(super) fields: &'a [(&'a str, &'a [u8])],
     pub(super) has_body: bool,
-    /// The body may never end.
-    pub(super) is_endless: bool,
 }
 
 impl Calls {
@@ -69,7 +67,7 @@ impl Calls {
             return self.refuse_with_text(id, head, (429, text), complete);
         }
         let request = Box::new(Request::of_head(&head, timeout.map(Field::value)));
-        let mut call = Call::new(id, head, BodyHandling::Plain { is_endless: false });
+        let mut call = Call::new(id, head, BodyHandling::Plain);
         call.incoming.complete = complete;
         self.plain += 1;
         self.table.insert(call);
@@ -82,18 +80,12 @@ impl Calls {
         id: CallId,
         head: &ResponseHead<'_>,
     ) -> Result<(), Disconnected> {
-        let is_draining = self.is_draining();
         let call = self.table.get(id).ok_or(Disconnected)?;
         let ResponseHead {
             status,
             fields,
             has_body,
-            is_endless,
         } = *head;
-        if is_endless && is_draining {
-            return Err(Disconnected);
-        }
-        call.body_handling = BodyHandling::Plain { is_endless };
         call.outgoing.headers_sent = true;
         let sent = self.connection.send_headers(id, status, fields, !has_body);
         if !has_body || sent.is_err() {
@@ -187,7 +179,6 @@ async fn send(
             status: response.status,
             fields: &fields,
             has_body,
-            is_endless: response.is_endless,
         },
     )?;
     if !has_body {

@@ -13,7 +13,6 @@ const RESPONSE: ResponseHead<'_> = ResponseHead {
     status: 200,
     fields: &[("content-type", b"text/plain")],
     has_body: true,
-    is_endless: false,
 };
 
 /// Starts a request. Returns its call and path, or `None` if it did not reach the HTTP handler.
@@ -89,30 +88,6 @@ fn open_requests_per_connection_are_limited() {
     assert_eq!(host.fields(&frames[0])[0], ":status: 429");
     host.calls.reset_stream(calls[0]);
     assert!(request(&mut host, 503, "/", END_STREAM).is_some());
-}
-
-#[test]
-fn shutdown_resets_only_endless_responses() {
-    let mut host = Host::with_http();
-    let (short, _) = request(&mut host, 1, "/", END_STREAM).unwrap();
-    let (endless, _) = request(&mut host, 3, "/", END_STREAM).unwrap();
-    let (late, _) = request(&mut host, 5, "/", END_STREAM).unwrap();
-    let without_end = ResponseHead {
-        is_endless: true,
-        ..RESPONSE
-    };
-    host.calls.begin_plain(short, &RESPONSE).unwrap();
-    host.calls.begin_plain(endless, &without_end).unwrap();
-    host.written();
-    host.calls.drain(host.now);
-    let frames = host.written();
-    let resets = frames.iter().filter(|frame| frame.kind == RESET);
-    let streams: Vec<u32> = resets.map(|frame| frame.stream).collect();
-    assert_eq!(streams, [3]);
-    assert!(host.calls.begin_plain(late, &without_end).is_err());
-    host.calls.reset_stream(late);
-    host.calls.end_plain(short);
-    host.calls.assert_empty();
 }
 
 #[test]

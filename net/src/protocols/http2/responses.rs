@@ -27,7 +27,7 @@ impl Calls {
         if call.outgoing.end.is_some() {
             return;
         }
-        if matches!(call.body_handling, BodyHandling::Plain { .. }) {
+        if matches!(call.body_handling, BodyHandling::Plain) {
             // A plain HTTP client would mistake gRPC trailers for a successful end.
             return self.reset_stream(id);
         }
@@ -58,7 +58,7 @@ impl Calls {
         let Some(call) = self.table.get(id) else {
             return;
         };
-        if matches!(call.body_handling, BodyHandling::Plain { .. }) {
+        if matches!(call.body_handling, BodyHandling::Plain) {
             // A plain HTTP response has no trailers to carry the error.
             return self.reset_stream(id);
         }
@@ -66,7 +66,7 @@ impl Calls {
         let is_late = status.code == Code::DeadlineExceeded;
         if rest > call.outgoing.unsent || (rest > 0 && is_late) {
             // gRPC clients report CANCEL after their deadline as DeadlineExceeded.
-            let code = if is_late && !self.is_draining() {
+            let code = if is_late {
                 ErrorCode::CANCEL
             } else {
                 ErrorCode::INTERNAL_ERROR

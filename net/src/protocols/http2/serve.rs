@@ -13,7 +13,7 @@ use crate::protocols::grpc::{
 };
 use crate::protocols::http::Handler;
 use crate::runtime::budget::budget;
-use crate::runtime::reactor;
+use crate::runtime::reactor::{self, Signal};
 use crate::runtime::transport::{Connections, PendingOutput, Supervised, Traffic, TransportStream};
 use bytes::Bytes;
 use reeve_http2::Output;
@@ -37,7 +37,10 @@ const BYTES_PER_TURN: usize = 1024 * 1024;
 const LARGE_OUTPUT_BYTES: usize = 32 * 1024;
 
 /// After the last byte is written, the client gets this long to close its side.
-const LINGER: Duration = Duration::from_secs(2);
+const LINGER: Duration = Duration::from_secs(1);
+
+/// After a connection error, the client gets this long to read the remaining output.
+const GOAWAY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// While lingering, up to this many bytes of input are read and discarded.
 const LINGER_BYTES: usize = 1024 * 1024;
@@ -74,6 +77,8 @@ pub(crate) struct Connection {
     awaiting_slot: RefCell<SlotWaiters>,
     /// The waker of the reading task, while it waits for the output to shrink.
     reader_waker: Cell<Option<Waker>>,
+    /// Raised when a task other than the reading one has ended the connection.
+    finished: Signal,
     /// The time at which a lingering connection is closed.
     linger_until: Cell<Option<Instant>>,
     pub(super) this: Weak<Connection>,
@@ -100,6 +105,7 @@ pub(crate) async fn serve(
         responses_in_progress: Cell::new(0),
         awaiting_slot: RefCell::default(),
         reader_waker: Cell::new(None),
+        finished: Signal::default(),
         linger_until: Cell::new(None),
         this: Weak::clone(this),
     });
@@ -129,8 +135,6 @@ impl Connection {
             let (count, full) = {
                 let mut buffer = self.service.connections.read_buffer.borrow_mut();
                 match self.stream.try_read(&mut buffer) {
-                    // The read side was shut down to wake this task, or the client has closed it. Loop again to linger.
-                    Ok(0) if self.calls.borrow().is_finished() => (0, true),
                     Ok(0) => return Ok(()),
                     Ok(count) => {
                         self.receive(&buffer[..count]);
@@ -144,7 +148,11 @@ impl Connection {
                 reactor::yield_if_needed().await;
             } else if count == 0 || !self.calls.borrow().is_finished() {
                 // A short read has emptied the socket, so another read now would be wasted.
-                self.stream.readable().await?;
+                let finished = async {
+                    self.finished.wait().await;
+                    Ok(())
+                };
+                futures_lite::future::or(self.stream.readable(), finished).await?;
             }
         }
     }
@@ -409,12 +417,13 @@ impl PendingOutput for Connection {
 impl Supervised for Connection {
     fn tick(&self, now: Instant, sweep: bool) {
         let mut calls = self.calls.borrow_mut();
-        let was_finished = calls.is_finished();
         calls.tick(now, sweep);
-        let ended = calls.is_finished() && !was_finished;
+        if calls.connection.error().is_some() && self.linger_until.get().is_none() {
+            self.linger_until.set(now.checked_add(GOAWAY_TIMEOUT));
+        }
         let output = !calls.output().is_empty();
         drop(calls);
-        if sweep && self.linger_until.get().is_some_and(|until| now >= until) {
+        if self.linger_until.get().is_some_and(|until| now >= until) {
             return self.close();
         }
         if sweep {
@@ -425,9 +434,7 @@ impl Supervised for Connection {
         }
         self.wake_slot_waiters();
         self.wake_backlog();
-        if ended {
-            self.end_reader_if_finished();
-        }
+        self.end_reader_if_finished();
     }
 
     fn needs_ticks(&self) -> bool {
@@ -454,7 +461,7 @@ impl Connection {
     pub(super) fn end_reader_if_finished(&self) {
         if self.calls.borrow().is_finished() {
             self.flush();
-            self.stream.shutdown(Shutdown::Read);
+            self.finished.raise();
         }
     }
 }

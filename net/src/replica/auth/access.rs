@@ -96,9 +96,10 @@ impl Access {
         self.authentication.index_of(&credentials)
     }
 
-    /// Whether the request is the first with a simple token that was issued before this member had caught up.
-    pub(crate) fn take_missed_token(&self, context: &RequestContext) -> bool {
-        (self.authentication).take_missed(&CallCredentials::from_request(context))
+    /// Whether the request has a simple token that this member may have lost in a restart or a snapshot.
+    pub(crate) fn has_missed_token(&self, context: &RequestContext) -> bool {
+        let credentials = CallCredentials::from_request(context);
+        self.authentication.is_missed(&credentials)
     }
 
     /// Runs one step of a request's incremental permission check against `view`.

@@ -171,17 +171,19 @@ impl Authentication {
         }
     }
 
-    /// See [`SimpleTokens::skip`].
-    pub(crate) fn skip(&self, change: TokenChange) {
+    /// See [`SimpleTokens::miss_through`].
+    pub(crate) fn miss_through(&self, index: u64) {
         if let Tokens::Simple(tokens) = &self.tokens {
-            tokens.skip(change);
+            tokens.miss_through(index);
         }
     }
 
-    /// See [`SimpleTokens::take_missed`].
-    pub(super) fn take_missed(&self, credentials: &CallCredentials<'_>) -> bool {
+    /// See [`SimpleTokens::is_missed`].
+    pub(super) fn is_missed(&self, credentials: &CallCredentials<'_>) -> bool {
         match (&self.tokens, credentials) {
-            (Tokens::Simple(tokens), CallCredentials::Token(token)) => tokens.take_missed(token),
+            (Tokens::Simple(tokens), CallCredentials::Token(token)) => {
+                str::from_utf8(token).is_ok_and(|token| tokens.is_missed(token, Instant::now()))
+            }
             _ => false,
         }
     }

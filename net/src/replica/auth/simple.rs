@@ -17,8 +17,15 @@ const ALPHABET: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWX
 /// Expired tokens are swept when the table has doubled in size since the last sweep and has at least this many entries.
 const MIN_SWEEP_SIZE: usize = 1024;
 
-/// The number of missed tokens that are remembered. Only the latest can still be on their way to their first use.
+/// The length of a token with the largest index.
+const MAX_TOKEN_BYTES: usize = TOKEN_LETTERS + 21;
+
+/// The number of missed tokens whose first use is remembered.
 const MAX_MISSED: usize = 4096;
+
+/// How long after its first use a token counts as missed. That covers all the streams that a client reopens with one token. It then
+/// counts as invalid, because some clients log in again only after that error.
+const MISSED_WINDOW: Duration = Duration::from_secs(2);
 
 /// The tokens that this member knows.
 pub(crate) struct SimpleTokens {
@@ -27,8 +34,10 @@ pub(crate) struct SimpleTokens {
     /// The origin of the millisecond timestamps.
     start: Instant,
     table: RwLock<TokenTable>,
-    /// The tokens that were issued before this member had caught up. They are not valid here.
-    missed: Mutex<VecDeque<String>>,
+    /// Entries up to this index may have issued tokens that are valid on other members, but are not in the table.
+    missed_index: AtomicU64,
+    /// The missed tokens that clients have used, with the time of their first use.
+    missed: Mutex<VecDeque<(String, Instant)>>,
 }
 
 #[derive(Default)]
@@ -59,6 +68,7 @@ impl SimpleTokens {
             lifetime,
             start: Instant::now(),
             table: RwLock::default(),
+            missed_index: AtomicU64::new(0),
             missed: Mutex::default(),
         }
     }
@@ -120,22 +130,29 @@ impl SimpleTokens {
         }
     }
 
-    /// Records a change of unknown age without applying it.
-    pub(crate) fn skip(&self, change: TokenChange) {
-        let mut missed = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
-        if let TokenChange::Issued { token, .. } = change {
-            if missed.len() == MAX_MISSED {
-                missed.pop_front();
-            }
-            missed.push_back(token.0);
-        }
+    /// Records that a restart or a snapshot has lost the tokens of the entries up to `index`.
+    pub(crate) fn miss_through(&self, index: u64) {
+        self.missed_index.fetch_max(index, Ordering::Relaxed);
     }
 
-    /// Whether the token was skipped. This is true only once for each.
-    pub(crate) fn take_missed(&self, token: &[u8]) -> bool {
+    /// Whether the token may be valid on other members, although this one has lost it. See [`MISSED_WINDOW`].
+    pub(crate) fn is_missed(&self, token: &str, now: Instant) -> bool {
+        let missed_index = self.missed_index.load(Ordering::Relaxed);
+        if token.len() > MAX_TOKEN_BYTES
+            || Self::index_of(token).is_none_or(|index| index > missed_index)
+            || self.user_of(token, now).is_some()
+        {
+            return false;
+        }
         let mut missed = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
-        let position = missed.iter().rposition(|one| one.as_bytes() == token);
-        position.and_then(|at| missed.remove(at)).is_some()
+        if let Some((_, first_use)) = missed.iter().rfind(|(known, _)| known == token) {
+            return now < *first_use + MISSED_WINDOW;
+        }
+        if missed.len() == MAX_MISSED {
+            missed.pop_front();
+        }
+        missed.push_back((token.to_owned(), now));
+        true
     }
 
     fn milliseconds(&self, now: Instant) -> u64 {
@@ -171,14 +188,15 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_token_is_invalid_and_reported_once() {
+    fn a_lost_token_counts_as_missed_for_a_while_after_its_first_use() {
         let tokens = SimpleTokens::new(Duration::from_secs(300));
-        for index in 0..=MAX_MISSED {
-            tokens.skip(issued("ann", &format!("t.{index}")));
-        }
-        assert_eq!(tokens.user_of("t.1", tokens.start), None);
-        let missed = [b"t.0", b"t.1", b"t.1"].map(|token| tokens.take_missed(token));
-        assert_eq!(missed, [false, true, false]);
+        let now = tokens.start + Duration::from_secs(100);
+        tokens.miss_through(7);
+        tokens.apply(issued("ann", "known.6"), now);
+        let missed = ["t.7", "t.7", "t.8", "known.6"].map(|token| tokens.is_missed(token, now));
+        assert_eq!(missed, [true, true, false, false]);
+        assert_eq!(tokens.user_of("t.7", now), None);
+        assert!(!tokens.is_missed("t.7", now + MISSED_WINDOW));
     }
 
     #[test]

@@ -88,6 +88,7 @@ pub(crate) struct SequencerHandle {
     /// ReadIndex requests that only confirm that the auth state is current.
     auth_reads: RefCell<ReadRounds>,
     stall_waiters: StallWaiters,
+    is_shutting_down: Cell<bool>,
     encoder: RefCell<Encoder>,
     apply_duration_ms: Cell<u32>,
     pending_writes: Rc<PendingWrites>,
@@ -123,6 +124,7 @@ impl SequencerHandle {
             reads: RefCell::default(),
             auth_reads: RefCell::default(),
             stall_waiters: StallWaiters::default(),
+            is_shutting_down: Cell::new(false),
             encoder: RefCell::new(Encoder::new()),
             apply_duration_ms: Cell::new(0),
             pending_writes: Rc::default(),
@@ -366,14 +368,6 @@ impl SequencerHandle {
                 .unwrap_or_else(|| self.timeout_cause(since))));
         }
         self.log_slow_read(now);
-        // Reads and lease renewals are safe to retry on another member. Those that this member can still serve are not affected.
-        // A member with a full disk keeps the usual timeout, because its own checkpoints often free the space soon.
-        let moves_on = self.published.stall.is_left_behind() && !self.published.is_out_of_space();
-        let timeout = if moves_on {
-            timeout.min(self.left_behind_timeout())
-        } else {
-            timeout
-        };
         let failure = ended.unwrap_or(Failure::TimedOut);
         self.reads.borrow_mut().expire(now, timeout, &failure);
         self.auth_reads.borrow_mut().expire(now, timeout, &failure);
@@ -394,9 +388,17 @@ impl SequencerHandle {
         }
     }
 
-    /// How long a member that is left behind keeps a read or a stream waiting. It is longer than two round trips.
-    pub(crate) fn left_behind_timeout(&self) -> Duration {
-        self.settings.election / 4
+    /// Wakes the tasks in [`until_shutdown`](Self::until_shutdown).
+    pub(crate) fn begin_shutdown(&self) {
+        self.is_shutting_down.set(true);
+        self.stall_waiters.wake_all();
+    }
+
+    /// Waits until this reactor has begun to drain its client connections.
+    pub(crate) async fn until_shutdown(&self) {
+        while !self.is_shutting_down.get() {
+            self.stall_waiters.wait().await;
+        }
     }
 
     /// Waits until this member is left behind by the cluster, or until it is not.

@@ -19,13 +19,17 @@ impl PublishedStall {
         self.stall.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Why this member cannot serve, if it is stalled.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.stall().is_some()
+    }
+
+    /// Why this member cannot serve, if it is left behind.
     pub(crate) fn reason(&self) -> Option<String> {
-        let stall = (*self.stall())?;
+        let stall = self.stall().filter(|_| self.is_left_behind())?;
         Some(format!("this member is stalled: it waits for {stall}"))
     }
 
-    /// Whether this member is stalled while another one leads.
+    /// Whether this member cannot serve current reads while another one leads.
     pub(crate) fn is_left_behind(&self) -> bool {
         self.is_left_behind.load(Ordering::Relaxed)
     }
@@ -35,7 +39,7 @@ impl PublishedStall {
         if std::mem::replace(&mut *self.stall(), stall) != stall {
             match stall {
                 Some(stall) => crate::warn!(
-                    "this member is stalled and fails its readiness checks",
+                    "this member is stalled",
                     "waits-for" => stall.to_string(),
                 ),
                 None => crate::info!("this member makes progress again"),
@@ -45,7 +49,7 @@ impl PublishedStall {
     }
 }
 
-/// The tasks of one reactor that wait for [`PublishedStall::is_left_behind`] to change.
+/// The tasks of one reactor that wait for [`PublishedStall::is_left_behind`] to change, or for the shutdown.
 #[derive(Default)]
 pub(super) struct StallWaiters(RefCell<Vec<Weak<Signal>>>);
 

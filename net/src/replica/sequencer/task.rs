@@ -346,6 +346,9 @@ impl Sequencer {
                 self.node.message_is_arriving(peer);
             }
             self.node.report_page_loads(self.pager.progress());
+            let activity = &self.published.activity;
+            self.node
+                .report_connections(|peer| activity.active_since(peer).is_some());
             self.node.tick();
             self.publish_stall();
             self.published.journal.save();
@@ -435,9 +438,11 @@ impl Sequencer {
         for change in self.turn.token_changes.drain(..) {
             if self.has_caught_up || is_planted(Bug::TokenReplayed) {
                 self.authentication.apply(change, now);
-            } else {
-                self.authentication.skip(change);
             }
+        }
+        if !self.has_caught_up && self.node.status().auth.enabled {
+            let committed = self.node.consensus().commit_index();
+            self.authentication.miss_through(committed);
         }
         // A completed linearizable read proves that the member has caught up. The member runs such a read before it serves
         // clients, and for every Authenticate request.
@@ -470,6 +475,8 @@ impl Sequencer {
         self.page_wait = None;
         self.snapshot_wait = None;
         self.compactions.forget(&self.node);
+        let committed = self.node.consensus().commit_index();
+        self.authentication.miss_through(committed);
         // Revoke all tokens, because the entries that the snapshot skipped may have revoked some.
         self.authentication
             .apply(TokenChange::AllRevoked, Instant::now());

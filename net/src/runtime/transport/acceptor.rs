@@ -5,7 +5,6 @@ use super::listener::{Listener, Traffic, UrlListener};
 use super::socket::Stream;
 use crate::runtime::log::RepeatedLines;
 use crate::runtime::reactor::{self, MailboxSender, Priority, Watched};
-use rustix::net::sockopt::set_tcp_user_timeout;
 use socket2::{SockRef, TcpKeepalive};
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -101,13 +100,12 @@ impl Placement {
 /// The delay before accepting is retried when descriptors have run out or the connection limit is reached.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The TCP keepalive interval, as in etcd. The probes detect vanished clients, and keep NAT devices and firewalls from dropping
+/// TCP keepalive, as in etcd. The probes detect vanished clients, and keep NAT devices and firewalls from dropping
 /// idle watch connections.
-const KEEPALIVE: Duration = Duration::from_secs(30);
-
-/// `TCP_USER_TIMEOUT`, as in etcd: a connection is closed if sent data stays unacknowledged for this long. The kernel's default is
-/// about 15 minutes.
-const USER_TIMEOUT: Duration = Duration::from_secs(20);
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(30))
+    .with_interval(Duration::from_secs(15))
+    .with_retries(9);
 
 /// The minimum interval between warnings that connections cannot be accepted.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -242,26 +240,25 @@ impl Acceptor {
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nonblocking(true)?;
     stream.set_nodelay(true)?;
-    let probes = TcpKeepalive::new()
-        .with_time(KEEPALIVE)
-        .with_interval(KEEPALIVE);
-    SockRef::from(stream).set_tcp_keepalive(&probes)?;
-    set_tcp_user_timeout(stream, USER_TIMEOUT.as_millis() as u32)?;
-    Ok(())
+    // Like etcd, this sets no `TCP_USER_TIMEOUT`, which would drop a client after a short outage or a pause in its reading.
+    SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustix::net::sockopt::tcp_user_timeout;
+    use rustix::net::sockopt::{tcp_keepidle, tcp_keepintvl, tcp_user_timeout};
     use std::net::TcpListener;
 
+    /// The values are those that strace shows for etcd 3.7.
     #[test]
-    fn the_tcp_user_timeout_matches_etcd() {
+    fn the_tcp_timeouts_match_etcd() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _) = listener.accept().unwrap();
         prepare(&stream).unwrap();
-        assert_eq!(tcp_user_timeout(&stream), Ok(20_000));
+        assert_eq!(tcp_user_timeout(&stream), Ok(0));
+        assert_eq!(tcp_keepidle(&stream), Ok(Duration::from_secs(30)));
+        assert_eq!(tcp_keepintvl(&stream), Ok(Duration::from_secs(15)));
     }
 }

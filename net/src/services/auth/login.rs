@@ -5,6 +5,7 @@ use crate::protocols::grpc::{Code, RequestContext, Status};
 use crate::replica::auth::{Proposer, SigningError};
 use crate::replica::sequencer::{Failure, SequencerHandle};
 use crate::runtime::reactor::Priority;
+use crate::services::failover::unless_left_behind;
 use crate::services::kv::unexpected;
 use crate::services::require_leader::check_leader;
 use reeve_api::etcdserverpb as pb;
@@ -23,13 +24,15 @@ pub(super) async fn authenticate(
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
     check_leader(&handle, &context)?;
-    log_in(&handle, request).await.map_err(as_retryable)
+    let login = unless_left_behind(&handle, log_in(&handle, request));
+    login.await.map_err(as_retryable)
 }
 
 /// The Go client logs in whenever it reopens a watch stream, and ends the watch if that fails with a text that it knows, whatever
 /// the code. A login can always be repeated, so its temporary failures get a text of their own.
 fn as_retryable(status: Status) -> Status {
-    if status.code != Code::Unavailable && status != errors::too_many_requests() {
+    let is_temporary = matches!(status.code, Code::Unavailable | Code::DeadlineExceeded);
+    if !is_temporary && status != errors::too_many_requests() {
         return status;
     }
     Status::unavailable(format!("{} (while logging in)", status.message))

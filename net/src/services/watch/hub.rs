@@ -8,6 +8,7 @@
 //! The sequencer wakes the hub only for batches that match its [`Subscriptions`], and the hub's revision skips the others when it
 //! next runs. A subscription covers only the revisions after its watcher's creation, so a watcher becomes live only beyond those.
 
+mod final_progress;
 mod lag;
 mod live;
 mod read_progress;

@@ -19,7 +19,8 @@ pub(super) use hub::report_read;
 pub(crate) use index::WatchedKeys;
 pub(crate) use internal::InternalWatch;
 
-use super::require_leader::{check_leader, while_current};
+use super::failover::end_of_events;
+use super::require_leader::{check_leader, with_leader};
 use super::watch_guard::WatchGuard;
 use crate::protocols::grpc::{
     Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode_streamed,
@@ -51,7 +52,7 @@ pub(crate) fn register(router: &mut Router, hub: &Rc<Hub>) {
             let (guard_hub, guard_context) = (Rc::clone(&hub), context.clone());
             let guard = WatchGuard::new(hub.handle(), &context);
             let stream = guard.protect(serve(hub, context, &guard, requests, sink));
-            while_current(guard_hub.handle(), &guard_context, stream).await
+            with_leader(guard_hub.handle(), &guard_context, stream).await
         }
     });
 }
@@ -96,20 +97,33 @@ async fn serve(
     hub: Rc<Hub>,
     context: RequestContext,
     guard: &Rc<WatchGuard>,
-    mut requests: RequestStream,
+    requests: RequestStream,
     sink: ResponseSink,
 ) -> Result<(), Status> {
     check_leader(hub.handle(), &context)?;
-    // etcd's client logs in before it opens a stream, and gives its watches up if that token is invalid. After this error, it logs in again.
-    if hub.handle().access.take_missed_token(&context) {
-        return Err(super::errors::auth_state_outdated());
-    }
     let outbox = Outbox::new(sink, guard);
-    let sink = Sink::Client(Rc::clone(&outbox));
     let stream = OpenStream {
         number: hub.open_stream(Sink::Client(Rc::clone(&outbox))),
         hub,
     };
+    // The outbox keeps sending meanwhile, because progress must not overtake the events that are queued there.
+    let ended = async {
+        let status = end_of_events(stream.hub.handle()).await;
+        stream.hub.send_final_progress(stream.number).await;
+        Err(status)
+    };
+    future::or(exchange(&stream, &outbox, guard, &context, requests), ended).await
+}
+
+/// Handles the requests of a stream, and sends its deferred responses.
+async fn exchange(
+    stream: &OpenStream,
+    outbox: &Rc<Outbox>,
+    guard: &WatchGuard,
+    context: &RequestContext,
+    mut requests: RequestStream,
+) -> Result<(), Status> {
+    let sink = Sink::Client(Rc::clone(outbox));
     // A client that has closed its side of the stream keeps receiving events until it resets the call.
     let mut has_requests = true;
     loop {
@@ -134,7 +148,7 @@ async fn serve(
         };
         let next = future::or(request, flush_needed).await;
         match next.transpose()? {
-            Some(Some(message)) => handle_message(&stream, &sink, guard, &context, message).await?,
+            Some(Some(message)) => handle_message(stream, &sink, guard, context, message).await?,
             Some(None) => has_requests = false,
             None => {}
         }
@@ -150,8 +164,14 @@ async fn handle_message(
 ) -> Result<(), Status> {
     match decode_streamed::<pb::WatchRequest>("watch", message)?.request_union {
         Some(RequestUnion::CreateRequest(request)) => {
+            // etcd's client gives a watch up if its token is invalid. After this error, it logs in again.
+            let handle = stream.hub.handle();
+            if handle.published.auth().enabled && handle.access.has_missed_token(context) {
+                stream.hub.send_final_progress(stream.number).await;
+                return Err(super::errors::auth_state_outdated());
+            }
             while let Err(error) = create(stream, sink, guard, context, &request) {
-                stream.hub.handle().resolve(error).await?;
+                handle.resolve(error).await?;
             }
         }
         Some(RequestUnion::CancelRequest(request)) => {

@@ -268,8 +268,17 @@ fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
         }
         let succeeded: Vec<&str> = attempts.join_all().await.into_iter().flatten().collect();
         assert_eq!(succeeded, [""; 0]);
-        let end = timeout(TIMEOUT, watch.message()).await;
-        let end = end.expect("the follower must catch up");
+        let end = loop {
+            let next = timeout(TIMEOUT, watch.message()).await;
+            match next.expect("the follower must catch up") {
+                // A member that is left behind reports its progress first.
+                Ok(Some(message)) => {
+                    let response = pb::WatchResponse::decode(message).expect("invalid response");
+                    assert_eq!(response.events, []);
+                }
+                end => break end,
+            }
+        };
         assert_eq!(end.as_ref().map_err(Status::code), Err(Code::Unavailable));
         assert_eq!(cluster_state(&mut root).await, before);
     });

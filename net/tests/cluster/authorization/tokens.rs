@@ -1,4 +1,4 @@
-//! A restart must not make an expired simple token valid again.
+//! Tokens on a member that has restarted or lags. An expired token must stay invalid, and a valid one must not end a watch for good.
 
 use std::time::{Duration, Instant};
 
@@ -6,8 +6,9 @@ use tonic::Code;
 
 use super::{add_user, enable_auth, log_in};
 use crate::members::{Cluster, Plan};
+use crate::network::Rule;
 use reeve_testing::grpc::Client;
-use reeve_testing::{programs, run, scheduler};
+use reeve_testing::{programs, run, scheduler, wait_until};
 
 const TOKEN_TTL: Duration = Duration::from_secs(2);
 
@@ -92,10 +93,90 @@ fn catching_up_after_a_restart_does_not_issue_an_expired_token() {
     let token = run(expired_token(&endpoints[leader]));
     cluster.restart(follower);
     run(assert_refused(&endpoints[follower], &token));
-    // etcd's client logs in again after a failed stream, but not after a refused watch.
-    let first = run(create_watch(&endpoints[follower], &token));
-    assert_eq!(first, Err(Code::Unavailable));
-    let second = run(create_watch(&endpoints[follower], &token));
-    assert!(second.is_ok_and(|reason| reason.contains("invalid auth token")));
+    assert_watches_can_recover(&endpoints[follower], &token);
     run(assert_login_works(&endpoints[follower]));
+}
+
+/// etcd's client logs in again after a failed stream, and others only after a refused watch.
+fn assert_watches_can_recover(endpoint: &str, token: &str) {
+    let create = || run(create_watch(endpoint, token));
+    assert_eq!(create(), Err(Code::Unavailable));
+    let is_refused = || create().is_ok_and(|reason| reason.contains("invalid auth token"));
+    wait_until!(Duration::from_secs(60), is_refused(), "no refusal");
+}
+
+#[test]
+fn a_login_just_before_a_graceful_restart_does_not_end_a_watch() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("a_login_just_before_a_graceful_restart_does_not_end_a_watch") {
+        return;
+    }
+    let mut server = reeve_testing::server::Launch::under_test().start();
+    let token = run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        add_user(&mut client, "root", true).await;
+        enable_auth(&mut client).await;
+        log_in(&mut client, "root").await
+    });
+    server.terminate();
+    server.restart();
+    assert_watches_can_recover(&server.endpoint(), &token);
+}
+
+/// Cuts member 0 off, and returns the token of a user that it does not know yet.
+fn log_in_elsewhere(auth_token: &str) -> (Cluster, String) {
+    let flag = format!("--auth-token={auth_token}");
+    let mut cluster = Plan::new(3).start_with(|_, launch| launch.argument(&flag));
+    cluster.make_leader(1);
+    let token = run(async {
+        let mut lagging = Client::connect(&cluster.members[0].endpoint()).await;
+        add_user(&mut lagging, "root", true).await;
+        enable_auth(&mut lagging).await;
+        cluster.network().isolate(0, Rule::Held);
+        let mut client = Client::connect(&cluster.members[1].endpoint()).await;
+        let token = log_in(&mut client, "root").await;
+        add_user(&mut client.clone().with("token", token), "new", true).await;
+        log_in(&mut client, "new").await
+    });
+    (cluster, token)
+}
+
+#[test]
+fn a_lagging_member_does_not_refuse_a_token_that_may_still_arrive() {
+    let _permit = scheduler::shared();
+    let (cluster, token) = log_in_elsewhere("simple");
+    let endpoint = cluster.members[0].endpoint();
+    run(async {
+        let mut client = Client::connect(&endpoint).await.with("token", &token);
+        let path = reeve_api::etcdserverpb::maintenance_methods::STATUS;
+        let status = tokio::spawn(async move { client.call_raw(path, Default::default()).await });
+        let past_request_timeout = tokio::time::sleep(Duration::from_secs(9));
+        if programs::under_test_is_reeve() {
+            let watch = create_watch(&endpoint, &token).await;
+            assert_eq!(watch, Err(Code::Unavailable));
+        }
+        past_request_timeout.await;
+        assert!(!status.is_finished(), "{:?}", status.await);
+        cluster.network().heal();
+        let status = status.await.expect("the task panicked");
+        status.expect("the token must be valid");
+        assert_eq!(create_watch(&endpoint, &token).await, Ok(String::new()));
+    });
+}
+
+#[test]
+fn a_lagging_member_does_not_refuse_a_watch_with_a_newer_jwt() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("a_lagging_member_does_not_refuse_a_watch_with_a_newer_jwt") {
+        return;
+    }
+    let key = tempfile::NamedTempFile::new().expect("no temporary file");
+    std::fs::write(&key, [b'k'; 64]).expect("failed to write the key");
+    let options = format!("jwt,sign-method=HS256,priv-key={}", key.path().display());
+    let (cluster, token) = log_in_elsewhere(&options);
+    let create = || run(create_watch(&cluster.members[0].endpoint(), &token));
+    assert_eq!(create(), Err(Code::Unavailable));
+    cluster.network().heal();
+    let is_created = || create() == Ok(String::new());
+    wait_until!(Duration::from_secs(60), is_created(), "no watch");
 }

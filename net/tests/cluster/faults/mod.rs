@@ -9,6 +9,7 @@ mod partitions;
 mod pauses;
 mod permanent;
 mod slow_disks;
+mod stalls;
 pub mod volume;
 
 use std::time::Duration;

@@ -182,10 +182,11 @@ fn survive(test: &str, fault: Fault, waits_for: Option<&str>) -> Option<Setup> {
     notice(&format!("{test}: writes paused for {pause:?}"));
     if let Some(waits_for) = waits_for {
         setup.await_log(LEADER, "this member is stalled");
+        let says_why = || setup.probe("/readyz").1.contains(waits_for);
+        wait_until!(RECOVERY_TIMEOUT, says_why(), "the member stays ready");
         for path in ["/readyz", "/health"] {
             let (status, body) = setup.probe(path);
             assert!(status == 503, "{path}: {body}");
-            assert!(path == "/health" || body.contains(waits_for), "{body}");
         }
         for path in ["/livez", "/health?serializable=true"] {
             assert_eq!(setup.probe(path).0, 200, "{path}");
@@ -281,6 +282,7 @@ fn clients_of_a_leader_with_a_hung_volume_move_on_and_keep_their_leases() {
         let granted = faulty.call::<pb::LeaseGrantResponse>(lease_methods::LEASE_GRANT, &grant);
         granted.await.expect("the grant failed");
 
+        let revision = faulty.put(b"key", b"value").await.expect("put failed");
         let frozen = setup.inject();
         healthy.put(b"key", b"value").await.expect("put failed");
         let since = Instant::now();
@@ -294,6 +296,14 @@ fn clients_of_a_leader_with_a_hung_volume_move_on_and_keep_their_leases() {
         };
         assert_eq!(error.code(), Code::Unavailable);
         assert_eq!(renew(&mut healthy).await.ok(), Some(ttl));
+        let progress = timeout(RECOVERY_TIMEOUT, watch.message()).await;
+        let progress = progress.expect("timed out").expect("no progress was sent");
+        let progress: pb::WatchResponse = decode("Watch", progress.expect("the stream ended"));
+        assert!(
+            progress
+                .header
+                .is_some_and(|header| header.revision >= revision)
+        );
         let ended = timeout(RECOVERY_TIMEOUT, watch.message()).await;
         let error = ended.expect("timed out").expect_err("the watch must fail");
         assert_eq!(error.code(), Code::Unavailable);

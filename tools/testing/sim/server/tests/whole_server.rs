@@ -134,7 +134,7 @@ fn the_liveness_mode_finds_a_leader_that_stays_despite_its_fault() {
     silence_servers().unwrap();
     let faults = Vec::from_iter(permanent_fault_names());
     for (fault, likely_seed) in [
-        ("hung data volumes", 72),
+        ("hung data volumes", 2),
         ("links that drop large packets", 123),
     ] {
         let first = faults.iter().position(|name| *name == fault).unwrap() as u64;
@@ -250,9 +250,9 @@ planted! {
     keepalive_not_forwarded: Lease, [Leases];
     clock_in_seconds: Lease, [Leases, NoFaults];
     stale_auth_state: Permission, [Auth, Latency], 31;
-    token_replayed: Permission, [Auth, Crashes, LongReplays];
+    token_replayed: Permission, [Auth, Crashes, LongReplays], 87;
     token_survives_password_change: Permission, [Auth];
-    watch_not_reauthorized: Permission, [Auth, Latency], 31;
+    watch_not_reauthorized: Permission, [Auth, Latency], 9;
     long_read_not_authorized: Permission, [Auth];
     range_not_pinned: Error, [SlowReaders, Compactions, ManyKeys], 91;
     read_index_skipped: Linearizability, [Latency];
@@ -270,7 +270,7 @@ planted! {
     closed_watchers_kept: Memory, [ManyWatchers];
     slow_watcher_skips_revision: Watch, [LargeValues], 32;
     progress_while_lagging: Watch, [Watches];
-    progress_ahead_of_events: Watch, [Watches];
+    progress_ahead_of_events: Watch, [Watches], 16;
     writes_in_arrival_order: Availability, [NoFaults], 67;
     ring_gap_ignored: Watch, [Watches], 135;
     skipped_events_lost: Watch, [Watches], 12;

@@ -180,6 +180,10 @@ impl Client {
     pub(super) fn recover(&self, failure: &Failure) {
         if failure.message.contains("invalid auth token") {
             self.token.take();
+        } else if failure.message.contains("the latest auth changes") {
+            // etcd's client logs in before it reopens a stream.
+            self.token.take();
+            self.disconnect();
         } else if is_unavailable(failure) || failure.message.contains("learner") {
             self.disconnect();
         }
