@@ -86,11 +86,13 @@ pub const STOP_CORRUPT: i32 = -4;
 /// The [`StopSignal`] reason when this member was removed from its cluster. As in etcd, the process then exits successfully.
 pub const STOP_REMOVED: i32 = -3;
 
-/// How long requests in progress may run after shutdown begins.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
-
 /// If shutdown takes longer than this, the reason is logged.
 const SLOW_STOP: Duration = Duration::from_secs(1);
+
+/// etcd's request timeout, which is also its grace period at shutdown.
+pub(super) fn request_timeout(config: &Config) -> Duration {
+    Duration::from_secs(5) + Duration::from_millis(2 * config.election_timeout)
+}
 
 /// The number of reactors for a configuration.
 #[must_use]
@@ -150,6 +152,7 @@ where
         credentials: has_secure.then_some(credentials),
         listeners: ListenerSet::new(listeners, count, descriptors),
         limits: limits(config),
+        grace: request_timeout(config),
         count,
         unready: AtomicUsize::new(count),
         serving: AtomicUsize::new(count),
@@ -192,6 +195,8 @@ struct Shared {
     credentials: Option<Arc<Credentials>>,
     listeners: ListenerSet,
     limits: Limits,
+    /// How long requests in progress may run after shutdown begins.
+    grace: Duration,
     count: usize,
     /// The number of reactors whose setup has not finished.
     unready: AtomicUsize,
@@ -343,17 +348,21 @@ async fn serve(
     }
     shared.stop.raised(index).await;
     listener_tasks.close().await;
-    futures_lite::future::or(server.stop(SHUTDOWN_GRACE), log_if_slow(&server)).await;
+    futures_lite::future::or(
+        server.stop(shared.grace),
+        log_if_slow(&server, shared.grace),
+    )
+    .await;
     finish
 }
 
 /// Logs why shutdown is slow. Without a quorum, for example, requests wait until they time out.
-async fn log_if_slow(server: &Server) {
+async fn log_if_slow(server: &Server, grace: Duration) {
     reactor::sleep(SLOW_STOP).await;
     crate::info!(
         "waiting for in-flight requests before shutting down",
         "connections" => server.connections() as u64,
-        "timeout" => SHUTDOWN_GRACE,
+        "timeout" => grace,
     );
     std::future::pending::<()>().await;
 }

@@ -11,7 +11,7 @@ mod v2;
 mod warm_up;
 
 use super::control::Control;
-use super::launch::{LaunchError, ReactorSetup, Service, launch_with};
+use super::launch::{LaunchError, ReactorSetup, Service, launch_with, request_timeout};
 use super::waiting;
 use crate::config::Config;
 use crate::lifecycle::bootstrap::{
@@ -155,7 +155,7 @@ impl Member {
             txn_operations: usize::try_from(config.max_txn_ops).unwrap_or(usize::MAX),
             request_bytes: usize::try_from(config.max_request_bytes).unwrap_or(usize::MAX),
             compress_values: config.compress_values,
-            timeout: Duration::from_secs(5) + Duration::from_millis(2 * config.election_timeout),
+            timeout: request_timeout(&config),
             election: Duration::from_millis(config.election_timeout),
             minimum_lease_ttl: minimum_ttl(config.heartbeat_interval, config.election_timeout),
             slow_request: config.warning_unary_request_duration,

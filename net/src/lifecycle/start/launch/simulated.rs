@@ -74,6 +74,7 @@ impl SimulatedProcess {
                 credentials: None,
                 listeners: ListenerSet::new(clients, count, DESCRIPTORS),
                 limits: limits(config),
+                grace: super::request_timeout(config),
                 count,
                 unready: AtomicUsize::new(count),
                 serving: AtomicUsize::new(count),
