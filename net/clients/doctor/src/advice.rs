@@ -201,7 +201,10 @@ impl Findings {
             }
         };
         let mut errors = status.errors.iter();
-        if let Some(stall) = errors.find_map(|error| error.strip_prefix("this member is stalled")) {
+        let stall = errors.find_map(|error| error.strip_prefix("this member is stalled"));
+        // A member that still serves reads reports its stall only in the metrics.
+        let gauge = metrics::value(member.metrics().unwrap_or_default(), "reeve_server_stalled");
+        if let Some(stall) = stall.or((gauge == Some(1.0)).then_some("")) {
             let text = format!("{name} is stalled{}", escape_controls(stall));
             let advice = "Check its disks and its links to the leader. It recovers by itself once the fault has ended.";
             self.add(Severity::Problem, text, advice);
@@ -491,6 +494,11 @@ mod tests {
         assert_eq!(
             lag,
             (Severity::Warning, "m2 is 9000 entries behind".to_owned())
+        );
+        let gauge = "reeve_version 1\nreeve_server_stalled 1";
+        assert_eq!(
+            single_finding(|member| member.http_responses = vec![("metrics", Ok(gauge.to_owned()))]),
+            (Severity::Problem, "m2 is stalled".to_owned())
         );
         let stall = "this member is stalled: it waits for free disk space";
         let text = "m2 is stalled: it waits for free disk space".to_owned();
