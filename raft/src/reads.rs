@@ -152,6 +152,13 @@ impl Reads {
         }
     }
 
+    /// The numbers of the groups that have waited for another `interval` ticks.
+    pub(crate) fn overdue(&self, interval: u32) -> Vec<u64> {
+        let groups = self.forwarded.iter();
+        let overdue = groups.filter(|group| group.age_ticks.is_multiple_of(interval));
+        overdue.map(|group| group.number).collect()
+    }
+
     /// Handles a leader change: local reads are requeued, and peers' reads are dropped because the peers retry them.
     pub(crate) fn restart(&mut self) {
         let rounds = self.rounds.drain(..).flat_map(|round| round.readers);

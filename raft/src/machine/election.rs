@@ -52,6 +52,7 @@ impl Raft {
         self.election.elapsed = self.election.elapsed.saturating_add(1);
         self.expire_held_messages();
         self.reads.tick(self.config.election_ticks);
+        self.repeat_forwarded_reads();
         if self.role == Role::Leader {
             self.tick_leader();
         } else if self.election.elapsed >= self.election.timeout {

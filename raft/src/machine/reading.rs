@@ -137,6 +137,22 @@ impl Raft {
         }
     }
 
+    /// Repeats the requests that have had no response for three heartbeat intervals, because a reconnection loses messages. A request
+    /// keeps its number, so a response that is only late still counts.
+    pub(super) fn repeat_forwarded_reads(&mut self) {
+        let (Role::Follower, Some(leader)) = (self.role, self.leader) else {
+            return;
+        };
+        let interval = self.config.heartbeat_ticks.saturating_mul(3);
+        for number in self.reads.overdue(interval) {
+            let context = ReadContext {
+                incarnation: self.config.incarnation,
+                number,
+            };
+            self.send(leader, Body::ReadIndex { context });
+        }
+    }
+
     pub(super) fn handle_read_index(&mut self, from: MemberId, context: ReadContext) {
         if self.role != Role::Leader || !self.configuration.contains(from) {
             return;

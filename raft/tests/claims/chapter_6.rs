@@ -286,7 +286,7 @@ fn a_late_response_does_not_complete_a_later_read() {
         .into_iter()
         .filter(|body| matches!(body, Body::ReadIndex { .. }))
         .collect();
-    let [Body::ReadIndex { context: second }] = again[..] else {
+    let [.., Body::ReadIndex { context: second }] = again[..] else {
         panic!("{again:?}")
     };
     assert_ne!(first, second);
