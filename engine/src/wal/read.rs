@@ -10,8 +10,9 @@ use super::segments::{FIRST_GROUP, Segments};
 use super::{Corruption, Ticket};
 use crate::disk::{BLOCK_BYTES, BufferPool, Completion, Disk, DiskError, Operation, Outcome};
 
-/// Bytes per read.
-const CHUNK_BYTES: u64 = 128 << 10;
+/// Bytes per read. A task has one read in flight, so the maximum limits how fast a follower catches up.
+const MIN_CHUNK_BYTES: usize = 128 << 10;
+const MAX_CHUNK_BYTES: usize = 1 << 20;
 
 /// Why entries cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -135,7 +136,11 @@ impl Task {
         let Some(segment) = context.segments.get(self.segment) else {
             unreachable!("a segment was retired during a read")
         };
-        let length = (segment.end - self.offset).min(CHUNK_BYTES) as usize;
+        let wanted = self.max_bytes.saturating_sub(self.bytes);
+        let chunk = wanted
+            .clamp(MIN_CHUNK_BYTES, MAX_CHUNK_BYTES)
+            .next_power_of_two();
+        let length = (segment.end - self.offset).min(chunk as u64) as usize;
         let mut buffer = context.pool.take(length);
         buffer.set_length(length);
         let operation = Operation::Read {
