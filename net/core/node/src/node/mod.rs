@@ -43,6 +43,8 @@ pub use progress::Stall;
 pub use recovery::Started;
 #[doc(hidden)]
 pub use retention::LogRetention;
+#[doc(hidden)]
+pub use snapshots::CatchUpStatus;
 pub use snapshots::{PageFiles, SimulatedPageFiles, SnapshotOptions, recover_page_files};
 pub use status::Status;
 pub use step::StepRefusal;
@@ -123,7 +125,7 @@ impl<D: Disk> Node<D> {
         self.reads.auth.tick();
         self.incoming.tick();
         self.corruption_checks.tick();
-        self.outgoing.tick(&mut self.storage.store);
+        self.outgoing.tick();
         self.checkpoints.tick();
         self.admission.tick(&mut self.raft);
     }
@@ -225,7 +227,8 @@ impl<D: Disk> Node<D> {
     fn run_background_work(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         let (raft, marks, storage) = (&mut self.raft, &mut self.time_marks, &mut self.storage);
         turn.work_left |= self.leases.can_expire_more(raft.applied_index(), now_ms);
-        self.outgoing.advance(raft, storage, turn)?;
+        let files = self.incoming.page_files();
+        self.outgoing.advance(raft, storage, files, now_ms, turn)?;
         (self.corruption_checks).run(raft, marks, &mut storage.pipeline, turn);
         if let Some(schedule) = &mut self.auto_compaction {
             schedule.run(raft, marks, &storage.state(), now_ms, turn);

@@ -99,7 +99,7 @@ impl<D: Disk> Node<D> {
             reads: Reads::default(),
             leases: Leases::new(lessor, &options),
             checkpoints: Checkpoints::new(options.checkpoints, planted, file, replayed_bytes),
-            retention: Retention::new(options.checkpoints, options.snapshots.log_bytes),
+            retention: Retention::new(options.checkpoints),
             background,
             corruption_checks: CorruptionChecks::new(options.comparison_ticks),
             outgoing: Outgoing::new(options.snapshots, incarnation),

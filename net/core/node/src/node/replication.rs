@@ -104,7 +104,7 @@ impl<D: Disk> Node<D> {
         if is_installed && self.checkpoints.file.is_idle() {
             self.swap_store(now_ms, turn)?;
         }
-        self.incoming.report(turn);
+        self.incoming.report(now_ms, turn);
         Ok(())
     }
 
@@ -131,7 +131,7 @@ impl<D: Disk> Node<D> {
         let file = self.checkpoints.replace_file(file);
         self.disk.submit(TOKEN_CLOSE, Operation::Close { file });
         self.retention.store_replaced();
-        self.outgoing.clear();
+        self.outgoing.clear(turn);
         self.storage.store = store;
         self.applying.resume();
         turn.faults.clear();

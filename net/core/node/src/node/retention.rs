@@ -65,8 +65,6 @@ impl Load {
 #[derive(Debug)]
 pub(super) struct Retention {
     options: CheckpointOptions,
-    /// Bytes by which the WAL may exceed `keep_bytes` for the receivers of snapshots.
-    snapshot_log_bytes: u64,
     /// Set by [`Retention::follow_load`].
     load: Option<Load>,
     /// The last checkpoint has not truncated the WAL, because that would have freed no segment.
@@ -74,10 +72,9 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    pub(super) fn new(options: CheckpointOptions, snapshot_log_bytes: u64) -> Self {
+    pub(super) fn new(options: CheckpointOptions) -> Self {
         Retention {
             options,
-            snapshot_log_bytes,
             load: None,
             is_truncation_deferred: false,
         }
@@ -138,7 +135,7 @@ impl Retention {
         let (checkpoint, wal_bytes) =
             (storage.wal.snapshot_point().index, storage.wal.file_bytes());
         let keep_bytes = self.options.keep_bytes;
-        let mut floor = if storage.is_disk_full() || wal_bytes > keep_bytes {
+        let floor = if storage.is_disk_full() || wal_bytes > keep_bytes {
             checkpoint
         } else if is_alone(raft) {
             checkpoint.min(self.unneeded_by_copies(storage))
@@ -147,9 +144,7 @@ impl Retention {
             let for_peers = self.unneeded_by_peers(raft, storage);
             (for_peers.clamp(retained_after, checkpoint)).min(self.unneeded_by_copies(storage))
         };
-        if wal_bytes <= keep_bytes.saturating_add(self.snapshot_log_bytes) {
-            floor = floor.min(outgoing.min_needed_index().unwrap_or(u64::MAX));
-        }
+        let floor = floor.min(outgoing.min_needed_index().unwrap_or(u64::MAX));
         if floor >= storage.wal.first_index() {
             storage.wal.truncate_before(floor + 1);
             raft.compact(floor);

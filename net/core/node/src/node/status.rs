@@ -153,6 +153,12 @@ impl<D: Disk> Node<D> {
         self.background.housekeeping.reclaimed_revision()
     }
 
+    /// On a leader, the members that receive a snapshot or the entries after it.
+    #[doc(hidden)]
+    pub fn catching_up(&self) -> impl Iterator<Item = super::CatchUpStatus> + '_ {
+        self.outgoing.statuses()
+    }
+
     /// Whether a defragmentation is running.
     #[must_use]
     pub fn is_defragmenting(&self) -> bool {

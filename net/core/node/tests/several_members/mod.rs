@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod auto_compaction;
+mod catch_up;
 mod corruption_check;
 mod forwarding;
 mod full_disks;
@@ -71,6 +72,8 @@ struct Cluster {
     /// The largest size of a page file, and the size of its cache.
     range_bytes: u64,
     cache_bytes: u64,
+    /// The free disk space that the members are told.
+    free_bytes: Option<u64>,
     /// The pages that background work needs are loaded only at multiples of this time.
     background_load_ms: u64,
     /// If set, the members follow their load, with segments of at least this length.
@@ -191,7 +194,8 @@ fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
     let nonce = id << 32 | cluster.sequence;
     let mut options = options(cluster, id, nonce);
     (cluster.adjust_options)(&mut options);
-    let mut started = Node::start(options, disk, log, opened, Box::new(page_files(device)))?;
+    let files = catch_up::WithFreeSpace(page_files(device), cluster.free_bytes);
+    let mut started = Node::start(options, disk, log, opened, Box::new(files))?;
     if cluster.shortest_segment.is_some() {
         started.node.follow_load(reeve_node::LogRetention::OnDemand);
     }
@@ -237,6 +241,7 @@ impl Cluster {
             adjust_options: |_| {},
             range_bytes: 64 << 20,
             cache_bytes: StoreOptions::default().cache_bytes,
+            free_bytes: None,
             background_load_ms: 1,
             shortest_segment: None,
             now_ms: 0,

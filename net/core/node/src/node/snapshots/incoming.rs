@@ -4,6 +4,7 @@
 //! the snapshot is installed.
 
 use super::install::{Installation, Installed, TOKEN_BUILDER, TOKEN_RENAME};
+use super::meter::{Meter, Sample};
 use super::page_files::{self, PageFiles};
 use super::part::{Ack, AckStatus, Content, KIND_ACK, Part, SnapshotId};
 use crate::measured::{Transfer, TransferStep};
@@ -23,13 +24,16 @@ use std::collections::BTreeMap;
 /// Leases loaded per turn.
 const LEASES_PER_TURN: u32 = 1024;
 
+/// Pages are written once this many bytes are dirty, and as much of the stream is received meanwhile. Records arrive in key order,
+/// so holding pages longer would save no writes.
+const BATCH_BYTES: u64 = 8 << 20;
+
 /// Per-part overhead in bytes, counted against the buffer limit.
 const PART_OVERHEAD: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Incoming {
     page_files: Box<dyn PageFiles>,
-    tick: u64,
     receiving: Option<IncomingSnapshot>,
     /// The sender, ID and final status of the last finished transfer.
     last_finished: Option<(MemberId, SnapshotId, AckStatus)>,
@@ -37,6 +41,8 @@ pub(crate) struct Incoming {
     node_messages: Vec<NodeMessage>,
     /// State changes of transfers that were not yet reported to the host.
     transfers: Vec<Transfer>,
+    /// Lines to log in the next turn.
+    info_messages: Vec<String>,
 }
 
 /// A snapshot that is being received.
@@ -55,7 +61,12 @@ struct IncomingSnapshot {
     next_sequence: u64,
     /// An acknowledgement is due.
     needs_ack: bool,
-    last_part_tick: u64,
+    /// The builder has nothing to do until the next part arrives.
+    waits_for_sender: bool,
+    /// Ticks spent waiting for the sender since its last part.
+    silent_ticks: u64,
+    received_bytes: u64,
+    meter: Meter,
 }
 
 /// The stage of an incoming snapshot.
@@ -83,6 +94,47 @@ fn buffered_size(content: &Content) -> usize {
 }
 
 impl IncomingSnapshot {
+    fn new(
+        from: MemberId,
+        id: SnapshotId,
+        term: u64,
+        point: SnapshotPoint,
+        builder: SnapshotBuilder,
+    ) -> Self {
+        IncomingSnapshot {
+            from,
+            id,
+            term,
+            point,
+            builder,
+            stage: Stage::Building,
+            buffered: BTreeMap::new(),
+            buffered_bytes: 0,
+            next_sequence: 1,
+            needs_ack: true,
+            waits_for_sender: false,
+            silent_ticks: 0,
+            received_bytes: 0,
+            meter: Meter::default(),
+        }
+    }
+
+    fn log_progress(&mut self, ms: u64, turn: &mut Turn) {
+        let received = self.received_bytes;
+        let remaining = self.id.estimated_bytes().saturating_sub(received);
+        if self.meter.record(Sample {
+            ms,
+            received,
+            remaining,
+        }) {
+            let from = self.from;
+            turn.info(format!(
+                "receiving a snapshot from member {from:x}: {}",
+                self.meter
+            ));
+        }
+    }
+
     fn is_aborting(&self) -> bool {
         matches!(self.stage, Stage::Aborting)
     }
@@ -90,6 +142,7 @@ impl IncomingSnapshot {
     fn abort(&mut self) {
         self.builder.abandon();
         self.stage = Stage::Aborting;
+        self.waits_for_sender = false;
         self.buffered.clear();
     }
 
@@ -116,7 +169,10 @@ impl IncomingSnapshot {
             self.buffered_bytes -= buffered_size(&content);
             match content {
                 Content::First(_) => {}
-                Content::Middle(bytes) => self.builder.feed(&bytes),
+                Content::Middle(bytes) => {
+                    self.received_bytes += bytes.len() as u64;
+                    self.builder.feed(&bytes);
+                }
                 Content::Last(summary) => {
                     let point = self.point.point;
                     self.builder.finish(summary, (point.index, point.term));
@@ -130,19 +186,23 @@ impl Incoming {
     pub(crate) fn new(page_files: Box<dyn PageFiles>) -> Self {
         Incoming {
             page_files,
-            tick: 0,
             receiving: None,
             last_finished: None,
             node_messages: Vec::new(),
             transfers: Vec::new(),
+            info_messages: Vec::new(),
         }
     }
 
+    pub(crate) fn page_files(&self) -> &dyn PageFiles {
+        &*self.page_files
+    }
+
     pub(crate) fn tick(&mut self) {
-        self.tick += 1;
         if let Some(receiving) = &mut self.receiving {
             // Acknowledge on every tick, so that the sender does not time out on a slow disk.
             receiving.needs_ack |= !receiving.is_aborting();
+            receiving.silent_ticks += u64::from(receiving.waits_for_sender);
         }
     }
 
@@ -176,9 +236,9 @@ impl Incoming {
 
     /// Whether a transfer waits for this member rather than for the next part.
     pub(crate) fn is_busy(&self) -> bool {
-        self.receiving.as_ref().is_some_and(|receiving| {
-            !matches!(receiving.stage, Stage::Building) || !receiving.builder.needs_input()
-        })
+        self.receiving
+            .as_ref()
+            .is_some_and(|receiving| !receiving.waits_for_sender)
     }
 
     fn record_transfer(&mut self, peer: MemberId, step: TransferStep) {
@@ -206,8 +266,22 @@ impl Incoming {
         self.send_ack(from, ack);
     }
 
+    /// Aborts the running transfer, logs the cause and informs the sender.
+    fn abort(&mut self, status: AckStatus, cause: &str) {
+        let Some(receiving) = &mut self.receiving else {
+            return;
+        };
+        receiving.abort();
+        let IncomingSnapshot { from, id, .. } = *receiving;
+        let index = receiving.point.point.index;
+        self.info_messages.push(format!(
+            "the snapshot of entry {index} from member {from:x} was aborted: {cause}"
+        ));
+        self.end(from, id, status);
+    }
+
     /// Passes the due acknowledgements and the state changes of transfers to the host.
-    pub(crate) fn report(&mut self, turn: &mut Turn) {
+    pub(crate) fn report(&mut self, now_ms: u64, turn: &mut Turn) {
         if let Some(receiving) = &mut self.receiving
             && std::mem::take(&mut receiving.needs_ack)
             && !receiving.is_aborting()
@@ -217,10 +291,12 @@ impl Incoming {
                 accepted_parts: receiving.next_sequence,
                 status: AckStatus::Receiving,
             };
+            receiving.log_progress(now_ms, turn);
             let to = receiving.from;
             self.send_ack(to, ack);
         }
         turn.node_messages_mut().append(&mut self.node_messages);
+        turn.info_messages_mut().append(&mut self.info_messages);
         turn.measured.note_transfers(&mut self.transfers);
     }
 
@@ -243,7 +319,7 @@ impl Incoming {
             && (receiving.from, receiving.id) == (from, id)
             && !receiving.is_aborting()
         {
-            receiving.last_part_tick = self.tick;
+            receiving.silent_ticks = 0;
             let window = options.snapshots.window_bytes;
             return receiving.buffer_part(sequence, content, window.saturating_mul(2));
         }
@@ -278,10 +354,10 @@ impl Incoming {
         if let Some(receiving) = &mut self.receiving
             && (receiving.from, receiving.id) == (from, id)
         {
-            if !matches!(receiving.stage, Stage::Building) {
-                return;
+            if matches!(receiving.stage, Stage::Building) {
+                self.abort(AckStatus::Failed, "a part cannot be decoded");
             }
-            receiving.abort();
+            return;
         }
         self.end(from, id, AckStatus::Failed);
     }
@@ -300,10 +376,10 @@ impl Incoming {
             // The sender may be a new leader whose heartbeat has not arrived yet. It will resend the part.
             return;
         }
-        if let Some(other) = &mut self.receiving {
+        if let Some(other) = &self.receiving {
             // The leader's newest snapshot replaces the running transfer. Its first part is resent after the cleanup.
-            if !matches!(other.stage, Stage::Installing(..) | Stage::Offered(_)) {
-                other.abort();
+            if matches!(other.stage, Stage::Building | Stage::Leases(_)) {
+                self.abort(AckStatus::Unknown, "the leader sends another one");
             }
             return;
         }
@@ -314,32 +390,22 @@ impl Incoming {
             return self.end(from, id, AckStatus::Unwanted);
         }
         let checkpoints = &options.checkpoints;
+        let batch_bytes = checkpoints.dirty_bytes.min(BATCH_BYTES);
         let sizes = BuilderOptions {
             store: self.page_files.sizes(),
             identity: storage.store.newest_checkpoint().identity,
-            dirty_bytes: checkpoints.dirty_bytes,
+            dirty_bytes: batch_bytes,
             slice_bytes: checkpoints.slice_bytes,
             sync_bytes: checkpoints.sync_bytes,
-            input_bytes: options.snapshots.part_bytes,
+            input_bytes: batch_bytes as usize,
         };
         let format = id
             .format()
             .max(storage.pipeline.agreed_format())
             .min(options.format);
         let path = page_files::path_of(self.page_files.path(), point.point);
-        self.receiving = Some(IncomingSnapshot {
-            from,
-            id,
-            term,
-            builder: SnapshotBuilder::new(path, TOKEN_BUILDER, sizes).with_format(format),
-            point,
-            stage: Stage::Building,
-            buffered: BTreeMap::new(),
-            buffered_bytes: 0,
-            next_sequence: 1,
-            needs_ack: true,
-            last_part_tick: self.tick,
-        });
+        let builder = SnapshotBuilder::new(path, TOKEN_BUILDER, sizes).with_format(format);
+        self.receiving = Some(IncomingSnapshot::new(from, id, term, point, builder));
         self.record_transfer(from, TransferStep::Begun);
     }
 
@@ -418,10 +484,10 @@ impl Incoming {
         if !matches!(receiving.stage, Stage::Building | Stage::Leases(_)) {
             return;
         }
-        let idle_ticks = self.tick - receiving.last_part_tick;
-        let is_building = matches!(receiving.stage, Stage::Building);
-        if receiving.term != term || is_building && idle_ticks > timeout_ticks {
-            receiving.abort();
+        if receiving.term != term {
+            self.abort(AckStatus::Unknown, "the term has changed");
+        } else if receiving.silent_ticks > timeout_ticks {
+            self.abort(AckStatus::Unknown, "the leader has stopped sending it");
         }
     }
 
@@ -434,6 +500,7 @@ impl Incoming {
         }
         let files = &self.page_files;
         let step_result = receiving.builder.step(disk, &mut |path| files.source(path));
+        receiving.waits_for_sender = matches!(step_result, Ok(BuildStatus::Hungry));
         match step_result {
             Ok(BuildStatus::Waiting) => {}
             Ok(BuildStatus::Hungry) => {
@@ -526,9 +593,7 @@ impl Incoming {
         if let Some(receiving) = &mut self.receiving
             && matches!(receiving.stage, Stage::Offered(_))
         {
-            receiving.abort();
-            let (from, id) = (receiving.from, receiving.id);
-            self.end(from, id, AckStatus::Unwanted);
+            self.abort(AckStatus::Unwanted, "this member no longer needs it");
         }
     }
 }
@@ -564,25 +629,12 @@ mod tests {
             sync_bytes: 1 << 16,
             input_bytes: 1 << 16,
         };
-        IncomingSnapshot {
-            from: 1,
-            id: SnapshotId {
-                incarnation: 1,
-                number: 1,
-            },
-            term: 1,
-            point: SnapshotPoint {
-                point: LogPoint { index: 1, term: 1 },
-                configuration: ConfigurationState::default(),
-            },
-            builder: SnapshotBuilder::new("/pages".into(), TOKEN_BUILDER, options),
-            stage: Stage::Building,
-            buffered: BTreeMap::new(),
-            buffered_bytes: 0,
-            next_sequence: 1,
-            needs_ack: false,
-            last_part_tick: 0,
-        }
+        let point = SnapshotPoint {
+            point: LogPoint { index: 1, term: 1 },
+            configuration: ConfigurationState::default(),
+        };
+        let builder = SnapshotBuilder::new("/pages".into(), TOKEN_BUILDER, options);
+        IncomingSnapshot::new(1, SnapshotId::new(1, 1, 0, 0), 1, point, builder)
     }
 
     #[test]

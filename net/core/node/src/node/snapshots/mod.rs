@@ -1,7 +1,7 @@
 //! Snapshot transfer to a member that needs entries which the leader's log no longer holds.
 //!
 //! The leader pins its published root (a consistent version of its store) and streams it in node messages, which are peer messages
-//! outside Raft ([`outgoing`]). The receiver builds a new page file while it keeps serving ([`incoming`]), and then installs that
+//! outside Raft ([`sender`]). The receiver builds a new page file while it keeps serving ([`incoming`]), and then installs that
 //! file ([`install`]). Each step is durable before the next one starts:
 //!
 //! 1. Write the file under a temporary name.
@@ -9,14 +9,19 @@
 //! 3. Rename the file over the page file. The old file's space is freed when its last reader closes it.
 //!
 //! The node then switches to the new store. At startup, [`page_files`] completes or removes an interrupted snapshot.
+//! The leader retains the entries after the snapshot until the receiver has them too ([`catch_up`]).
 
+mod catch_up;
 mod incoming;
 mod install;
+mod meter;
 mod options;
 mod outgoing;
 mod page_files;
 mod part;
+mod sender;
 
+pub use catch_up::CatchUpStatus;
 pub use options::SnapshotOptions;
 pub use page_files::{PageFiles, SimulatedPageFiles, recover_page_files};
 

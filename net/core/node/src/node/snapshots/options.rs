@@ -11,44 +11,42 @@ pub struct SnapshotOptions {
     pub bytes_per_tick: u64,
     /// Ticks after which unacknowledged node messages are resent.
     pub resend_ticks: u64,
-    /// Ticks of silence from the other member after which the transfer is aborted.
+    /// Ticks of waiting in vain for the other member, after which the transfer is aborted.
     pub patience_ticks: u64,
     /// Ticks after a failed transfer before the next attempt for the same member.
     pub pause_ticks: u64,
-    /// The maximum backoff in ticks. The pause doubles each time that the receiver cannot store the snapshot.
+    /// The maximum backoff in ticks. The pause doubles each time that the receiver cannot store the snapshot or is too slow.
     pub longest_pause_ticks: u64,
-    /// The maximum duration of a transfer in ticks. A longer one is aborted, because its pinned root keeps pages from being reused.
+    /// Ticks after which the leader gives up on a member that has accepted no further part of its snapshot, or no entry after it.
     pub age_ticks: u64,
-    /// Maximum bytes of pages that the pinned root may keep from being reused.
+    /// Added to `log_bytes`.
     pub pinned_bytes: u64,
-    /// Bytes by which the WAL may exceed [`CheckpointOptions::keep_bytes`](crate::CheckpointOptions::keep_bytes) to retain the
-    /// entries that follow a snapshot in transfer.
+    /// Maximum bytes of entries and pinned pages that are retained for a member that catches up, unless the host reports its
+    /// [free space](crate::PageFiles::free_bytes).
     pub log_bytes: u64,
 }
 
-/// The rate limit for all snapshots that a member sends.
-const BYTES_PER_SECOND: u64 = 80 << 20;
+/// Releases up to 0.4.0 buffer 4 MiB and drop further parts.
+const WINDOW_BYTES: usize = 3584 << 10;
 /// The minimum timeout in ticks. A receiver sends an acknowledgement on every tick.
 const MIN_TIMEOUT_TICKS: u64 = 5;
 
 impl SnapshotOptions {
-    /// The defaults for a tick of the given length: at most 80 MiB/s, a resend after 500 ms, a timeout after 10 s of silence, a
-    /// maximum duration of 30 minutes, a backoff from 2 s to 1 minute, and 4 GiB of pinned pages.
+    /// The defaults for a tick of the given length: no rate limit, a resend after 500 ms, a timeout after 10 s of silence or
+    /// 10 minutes without progress, and a backoff from 2 s to 1 minute.
     #[must_use]
     pub fn for_tick_ms(milliseconds: u64) -> Self {
         let tick_ms = milliseconds.max(1);
         let ticks = |ms: u64| ms.div_ceil(tick_ms).max(1);
-        let part_bytes = 64 << 10;
         SnapshotOptions {
-            part_bytes,
-            window_bytes: 2 << 20,
-            bytes_per_tick: (BYTES_PER_SECOND.saturating_mul(tick_ms) / 1000)
-                .max(part_bytes as u64),
+            part_bytes: 64 << 10,
+            window_bytes: WINDOW_BYTES,
+            bytes_per_tick: u64::MAX,
             resend_ticks: ticks(500),
             patience_ticks: ticks(10_000).max(MIN_TIMEOUT_TICKS),
             pause_ticks: ticks(2_000),
             longest_pause_ticks: ticks(60_000),
-            age_ticks: ticks(1_800_000),
+            age_ticks: ticks(600_000),
             pinned_bytes: 4 << 30,
             log_bytes: 1 << 30,
         }
@@ -67,18 +65,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_and_timeouts_do_not_depend_on_the_tick_length() {
+    fn timeouts_do_not_depend_on_the_tick_length() {
         for tick_ms in [1, 10, 100, 500, 9_999] {
             let options = SnapshotOptions::for_tick_ms(tick_ms);
-            let rate = options.bytes_per_tick * 1000 / tick_ms;
-            let exact = BYTES_PER_SECOND - 1000..=BYTES_PER_SECOND;
-            assert!(exact.contains(&rate), "{rate} bytes/s at {tick_ms} ms");
             let to_ms = |ticks: u64| ticks * tick_ms;
             let about = |ms: u64| ms..ms + tick_ms;
             assert!(about(500).contains(&to_ms(options.resend_ticks)));
             assert!(about(2_000).contains(&to_ms(options.pause_ticks)));
             assert!(about(60_000).contains(&to_ms(options.longest_pause_ticks)));
-            assert!(about(1_800_000).contains(&to_ms(options.age_ticks)));
+            assert!(about(600_000).contains(&to_ms(options.age_ticks)));
             let timeout_ticks = to_ms(options.patience_ticks);
             assert!(timeout_ticks >= 10_000 && options.patience_ticks >= MIN_TIMEOUT_TICKS);
             assert!(timeout_ticks < 10_000 + 5 * tick_ms);

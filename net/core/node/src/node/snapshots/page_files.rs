@@ -25,6 +25,12 @@ pub trait PageFiles: std::fmt::Debug {
     /// # Errors
     /// The operating system's error.
     fn source(&self, path: &Path) -> io::Result<Box<dyn PageSource>>;
+
+    /// The free space on the volumes of the page file and the WAL, whichever is less. A leader uses up to half of it for a member
+    /// that catches up. If it is unknown, [`SnapshotOptions::log_bytes`](crate::SnapshotOptions::log_bytes) applies.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 fn directory(pages: &Path) -> PathBuf {

@@ -31,16 +31,22 @@ pub(crate) const KIND_ACK: u8 = 2;
 pub(crate) struct SnapshotId {
     /// The incarnation of the sending process.
     pub(crate) incarnation: u64,
-    /// A counter within that process. Its top byte is the [format](SnapshotId::format).
+    /// From the top: one byte of [format](SnapshotId::format), three of [size](SnapshotId::estimated_bytes), and a counter within
+    /// that process.
     pub(crate) number: u64,
 }
 
 /// The position of the format within a snapshot's number.
 const FORMAT_SHIFT: u32 = 56;
+/// The position and the maximum of the size, which is in MiB.
+const SIZE_SHIFT: u32 = 32;
+const MAX_SIZE: u64 = (1 << (FORMAT_SHIFT - SIZE_SHIFT)) - 1;
 
 impl SnapshotId {
-    pub(crate) fn new(incarnation: u64, counter: u64, format: u64) -> Self {
-        let number = format.min(u8::MAX.into()) << FORMAT_SHIFT | counter;
+    pub(crate) fn new(incarnation: u64, counter: u32, format: u64, bytes: u64) -> Self {
+        let size = bytes.div_ceil(1 << 20).min(MAX_SIZE);
+        let number =
+            format.min(u8::MAX.into()) << FORMAT_SHIFT | size << SIZE_SHIFT | u64::from(counter);
         SnapshotId {
             incarnation,
             number,
@@ -51,6 +57,11 @@ impl SnapshotId {
     /// send 0, and treat the number as opaque.
     pub(crate) fn format(self) -> u64 {
         self.number >> FORMAT_SHIFT
+    }
+
+    /// The approximate length of the stream, for progress reports. Releases up to 0.4.0 send 0.
+    pub(crate) fn estimated_bytes(self) -> u64 {
+        ((self.number >> SIZE_SHIFT) & MAX_SIZE) << 20
     }
 
     /// Reads the ID from a part or acknowledgement, even if the rest of the body is invalid.
