@@ -42,7 +42,7 @@ pub(crate) use promotions::count_failed_promotion;
 pub(crate) use puts::{
     PutTracePoint, begin_put, end_put, record_put_sent, record_trace_point, trace_puts,
 };
-pub(crate) use snapshots::{begin_transfer, end_transfer};
+pub(crate) use snapshots::{begin_transfer, end_transfer, record_catch_ups};
 pub(crate) use streams::count_failed_stream;
 pub(crate) use text::{Exposition, Kind};
 

@@ -5,6 +5,8 @@ use super::{
     text::{Exposition, Kind},
 };
 use crate::runtime::scope::MemberLocal;
+use reeve_doctor::CATCH_UP_METRICS;
+use reeve_node::CatchUpStatus;
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},
@@ -59,8 +61,47 @@ pub(crate) fn end_transfer(peer: u64, is_sent: bool, is_success: bool) -> Durati
     })
 }
 
+static CATCH_UPS: MemberLocal<Vec<CatchUpStatus>> = MemberLocal::new();
+
+/// Records the progress of all members that catch up with this one.
+pub(crate) fn record_catch_ups(statuses: Vec<CatchUpStatus>) {
+    CATCH_UPS.with(|all| *all = statuses);
+}
+
+fn write_catch_ups(to: &mut Exposition) {
+    type Value = fn(&CatchUpStatus) -> f64;
+    let gauges: [(&str, Value); 3] = [
+        (
+            "Bytes of a snapshot, or of the log after it, that a member has received from this leader.",
+            |status| status.sent_bytes as f64,
+        ),
+        (
+            "Estimated bytes of a snapshot, or of the log after it, that a member still lacks.",
+            |status| status.remaining_bytes as f64,
+        ),
+        (
+            "Estimated time until a member has its snapshot, or the log after it; +Inf if it is not gaining.",
+            |status| {
+                status
+                    .seconds_left
+                    .map_or(f64::INFINITY, |left| left as f64)
+            },
+        ),
+    ];
+    let all = CATCH_UPS.get();
+    for (name, (help, value)) in CATCH_UP_METRICS.into_iter().zip(gauges) {
+        to.family(Kind::Gauge, name, help);
+        for status in &all {
+            let member = format!("{:x}", status.member);
+            let labels = [("To", member.as_str()), ("stage", status.stage)];
+            to.sample(name, &labels, value(status));
+        }
+    }
+}
+
 /// Writes the metrics of all peers.
 pub(super) fn write(to: &mut Exposition) {
+    write_catch_ups(to);
     let all = TRANSFERS.get();
     for (is_sent, verb, label, what) in [
         (true, "send", "To", "sent to a member"),

@@ -182,6 +182,9 @@ impl Findings {
 
     fn check_member(&mut self, cluster: &ClusterState, member: &Member) {
         let name = member.display_name();
+        let catch_up = super::catch_up::finding(cluster, member);
+        let is_catching_up = catch_up.is_some();
+        self.0.extend(catch_up);
         let status = match &member.status {
             Ok(status) => status,
             Err(_) if member.lacks_report => {
@@ -196,7 +199,11 @@ impl Findings {
             }
             Err(error) => {
                 let text = format!("member {:x} {name} is unreachable: {error}", member.id);
-                let advice = "Restart it, or replace it with `reevectl member replace`.";
+                let advice = if is_catching_up {
+                    "A new member serves clients only once it has caught up."
+                } else {
+                    "Restart it, or replace it with `reevectl member replace`."
+                };
                 return self.add(Severity::Problem, text, advice);
             }
         };
@@ -215,7 +222,7 @@ impl Findings {
                 "It may have started just now. If the lag grows, its disk or network is too slow.";
             self.add(Severity::Warning, text, advice);
         }
-        if member.is_learner {
+        if member.is_learner && !is_catching_up {
             let text = format!("{name} is a learner: it has no vote");
             self.add(
                 Severity::Note,

@@ -2,6 +2,7 @@
 
 mod advice;
 mod backup;
+mod catch_up;
 pub mod certificates;
 mod finding;
 mod history;
@@ -12,6 +13,8 @@ pub mod reported;
 mod state;
 
 pub use advice::findings;
+#[doc(hidden)]
+pub use catch_up::CATCH_UP_METRICS;
 pub use finding::{Finding, Severity};
 #[doc(hidden)]
 pub use history::HISTORY_METRICS;

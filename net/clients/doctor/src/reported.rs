@@ -32,6 +32,7 @@ pub fn needed_metrics(text: &str) -> String {
     let is_needed = |line: &&str| {
         NAMES
             .iter()
+            .chain(&crate::CATCH_UP_METRICS)
             .chain(&crate::HISTORY_METRICS)
             .any(|name| line.starts_with(name))
     };

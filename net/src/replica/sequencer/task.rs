@@ -353,6 +353,7 @@ impl Sequencer {
             self.publish_stall();
             self.published.journal.save();
             self.publish_diverged_members();
+            crate::metrics::record_catch_ups(self.node.catching_up().collect());
             self.node
                 .set_has_unreachable_peer(self.links.has_unreachable_peer());
             self.load.tick(now, Progress::of(&self.node), &self.events);

@@ -195,6 +195,7 @@ fn sizes(pages: &Path) -> StoreOptions {
 #[derive(Debug)]
 pub(crate) struct MappedPageFiles {
     pub(crate) pages: PathBuf,
+    pub(crate) wal: PathBuf,
 }
 
 impl PageFiles for MappedPageFiles {
@@ -208,6 +209,11 @@ impl PageFiles for MappedPageFiles {
 
     fn source(&self, path: &Path) -> io::Result<Box<dyn PageSource>> {
         Ok(Box::new(map(path)?))
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        let free = [&self.pages, &self.wal].map(|path| reeve_datadir::files::free_bytes(path));
+        free.into_iter().flatten().min()
     }
 }
 

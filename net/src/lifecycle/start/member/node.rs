@@ -121,6 +121,7 @@ impl Member {
             storage.store,
             Box::new(MappedPageFiles {
                 pages: self.pages.clone(),
+                wal: self.write_ahead_log.clone(),
             }),
         );
         let mut started = started.map_err(|error| match error {
