@@ -51,6 +51,8 @@ pub(crate) struct DiskFaults {
     pub(crate) max_latency: Cell<u64>,
     /// Latency multiplier for WAL writes and fsyncs.
     wal_latency_factor: u64,
+    /// See `Options::snapshot_latency`.
+    pub(crate) snapshot_latency: Cell<u64>,
     /// Probability of a power loss during a snapshot installation.
     pub(crate) snapshot_install_crash_permille: Cell<u64>,
     /// Number of disk operations until the member crashes; 0 means never.
@@ -88,6 +90,9 @@ impl DiskFaults {
         let longest = match request.action {
             Action::Write | Action::Sync if request.path.starts_with("/wal") => {
                 max_latency * self.wal_latency_factor
+            }
+            Action::Write | Action::Sync if request.path != Path::new(PAGES) => {
+                max_latency.max(self.snapshot_latency.get())
             }
             Action::Write | Action::Sync => max_latency,
             _ => max_latency.min(100 * MICROSECOND),
@@ -198,6 +203,7 @@ impl Member {
             snapshot_install_crash_permille: Cell::new(
                 options.faults.snapshot_install_crash_permille,
             ),
+            snapshot_latency: Cell::new(options.snapshot_latency),
             crash_countdown: Cell::new(0),
             must_crash: Cell::new(false),
             slowdown: Cell::new(1),

@@ -42,6 +42,8 @@ pub struct Options {
     pub(crate) is_quick_to_start: bool,
     /// Latency multipliers for WAL writes; one is chosen per member.
     pub(crate) wal_latency_factors: [u64; 3],
+    /// Maximum latency of a write or fsync of a snapshot that is being received, if it is above that of other files.
+    pub(crate) snapshot_latency: u64,
     /// Maximum clock rate error.
     pub(crate) skew_permille: u64,
     /// Ticks without a leader before an election.
@@ -181,6 +183,7 @@ impl Options {
             downtime: [20 * MILLISECOND, SECOND, 5 * SECOND],
             is_quick_to_start: false,
             wal_latency_factors: r.pick(&[[1, 1, 1], [1, 1, 30]]),
+            snapshot_latency: 0,
             skew_permille: r.pick(&[20, 50, 200]),
             election_ticks: 10,
             pre_vote: r.chance(700),
@@ -213,6 +216,7 @@ impl Options {
         match seed % 4 {
             0 => base.with_frequent_elections(r).with_only_elections(r),
             2 => base.with_frequent_elections(r),
+            _ if seed % 8 == 7 => base.with_slow_receivers(r),
             _ => base,
         }
     }
@@ -262,6 +266,27 @@ impl Options {
             // Short enough for a retry within the recovery phase.
             longest_pause_ticks: 40,
             ..SnapshotOptions::default()
+        };
+        self
+    }
+
+    /// Makes snapshots frequent and slow to store, and scales their limits down so that transfers reach them.
+    fn with_slow_receivers(mut self, r: &mut Random) -> Self {
+        self.snapshot_latency = r.pick(&[400, 800, 1500]) * MILLISECOND;
+        self.faults.membership = 4 * SECOND;
+        // Once the disks are fast again, a transfer must end within the limits.
+        self.network.delay = MILLISECOND;
+        self.checkpoints.keep_entries = 0;
+        self.checkpoints.keep_bytes = 0;
+        self.checkpoints.log_bytes = 128 << 10;
+        self.snapshots = SnapshotOptions {
+            window_bytes: 50_000,
+            bytes_per_tick: u64::MAX,
+            patience_ticks: 10,
+            age_ticks: r.pick(&[15, 100]),
+            log_bytes: 192 << 10,
+            pinned_bytes: 0,
+            ..self.snapshots
         };
         self
     }

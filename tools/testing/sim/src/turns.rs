@@ -85,6 +85,8 @@ impl World {
         for report in turn.info_messages_mut().drain(..) {
             if report.contains(phrases::SNAPSHOT_INSTALLED) {
                 self.summary.count("snapshots installed");
+            } else if report.contains(phrases::CATCH_UP_STALLED) {
+                self.summary.count("receivers without progress");
             }
         }
         let disk_faults = &self.members[&id].disk_faults;
@@ -100,6 +102,8 @@ impl World {
                 self.summary.count("members waiting for free space");
             } else if warning.contains(phrases::SNAPSHOT_NOT_STORED) && has_disk_fault {
                 self.summary.count("snapshot write failures");
+            } else if warning.contains(phrases::CATCH_UP_TOO_SLOW) {
+                self.summary.count("receivers that were too slow");
             } else if warning.contains(phrases::NO_DIGEST) {
                 self.summary.count("members that missed corruption checks");
             } else if warning.contains(phrases::AUTO_COMPACTION_FAILED) {

@@ -368,6 +368,7 @@ impl World {
             if let Some(member) = self.members.get_mut(&id) {
                 member.paused_until = member.paused_until.min(self.now);
                 member.disk_faults.max_latency.set(MILLISECOND);
+                member.disk_faults.snapshot_latency.set(0);
                 member.disk_faults.cancel_pending();
                 member.disk_faults.snapshot_install_crash_permille.set(0);
                 member.disk_faults.clear_disk_full(self.now);

@@ -131,6 +131,25 @@ fn the_recovery_phase_begins_after_a_slow_start() {
     }
 }
 
+/// Every eighth seed has slow receivers of snapshots.
+#[test]
+fn slow_receivers_reach_the_limits_and_recover() {
+    let events = [
+        "receivers that were too slow",
+        "receivers without progress",
+        "snapshots installed",
+    ];
+    let mut total = Summary::default();
+    for seed in (7..SEEDS).step_by(8) {
+        let outcome = run(&Options::of_seed(seed));
+        total.add(&outcome.unwrap_or_else(|finding| panic!("seed {seed}: {finding}")));
+        if events.iter().all(|event| total.of(event) > 0) {
+            return;
+        }
+    }
+    panic!("some of {events:?} never occurred: {total}");
+}
+
 /// Checks that the runs exercised every fault and feature.
 fn check_coverage(total: &Summary, seeds: u64) {
     assert!(total.of("answered") > 1000 * seeds);
@@ -258,7 +277,7 @@ fn check_rare(bug: &str, likely_seed: u64) {
 
 #[test]
 fn finds_a_vote_that_is_not_synced() {
-    check_rare("vote-not-synced", 40);
+    check_rare("vote-not-synced", 64);
 }
 
 #[test]
@@ -284,7 +303,7 @@ fn finds_two_configuration_changes_at_once() {
 
 #[test]
 fn finds_a_torn_tail_that_is_accepted() {
-    check_rare("torn-tail-accepted", 51);
+    check_rare("torn-tail-accepted", 11);
 }
 
 #[test]
@@ -304,7 +323,7 @@ fn finds_a_watch_event_that_is_lost() {
 
 #[test]
 fn finds_a_snapshot_swapped_early() {
-    check_rare("snapshot-swapped-early", 2);
+    check_rare("snapshot-swapped-early", 1385);
 }
 
 #[test]
@@ -314,7 +333,7 @@ fn finds_an_entry_that_is_applied_twice() {
 
 #[test]
 fn finds_a_command_that_is_accepted_twice() {
-    check_planted("repeat-taken", 4);
+    check_planted("repeat-taken", 5);
 }
 
 #[test]
