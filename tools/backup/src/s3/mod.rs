@@ -97,7 +97,8 @@ impl Bucket {
             prefix,
             store: builder.build().map_err(unusable)?,
             store_without_checksums,
-            omits_checksums: AtomicBool::new(false),
+            // With checksums, S3 needs the customer's key to complete an upload in parts, and `object_store` does not send it.
+            omits_checksums: AtomicBool::new(settings.encryption()? == Some("sse-c")),
             part_bytes: PART_BYTES,
         })
     }

@@ -207,6 +207,44 @@ async fn only_documented_variables_have_an_effect() {
 }
 
 #[tokio::test]
+async fn an_encryption_key_is_sent_or_refused() {
+    let kms = ("AWS_SSE_KMS_KEY_ID", "alias/backups");
+    let customer = ("AWS_SSE_CUSTOMER_KEY_BASE64", "c2VjcmV0");
+    for (keys, kind, is_accepted) in [
+        (&[kms][..], "", true),
+        (&[kms], "aws:kms:dsse", true),
+        (&[kms], "AES256", false),
+        (&[customer], "sse-c", true),
+        (&[customer], "", false),
+        (&[customer], "AES256", false),
+        (&[kms, customer], "", false),
+        (&[kms, customer], "sse-c", false),
+    ] {
+        let mock = Mock::start();
+        // As S3 does, the mock needs the customer's key to complete an upload with checksums.
+        mock.inject(move |request| {
+            let has_checksums = String::from_utf8_lossy(&request.body).contains("<ChecksumSHA256>");
+            error(400, "InvalidRequest").filter(|_| kind == "sse-c" && has_checksums)
+        });
+        let variables = [&KEYS, keys, &[("AWS_SERVER_SIDE_ENCRYPTION", kind)]].concat();
+        let opened = open(&mock, &variables).await;
+        if !is_accepted {
+            let refusal = opened.err().unwrap().to_string();
+            assert!(
+                refusal.contains("needs AWS_SERVER_SIDE_ENCRYPTION="),
+                "{refusal}"
+            );
+            continue;
+        }
+        assert_uploads(&mock, &opened.unwrap()).await;
+        assert_eq!(mock.count("PUT"), 4);
+        let first = mock.state().requests[0].clone();
+        assert!(first.headers.values().any(|value| value == keys[0].1));
+        assert_eq!(has_checksum(&first), kind != "sse-c");
+    }
+}
+
+#[tokio::test]
 async fn permission_to_read_is_not_needed() {
     for denied in [&["HEAD"][..], &["HEAD", "GET"]] {
         let mock = Mock::start();
@@ -582,4 +620,7 @@ async fn each_request_has_its_own_deadline() {
         stalled.to_string().contains("the request timed out"),
         "{stalled}"
     );
+    let bucket = open_with(Duration::from_millis(20)).await;
+    let stalled = bucket.remove("file").await.unwrap_err().to_string();
+    assert!(stalled.contains("after 4 retries"), "{stalled}");
 }

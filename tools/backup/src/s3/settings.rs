@@ -31,11 +31,10 @@ const CREDENTIAL_SOURCES: [&[&str]; 5] = [
 
 /// The variables that `object_store` gets, besides those in [`CREDENTIAL_SOURCES`]. It knows others, which would for example turn off
 /// the signature that protects an upload.
-const FORWARDED: [&str; 9] = [
+const FORWARDED: [&str; 8] = [
     "AWS_SESSION_TOKEN",
     "AWS_ROLE_SESSION_NAME",
     "AWS_ENDPOINT_URL_STS",
-    "AWS_SERVER_SIDE_ENCRYPTION",
     "AWS_SSE_KMS_KEY_ID",
     "AWS_SSE_BUCKET_KEY_ENABLED",
     "AWS_SSE_CUSTOMER_KEY_BASE64",
@@ -115,6 +114,23 @@ impl Settings {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// The kind of server-side encryption. `object_store` would ignore a key that does not suit it.
+    pub(super) fn encryption(&self) -> Result<Option<&str>, BackupError> {
+        let kms_key = self.first(&["AWS_SSE_KMS_KEY_ID"]);
+        let kind = self.first(&["AWS_SERVER_SIDE_ENCRYPTION"]);
+        let kind = kind.or(kms_key.and(Some("aws:kms")));
+        let problem = if kms_key.is_some() && matches!(kind, Some("AES256" | "sse-c")) {
+            "AWS_SSE_KMS_KEY_ID needs AWS_SERVER_SIDE_ENCRYPTION=aws:kms or aws:kms:dsse"
+        } else if self.first(&["AWS_SSE_CUSTOMER_KEY_BASE64"]).is_some() && kind != Some("sse-c") {
+            // The key does not imply the kind, because S3 refuses to read older files with it.
+            "AWS_SSE_CUSTOMER_KEY_BASE64 needs AWS_SERVER_SIDE_ENCRYPTION=sse-c. Files that were stored without that setting do not \
+             use the key: unset it to read them, and store new ones under another prefix"
+        } else {
+            return Ok(kind);
+        };
+        Err(BackupError::Settings(problem.to_owned()))
     }
 
     fn endpoint(&self) -> Option<&str> {
@@ -240,6 +256,9 @@ impl Settings {
             );
         if let Some(url) = self.first(&["AWS_EC2_METADATA_SERVICE_ENDPOINT"]) {
             builder = builder.with_metadata_endpoint(url.trim_end_matches('/'));
+        }
+        if let (Some(kind), Ok(key)) = (self.encryption()?, "aws_server_side_encryption".parse()) {
+            builder = builder.with_config(key, kind);
         }
         for name in CREDENTIAL_SOURCES.concat().into_iter().chain(FORWARDED) {
             if let (Some(value), Ok(key)) = (self.first(&[name]), name.to_lowercase().parse()) {

@@ -104,7 +104,15 @@ impl HttpService for Service {
             self.response_timeout
         };
         let deadline = Instant::now() + timeout + transfer_time(request.body().content_length());
-        let response = before(deadline, self.client.execute(request)).await??;
+        let is_delete = request.method() == http::Method::DELETE;
+        let response = match before(deadline, self.client.execute(request))
+            .await
+            .flatten()
+        {
+            // A delete is idempotent, but `object_store` retries it only if it counts as not sent.
+            Err(error) if is_delete => return Err(HttpError::new(HttpErrorKind::Request, error)),
+            response => response?,
+        };
         let (mut head, mut frames) = response.into_parts();
         let mut body = Vec::new();
         let next_deadline =
