@@ -22,7 +22,7 @@ pub use error::BackupError;
 pub use encryption::{Identities, KeyError, Recipients, is_encrypted_file};
 
 #[doc(hidden)]
-pub use {name::ClusterLabel, scheduled::run as run_for_cluster};
+pub use {archive::Job, name::ClusterLabel, scheduled::run as run_for_cluster};
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -34,9 +34,9 @@ pub struct Options {
     /// A directory, or s3://BUCKET/PREFIX
     pub place: String,
     /// Backup interval, such as 30m, 6h or 1d [default: take one backup and exit]
-    #[arg(long, value_parser = schedule::parse_interval)]
+    #[arg(long, value_parser = schedule::parse_period)]
     pub every: Option<Duration>,
-    /// Number of the most recent backups to keep, of this cluster and its predecessors [default: all]
+    /// Number of the most recent backups to keep, of this cluster and those that it has adopted [default: all]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub keep: Option<u32>,
     /// URL of an S3-compatible service; defaults to AWS_ENDPOINT_URL_S3, then AWS_ENDPOINT_URL, then Amazon S3
@@ -59,26 +59,13 @@ pub async fn run(
     options: Options,
     fetch: impl AsyncFn(&Path) -> Result<(), String>,
 ) -> Result<(), BackupError> {
-    run_encrypted(options, &Recipients::default(), fetch).await
-}
-
-/// As [`run`], but encrypts each backup if there are `recipients`.
-#[doc(hidden)]
-pub async fn run_encrypted(
-    options: Options,
-    recipients: &Recipients,
-    fetch: impl AsyncFn(&Path) -> Result<(), String>,
-) -> Result<(), BackupError> {
     let cluster = ClusterLabel::default();
     let fetch = async |path: &Path| {
         fetch(path).await?;
-        let file = std::fs::File::open(path);
-        Ok((
-            cluster,
-            file.map_err(|error| format!("{}: {error}", path.display()))?,
-        ))
+        let file = std::fs::File::open(path).map(|file| (cluster, file));
+        file.map_err(|error| BackupError::file(path, error).to_string())
     };
-    scheduled::run(options, recipients, async || Some(cluster), fetch).await
+    scheduled::run(options, &Job::default(), async || Some(cluster), fetch).await
 }
 
 fn print_stderr(text: &str) {

@@ -4,34 +4,42 @@
 //! An empty marker file, such as `.cluster-9f3c2a7d51e08b46_20261220T020000Z_1234`, records the cluster of a backup. A listing
 //! therefore shows it, without a download or a private key.
 
+use crate::BackupError;
+use jiff::Timestamp;
 use std::fmt;
-use time::{Date, Month, OffsetDateTime, Time};
 use twox_hash::XxHash3_64;
 
 /// The name of one backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
-    pub(crate) time: OffsetDateTime,
+    /// A whole number of seconds.
+    pub(crate) time_ms: i64,
     /// The last revision in the snapshot.
     pub(crate) revision: i64,
 }
 
-/// Distinguishes the backups of one cluster from those of others in the same destination.
+/// Distinguishes the backups of one cluster from those of others in the same destination: its identity, or what stands for one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ClusterLabel(u64);
+pub struct ClusterLabel(pub u64);
+
+impl std::str::FromStr for ClusterLabel {
+    type Err = BackupError;
+
+    fn from_str(text: &str) -> Result<Self, BackupError> {
+        match u64::from_str_radix(text, 16) {
+            Ok(identity) if format!("{identity:016x}") == text => Ok(ClusterLabel(identity)),
+            _ => Err(BackupError::Settings(
+                "an identity has 16 lowercase hexadecimal digits".to_owned(),
+            )),
+        }
+    }
+}
 
 impl ClusterLabel {
-    /// The label of a cluster that has a random identity.
-    pub fn of_identity(identity: u64) -> Self {
-        ClusterLabel(identity)
-    }
+    /// Stands for the cluster of the backups without exactly one marker, such as those of release 0.2.0.
+    pub(crate) const UNKNOWN: Self = ClusterLabel(u64::MAX);
 
-    /// The cluster's identity, or what stands for one.
-    pub(crate) fn key(self) -> u64 {
-        self.0
-    }
-
-    /// The label of a cluster without one, such as etcd. Cluster IDs repeat, so the endpoints count too.
+    /// The label of a cluster without an identity, such as etcd. Cluster IDs repeat, so the endpoints count too.
     pub fn of_endpoints(cluster_id: u64, endpoints: &[String]) -> Self {
         let mut endpoints = endpoints.to_vec();
         endpoints.sort();
@@ -40,46 +48,32 @@ impl ClusterLabel {
     }
 }
 
-/// Formats a time as `20261220T020000Z`.
-fn stamp(time: OffsetDateTime) -> String {
-    let (date, time) = (time.date(), time.time());
-    format!(
-        "{:04}{:02}{:02}T{:02}{:02}{:02}Z",
-        date.year(),
-        u8::from(date.month()),
-        date.day(),
-        time.hour(),
-        time.minute(),
-        time.second(),
-    )
-}
+/// The format of a time, such as `20261220T020000Z`.
+const STAMP: &str = "%Y%m%dT%H%M%SZ";
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "backup-{}-r{}.db", stamp(self.time), self.revision)
+        write!(f, "backup-{}-r{}.db", self.stamp(), self.revision)
     }
 }
 
 impl Name {
-    pub(crate) fn time_ms(&self) -> i64 {
-        self.time.unix_timestamp() * 1000
+    fn stamp(&self) -> impl fmt::Display {
+        let time = Timestamp::from_millisecond(self.time_ms);
+        time.unwrap_or_default().strftime(STAMP)
     }
 
     /// The name of the file that records the backup's cluster.
     pub(crate) fn marker(&self, cluster: &ClusterLabel) -> String {
-        format!(
-            ".cluster-{:016x}_{}_{}",
-            cluster.0,
-            stamp(self.time),
-            self.revision
-        )
+        let stamp = self.stamp();
+        format!(".cluster-{:016x}_{stamp}_{}", cluster.0, self.revision)
     }
 
     /// Parses the name of a marker.
     pub(crate) fn read_marker(text: &str) -> Option<(Self, ClusterLabel)> {
         let (label, rest) = text.strip_prefix(".cluster-")?.split_once('_')?;
         let (stamp, revision) = rest.split_once('_')?;
-        let cluster = ClusterLabel(u64::from_str_radix(label, 16).ok()?);
+        let cluster = label.parse().ok()?;
         let name = Name::read(&format!("backup-{stamp}-r{revision}.db"))?;
         (name.marker(&cluster) == text).then_some((name, cluster))
     }
@@ -87,19 +81,9 @@ impl Name {
     /// Parses a name; `None` if it is not that of a backup.
     pub(crate) fn read(text: &str) -> Option<Self> {
         let rest = text.strip_prefix("backup-")?.strip_suffix(".db")?;
-        let (stamp, revision) = rest.split_once("Z-r")?;
-        let (date, time) = stamp.split_once('T')?;
-        let number = |text: &str, from: usize, to: usize| text.get(from..to)?.parse::<u8>().ok();
-        let month = Month::try_from(number(date, 4, 6)?).ok()?;
-        let year = date.get(..4)?.parse().ok()?;
-        let date = Date::from_calendar_date(year, month, number(date, 6, 8)?).ok()?;
-        let time = Time::from_hms(
-            number(time, 0, 2)?,
-            number(time, 2, 4)?,
-            number(time, 4, 6)?,
-        );
+        let (stamp, revision) = rest.split_once("-r")?;
         let name = Name {
-            time: OffsetDateTime::new_utc(date, time.ok()?),
+            time_ms: stamp.parse::<Timestamp>().ok()?.as_millisecond(),
             revision: revision.parse().ok()?,
         };
         // Accept only the exact format, so that other programs' files with similar names are never deleted.
@@ -113,9 +97,8 @@ mod tests {
 
     #[test]
     fn names_round_trip() {
-        let time = OffsetDateTime::from_unix_timestamp(1_797_732_005).unwrap();
         let name = Name {
-            time,
+            time_ms: 1_797_732_005_000,
             revision: 1234,
         };
         let text = name.to_string();

@@ -1,80 +1,54 @@
 //! The snapshot backups in a destination, and the selection of those to delete after a new one is stored.
 
 use crate::name::{ClusterLabel, Name};
-use std::collections::{BTreeMap, BTreeSet};
-use time::OffsetDateTime;
+use std::collections::BTreeMap;
 
 /// The backups in a listing, and the clusters that their markers name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inventory {
-    backups: BTreeSet<Name>,
-    /// The backups that are empty files or dangling links. They must not count toward `--keep` in place of a good one.
-    empty: BTreeSet<Name>,
+    /// With their sizes. That of a dangling link is 0.
+    backups: BTreeMap<Name, u64>,
     markers: BTreeMap<Name, Vec<ClusterLabel>>,
 }
 
 impl Inventory {
     pub(crate) fn new(listing: &[(String, u64)]) -> Self {
-        let names = || listing.iter().map(|(name, _)| name.as_str());
-        let mut markers: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (name, cluster) in names().filter_map(Name::read_marker) {
-            markers.entry(name).or_default().push(cluster);
+        let mut inventory = Inventory::default();
+        for (name, bytes) in listing {
+            if let Some((name, cluster)) = Name::read_marker(name) {
+                inventory.markers.entry(name).or_default().push(cluster);
+            } else if let Some(name) = Name::read(name) {
+                inventory.backups.insert(name, *bytes);
+            }
         }
-        let backups = names().filter_map(Name::read).collect();
-        let empty = listing.iter().filter(|(_, bytes)| *bytes == 0);
-        let empty = empty.filter_map(|(name, _)| Name::read(name)).collect();
-        Inventory {
-            backups,
-            empty,
-            markers,
-        }
+        inventory
     }
 
-    /// All backups, oldest first.
-    pub(crate) fn backups(&self) -> impl Iterator<Item = &Name> {
-        self.backups.iter()
-    }
-
-    /// The backups that are empty files or dangling links.
-    pub(crate) fn empty(&self) -> impl Iterator<Item = &Name> {
-        self.empty.iter()
-    }
-
-    /// The backups with each cluster that claims them, oldest first.
-    pub(crate) fn labeled(&self) -> impl Iterator<Item = (Name, ClusterLabel)> {
-        let existing = self
-            .markers
-            .iter()
-            .filter(|(name, _)| self.backups.contains(name));
-        existing.flat_map(|(name, claims)| claims.iter().map(|label| (*name, *label)))
+    /// All backups with their clusters and sizes, oldest first.
+    pub(crate) fn labeled(&self) -> impl Iterator<Item = (Name, ClusterLabel, u64)> {
+        let backups = self.backups.iter();
+        backups.map(|(name, bytes)| (*name, self.label(name), *bytes))
     }
 
     /// A name that two clusters claim belongs to neither.
-    pub(crate) fn belongs_to(&self, name: &Name, cluster: &ClusterLabel) -> bool {
-        self.markers
-            .get(name)
-            .is_some_and(|claims| claims == &[*cluster])
+    fn label(&self, name: &Name) -> ClusterLabel {
+        match self.markers.get(name).map(Vec::as_slice) {
+            Some([only]) => *only,
+            _ => ClusterLabel::UNKNOWN,
+        }
     }
 
-    /// The cluster's backups that are not empty, oldest first.
-    fn own(&self, cluster: &ClusterLabel) -> Vec<Name> {
-        let backups = self.backups.iter().copied();
-        backups
-            .filter(|name| self.belongs_to(name, cluster) && !self.empty.contains(name))
-            .collect()
+    /// The cluster's backups, oldest first. Empty files must not count toward `--keep` in place of a good one.
+    pub(crate) fn own(&self, cluster: &ClusterLabel) -> Vec<Name> {
+        let own = |(name, label, bytes): (Name, ClusterLabel, u64)| {
+            (label == *cluster && bytes > 0).then_some(name)
+        };
+        self.labeled().filter_map(own).collect()
     }
 
     /// Whether a backup of this name exists that the cluster must not replace.
     pub(crate) fn is_foreign(&self, name: &Name, cluster: &ClusterLabel) -> bool {
-        self.backups.contains(name) && !self.belongs_to(name, cluster)
-    }
-
-    /// The number of backups without a marker.
-    pub(crate) fn unlabeled(&self) -> usize {
-        let backups = self.backups.iter();
-        backups
-            .filter(|name| !self.markers.contains_key(name))
-            .count()
+        self.backups.contains_key(name) && self.label(name) != *cluster
     }
 
     /// The names of the markers of these clusters whose backup is gone, or is among the `deleted`.
@@ -84,7 +58,7 @@ impl Inventory {
         deleted: &[Name],
     ) -> Vec<String> {
         let unused = self.markers.iter().filter_map(|(name, claims)| {
-            let is_gone = !self.backups.contains(name) || deleted.contains(name);
+            let is_gone = !self.backups.contains_key(name) || deleted.contains(name);
             let own = clusters.iter().find(|cluster| claims == &[**cluster]);
             own.filter(|_| is_gone).map(|cluster| name.marker(cluster))
         });
@@ -92,35 +66,24 @@ impl Inventory {
     }
 
     /// The time of the cluster's latest backup. Backups dated in the future come from a wrong clock and are ignored.
-    pub(crate) fn latest_time(
-        &self,
-        cluster: &ClusterLabel,
-        now: OffsetDateTime,
-    ) -> Option<OffsetDateTime> {
-        let times = self.own(cluster).into_iter().map(|name| name.time);
-        times.filter(|time| *time <= now).max()
-    }
-
-    /// As [`expired`], for the backups of a cluster and its predecessors.
-    pub(crate) fn expired(
-        &self,
-        cluster: &ClusterLabel,
-        predecessors: &[ClusterLabel],
-        keep: u32,
-        created: &Name,
-    ) -> Vec<Name> {
-        let inherited = predecessors.iter().flat_map(|earlier| self.own(earlier));
-        expired(inherited.collect(), self.own(cluster), keep, created)
+    pub(crate) fn latest_time(&self, cluster: &ClusterLabel, now_ms: i64) -> Option<i64> {
+        let times = self.own(cluster).into_iter().map(|name| name.time_ms);
+        times.filter(|time_ms| *time_ms <= now_ms).max()
     }
 }
 
 /// The backups to delete so that the `keep` most recent remain. The new backup `created` counts toward `keep` and is never deleted.
 /// The cluster's `own` backups with a higher revision are kept too, because they show that it has lost data, possibly unnoticed.
-/// The `inherited` backups of its predecessors are older than all of its own.
-fn expired(mut inherited: Vec<Name>, mut own: Vec<Name>, keep: u32, created: &Name) -> Vec<Name> {
+/// The `inherited` backups of replaced clusters count as older than all of its own.
+pub(crate) fn expired(
+    mut inherited: Vec<Name>,
+    mut own: Vec<Name>,
+    keep: u32,
+    created: &Name,
+) -> Vec<Name> {
     own.retain(|name| name != created && name.revision <= created.revision);
     // The revision orders backups whatever the clock did. Within one revision, those dated in the future are deleted first.
-    own.sort_unstable_by_key(|name| (name.revision, name.time <= created.time, name.time));
+    own.sort_unstable_by_key(|name| (name.revision, name.time_ms <= created.time_ms, name.time_ms));
     inherited.sort_unstable();
     let mut names = [inherited, own].concat();
     let others = (keep as usize).saturating_sub(1);
@@ -134,25 +97,28 @@ mod tests {
 
     fn name(seconds: i64, revision: i64) -> Name {
         Name {
-            time: OffsetDateTime::from_unix_timestamp(seconds).unwrap(),
+            time_ms: seconds * 1000,
             revision,
         }
     }
 
     #[test]
     fn an_empty_file_does_not_count_as_a_backup() {
-        let cluster = ClusterLabel::of_identity(1);
+        let cluster = ClusterLabel(1);
         let files =
             |(name, bytes): (Name, u64)| [(name.to_string(), bytes), (name.marker(&cluster), 0)];
         let listing = [(name(1, 1), 9), (name(2, 2), 0), (name(3, 3), 9)].map(files);
         let inventory = Inventory::new(listing.as_flattened());
-        assert_eq!(inventory.expired(&cluster, &[], 2, &name(3, 3)), []);
         assert_eq!(
-            inventory.expired(&cluster, &[], 1, &name(3, 3)),
+            expired(Vec::new(), inventory.own(&cluster), 2, &name(3, 3)),
+            []
+        );
+        assert_eq!(
+            expired(Vec::new(), inventory.own(&cluster), 1, &name(3, 3)),
             [name(1, 1)]
         );
-        let latest = inventory.latest_time(&cluster, name(2, 2).time);
-        assert_eq!(latest, Some(name(1, 1).time));
+        let latest = inventory.latest_time(&cluster, name(2, 2).time_ms);
+        assert_eq!(latest, Some(name(1, 1).time_ms));
     }
 
     #[test]

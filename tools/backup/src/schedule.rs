@@ -1,13 +1,16 @@
 //! The backup schedule.
 
 use std::time::Duration;
-use time::OffsetDateTime;
 
 /// The maximum sleep, so that changes of the system clock are noticed.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Parses the backup interval.
-pub(crate) fn parse_interval(text: &str) -> Result<Duration, String> {
+pub(crate) fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
+/// Parses a duration such as `6h` or `7d`.
+pub fn parse_period(text: &str) -> Result<Duration, String> {
     let refused = || {
         format!("invalid duration {text:?}: expected a number followed by s, m, h or d, such as 6h")
     };
@@ -28,12 +31,8 @@ pub(crate) fn parse_interval(text: &str) -> Result<Duration, String> {
 }
 
 /// How long to sleep before checking again; `None` if a backup is due.
-pub(crate) fn until_due(
-    latest: Option<OffsetDateTime>,
-    every: Duration,
-    now: OffsetDateTime,
-) -> Option<Duration> {
-    let elapsed = Duration::try_from(now - latest?);
+pub(crate) fn until_due(latest_ms: Option<i64>, every: Duration, now_ms: i64) -> Option<Duration> {
+    let elapsed = u64::try_from(now_ms - latest_ms?).map(Duration::from_millis);
     // A backup dated in the future comes from a wrong clock, so a new one is due.
     let delay = every.checked_sub(elapsed.ok()?)?;
     (!delay.is_zero()).then(|| delay.min(POLL_INTERVAL))
@@ -51,11 +50,11 @@ mod tests {
 
     #[test]
     fn intervals_need_a_unit() {
-        assert_eq!(parse_interval("90s"), Ok(Duration::from_secs(90)));
-        assert_eq!(parse_interval("1d"), Ok(Duration::from_secs(86_400)));
+        assert_eq!(parse_period("90s"), Ok(Duration::from_secs(90)));
+        assert_eq!(parse_period("1d"), Ok(Duration::from_secs(86_400)));
         for text in ["", "5", "h", "0h", "1.5h", "-1h", "1hh", "5é"] {
             assert!(
-                parse_interval(text).unwrap_err().contains("such as 6h"),
+                parse_period(text).unwrap_err().contains("such as 6h"),
                 "{text}"
             );
         }
@@ -63,8 +62,8 @@ mod tests {
 
     #[test]
     fn a_backup_is_due_when_the_latest_is_old() {
-        let now = OffsetDateTime::from_unix_timestamp(1_000_000).unwrap();
-        let ago = |seconds| Some(now - time::Duration::seconds(seconds));
+        let now = 1_000_000_000;
+        let ago = |seconds: i64| Some(now - seconds * 1000);
         let hour = Duration::from_secs(3600);
         assert_eq!(until_due(None, hour, now), None);
         assert_eq!(until_due(ago(3600), hour, now), None);

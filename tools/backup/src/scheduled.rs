@@ -1,21 +1,18 @@
 //! Takes snapshot backups, once or on a schedule, and deletes old ones.
 
-use crate::archive::{Catalog, Lineages};
+use crate::archive::{Catalog, Job};
 use crate::check::check;
 use crate::name::{ClusterLabel, Name};
-use crate::retention::Inventory;
-use crate::schedule::{retry_delay, until_due};
+use crate::retention::expired;
+use crate::schedule::{now_ms, retry_delay, until_due};
 use crate::storage::Storage;
-use crate::{BackupError, Options, Recipients, print_stderr};
-use futures_util::TryStreamExt as _;
-use std::cell::Cell;
+use crate::{BackupError, Options, print_stderr};
 use std::fs::{self, DirBuilder, File};
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::{NamedTempFile, TempPath};
-use time::OffsetDateTime;
 
 /// The file name of a snapshot that is not yet verified.
 const STAGING_FILE: &str = ".reeve-backup";
@@ -27,23 +24,25 @@ const LOCK: &str = ".reeve-backup.lock";
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 
 /// Takes one backup, or runs the schedule. `fetch` writes a snapshot to the given path, and returns the label of its cluster and
-/// the open file. If there are `recipients`, it may return a file without a name instead. A schedule calls `identify` once, to find
+/// the open file. If there are recipients, it may return a file without a name instead. A schedule calls `identify` once, to find
 /// the cluster's latest backup.
 pub async fn run(
     options: Options,
-    recipients: &Recipients,
+    job: &Job,
     identify: impl AsyncFnOnce() -> Option<ClusterLabel>,
     fetch: impl AsyncFn(&Path) -> Result<(ClusterLabel, File), String>,
 ) -> Result<(), BackupError> {
     let destination = Destination::open(&options).await?;
-    let backup = async || destination.take_backup(recipients, &fetch).await;
+    let backup = async || destination.take_backup(job, &fetch).await;
     let Some(every) = options.every else {
         return backup().await;
     };
     // Continue from the latest existing backup, so that restarts do not cause extra backups.
     let mut latest = match (identify().await, destination.storage.list().await) {
         (Some(cluster), Ok(listing)) => {
-            Inventory::new(&listing).latest_time(&cluster, OffsetDateTime::now_utc())
+            let catalog = Catalog::new(listing);
+            let cluster = catalog.label_for(cluster, &job.endpoints, i64::MAX);
+            catalog.inventory.latest_time(&cluster, now_ms())
         }
         // The first backup reports the cause.
         (None, Ok(_)) => None,
@@ -54,10 +53,10 @@ pub async fn run(
     };
     let mut failures = 0;
     loop {
-        while let Some(delay) = until_due(latest, every, OffsetDateTime::now_utc()) {
+        while let Some(delay) = until_due(latest, every, now_ms()) {
             tokio::time::sleep(delay).await;
         }
-        let started = OffsetDateTime::now_utc();
+        let started = now_ms();
         match backup().await {
             Ok(()) => (latest, failures) = (Some(started), 0),
             Err(error) => {
@@ -76,7 +75,6 @@ struct Destination {
     /// For a directory this is the directory itself, so that storing a backup is a rename.
     staging_directory: PathBuf,
     keep: Option<u32>,
-    has_reported_unlabeled: Cell<bool>,
 }
 
 impl Destination {
@@ -99,13 +97,12 @@ impl Destination {
             storage,
             staging_directory,
             keep: options.keep,
-            has_reported_unlabeled: Cell::new(false),
         })
     }
 
     async fn take_backup(
         &self,
-        recipients: &Recipients,
+        job: &Job,
         fetch: &impl AsyncFn(&Path) -> Result<(ClusterLabel, File), String>,
     ) -> Result<(), BackupError> {
         let _lock = lock(&self.staging_directory)?;
@@ -113,27 +110,28 @@ impl Destination {
         let local = |error| BackupError::file(&path, error);
         // This removes the file when it is dropped.
         let staged = TempPath::try_from_path(&path).map_err(local)?;
-        let now = OffsetDateTime::now_utc();
+        // Credentials that may only write cannot list.
+        let list = async || Catalog::new(self.storage.list().await.unwrap_or_default());
+        let before = list().await;
+        let now = now_ms();
         let fetched = tokio::time::timeout(FETCH_TIMEOUT, fetch(&path)).await;
         let fetched = fetched.unwrap_or_else(|_| Err("the download timed out".to_owned()));
         let (cluster, plain) = fetched.map_err(BackupError::Snapshot)?;
         let found = check(&plain, &path)?;
-        recipients.encrypt_to_path(plain, &path).map_err(local)?;
+        job.recipients
+            .encrypt_to_path(plain, &path)
+            .map_err(local)?;
 
         let mut name = Name {
-            // Names have a precision of one second.
-            time: now.replace_nanosecond(0).unwrap_or(now),
+            time_ms: now - now % 1000,
             revision: found.revision,
         };
-        // Credentials that may only write cannot list.
-        let catalog = Catalog::new(self.storage.list().await.unwrap_or_default());
+        let cluster = before.label_for(cluster, &job.endpoints, found.revision);
+        let catalog = list().await;
         while catalog.inventory.is_foreign(&name, &cluster) {
-            name.time += Duration::from_secs(1);
+            name.time_ms += 1000;
         }
-        let now_ms = (now.unix_timestamp_nanos() / 1_000_000) as i64;
-        let succession = Lineages::new(&catalog).missing_succession(&found.lineage, now_ms);
-        // Through a proxy, the label is not the cluster's identity.
-        let succession = succession.filter(|_| cluster.key() == found.lineage.identity);
+        let mut markers = before.missing_records(cluster.0, &found.lineage, &job.adoptions, now);
         let open = || File::open(&path).map_err(local);
         let (original, file) = (open()?, NamedTempFile::from_parts(open()?, staged));
         self.storage.write_file(name.to_string(), file).await?;
@@ -149,8 +147,8 @@ impl Destination {
         let _ = std::io::stdout().write_all(text.as_bytes());
 
         // The backup is stored, so the remaining steps trigger a retry only if they find it corrupt.
-        let markers = succession.iter().map(ToString::to_string);
-        if let Err(error) = self.mark(markers.chain([name.marker(&cluster)])).await {
+        markers.push(name.marker(&cluster));
+        if let Err(error) = self.storage.mark(markers).await {
             print_stderr(&format!(
                 "Warning: failed to record the backup's cluster, so --keep will not delete it: {error}"
             ));
@@ -158,7 +156,7 @@ impl Destination {
             if matches!(error, BackupError::Damaged(_)) {
                 // It would otherwise count toward --keep, and as a recent backup.
                 let names = [name.to_string(), name.marker(&cluster)];
-                if let Err(error) = self.storage.remove_all(&names).await {
+                if let Err(error) = self.storage.remove_all(&names, Some("corrupt")).await {
                     print_stderr(&format!(
                         "Warning: failed to delete the corrupt backup: {error}"
                     ));
@@ -170,14 +168,7 @@ impl Destination {
         Ok(())
     }
 
-    async fn mark(&self, names: impl Iterator<Item = String>) -> Result<(), BackupError> {
-        for name in names {
-            self.storage.write(name, Vec::new().into()).await?;
-        }
-        Ok(())
-    }
-
-    /// Deletes the lineage's oldest backups beyond the retention count, if the new one equals `original`.
+    /// Deletes the oldest backups beyond the retention count, if the new one equals `original`.
     async fn prune(
         &self,
         cluster: &ClusterLabel,
@@ -188,48 +179,26 @@ impl Destination {
             return Ok(());
         };
         let catalog = Catalog::new(self.storage.list().await?);
-        let (inventory, lineages) = (&catalog.inventory, Lineages::new(&catalog));
-        let unlabeled = inventory.unlabeled();
-        if unlabeled > 0 && !self.has_reported_unlabeled.replace(true) {
-            print_stderr(&format!(
-                "Warning: --keep ignores backups without a record of their cluster, such as those of Reeve 0.2.0 ({unlabeled} in \
-                 {}): delete them by hand",
-                self.storage.location()
-            ));
-        }
-        let predecessors = lineages.inherited_by(cluster.key()).into_iter();
-        let mut labels = Vec::from_iter(predecessors.flat_map(|earlier| earlier.labels()));
-        let expired = inventory.expired(cluster, &labels, keep, created);
-        if !expired.is_empty() {
-            self.read_back(created, original).await?;
+        let inventory = &catalog.inventory;
+        catalog.warn_of_foreign_files(cluster.0, self.storage.location());
+        let replaced = catalog.clusters_where(|old| old.replaced_by.contains(&cluster.0));
+        let mut labels = Vec::from_iter(replaced.iter().map(|old| ClusterLabel(old.identity)));
+        let inherited = labels.iter().flat_map(|old| inventory.own(old));
+        let expired = expired(inherited.collect(), inventory.own(cluster), keep, created);
+        let name = created.to_string();
+        let local = |error| BackupError::file(&self.staging_directory, error);
+        let length = original.metadata().map_err(local)?.len();
+        if !expired.is_empty()
+            && self.storage.read_back(&name, original, length).await? != Some(true)
+        {
+            let text = format!("{} differs from what was stored", self.storage.path(name));
+            return Err(BackupError::Damaged(text));
         }
         let backups: Vec<String> = expired.iter().map(Name::to_string).collect();
-        self.storage.remove_all(&backups).await?;
+        self.storage.remove_all(&backups, Some("expired")).await?;
         labels.push(*cluster);
-        let mut markers = inventory.unused_markers(&labels, &expired);
-        markers.extend(lineages.unused_successions(cluster.key()));
-        self.storage.remove_all(&markers).await
-    }
-
-    async fn read_back(&self, name: &Name, mut original: File) -> Result<(), BackupError> {
-        let local = |error| BackupError::file(&self.staging_directory, error);
-        let differs = || {
-            let path = self.storage.path(name);
-            BackupError::Damaged(format!("{path} differs from what was stored"))
-        };
-        let mut left = original.metadata().map_err(local)?.len();
-        let mut parts = std::pin::pin!(self.storage.read(&name.to_string(), 0..left));
-        let mut expected = Vec::new();
-        while let Some(part) = parts.try_next().await? {
-            let part = part.ok_or_else(differs)?;
-            expected.resize(part.len(), 0);
-            original.read_exact(&mut expected).map_err(local)?;
-            if part != expected {
-                return Err(differs());
-            }
-            left -= part.len() as u64;
-        }
-        if left == 0 { Ok(()) } else { Err(differs()) }
+        let markers = inventory.unused_markers(&labels, &expired);
+        self.storage.remove_all(&markers, None).await
     }
 }
 

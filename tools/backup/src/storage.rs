@@ -167,6 +167,27 @@ impl Storage {
             .buffered(PARALLEL_PARTS)
     }
 
+    /// Whether a stored file has the `length` bytes of `original`; `None` if it does not exist.
+    pub(crate) async fn read_back(
+        &self,
+        name: &str,
+        mut original: impl io::Read,
+        mut length: u64,
+    ) -> Result<Option<bool>, BackupError> {
+        let mut parts = std::pin::pin!(self.read(name, 0..length));
+        while let Some(part) = parts.next().await {
+            let Some(part) = part? else { return Ok(None) };
+            let mut expected = vec![0; part.len()];
+            let read = original.read_exact(&mut expected);
+            read.map_err(|error| BackupError::file(name.as_ref(), error))?;
+            if part != expected {
+                return Ok(Some(false));
+            }
+            length -= part.len() as u64;
+        }
+        Ok(Some(length == 0))
+    }
+
     async fn read_part(
         &self,
         name: String,
@@ -236,10 +257,28 @@ impl Storage {
         }
     }
 
-    /// Deletes files concurrently, and returns the first failure. After one, it starts no further deletes.
-    pub(crate) async fn remove_all(&self, names: &[String]) -> Result<(), BackupError> {
+    /// Stores empty files, in order.
+    pub(crate) async fn mark(&self, names: Vec<String>) -> Result<(), BackupError> {
+        for name in names {
+            self.write(name, Bytes::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes files concurrently, and returns the first failure. After one, it starts no further deletes. A file needs a `reason`,
+    /// which is logged, unless it is empty or has been merged into another.
+    pub(crate) async fn remove_all(
+        &self,
+        names: &[String],
+        reason: Option<&str>,
+    ) -> Result<(), BackupError> {
         for batch in names.chunks(PARALLEL_FILES) {
             let results = join_all(batch.iter().map(|name| self.remove(name))).await;
+            for (name, result) in batch.iter().zip(&results) {
+                if let (Some(reason), Ok(())) = (reason, result) {
+                    crate::print_stderr(&format!("Deleted {}: {reason}", self.path(name)));
+                }
+            }
             results.into_iter().collect::<Result<(), _>>()?;
         }
         Ok(())

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use aws_lc_rs::digest::{SHA256, digest};
-use reeve_backup::{BackupError, ClusterLabel, Options, Recipients, run, run_for_cluster};
+use reeve_backup::{BackupError, ClusterLabel, Job, Options, run, run_for_cluster};
 use reeve_bbolt::{FileWriter, schema};
 use std::cell::Cell;
 use std::path::Path;
@@ -122,18 +122,12 @@ fn backups_follow_the_schedule_and_retention() {
 }
 
 async fn back_up(options: Options, cluster: u64, revision: i64) -> Result<(), BackupError> {
-    let cluster = ClusterLabel::of_identity(cluster);
+    let cluster = ClusterLabel(cluster);
     let fetch = async |path: &Path| {
         std::fs::write(path, snapshot(revision)).unwrap();
         Ok((cluster, std::fs::File::open(path).unwrap()))
     };
-    run_for_cluster(
-        options,
-        &Recipients::default(),
-        async || Some(cluster),
-        fetch,
-    )
-    .await
+    run_for_cluster(options, &Job::default(), async || Some(cluster), fetch).await
 }
 
 fn revisions(directory: &Path) -> Vec<i64> {
@@ -166,6 +160,35 @@ fn keep_deletes_only_the_backups_of_its_own_cluster() {
     assert_eq!(revisions(directory.path()), [1, 4, 5, 9]);
     // Each of the three labeled backups has one marker.
     assert_eq!(names(directory.path()).len(), 7);
+}
+
+#[test]
+fn a_clone_that_is_behind_does_not_lose_its_backups_to_the_original() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = Options {
+        keep: Some(2),
+        ..options(directory.path())
+    };
+    // The clone overtakes the original in the end.
+    for (host, revision) in [
+        ("a", 10),
+        ("b", 5),
+        ("a", 11),
+        ("a", 12),
+        ("b", 20),
+        ("b", 21),
+    ] {
+        let job = Job {
+            endpoints: vec![host.to_owned()],
+            ..Job::default()
+        };
+        let fetch = async |path: &Path| {
+            std::fs::write(path, snapshot(revision)).unwrap();
+            Ok((ClusterLabel(7 << 32), std::fs::File::open(path).unwrap()))
+        };
+        block_on(run_for_cluster(options.clone(), &job, async || None, fetch)).unwrap();
+    }
+    assert_eq!(revisions(directory.path()), [11, 12, 20, 21]);
 }
 
 #[test]

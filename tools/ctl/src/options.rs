@@ -11,7 +11,9 @@ mod reorder_test;
 mod usage;
 
 pub(crate) use offline::Restore;
-pub(crate) use recovery::{Audit, Backup, BackupCommand, ExpiredLeases, LiveLeases, Time, Undo};
+pub(crate) use recovery::{
+    Adopt, Audit, Backup, BackupCheck, BackupCommand, ExpiredLeases, LiveLeases, Time, Undo,
+};
 pub(crate) use usage::{suggest_commands, usage_error};
 
 pub(crate) use added::{Console, Copy, Doctor, Export, Grouping, Import, Replace, Top};

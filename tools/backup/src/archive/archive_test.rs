@@ -4,7 +4,7 @@ use super::block::{Block, Header};
 use super::change::{Changes, key_changes_hash};
 use super::name::{ArchiveFile, Kind};
 use super::*;
-use crate::{Options, Recipients};
+use crate::{Job, Options, Recipients};
 use prost::Message as _;
 use reeve_api::journalpb::Entry;
 use reeve_api::mvccpb::{Event, KeyValue};
@@ -68,7 +68,15 @@ async fn writer_with_keys(directory: &Path, recipients: Recipients) -> Writer {
         s3_region: String::new(),
         work_dir: None,
     };
-    Writer::open(&options, recipients).await.unwrap()
+    Writer::open(
+        &options,
+        Job {
+            recipients,
+            ..Job::default()
+        },
+    )
+    .await
+    .unwrap()
 }
 
 async fn store(writer: &Writer, start: Position, end: Position, changes: Vec<Change>) {
@@ -80,6 +88,7 @@ async fn store(writer: &Writer, start: Position, end: Position, changes: Vec<Cha
             },
             end,
             changes,
+            None,
         )
         .unwrap();
     writer.store_next().await.unwrap();
@@ -232,7 +241,11 @@ async fn merging_leaves_a_corrupt_file_in_place_and_asks_for_a_snapshot() {
         .map(|file| (file.after_index, file.end.index))
         .collect();
     assert_eq!(ranges, [(1, 3), (3, 4), (4, 6)]);
-    assert!(writer.is_broken(&catalog, HISTORY));
+    let mut with_snapshot = catalog.histories[0].clone();
+    with_snapshot
+        .snapshots
+        .push(ArchiveFile::new(HISTORY, Kind::Snapshot, 0, position(1)));
+    assert!(writer.intact_snapshot(&with_snapshot).is_none());
 }
 
 #[tokio::test]
@@ -343,7 +356,7 @@ fn a_point_beyond_one_cluster_does_not_select_another_that_ran_with_it() {
     ] {
         assert!(matches!(
             catalog.select(target, None),
-            Err(ArchiveError::SharedDestination { .. } | ArchiveError::Ambiguous { .. })
+            Err(ArchiveError::Ambiguous { .. })
         ));
         let selected = catalog.select(target, Some(&staging.to_string()));
         assert_eq!(selected.unwrap().id, staging);
@@ -354,7 +367,7 @@ fn a_point_beyond_one_cluster_does_not_select_another_that_ran_with_it() {
 fn histories_without_an_identity_belong_together_only_if_they_continue_each_other() {
     let lineages = |later: &[u64], shift| {
         let names = [listing(7, &[10, 50], 0).1, listing(7, later, shift).1];
-        Lineages::new(&Catalog::new(names.concat())).clusters.len()
+        Catalog::new(names.concat()).current().len()
     };
     assert_eq!(lineages(&[55, 60], 0), 1, "after a gap");
     assert_eq!(lineages(&[11, 60], 0), 1, "two archivers");
@@ -373,9 +386,7 @@ fn a_history_of_0_2_0_belongs_to_the_identity_that_its_cluster_got_later() {
         }
         let marker = marked.map(|identity| Marker::Identity { history, identity });
         names.extend(marker.map(|marker| (marker.to_string(), 0)));
-        Lineages::new(&Catalog::new([old.clone(), names].concat()))
-            .clusters
-            .len()
+        Catalog::new([old.clone(), names].concat()).current().len()
     };
     assert_eq!(lineages(&[55, 60], 0, None), 1, "an upgrade with a gap");
     assert_eq!(lineages(&[55, 60], 0, Some(9)), 1, "a later gap");

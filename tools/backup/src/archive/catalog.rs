@@ -1,16 +1,18 @@
 //! What an archive contains, according to the names of its files.
 
 use super::change::Position;
+use super::consent::Consent;
 use super::error::ArchiveError;
 use super::marker::{Marker, drop_forked_files};
 use super::name::{ArchiveFile, HistoryId, Kind, is_same_or_clone};
 use super::succession::Succession;
 use super::times::format_time;
+use crate::name::ClusterLabel;
 use crate::retention::Inventory;
 use reeve_api::clock::{Period, periods};
 use reeve_api::journalpb::ClockChange;
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use twox_hash::XxHash3_64;
 
 /// The point to restore.
@@ -41,10 +43,8 @@ pub struct History {
     pub identity: u64,
     /// Two copies of the cluster have written to the history. The files that may be of either are left out.
     pub is_forked: bool,
-    /// Set if the cluster has a predecessor, or is a drill.
-    pub succession: Option<Succession>,
-    /// The identities of the relatives that ran at the same time.
-    pub(super) rivals: Vec<u64>,
+    /// The files that are left out. They expire with the whole history.
+    pub(super) forked_files: Vec<ArchiveFile>,
     /// The Raft indexes at which archivers have tried to take a snapshot.
     attempts: Vec<u64>,
     /// The latest position of any file.
@@ -58,7 +58,7 @@ pub struct History {
 impl History {
     fn new(id: HistoryId, mut files: Vec<ArchiveFile>, markers: &[Marker]) -> Self {
         let (mut identity, mut is_forked) = (id.identity, false);
-        let (mut rivals, mut attempts) = (Vec::new(), Vec::new());
+        let (mut forked_files, mut attempts) = (Vec::new(), Vec::new());
         for marker in markers.iter().filter(|marker| marker.history() == id) {
             match *marker {
                 Marker::Identity {
@@ -69,10 +69,9 @@ impl History {
                     last_index,
                     ..
                 } => {
-                    drop_forked_files(&mut files, after_index, last_index);
+                    forked_files.extend(drop_forked_files(&mut files, after_index, last_index));
                     is_forked = true;
                 }
-                Marker::Rival { identity, .. } => rivals.push(identity),
                 Marker::Attempt { index, .. } => attempts.push(index),
             }
         }
@@ -89,8 +88,7 @@ impl History {
             id,
             identity,
             is_forked,
-            succession: None,
-            rivals,
+            forked_files,
             attempts,
             end: end.unwrap_or_default(),
             snapshots,
@@ -119,9 +117,13 @@ impl History {
         ranges
     }
 
+    pub(super) fn files(&self) -> impl Iterator<Item = &ArchiveFile> + Clone {
+        self.snapshots.iter().chain(&self.changes)
+    }
+
     /// The number of files and their total size.
     pub fn size(&self) -> (usize, u64) {
-        let files = self.snapshots.iter().chain(&self.changes);
+        let files = self.files().chain(&self.forked_files);
         (files.clone().count(), files.map(|file| file.bytes).sum())
     }
 
@@ -131,7 +133,7 @@ impl History {
     }
 
     /// What a cluster that is restored from this history records as its predecessor: the identity, or else a hash of the ID.
-    pub(super) fn cluster_key(&self) -> u64 {
+    pub fn cluster_key(&self) -> u64 {
         match self.identity {
             0 => XxHash3_64::oneshot(self.id.to_string().as_bytes()),
             identity => identity,
@@ -142,8 +144,14 @@ impl History {
     /// one, and then each has another in progress.
     pub const OVERDUE_ATTEMPTS: usize = 5;
 
-    fn snapshot_index(&self) -> u64 {
+    pub(super) fn snapshot_index(&self) -> u64 {
         self.snapshots.last().map_or(0, |file| file.end.index)
+    }
+
+    /// The newest snapshots, of which a restore of the latest state needs any one.
+    pub(super) fn last_snapshots(&self) -> impl Iterator<Item = &ArchiveFile> {
+        let all = self.snapshots.iter();
+        all.filter(|file| file.end.index == self.snapshot_index())
     }
 
     /// Whether the attempts to take a snapshot keep failing.
@@ -204,10 +212,53 @@ impl History {
         let changes: Vec<_> = changes.map(|(end, change)| (end.index, change)).collect();
         periods(&changes, i64::MIN, self.end.time_ms)
     }
+}
 
-    /// Whether both histories are known to be of the same cluster.
-    pub fn is_same_cluster(&self, other: &History) -> bool {
-        self.identity != 0 && self.identity == other.identity
+/// A summary of the files that were written under one identity.
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    /// Its identity, or what stands for one if it has none.
+    pub identity: u64,
+    /// Known only if it has a history.
+    pub(super) cluster_id: Option<u64>,
+    bytes: u64,
+    pub(super) first_ms: i64,
+    pub(super) last_ms: i64,
+    pub(super) last_revision: i64,
+    pub succession: Succession,
+    /// It was restored as a drill, and has not been adopted.
+    pub is_drill: bool,
+    /// The clusters that have an operator's consent to delete its files.
+    pub(crate) replaced_by: Vec<u64>,
+}
+
+impl Cluster {
+    pub(super) fn is_known(&self) -> bool {
+        self.identity != ClusterLabel::UNKNOWN.0
+    }
+
+    pub(super) fn is_replaced(&self) -> bool {
+        !self.replaced_by.is_empty()
+    }
+
+    pub(super) fn descends_from(&self, identity: u64) -> bool {
+        let mut predecessors = self.succession.predecessors.iter();
+        predecessors.any(|key| is_same_or_clone(*key, identity))
+    }
+}
+
+impl fmt::Display for Cluster {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match self {
+            _ if !self.is_known() => "backups that record no cluster, ",
+            _ if self.is_replaced() => "replaced, ",
+            _ if self.is_drill => "a drill, ",
+            _ => "",
+        };
+        let size = reeve_client::human_bytes(self.bytes);
+        let time = format_time(self.last_ms);
+        write!(formatter, "cluster {:016x} ({kind}{size}, ", self.identity)?;
+        write!(formatter, "revision {} at {time})", self.last_revision)
     }
 }
 
@@ -216,6 +267,9 @@ impl History {
 pub struct Catalog {
     /// Oldest first.
     pub histories: Vec<History>,
+    /// The clusters that have files.
+    pub clusters: Vec<Cluster>,
+    pub(super) consents: Vec<Consent>,
     /// The snapshot backups.
     pub(crate) inventory: Inventory,
     pub(super) successions: Vec<Succession>,
@@ -240,16 +294,70 @@ impl Catalog {
                 }
                 None => {
                     catalog.markers.extend(Marker::parse(&name));
+                    catalog.consents.extend(Consent::parse(&name));
                     catalog.successions.extend(Succession::parse(&name));
                 }
             }
         }
         for (id, files) in files {
-            let mut history = History::new(id, files, &catalog.markers);
-            history.succession = catalog.succession_of(history.cluster_key());
+            let history = History::new(id, files, &catalog.markers);
+            let (key, bytes) = (history.cluster_key(), history.size().1);
+            let cluster = catalog.add(key, id.started_ms, history.end.revision, bytes);
+            cluster.last_ms = cluster.last_ms.max(history.end.time_ms);
+            cluster.cluster_id = Some(id.cluster_id);
             catalog.histories.push(history);
         }
+        for (name, label, bytes) in Vec::from_iter(catalog.inventory.labeled()) {
+            let cluster = catalog.add(label.0, name.time_ms, name.revision, bytes);
+            cluster.last_ms = cluster.last_ms.max(name.time_ms);
+        }
+        for mut cluster in std::mem::take(&mut catalog.clusters) {
+            catalog.relate(&mut cluster);
+            catalog.clusters.push(cluster);
+        }
         catalog
+    }
+
+    fn add(&mut self, identity: u64, first_ms: i64, revision: i64, bytes: u64) -> &mut Cluster {
+        let found = self
+            .clusters
+            .iter()
+            .position(|own| own.identity == identity);
+        let number = found.unwrap_or_else(|| {
+            self.clusters.push(Cluster {
+                identity,
+                first_ms,
+                ..Cluster::default()
+            });
+            self.clusters.len() - 1
+        });
+        let cluster = &mut self.clusters[number];
+        cluster.first_ms = cluster.first_ms.min(first_ms);
+        cluster.last_revision = cluster.last_revision.max(revision);
+        cluster.bytes += bytes;
+        cluster
+    }
+
+    pub fn cluster(&self, identity: u64) -> Option<&Cluster> {
+        self.clusters.iter().find(|own| own.identity == identity)
+    }
+
+    pub(crate) fn clusters_where(&self, is_wanted: impl Fn(&Cluster) -> bool) -> Vec<&Cluster> {
+        self.clusters.iter().filter(|own| is_wanted(own)).collect()
+    }
+
+    pub fn histories_of(&self, identity: u64) -> impl Iterator<Item = &History> {
+        let all = self.histories.iter();
+        all.filter(move |history| history.cluster_key() == identity)
+    }
+
+    pub(super) fn consents_of(&self, new: u64, old: u64) -> impl Iterator<Item = &Consent> {
+        let all = self.consents.iter();
+        all.filter(move |consent| consent.successor == new && consent.replaced == old)
+    }
+
+    pub(super) fn consent(&self, new: u64, old: u64) -> Option<&Consent> {
+        self.consents_of(new, old).max()
     }
 
     /// Each of a cluster's archivers may have stored a record. The first counts, unless only a later one reports a drill.
@@ -260,12 +368,11 @@ impl Catalog {
             .cloned()
     }
 
-    /// The names of the markers that no longer apply.
-    pub(super) fn obsolete_markers(&self) -> Vec<String> {
-        let is_obsolete = |marker: &&Marker| match (marker, self.history(marker.history())) {
-            (Marker::Attempt { index, .. }, Some(history)) => *index <= history.snapshot_index(),
-            (Marker::Attempt { .. } | Marker::Rival { .. }, None) => true,
-            _ => false,
+    /// The names of the markers of a history's attempts that a snapshot has followed, or of all if the history is gone.
+    pub(super) fn obsolete_attempts(&self, own: &History, is_gone: bool) -> Vec<String> {
+        let is_obsolete = |marker: &&Marker| {
+            marker.history() == own.id
+                && matches!(marker, Marker::Attempt { index, .. } if is_gone || *index <= own.snapshot_index())
         };
         let obsolete = self.markers.iter().filter(is_obsolete);
         obsolete.map(Marker::to_string).collect()
@@ -277,24 +384,19 @@ impl Catalog {
 
     /// The ranges that can be restored, for error messages.
     pub(super) fn available(&self) -> String {
-        let mut text = String::new();
+        let mut ranges = Vec::new();
         for history in &self.histories {
-            let is_drill = history.succession.as_ref().is_some_and(|own| own.is_drill);
+            let cluster = self.cluster(history.cluster_key());
+            let is_drill = cluster.is_some_and(|own| own.is_drill);
             let drill = if is_drill { ", a drill" } else { "" };
             for (first, last) in history.ranges() {
-                let separator = if text.is_empty() { "Available:" } else { ";" };
-                let _ = write!(
-                    text,
-                    "{separator} {first} to {last} (history {}{drill})",
-                    history.id
-                );
+                ranges.push(format!("{first} to {last} (history {}{drill})", history.id));
             }
         }
-        if text.is_empty() {
-            "Nothing can be restored".to_owned()
-        } else {
-            text
+        if ranges.is_empty() {
+            return "Nothing can be restored".to_owned();
         }
+        format!("Available: {}", ranges.join("; "))
     }
 
     /// All histories, or the one with this ID and the later ones of its cluster. The former may have expired.

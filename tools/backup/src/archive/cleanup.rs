@@ -1,11 +1,10 @@
-//! Deletes the files of an archive that have expired or were merged. It touches only the archiver's own lineage, and deletes a file
-//! only after reading back the one that replaces it.
+//! Deletes the files of an archive that have expired or were merged. It touches only the archiver's cluster and those that it has
+//! adopted, and deletes a file only after reading back the one that replaces it.
 
 use super::block::{BlockReader, Header};
 use super::catalog::{Catalog, History};
 use super::error::{ArchiveError, FileProblem};
 use super::keys::OtherKeys;
-use super::lineage::Lineages;
 use super::merge;
 use super::name::{ArchiveFile, Kind};
 use super::retention::{self, Now, Retention};
@@ -55,6 +54,8 @@ pub(super) struct Cleanup {
     expiry_backoff: Backoff,
     merge_backoff: Backoff,
     backlog_warning: Backoff,
+    /// The number of other clusters at the last warning about their files.
+    foreign_clusters: Cell<usize>,
     pub(super) other_keys: OtherKeys,
 }
 
@@ -73,11 +74,8 @@ impl Cleanup {
 
     /// Whether a restore to the end of the history would fail, because its newest snapshot or a later file is missing or corrupt.
     pub(super) fn is_broken(&self, history: &History) -> bool {
-        let index = history.snapshots.last().map_or(0, |file| file.end.index);
-        let mut newest = history
-            .snapshots
-            .iter()
-            .filter(|file| file.end.index == index);
+        let index = history.snapshot_index();
+        let mut newest = history.last_snapshots();
         let mut later = history.changes.iter().filter(|file| file.end.index > index);
         let reach = history.ranges().last().map(|(_, end)| end.index);
         (!history.snapshots.is_empty() && !newest.any(|file| self.is_readable(file)))
@@ -116,12 +114,7 @@ impl Cleanup {
         storage: &Storage,
         history: Option<&History>,
     ) -> Result<(), ArchiveError> {
-        let snapshots = history.map_or(&[][..], |history| &history.snapshots);
-        let index = snapshots.last().map(|file| file.end.index);
-        for file in snapshots
-            .iter()
-            .filter(|file| Some(file.end.index) == index)
-        {
+        for file in history.into_iter().flat_map(History::last_snapshots) {
             if self.is_readable(file) {
                 self.read_back(storage, *file).await?;
             }
@@ -157,10 +150,7 @@ impl Cleanup {
         now: Now,
     ) -> Result<(), ArchiveError> {
         let history = catalog.history(now.history);
-        let is_idle = history.is_some_and(|history| {
-            let last = history.snapshots.last();
-            last.is_some_and(|file| file.end.index >= history.end.index)
-        });
+        let is_idle = history.is_some_and(|history| history.snapshot_index() >= history.end.index);
         let checked_at = self.checked_at.get().filter(|_| is_idle);
         let checked_at = checked_at.unwrap_or(now.instant);
         if now.instant.duration_since(checked_at) < self.check_interval {
@@ -180,6 +170,11 @@ impl Cleanup {
         period: Duration,
         deleted: &mut BTreeSet<String>,
     ) -> Result<(), ArchiveError> {
+        let key = retention::own_key(catalog, now.history);
+        let foreign = catalog.foreign_to(key).len();
+        if self.foreign_clusters.replace(foreign) < foreign {
+            catalog.warn_of_foreign_files(key, storage.location());
+        }
         let is_readable = |file: &ArchiveFile| self.is_readable(file);
         let histories = retention::own_histories(catalog, now);
         let expiries = self
@@ -201,14 +196,16 @@ impl Cleanup {
                     let files = expiry.files.iter().filter(|file| file.kind == kind);
                     let names: Vec<String> = files.map(ToString::to_string).collect();
                     deleted.extend(names.iter().cloned());
-                    let removed = storage.remove_all(&names).await;
+                    let removed = storage.remove_all(&names, Some("expired")).await;
                     removed.map_err(ArchiveError::Undeletable)?;
                 }
             }
-            let key = retention::own_key(catalog, now.history);
-            let mut markers = Lineages::new(catalog).unused_successions(key);
-            markers.extend(catalog.obsolete_markers());
-            let removed = storage.remove_all(&markers).await;
+            let mut markers = Vec::new();
+            for own in &histories {
+                let is_gone = own.files().all(|file| deleted.contains(&file.to_string()));
+                markers.extend(catalog.obsolete_attempts(own, is_gone));
+            }
+            let removed = storage.remove_all(&markers, None).await;
             removed.map_err(ArchiveError::Undeletable)
         };
         let result = delete.await;
@@ -247,7 +244,7 @@ impl Cleanup {
                 continue;
             }
             let names: Vec<String> = group.iter().map(ToString::to_string).collect();
-            let removed = storage.remove_all(&names).await;
+            let removed = storage.remove_all(&names, None).await;
             self.merge_backoff.record(removed.is_ok(), now.instant);
             if let Err(error) = removed {
                 self.merged.borrow_mut().extend(names);

@@ -51,10 +51,6 @@ pub enum ArchiveError {
         file: String,
     },
     #[error(
-        "{file} may be a backup of another cluster than the continuous backup. To use the continuous backup, pass --history={history}"
-    )]
-    ForeignBackup { history: HistoryId, file: String },
-    #[error(
         "history {history} ends with {end}, and the cluster was then restored or moved. For the latest state, {successor}. For the end of this history, add --to-revision={}",
         end.revision
     )]
@@ -65,19 +61,19 @@ pub enum ArchiveError {
         successor: String,
     },
     #[error(
-        "only a drill has a continuous backup here: restore a snapshot backup, or select the drill with --history. {available}"
+        "only a drill or an earlier cluster has a continuous backup here: restore a snapshot backup, or pass --history. {available}"
     )]
-    OnlyDrills { available: String },
+    OnlySnapshots { available: String },
     #[error("{target} is not in the archive. {available}")]
     OutOfRange { target: String, available: String },
     #[error(
-        "{target} may be in more than one history: select one with --history. If the other cluster is gone for good, move away the files whose names start with its history's ID. {available}"
+        "{target} may be of more than one cluster: select one with --history, or run `reevectl backup adopt` if all but one are gone for good. The destination has {clusters}. {available}"
     )]
-    Ambiguous { target: String, available: String },
-    #[error(
-        "the archive has the histories of clusters that ran at the same time: select one with --history. {available}"
-    )]
-    SharedDestination { available: String },
+    Ambiguous {
+        target: String,
+        clusters: String,
+        available: String,
+    },
     #[error(
         "{target} is ambiguous: the cluster's clock was set back, and showed this time more than once. Select {}",
         Vec::from_iter(revisions.iter().map(|revision| format!("--to-revision={revision}"))).join(" or ")

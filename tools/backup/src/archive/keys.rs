@@ -29,16 +29,12 @@ pub(super) async fn compare(
     history: &History,
     recipients: &Recipients,
 ) -> Result<Keys, ArchiveError> {
-    let last_index = history.snapshots.last().map_or(0, |file| file.end.index);
-    let snapshots = history
-        .snapshots
-        .iter()
-        .filter(|file| file.end.index == last_index);
+    let last_index = history.snapshot_index();
     let changes = history.changes.iter().rev().take(CHANGES_FILES);
     let changes = changes.filter(|file| file.end.index > last_index);
     // A restore needs any one of the snapshots, and all changes after it.
     let (mut of_snapshot, mut of_changes) = (None, Keys::Same);
-    for file in snapshots.chain(changes) {
+    for file in history.last_snapshots().chain(changes) {
         let mut blocks = BlockReader::new(storage, *file);
         loop {
             let header = match blocks.next().await {

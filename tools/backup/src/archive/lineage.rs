@@ -1,315 +1,215 @@
-//! The clusters that have files in a destination, and which of them replaces which.
+//! The clusters that have files in a destination, and how they are related.
 //!
-//! A cluster *replaces* another one if their recorded predecessors show that they are related, and the other one has not been backed
-//! up since this one's first backup. Otherwise both ran at once, which is a fork. A drill replaces only drills, and only drills
-//! replace it.
+//! A cluster *continues* a predecessor that has not been backed up since. That is an inference, which only selects what to restore.
+//! A cluster *replaces* another one if an operator has said so, and only that lets it delete the other one's files.
 
-use super::catalog::{Catalog, History};
-use super::marker::Marker;
-use super::name::is_same_or_clone;
+use super::catalog::{Catalog, Cluster, History};
+use super::consent::{Adoption, Consent, Decision};
+use super::name::{FORK_BITS, is_same_or_clone};
 use super::succession::Succession;
-use crate::name::{ClusterLabel, Name};
+use crate::name::ClusterLabel;
 use reeve_api::journalpb::ClusterLineage;
 
-/// The name of a succession's file has space for this many identities besides the cluster's own predecessors.
-const MAX_WIPED: usize = 2;
+/// How many times the snapshot backups of one identity can fall behind and get a new label. They share the last one from then on.
+const MAX_ROLLBACKS: u64 = 8;
 
-/// The files that were written under one identity.
-#[derive(Debug, Default)]
-pub(crate) struct Cluster<'a> {
-    /// Oldest first.
-    pub(super) histories: Vec<&'a History>,
-    /// The snapshot backups, oldest first.
-    pub(super) backups: Vec<Name>,
-    /// Its identity, or what stands for one if it has none.
-    keys: Vec<u64>,
-    succession: Option<Succession>,
-}
-
-impl Cluster<'_> {
-    /// The labels that its snapshot backups can have.
-    pub(crate) fn labels(&self) -> impl Iterator<Item = ClusterLabel> {
-        self.keys.iter().copied().map(ClusterLabel::of_identity)
+impl Catalog {
+    /// The cluster with this identity, and the clones of its disks. It omits those that another of them replaces.
+    pub fn copies_of(&self, identity: u64) -> Vec<&Cluster> {
+        let is_copy = |other: &u64| is_same_or_clone(*other, identity);
+        self.clusters_where(|own| is_copy(&own.identity) && !own.replaced_by.iter().any(is_copy))
     }
 
-    pub(super) fn is_drill(&self) -> bool {
-        self.succession.as_ref().is_some_and(|own| own.is_drill)
+    pub(super) fn continues(&self, later: &Cluster, earlier: &Cluster) -> bool {
+        later.is_drill == earlier.is_drill
+            && !later.is_replaced()
+            && later.descends_from(earlier.identity)
+            && earlier.last_ms < later.succession.since_ms
+            && self.copies_of(earlier.identity).len() == 1
+            && self.consent(later.identity, earlier.identity).is_none()
     }
 
-    /// The revision that it inherited. It wrote only later ones.
-    pub(super) fn inherited_revision(&self) -> i64 {
-        self.succession.as_ref().map_or(0, |own| own.revision)
-    }
-
-    pub(super) fn is_in(&self, clusters: &[&Cluster<'_>]) -> bool {
-        clusters.iter().any(|other| other.keys == self.keys)
-    }
-
-    fn has_files(&self) -> bool {
-        !(self.histories.is_empty() && self.backups.is_empty())
-    }
-
-    fn first_ms(&self) -> Option<i64> {
-        let started = self.histories.first().map(|first| first.id.started_ms);
-        let backup = self.backups.first().map(Name::time_ms);
-        started.into_iter().chain(backup).min()
-    }
-
-    /// The last time at which the cluster is known to have run.
-    pub(super) fn last_ms(&self) -> i64 {
-        let end = self.histories.last().map(|last| last.end.time_ms);
-        let last = end.max(self.backups.last().map(Name::time_ms));
-        let since = self.succession.as_ref().map(|own| own.since_ms);
-        last.or(since).unwrap_or(0)
-    }
-
-    fn has_identity(&self, identity: u64) -> bool {
-        let mut keys = self.keys.iter();
-        keys.any(|key| is_same_or_clone(*key, identity))
-    }
-
-    /// Whether its data has ever had this identity.
-    fn descends_from(&self, identity: u64) -> bool {
-        let mut predecessors = self.succession.iter().flat_map(|own| &own.predecessors);
-        self.has_identity(identity) || predecessors.any(|key| is_same_or_clone(*key, identity))
-    }
-
-    /// Whether the other cluster replaces this one, unless their times say otherwise.
-    fn may_be_replaced_by(&self, other: &Succession) -> bool {
-        let mut predecessors = other.predecessors.iter();
-        let mut rivals = self.histories.iter().flat_map(|history| &history.rivals);
-        self.is_drill() == other.is_drill
-            && !self.descends_from(other.identity)
-            && predecessors.any(|identity| self.descends_from(*identity))
-            && !rivals.any(|rival| *rival == other.identity)
-    }
-
-    fn is_replaced_by(&self, other: &Succession) -> bool {
-        self.last_ms() < other.since_ms && self.may_be_replaced_by(other)
-    }
-
-    /// Whether a history is of this cluster, although one of them has no identity, as in release 0.2.0. The history's Raft index and
-    /// revision must continue those of the last one.
-    fn is_continued_by(&self, later: &History) -> bool {
-        let has_identity = self.histories.iter().any(|history| history.identity != 0);
-        let Some(last) = self.histories.last() else {
-            return false;
-        };
-        // Two archivers that start together each begin a history, but not one with an identity and one without.
-        let overlaps = last.end.time_ms > later.id.started_ms;
-        let reached = if overlaps { later.end } else { later.start() };
-        !(has_identity && later.identity != 0)
-            && later.succession.is_none()
-            && last.id.cluster_id == later.id.cluster_id
-            && !last.is_forked
-            && (!overlaps || last.id.identity == later.id.identity)
-            && reached.index >= last.end.index
-            && reached.revision >= last.end.revision
-    }
-}
-
-/// All clusters of a catalog.
-pub(crate) struct Lineages<'a> {
-    catalog: &'a Catalog,
-    pub(super) clusters: Vec<Cluster<'a>>,
-}
-
-/// The cluster with this key, which is added if there is none.
-fn entry<'c, 'a>(clusters: &'c mut Vec<Cluster<'a>>, key: u64) -> &'c mut Cluster<'a> {
-    let found = clusters.iter().position(|known| known.keys.contains(&key));
-    let number = found.unwrap_or_else(|| {
-        clusters.push(Cluster {
-            keys: vec![key],
-            ..Cluster::default()
-        });
-        clusters.len() - 1
-    });
-    &mut clusters[number]
-}
-
-impl<'a> Lineages<'a> {
-    pub(crate) fn new(catalog: &'a Catalog) -> Self {
-        let mut clusters: Vec<Cluster<'a>> = Vec::new();
-        for history in &catalog.histories {
-            let key = history.cluster_key();
-            let is_known = clusters.iter().any(|known| known.keys.contains(&key));
-            let mut unproven = clusters.iter_mut().filter(|_| !is_known);
-            if let Some(cluster) = unproven.rfind(|known| known.is_continued_by(history)) {
-                cluster.keys.push(key);
-            }
-            entry(&mut clusters, key).histories.push(history);
-        }
-        for (name, label) in catalog.inventory.labeled() {
-            entry(&mut clusters, label.key()).backups.push(name);
-        }
-        for Succession { identity, .. } in &catalog.successions {
-            if !clusters.iter().any(|known| known.has_identity(*identity)) {
-                entry(&mut clusters, *identity);
-            }
-        }
-        for cluster in &mut clusters {
-            let mut keys = cluster.keys.iter();
-            cluster.succession = keys.find_map(|key| catalog.succession_of(*key));
-        }
-        Lineages { catalog, clusters }
-    }
-
-    pub(super) fn find(&self, key: u64) -> Option<&Cluster<'a>> {
-        let mut clusters = self.clusters.iter();
-        clusters.find(|cluster| cluster.keys.contains(&key))
-    }
-
-    /// The clusters that any of `successors` replaces, directly or through others.
-    pub(super) fn replaced_by(&self, successors: &[&Cluster<'_>]) -> Vec<&Cluster<'a>> {
-        let mut replaced: Vec<&Cluster<'a>> = Vec::new();
-        let mut pending = Vec::from_iter(successors.iter().flat_map(|next| &next.succession));
-        while let Some(succession) = pending.pop() {
-            for cluster in &self.clusters {
-                if cluster.is_replaced_by(succession) && !cluster.is_in(&replaced) {
-                    replaced.push(cluster);
-                    pending.extend(&cluster.succession);
-                }
-            }
-        }
-        replaced
-    }
-
-    /// Those of `clusters` that none of the others replaces. There are several after a fork, and if they are unrelated.
-    pub(super) fn current<'c>(&self, clusters: &[&'c Cluster<'a>]) -> Vec<&'c Cluster<'a>> {
-        let (replaced, mut current) = (self.replaced_by(clusters), clusters.to_vec());
-        current.retain(|cluster| !cluster.is_in(&replaced));
-        // With wrong clocks, two clusters can each seem to replace the other.
-        if current.is_empty() {
-            return clusters.to_vec();
-        }
-        current
-    }
-
-    /// Whether one of the two replaces the other.
-    pub(super) fn are_in_line(&self, one: &Cluster<'_>, other: &Cluster<'_>) -> bool {
-        one.is_in(&self.replaced_by(&[other])) || other.is_in(&self.replaced_by(&[one]))
-    }
-
-    pub(super) fn with_files(&self) -> Vec<&Cluster<'a>> {
-        let clusters = self.clusters.iter();
-        clusters.filter(|cluster| cluster.has_files()).collect()
+    pub(super) fn follows(&self, later: &Cluster, earlier: &Cluster) -> bool {
+        earlier.replaced_by.contains(&later.identity) || self.continues(later, earlier)
     }
 
     /// The clusters that commands consider without `--history`. Drills count only in a destination of their own.
-    pub(super) fn by_default(&self) -> Vec<&Cluster<'a>> {
-        let mut clusters = self.with_files();
-        if !clusters.iter().all(|cluster| cluster.is_drill()) {
-            clusters.retain(|cluster| !cluster.is_drill());
+    pub(super) fn by_default(&self) -> Vec<&Cluster> {
+        let mut all = self.clusters.iter();
+        let has_original = all.any(|own| own.is_known() && !own.is_drill);
+        self.clusters_where(|own| own.is_known() && own.is_drill != has_original)
+    }
+
+    /// Those of them that may still be running.
+    pub(super) fn current(&self) -> Vec<&Cluster> {
+        let mut current = self.by_default();
+        current.retain(|own| !self.clusters.iter().any(|later| self.follows(later, own)));
+        current
+    }
+
+    /// Whether the histories are of clusters that did not follow each other in time.
+    pub fn has_several_lineages(&self) -> bool {
+        let archived = self.clusters_where(|own| own.cluster_id.is_some());
+        !archived.is_sorted_by(|old, new| self.follows(new, old) && old.last_ms <= new.first_ms)
+    }
+
+    /// The clusters whose files the one with this identity may not delete.
+    pub fn foreign_to(&self, identity: u64) -> Vec<&Cluster> {
+        self.clusters_where(|other| {
+            other.identity != identity && !other.replaced_by.contains(&identity)
+        })
+    }
+
+    pub(crate) fn warn_of_foreign_files(&self, identity: u64, location: &str) {
+        for other in self.foreign_to(identity) {
+            crate::print_stderr(&format!(
+                "Warning: this backup never deletes the files of {other}. If that cluster is gone for good, run `reevectl backup \
+                 adopt {location} --cluster={identity:016x} --replaces={:016x}`",
+                other.identity
+            ));
         }
-        clusters
     }
 
-    /// The snapshot backups that commands consider, including those of unknown clusters. Oldest first.
-    pub(super) fn backups(&self) -> Vec<Name> {
-        let (considered, mut others) = (self.by_default(), self.with_files());
-        others.retain(|cluster| !cluster.is_in(&considered));
-        let is_considered = |name: &Name| !others.iter().any(|other| other.backups.contains(name));
-        let all = self.catalog.inventory.backups().copied();
-        all.filter(is_considered).collect()
-    }
-
-    /// The clusters whose files the cluster with this key may delete: those that it replaces, unless the other side of a fork does too.
-    pub(crate) fn inherited_by(&self, key: u64) -> Vec<&Cluster<'a>> {
-        let Some(own) = self.find(key) else {
-            return Vec::new();
-        };
-        let (mut inherited, mut rivals) = (self.replaced_by(&[own]), self.with_files());
-        rivals.retain(|cluster| !cluster.is_in(&[own]) && !cluster.is_in(&inherited));
-        let contested = self.replaced_by(&rivals);
-        inherited.retain(|cluster| !cluster.is_in(&contested) && !cluster.is_in(&[own]));
-        inherited
-    }
-
-    /// The names of the predecessors' succession files that no longer connect any backup.
-    pub(crate) fn unused_successions(&self, key: u64) -> Vec<String> {
-        let mut unused = self.inherited_by(key);
-        unused.retain(|cluster| {
-            let earlier = self.replaced_by(&[cluster]);
-            !cluster.has_files() && !earlier.into_iter().any(Cluster::has_files)
-        });
-        let is_unused = |succession: &&Succession| {
-            let mut clusters = unused.iter();
-            clusters.any(|cluster| cluster.has_identity(succession.identity))
-        };
-        let successions = self.catalog.successions.iter().filter(is_unused);
-        successions.map(Succession::to_string).collect()
-    }
-
-    /// A member that has lost its disk often runs empty until it is restored. The restore replaces that cluster too. It has no
-    /// predecessor, and its archive begins after that of the original has ended. If it is backed up again, that makes it a fork.
-    fn add_wiped_predecessors(&self, succession: &mut Succession) {
-        let mut relatives = self.with_files();
-        relatives.retain(|cluster| cluster.may_be_replaced_by(succession));
-        let ends = self.current(&relatives).into_iter();
-        let ends = Vec::from_iter(ends.filter_map(|cluster| cluster.histories.last()));
-        let is_wiped = |cluster: &&Cluster<'_>| {
-            let first = cluster.histories.first();
-            let started_ms = first.map(|first| first.id.started_ms);
-            let follows = |end: &&History| started_ms > Some(end.end.time_ms);
-            cluster.succession.is_none()
-                && !cluster.has_identity(succession.identity)
-                && ends.iter().copied().any(follows)
-        };
-        let wiped = self.with_files().into_iter().rev().filter(is_wiped);
-        let wiped = Vec::from_iter(wiped.map(|cluster| cluster.keys[0]).take(MAX_WIPED));
-        succession.predecessors.extend(wiped);
-    }
-
-    /// The file that the destination needs for a cluster's lineage, unless it has one.
-    pub(crate) fn missing_succession(
+    /// The label for a snapshot backup. A cluster's revision never falls, so one that is behind its own backups runs on a cloned or
+    /// rolled back disk. It gets another label, which it finds again because that depends on its endpoints.
+    pub(crate) fn label_for(
         &self,
-        lineage: &ClusterLineage,
-        now_ms: i64,
-    ) -> Option<Succession> {
-        let recorded = self.catalog.succession_of(lineage.identity);
-        let is_new = recorded.is_none() && !lineage.predecessors.is_empty();
-        let is_new_drill = lineage.is_drill && !recorded.is_some_and(|known| known.is_drill);
-        if lineage.identity == 0 || !(is_new || is_new_drill) {
-            return None;
+        label: ClusterLabel,
+        endpoints: &[String],
+        revision: i64,
+    ) -> ClusterLabel {
+        let step = ClusterLabel::of_endpoints(0, endpoints).0 | 1;
+        let copy = |number: u64| label.0 ^ (number.wrapping_mul(step) & FORK_BITS);
+        let used = (1..=MAX_ROLLBACKS).rfind(|number| self.cluster(copy(*number)).is_some());
+        let number = used.unwrap_or(0);
+        let own = ClusterLabel(match self.copies_of(label.0)[..] {
+            // An archiver chooses the identity of a copy by itself.
+            [only] if only.cluster_id.is_some() => only.identity,
+            _ => copy(number),
+        });
+        let backups = self.inventory.own(&own);
+        if backups.iter().any(|name| name.revision > revision) {
+            return ClusterLabel(copy(MAX_ROLLBACKS.min(number + 1)));
         }
-        let mut succession = Succession {
-            identity: lineage.identity,
-            since_ms: now_ms,
-            revision: lineage.revision,
-            predecessors: lineage.predecessors.clone(),
-            is_drill: lineage.is_drill,
-        };
-        let mut own = self.with_files();
-        own.retain(|cluster| cluster.has_identity(lineage.identity));
-        self.add_wiped_predecessors(&mut succession);
-        // What the predecessor has stored so far is earlier, even if its clock was ahead of this one.
-        let mut relatives = self.with_files();
-        relatives.retain(|cluster| cluster.may_be_replaced_by(&succession));
-        let ends = self.current(&relatives).into_iter().map(Cluster::last_ms);
-        let after_ms = ends
-            .map(|last_ms| last_ms.saturating_add(1))
-            .fold(now_ms, i64::max);
-        let first_ms = own.into_iter().filter_map(Cluster::first_ms).min();
-        succession.since_ms = first_ms.unwrap_or(after_ms);
-        Some(succession)
+        own
     }
-}
 
-impl Catalog {
-    /// The markers that keep other clusters from replacing that of a history, which is known to be running after this listing.
-    pub fn missing_rivals(&self, history: &History) -> Vec<Marker> {
-        let lineages = Lineages::new(self);
-        let Some(own) = lineages.find(history.cluster_key()) else {
-            return Vec::new();
+    fn decide(&self, successor: u64, replaced: &Cluster, decision: Decision) -> String {
+        let previous = self.consent(successor, replaced.identity);
+        let consent = Consent {
+            successor,
+            replaced: replaced.identity,
+            serial: previous.map_or(1, |previous| previous.serial.saturating_add(1)),
+            decision,
+            last_ms: replaced.last_ms,
         };
-        let (replaced, mut others) = (lineages.replaced_by(&[own]), lineages.with_files());
-        others.retain(|other| !other.is_in(&replaced));
-        let successions = others.into_iter().flat_map(|other| &other.succession);
-        let rivals = successions.filter(|other| own.may_be_replaced_by(other));
-        let marker = |rival: &Succession| Marker::Rival {
-            history: history.id,
-            identity: rival.identity,
+        consent.to_string()
+    }
+
+    /// The names of the files that record that a cluster is in service, and that it replaces these others.
+    pub(super) fn claims(&self, identity: u64, replaced: &[&Cluster]) -> Vec<String> {
+        let mut names = Vec::new();
+        if let Some(own) = self.cluster(identity) {
+            let inferred = self.clusters_where(|later| self.continues(later, own));
+            let successors = inferred.iter().map(|later| &later.identity);
+            for successor in successors.chain(&own.replaced_by) {
+                names.push(self.decide(*successor, own, Decision::Void));
+            }
+        }
+        for other in replaced {
+            let decision = if other.is_known() && !other.is_drill {
+                Decision::Replaces
+            } else {
+                Decision::ReplacesDrill
+            };
+            names.push(self.decide(identity, other, decision));
+        }
+        names
+    }
+
+    /// The names of the files that a backup must add for its cluster, which has responded after this listing.
+    pub(crate) fn missing_records(
+        &self,
+        identity: u64,
+        lineage: &ClusterLineage,
+        adoptions: &[Adoption],
+        now_ms: i64,
+    ) -> Vec<String> {
+        // A flag stays in the configuration, so it must not renew a consent that has become void.
+        let adopted = self.clusters_where(|other| {
+            let mut earlier = self.consents_of(identity, other.identity);
+            adoptions.contains(&Adoption(identity, other.identity))
+                && earlier.all(|consent| consent.decision == Decision::Void)
+        });
+        let mut names = self.claims(identity, &adopted);
+        let is_missing = match self.succession_of(identity) {
+            Some(recorded) => lineage.is_drill && !recorded.is_drill,
+            None => lineage.is_drill || !lineage.predecessors.is_empty(),
         };
-        rivals.map(marker).collect()
+        // Through a proxy, the label is not the cluster's identity.
+        if is_missing && lineage.identity != 0 && is_same_or_clone(identity, lineage.identity) {
+            // What the predecessors have stored so far is earlier, even if their clocks were ahead of this one.
+            let predecessors = lineage.predecessors.iter();
+            let earlier = predecessors.flat_map(|key| self.copies_of(*key));
+            let after_ms = earlier.fold(now_ms, |ms, old| ms.max(old.last_ms.saturating_add(1)));
+            let succession = Succession {
+                identity: lineage.identity,
+                since_ms: self.cluster(identity).map_or(after_ms, |own| own.first_ms),
+                revision: lineage.revision,
+                predecessors: lineage.predecessors.clone(),
+                is_drill: lineage.is_drill,
+            };
+            names.push(succession.to_string());
+        }
+        names
+    }
+
+    /// Fills in what the records say about a cluster. Its predecessors must be in the catalog already.
+    pub(super) fn relate(&self, cluster: &mut Cluster) {
+        let identity = cluster.identity;
+        let unrecorded = || self.succession_without_identity(self.histories_of(identity).next()?);
+        let succession = self.succession_of(identity).or_else(unrecorded);
+        cluster.succession = succession.unwrap_or_default();
+        // The members of an adopted drill still report a drill after a move. Unlike a new drill, they keep their cluster ID.
+        let mut is_kept = self.clusters.iter().any(|old| {
+            let has_same_id = old.cluster_id.is_some() && old.cluster_id == cluster.cluster_id;
+            has_same_id
+                && old.succession.is_drill
+                && !old.is_drill
+                && cluster.descends_from(old.identity)
+        });
+        for consent in &self.consents {
+            is_kept |= consent.decision == Decision::Replaces
+                && is_same_or_clone(consent.successor, identity);
+            if consent.decision != Decision::Void
+                && cluster.last_ms <= consent.last_ms
+                && self.consent(consent.successor, identity) == Some(consent)
+            {
+                cluster.replaced_by.push(consent.successor);
+            }
+        }
+        cluster.is_drill = cluster.succession.is_drill && !is_kept;
+    }
+
+    /// Release 0.2.0 had no identities. A history then continues an earlier one if its Raft index and revision do.
+    fn succession_without_identity(&self, later: &History) -> Option<Succession> {
+        let earlier = self.histories.iter().rfind(|earlier| {
+            // Two archivers that start together each begin a history, but not one with an identity and one without.
+            let overlaps = earlier.end.time_ms > later.id.started_ms;
+            let reached = if overlaps { later.end } else { later.start() };
+            (earlier.identity == 0 || later.identity == 0)
+                && earlier.id < later.id
+                && earlier.id.cluster_id == later.id.cluster_id
+                && !earlier.is_forked
+                && (!overlaps || earlier.id.identity == later.id.identity)
+                && reached.index >= earlier.end.index
+                && reached.revision >= earlier.end.revision
+        })?;
+        Some(Succession {
+            since_ms: earlier.end.time_ms.saturating_add(1),
+            revision: earlier.end.revision,
+            predecessors: vec![earlier.cluster_key()],
+            ..Succession::default()
+        })
     }
 }

@@ -23,6 +23,8 @@ struct Destination {
     now_ms: i64,
     instant: Instant,
     clusters: u64,
+    /// The flags that all clusters have, as with copied values of the chart.
+    adoptions: Vec<Adoption>,
 }
 
 impl Destination {
@@ -32,6 +34,7 @@ impl Destination {
             now_ms: 500_000 * HOUR_MS,
             instant: Instant::now(),
             clusters: 0,
+            adoptions: Vec::new(),
         }
     }
 
@@ -51,8 +54,12 @@ impl Destination {
             is_drill,
         };
         let catalog = self.catalog();
-        let succession = Lineages::new(&catalog).missing_succession(&lineage, self.now_ms);
-        self.names.extend(succession.map(|new| new.to_string()));
+        self.names.extend(catalog.missing_records(
+            lineage.identity,
+            &lineage,
+            &self.adoptions,
+            self.now_ms,
+        ));
         let starts = catalog.histories.iter().map(|old| old.id.started_ms + 1);
         let history = HistoryId {
             started_ms: starts.fold(self.now_ms, i64::max),
@@ -101,8 +108,12 @@ impl Destination {
 
     fn maintain(&mut self, cluster: &mut Running) {
         let (catalog, history) = (self.catalog(), cluster.tail.history);
-        let rivals = catalog.missing_rivals(catalog.history(history).unwrap());
-        self.names.extend(rivals.iter().map(Marker::to_string));
+        self.names.extend(catalog.missing_records(
+            history.identity,
+            &cluster.lineage,
+            &self.adoptions,
+            self.now_ms,
+        ));
         let now = Now {
             history,
             cluster_ms: self.now_ms,
@@ -112,10 +123,19 @@ impl Destination {
         let histories = own_histories(&catalog, now);
         let expiries = cluster.retention.expired(&histories, now, WEEK, |_| true);
         let files = expiries.iter().flat_map(|expiry| &expiry.files);
-        let unused = Lineages::new(&catalog).unused_successions(history.identity);
-        for name in files.map(ArchiveFile::to_string).chain(unused) {
+        for name in files.map(ArchiveFile::to_string) {
             self.names.remove(&name);
         }
+    }
+
+    /// Runs `backup adopt`.
+    fn adopt(&mut self, cluster: &Running, replaced: &[&Running]) {
+        let catalog = self.catalog();
+        let replaced = replaced
+            .iter()
+            .map(|old| catalog.cluster(old.lineage.identity).unwrap());
+        self.names
+            .extend(catalog.claims(cluster.lineage.identity, &Vec::from_iter(replaced)));
     }
 
     fn select(&self, target: Target, pinned: Option<&Running>) -> Result<HistoryId, String> {
@@ -156,30 +176,38 @@ fn a_year_of_moves_and_restores_needs_no_choice_and_bounded_space() {
             let oldest = Target::Time(place.now_ms - WEEK.as_millis() as i64);
             assert!(month == 1 || place.select(oldest, None).is_ok());
             // Two files every six hours, for a week and the 13 hours that a restart adds.
-            assert!(place.names.len() < 75, "{:#?}", place.names);
+            assert!(place.names.len() < 75 + 2 * month, "{:#?}", place.names);
         }
         let (time_ms, revision) = (place.now_ms, cluster.tail.position.revision);
         let lost = if month % 5 == 0 { 100 } else { 0 };
         let next = place.start(Some(&cluster), revision - lost, false);
         place.assert_selects(Target::Time(time_ms), &cluster);
-        place.assert_selects(Target::Revision(revision), &cluster);
+        place.assert_selects(Target::Revision(revision - lost), &cluster);
+        place.assert_selects(Target::Latest, &next);
+        place.adopt(&next, &[&cluster]);
         cluster = next;
     }
-    let names = place.names.iter();
-    assert_eq!(names.filter(|name| name.ends_with(".successor")).count(), 2);
 }
 
 #[test]
-fn a_revision_needs_a_choice_only_if_two_clusters_wrote_it() {
+fn a_revision_needs_a_choice_if_two_clusters_may_have_written_it() {
     let mut place = Destination::new();
     let mut first = place.start(None, 1, false);
     place.write(&mut first, 5);
     let second = place.start(Some(&first), 21, false);
     place.assert_selects(Target::Revision(21), &first);
     place.assert_needs_choice(Target::Revision(25));
-    place.assert_selects(Target::Revision(40), &first);
+    // This is beyond the archive of the second cluster.
+    place.assert_needs_choice(Target::Revision(40));
+    place.adopt(&second, &[&first]);
+    place.assert_selects(Target::Revision(21), &first);
+    place.assert_selects(Target::Revision(25), &second);
+    let refusal = place.select(Target::Revision(40), None).unwrap_err();
+    assert!(refusal.contains("is not in the archive"), "{refusal}");
     // The operator tries again, from the same backup, and with --bump-revision.
     let third = place.start(Some(&first), 1000, false);
+    place.assert_needs_choice(Target::Latest);
+    place.adopt(&third, &[&second]);
     for target in [
         Target::Latest,
         Target::Revision(1000),
@@ -224,12 +252,13 @@ fn a_successor_with_a_slower_clock_is_not_a_fork() {
 }
 
 #[test]
-fn a_declared_drill_hides_and_expires_only_earlier_drills() {
+fn a_declared_drill_stays_one_if_it_adopts_only_drills() {
     let mut place = Destination::new();
     let production = place.start(None, 1, false);
     let before = place.names.clone();
     let earlier = place.start(Some(&production), 5, true);
     let mut drill = place.start(Some(&production), 11, true);
+    place.adopt(&drill, &[&earlier]);
     place.write(&mut drill, 60);
     assert!(place.names.is_superset(&before) && !place.has(&earlier));
     place.assert_selects(Target::Latest, &production);
@@ -263,36 +292,118 @@ fn an_undeclared_drill_next_to_production_is_a_fork_whatever_the_clocks_show() {
                 .all(|name| name.starts_with(&own))
         );
         place.assert_needs_choice(Target::Latest);
-        // The choice at the next restore ends the fork.
         let pinned = place.select(Target::Latest, Some(&production));
         assert_eq!(pinned, Ok(production.tail.history));
-        let restored = place.moved(&production);
-        place.assert_selects(Target::Latest, &restored);
+        place.adopt(&production, &[&drill]);
+        place.assert_selects(Target::Latest, &production);
     }
 }
 
 #[test]
-fn an_unrelated_cluster_is_neither_replaced_nor_expired() {
-    let mut place = Destination::new();
-    let (other, first) = (place.start(None, 1, false), place.start(None, 1, false));
-    let mut second = place.moved(&first);
-    place.write(&mut second, 60);
-    assert!(place.has(&other) && !place.has(&first));
-    place.assert_needs_choice(Target::Latest);
-}
-
-#[test]
-fn a_restore_replaces_the_empty_cluster_that_ran_after_a_lost_disk() {
+fn nothing_expires_without_consent_and_a_restore_does_not_follow_an_unrelated_cluster() {
     let mut place = Destination::new();
     let first = place.start(None, 1, false);
-    let wiped = place.start(None, 1, false);
-    place.assert_needs_choice(Target::Latest);
+    let unrelated = place.start(None, 1, false);
+    let before = place.names.clone();
     let mut restored = place.moved(&first);
-    for _ in 0..60 {
-        place.assert_selects(Target::Latest, &restored);
-        place.write(&mut restored, 1);
+    place.write(&mut restored, 60);
+    assert!(place.names.is_superset(&before));
+    place.assert_needs_choice(Target::Latest);
+    place.adopt(&restored, &[&unrelated]);
+    place.assert_selects(Target::Latest, &restored);
+    place.write(&mut restored, 30);
+    assert!(place.has(&first) && !place.has(&unrelated));
+}
+
+#[test]
+fn a_later_backup_voids_a_consent_and_only_the_command_renews_it() {
+    // An archiver of release 0.4.0 records no objection, and one with a slow clock stores no later time.
+    for is_old_release in [true, false] {
+        let mut place = Destination::new();
+        let mut first = place.start(None, 1, false);
+        place.adoptions = vec![Adoption(2 << 32, 1 << 32)];
+        let mut second = place.moved(&first);
+        assert!(place.catalog().clusters[0].is_replaced());
+        place.now_ms -= if is_old_release { 0 } else { 100 * HOUR_MS };
+        place.write(&mut first, 1);
+        place
+            .names
+            .retain(|name| !(is_old_release && name.ends_with(".void")));
+        place.write(&mut second, 60);
+        assert!(place.has(&first));
+        place.assert_needs_choice(Target::Latest);
+        place.adopt(&second, &[&first]);
+        place.write(&mut second, 30);
+        assert!(!place.has(&first));
     }
-    assert!(!place.has(&first) && !place.has(&wiped));
+}
+
+#[test]
+fn a_copy_of_the_flag_consents_to_nothing() {
+    let mut place = Destination::new();
+    place.adoptions = vec![Adoption(2 << 32, 1 << 32)];
+    let first = place.start(None, 1, false);
+    let second = place.moved(&first);
+    let before = place.names.clone();
+    let mut staging = place.moved(&second);
+    place.write(&mut staging, 60);
+    assert!(place.names.is_superset(&before));
+}
+
+#[test]
+fn a_directory_that_is_put_back_adopts_its_successor_even_if_the_archiver_restarts_daily() {
+    let mut place = Destination::new();
+    let mut first = place.start(None, 1, false);
+    let second = place.moved(&first);
+    place.adopt(&second, &[&first]);
+    place.adopt(&first, &[&second]);
+    place.assert_selects(Target::Latest, &first);
+    for day in 1..=10 {
+        assert!(day > 7 || place.has(&second));
+        first.retention = Retention::default();
+        place.write(&mut first, 4);
+    }
+    assert!(!place.has(&second));
+}
+
+#[test]
+fn an_adopted_drill_is_production_also_after_a_move() {
+    let mut place = Destination::new();
+    let first = place.start(None, 1, false);
+    let mut drill = place.start(Some(&first), 5, true);
+    place.adopt(&drill, &[&first]);
+    place.assert_selects(Target::Latest, &drill);
+    place.write(&mut drill, 60);
+    assert!(!place.has(&first));
+    let moved = place.start(Some(&drill), drill.tail.position.revision, true);
+    place.assert_selects(Target::Latest, &moved);
+}
+
+#[test]
+fn a_rival_file_of_0_4_0_still_marks_a_fork() {
+    let mut place = Destination::new();
+    let first = place.start(None, 1, false);
+    let identity = place.moved(&first).lineage.identity;
+    place
+        .names
+        .insert(format!("{}_{identity:016x}.rival", first.tail.history));
+    place.assert_needs_choice(Target::Latest);
+}
+
+#[test]
+fn an_adopted_history_expires_with_the_files_that_a_fork_hides() {
+    let mut place = Destination::new();
+    let first = place.start(None, 1, false);
+    let fork = Marker::Fork {
+        history: first.tail.history,
+        after_index: 1,
+        last_index: 99,
+    };
+    place.names.insert(fork.to_string());
+    let mut second = place.start(None, 1, false);
+    place.adopt(&second, &[&first]);
+    place.write(&mut second, 60);
+    assert!(!place.has(&first));
 }
 
 #[test]
@@ -318,6 +429,7 @@ fn attempts_count_until_a_snapshot_is_stored() {
     let mut cluster = place.start(None, 1, false);
     let (history, index) = (cluster.tail.history, cluster.tail.position.index + 1);
     let is_overdue = |place: &Destination| place.catalog().histories[0].is_snapshot_overdue();
+    let obsolete = |catalog: Catalog| catalog.obsolete_attempts(&catalog.histories[0], false);
     for time_ms in 0..History::OVERDUE_ATTEMPTS as u64 {
         assert!(!is_overdue(&place));
         let attempt = Marker::Attempt {
@@ -327,9 +439,9 @@ fn attempts_count_until_a_snapshot_is_stored() {
         };
         place.names.insert(attempt.to_string());
     }
-    assert!(is_overdue(&place) && place.catalog().obsolete_markers().is_empty());
+    assert!(is_overdue(&place) && obsolete(place.catalog()).is_empty());
     place.write(&mut cluster, 1);
     assert!(!is_overdue(&place));
-    let obsolete = place.catalog().obsolete_markers();
+    let obsolete = obsolete(place.catalog());
     assert_eq!(obsolete.len(), History::OVERDUE_ATTEMPTS);
 }

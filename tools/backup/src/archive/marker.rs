@@ -14,9 +14,6 @@ pub enum Marker {
         after_index: u64,
         last_index: u64,
     },
-    /// The history's cluster was still running after a relative with this identity had begun its backups. Unlike the times of files,
-    /// this holds whatever the clocks do.
-    Rival { history: HistoryId, identity: u64 },
     /// An archiver has tried to take a snapshot at this Raft index. Any snapshot from there on makes the marker obsolete.
     Attempt {
         history: HistoryId,
@@ -40,10 +37,6 @@ impl Marker {
                 after_index: after_index.parse().ok()?,
                 last_index: last_index.parse().ok()?,
             },
-            ("rival", None) => Marker::Rival {
-                history,
-                identity: u64::from_str_radix(value, 16).ok()?,
-            },
             ("attempt", Some((index, time_ms))) => Marker::Attempt {
                 history,
                 index: index.parse().ok()?,
@@ -57,7 +50,6 @@ impl Marker {
     pub(super) fn history(&self) -> HistoryId {
         let (Marker::Identity { history, .. }
         | Marker::Fork { history, .. }
-        | Marker::Rival { history, .. }
         | Marker::Attempt { history, .. }) = self;
         *history
     }
@@ -77,9 +69,6 @@ impl fmt::Display for Marker {
                 formatter,
                 "{history}_{after_index:012}-{last_index:012}.fork"
             ),
-            Marker::Rival { history, identity } => {
-                write!(formatter, "{history}_{identity:016x}.rival")
-            }
             Marker::Attempt {
                 history,
                 index,
@@ -89,12 +78,15 @@ impl fmt::Display for Marker {
     }
 }
 
-/// Drops the files that may be of either copy of a fork: those after it, up to a snapshot that only one copy can have reached.
-pub(super) fn drop_forked_files(files: &mut Vec<ArchiveFile>, after_index: u64, last_index: u64) {
+/// Takes out the files that may be of either copy of a fork: those after it, up to a snapshot that only one copy can have reached.
+pub(super) fn drop_forked_files(
+    files: &mut Vec<ArchiveFile>,
+    after_index: u64,
+    last_index: u64,
+) -> Vec<ArchiveFile> {
     let snapshots = files.iter().filter(|file| file.kind == Kind::Snapshot);
     let indexes = snapshots.map(|file| file.end.index);
     let next = indexes.filter(|index| *index > last_index).min();
-    files.retain(|file| {
-        file.end.index <= after_index || next.is_some_and(|next| file.end.index >= next)
-    });
+    let forked = after_index.saturating_add(1)..next.unwrap_or(u64::MAX);
+    Vec::from_iter(files.extract_if(.., |file| forked.contains(&file.end.index)))
 }

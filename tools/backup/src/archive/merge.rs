@@ -107,25 +107,16 @@ pub(super) async fn merge(
         first.after_index,
         end.unwrap_or(first.end),
     );
-    let (name, mut expected) = (merged.to_string(), Bytes::from(bytes));
-    storage.write(name.clone(), expected.clone()).await?;
-    let mut parts = std::pin::pin!(storage.read_exactly(&name, 0..expected.len() as u64));
-    let compared = async {
-        while let Some(part) = parts.try_next().await? {
-            if part != expected.split_to(part.len()) {
-                let problem = FileProblem::corrupt("it differs from what was stored");
-                return Err(storage.file_error(&name, problem));
-            }
-        }
-        Ok(())
+    let (name, bytes) = (merged.to_string(), Bytes::from(bytes));
+    let length = bytes.len() as u64;
+    storage.write(name.clone(), bytes.clone()).await?;
+    let problem = match storage.read_back(&name, &bytes[..], length).await? {
+        Some(true) => return Ok(()),
+        Some(false) => FileProblem::corrupt("it differs from what was stored"),
+        None => FileProblem::Vanished,
     };
-    let compared = compared.await;
-    if let Err(ArchiveError::File { .. }) = compared {
-        // A restore would prefer this file to the intact ones.
-        storage
-            .remove(&name)
-            .await
-            .map_err(ArchiveError::Undeletable)?;
-    }
-    compared
+    // A restore would prefer this file to the intact ones.
+    let removed = storage.remove(&name).await;
+    removed.map_err(ArchiveError::Undeletable)?;
+    Err(storage.file_error(&name, problem))
 }

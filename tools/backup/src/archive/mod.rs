@@ -8,6 +8,7 @@ mod block;
 mod catalog;
 mod change;
 mod cleanup;
+mod consent;
 mod error;
 mod keys;
 mod lineage;
@@ -35,18 +36,18 @@ mod lineage_test;
 #[cfg(test)]
 mod verify_test;
 
-pub use catalog::{Catalog, History, Target};
+pub use crate::schedule::parse_period;
+pub use catalog::{Catalog, Cluster, History, Target};
 pub use change::{Change, Position};
+pub use consent::Adoption;
 pub use error::ArchiveError;
 pub use keys::Keys;
 pub use marker::Marker;
 pub use name::HistoryId;
-pub use reader::{Archive, ChangeReader, ReadOptions};
+pub use reader::{Archive, ChangeReader, ReadOptions, S3Options};
 pub use snapshot::Snapshot;
 pub use status::{Defect, SnapshotBackup, Status};
 pub use succession::Succession;
-pub use times::{describe_step, describe_time, format_time, parse_period, parse_time};
+pub use times::{describe_step, describe_time, format_time, parse_time};
 pub use verify::Verified;
-pub use writer::{Tail, Writer};
-
-pub(crate) use lineage::Lineages;
+pub use writer::{Job, Tail, Writer};

@@ -18,7 +18,7 @@ pub struct HistoryId {
 }
 
 /// The bits in which the identity of a fork differs from that of its cluster.
-const FORK_BITS: u64 = 0xffff;
+pub(super) const FORK_BITS: u64 = 0xffff;
 
 /// Whether two identities are equal, or one is that of a [copy](HistoryId::identity_of_fork) of the other's cluster.
 pub(super) fn is_same_or_clone(one: u64, other: u64) -> bool {

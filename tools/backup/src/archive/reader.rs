@@ -1,11 +1,9 @@
 //! Reads a snapshot and the changes after it. Every change is checked against the hash that the cluster computed.
 
 use super::block::{Block, BlockReader};
-use super::catalog::{Catalog, History, Target};
+use super::catalog::{Catalog, Cluster, History, Target};
 use super::change::{Change, Changes, Position};
 use super::error::{ArchiveError, FileProblem};
-use super::lineage::Lineages;
-use super::name::HistoryId;
 use super::selection::Point;
 use super::snapshot::Snapshot;
 use super::storage::Storage;
@@ -31,6 +29,13 @@ pub struct ReadOptions {
     /// Read this history, as listed by `reevectl backup status`, and the later ones of its cluster
     #[arg(long, value_name = "ID")]
     pub history: Option<String>,
+    #[command(flatten)]
+    pub s3: S3Options,
+}
+
+/// The flags that locate a bucket.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct S3Options {
     /// URL of an S3-compatible service; defaults to AWS_ENDPOINT_URL_S3, then AWS_ENDPOINT_URL, then Amazon S3
     #[arg(long)]
     pub s3_endpoint: Option<String>,
@@ -48,119 +53,84 @@ pub struct Archive {
 
 impl Archive {
     pub async fn open(location: &str, options: &ReadOptions) -> Result<Self, ArchiveError> {
-        let region = options.s3_region.as_deref().unwrap_or_default();
+        let region = options.s3.s3_region.as_deref().unwrap_or_default();
         Ok(Archive {
             identities: Identities::load(&options.identity)?,
-            storage: Storage::open(location, options.s3_endpoint.as_deref(), region).await?,
+            storage: Storage::open(location, options.s3.s3_endpoint.as_deref(), region).await?,
             wanted_history: options.history.clone(),
         })
     }
 
-    /// Lists the archive. Fails if it is empty, or has a file that this release might wrongly leave out.
-    pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
+    /// Lists the destination. Fails if it has a file that this release might wrongly leave out.
+    pub async fn list(&self) -> Result<Catalog, ArchiveError> {
         let catalog = Catalog::new(self.storage.list().await?);
-        if let Some(name) = catalog.unknown_names.first() {
-            return Err(self.storage.file_error(name, FileProblem::UnknownName));
+        match catalog.unknown_names.first() {
+            Some(name) => Err(self.storage.file_error(name, FileProblem::UnknownName)),
+            None => Ok(catalog),
         }
+    }
+
+    /// Records an operator's consent that the cluster with this identity replaces others, as they were in the catalog.
+    pub async fn adopt(
+        &self,
+        catalog: &Catalog,
+        identity: u64,
+        replaced: &[&Cluster],
+    ) -> Result<(), ArchiveError> {
+        let names = catalog.claims(identity, replaced);
+        Ok(self.storage.mark(names).await?)
+    }
+
+    /// As [`Archive::list`], but also fails without a continuous backup.
+    pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
+        let catalog = self.list().await?;
         if catalog.histories.is_empty() {
             return Err(ArchiveError::Empty(self.storage.location().to_owned()));
         }
         Ok(catalog)
     }
 
-    /// Fails if a snapshot backup in the same destination is newer than the history, unless `--history` has selected that.
+    /// Fails if a snapshot backup that may be of the same cluster is newer than the history, unless `--history` has selected that.
     pub(super) fn check_is_latest(
         &self,
         catalog: &Catalog,
         history: &History,
     ) -> Result<(), ArchiveError> {
-        if self.wanted_history.is_some() {
-            return Ok(());
-        }
-        let (lineages, end) = (Lineages::new(catalog), history.end);
-        let replaced = lineages.replaced_by(lineages.find(history.cluster_key()).as_slice());
-        let own = ClusterLabel::of_identity(history.identity);
-        let is_newer = |name: &Name| {
-            // Within one cluster, revisions are ordered whatever the clock of the backup's host showed.
-            if name.revision > end.revision && catalog.inventory.belongs_to(name, &own) {
-                return true;
-            }
-            // A restored cluster can have a lower revision, and changes of users, roles and leases have none.
+        let end = history.end;
+        let own = catalog.inventory.own(&ClusterLabel(history.identity));
+        let is_newer = |name: &&Name| {
+            // Changes of users, roles and leases have no revision.
             let is_same = name.revision == end.revision;
             let lag_ms = if is_same { MAX_IDLE_LAG_MS } else { 0 };
-            name.time_ms() > end.time_ms.saturating_add(lag_ms)
-                && !replaced
-                    .iter()
-                    .any(|cluster| cluster.backups.contains(name))
+            // Within one cluster, revisions are ordered whatever the clock of the backup's host showed.
+            (name.revision > end.revision && own.contains(name))
+                || name.time_ms > end.time_ms.saturating_add(lag_ms)
         };
-        match lineages.backups().into_iter().rfind(is_newer) {
-            Some(name) => Err(ArchiveError::NewerBackup {
+        let unknown = catalog.inventory.own(&ClusterLabel::UNKNOWN);
+        match own.iter().chain(&unknown).filter(is_newer).max() {
+            Some(name) if self.wanted_history.is_none() => Err(ArchiveError::NewerBackup {
                 history: history.id,
                 end,
                 file: self.storage.path(name),
             }),
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 
-    /// Fails if the cluster of a snapshot backup in the same destination may have had another state at this revision, unless
-    /// `--history` has selected the history.
-    fn check_is_only_holder(
-        &self,
-        catalog: &Catalog,
-        history: &History,
-        revision: i64,
-    ) -> Result<(), ArchiveError> {
-        let lineages = Lineages::new(catalog);
-        let own = lineages.find(history.cluster_key());
-        let Some(own) = own.filter(|_| self.wanted_history.is_none()) else {
-            return Ok(());
-        };
-        let others = lineages.by_default().into_iter();
-        let foreign = others
-            .filter(|other| !other.is_in(&[own]))
-            .filter_map(|other| {
-                let last = other.backups.iter().max_by_key(|name| name.revision)?;
-                let shared = own.inherited_revision().max(other.inherited_revision());
-                let both_wrote_it = shared < revision && revision <= last.revision;
-                (both_wrote_it || !lineages.are_in_line(own, other)).then_some(last)
-            });
-        match foreign.max() {
-            Some(name) => Err(ArchiveError::ForeignBackup {
-                history: history.id,
-                file: self.storage.path(name),
-            }),
-            None => Ok(()),
-        }
-    }
-
-    /// Returns the history that contains `target`, and restricts later reads to it.
-    pub async fn select_history(&mut self, target: Target) -> Result<History, ArchiveError> {
-        let catalog = self.catalog().await?;
-        let history = self.locate(&catalog, target).await?.0.clone();
-        self.wanted_history = Some(history.id.to_string());
-        Ok(history)
-    }
-
-    /// As [`Archive::select_history`], but ignores the histories of other clusters if one with this identity contains `target`.
-    /// `--history` takes precedence. An identity of 0 is unknown, and prefers no history.
+    /// Returns the history that contains `target`, and restricts later reads to it. It ignores other clusters if one with this identity
+    /// contains `target`. `--history` takes precedence. An identity of 0 is unknown, and prefers no history.
     pub async fn select_history_preferring(
         &mut self,
         target: Target,
-        cluster_id: u64,
         identity: u64,
     ) -> Result<History, ArchiveError> {
-        if self.wanted_history.is_some() || identity == 0 {
-            return self.select_history(target).await;
+        let mut catalog = self.catalog().await?;
+        let mut own = catalog.clone();
+        own.clusters = catalog.copies_of(identity).into_iter().cloned().collect();
+        if self.wanted_history.is_none() && own.select(target, None).is_ok() {
+            catalog = own;
         }
-        let mut own = self.catalog().await?;
-        own.histories
-            .retain(|history| history.may_be_of(cluster_id, identity));
-        let selected = own.select(target, None);
-        if !selected.is_ok_and(|history| history.identity != 0) {
-            return self.select_history(target).await;
-        }
-        let history = self.locate(&own, target).await?.0.clone();
+        let history = self.locate(&catalog, target).await?.0.clone();
         self.wanted_history = Some(history.id.to_string());
         Ok(history)
     }
@@ -177,16 +147,11 @@ impl Archive {
         }
         let mut revisions = Vec::new();
         for (history, point) in candidates {
-            let ends = history
-                .snapshots
-                .iter()
-                .chain(&history.changes)
-                .map(|file| file.end);
+            let ends = history.files().map(|file| file.end);
             let start = ends
                 .filter(|end| point.includes(end))
                 .max_by_key(Position::order);
-            let mut reader =
-                ChangeReader::to_point(self, history, start.unwrap_or_default(), point);
+            let mut reader = ChangeReader::new(self, history, start.unwrap_or_default(), point);
             while reader.next().await?.is_some() {}
             revisions.push(reader.position.revision);
         }
@@ -203,11 +168,10 @@ impl Archive {
     ) -> Result<(Snapshot, ChangeReader<'_>), ArchiveError> {
         let catalog = self.catalog().await?;
         let (history, point) = self.locate(&catalog, target).await?;
-        match target {
-            Target::Latest => self.check_is_latest(&catalog, history)?,
-            Target::Revision(revision) => self.check_is_only_holder(&catalog, history, revision)?,
-            Target::Time(_) => {}
+        if target == Target::Latest {
+            self.check_is_latest(&catalog, history)?;
         }
+        catalog.report_choice(history, target);
         let mut snapshots = history
             .snapshots
             .iter()
@@ -215,38 +179,32 @@ impl Archive {
             .filter(|file| point.includes(&file.end))
             .peekable();
         while let Some(file) = snapshots.next() {
-            match Snapshot::fetch(&self.storage, *file, &self.identities, output).await {
+            let error = match Snapshot::fetch(&self.storage, *file, &self.identities, output).await
+            {
                 Ok(snapshot) => {
-                    return Ok((
-                        snapshot,
-                        ChangeReader::to_point(self, history, file.end, point.clone()),
-                    ));
+                    let reader = ChangeReader::new(self, history, file.end, point.clone());
+                    return Ok((snapshot, reader));
+                }
+                Err(error) => error,
+            };
+            let ArchiveError::File { problem, .. } = &error else {
+                return Err(error);
+            };
+            match (problem, snapshots.peek()) {
+                (_, None) => {
+                    return Err(ArchiveError::NoUsableSnapshot {
+                        cause: Box::new(error),
+                        history: history.id,
+                    });
                 }
                 // The keys were changed while the cluster was idle.
-                Err(ArchiveError::File {
-                    problem: FileProblem::Key(_),
-                    ..
-                }) if snapshots
-                    .peek()
-                    .is_some_and(|next| next.end.index == file.end.index) => {}
-                Err(
-                    error @ ArchiveError::File {
-                        problem:
-                            FileProblem::Truncated | FileProblem::Corrupt(_) | FileProblem::Foreign,
-                        ..
-                    },
-                ) if snapshots.peek().is_some() => {
+                (FileProblem::Key(_), Some(next)) if next.end.index == file.end.index => {}
+                (FileProblem::Truncated | FileProblem::Corrupt(_) | FileProblem::Foreign, _) => {
                     print_stderr(&format!(
                         "Warning: {error}. Starting from an earlier snapshot"
                     ));
                 }
-                Err(cause @ ArchiveError::File { .. }) if snapshots.peek().is_none() => {
-                    return Err(ArchiveError::NoUsableSnapshot {
-                        cause: Box::new(cause),
-                        history: history.id,
-                    });
-                }
-                Err(error) => return Err(error),
+                _ => return Err(error),
             }
         }
         unreachable!("the selected history must have a snapshot before the target")
@@ -277,7 +235,7 @@ impl Archive {
             let last = periods.max_by_key(|period| period.contains(time_ms));
             point.period = last.unwrap_or(point.period);
         }
-        Some(ChangeReader::to_point(self, history, start, point))
+        Some(ChangeReader::new(self, history, start, point))
     }
 }
 
@@ -303,12 +261,8 @@ impl<'a> ChangeReader<'a> {
         archive: &'a Archive,
         history: &History,
         start: Position,
-        target: Target,
+        point: Point,
     ) -> Self {
-        ChangeReader::to_point(archive, history, start, Point::new(target))
-    }
-
-    fn to_point(archive: &'a Archive, history: &History, start: Position, point: Point) -> Self {
         ChangeReader {
             archive,
             history: history.clone(),
@@ -322,13 +276,8 @@ impl<'a> ChangeReader<'a> {
         }
     }
 
-    pub fn history(&self) -> HistoryId {
-        self.history.id
-    }
-
-    /// What a cluster that is restored from these changes records as its predecessor.
-    pub fn cluster_key(&self) -> u64 {
-        self.history.cluster_key()
+    pub fn history(&self) -> &History {
+        &self.history
     }
 
     pub fn position(&self) -> Position {
@@ -337,8 +286,12 @@ impl<'a> ChangeReader<'a> {
 
     /// The time from which the changes are complete. Call it before [`ChangeReader::next`].
     pub async fn start_time_ms(&self) -> Result<i64, ArchiveError> {
-        let mut reader =
-            ChangeReader::new(self.archive, &self.history, self.position, Target::Latest);
+        let mut reader = ChangeReader::new(
+            self.archive,
+            &self.history,
+            self.position,
+            self.point.clone(),
+        );
         for _ in 0..MAX_RELISTS {
             match reader.open_next_file()?.next().await {
                 Err(error) if error.is_missing_file() => reader.relist().await?,

@@ -4,9 +4,8 @@
 //! clock step affects. The monotonic clock starts again with each process, so a point also gets credit for the time that the
 //! archive covers after it.
 
-use super::catalog::{Catalog, History};
+use super::catalog::{Catalog, Cluster, History};
 use super::change::Position;
-use super::lineage::Lineages;
 use super::name::{ArchiveFile, HistoryId};
 use super::reader::MAX_IDLE_LAG_MS;
 use std::collections::BTreeMap;
@@ -30,7 +29,7 @@ impl Now {
         Now {
             history,
             cluster_ms,
-            local_ms: jiff::Timestamp::now().as_millisecond(),
+            local_ms: crate::schedule::now_ms(),
             instant: Instant::now(),
         }
     }
@@ -57,25 +56,20 @@ pub(super) fn own_key(catalog: &Catalog, current: HistoryId) -> u64 {
 
 /// The histories of the archiver's cluster and of those that it has replaced, oldest first.
 pub(super) fn own_histories(catalog: &Catalog, now: Now) -> Vec<&History> {
-    let (lineages, key) = (Lineages::new(catalog), own_key(catalog, now.history));
-    let mut inherited = lineages.inherited_by(key);
-    // A predecessor that still runs stores its next file within this time.
-    inherited.retain(|cluster| cluster.last_ms() < now.cluster_ms - MAX_IDLE_LAG_MS);
-    let inherited = inherited.iter().flat_map(|cluster| &cluster.histories);
-    let inherited = Vec::from_iter(inherited.map(|history| history.id));
-    let is_own =
-        |history: &&History| history.cluster_key() == key || inherited.contains(&history.id);
-    catalog.histories.iter().filter(is_own).collect()
+    let key = own_key(catalog, now.history);
+    // A cluster that still runs stores its next file within this time, which voids the consent.
+    let is_adopted = |old: &Cluster| {
+        old.replaced_by.contains(&key) && old.last_ms < now.cluster_ms - MAX_IDLE_LAG_MS
+    };
+    let is_own = |other: u64| other == key || catalog.cluster(other).is_some_and(is_adopted);
+    let all = catalog.histories.iter();
+    all.filter(|own| is_own(own.cluster_key())).collect()
 }
 
-/// Whether `snapshot`, of the history `later`, is a later state than all of `history`.
-fn is_superseded(history: &History, later: &History, snapshot: &ArchiveFile) -> bool {
-    if history.is_same_cluster(later) {
-        // A clone of a member's disk has the cluster's identity, but must not displace a later state.
-        history.id != later.id && history.end.revision <= snapshot.end.revision
-    } else {
-        history.id < later.id
-    }
+/// Orders histories by how current they are. The archiver's cluster can be older than one that it has adopted.
+fn rank(history: &History, current: HistoryId) -> (bool, bool, HistoryId) {
+    let is_own = history.identity == current.identity;
+    (history.id == current, is_own, history.id)
 }
 
 impl Retention {
@@ -86,7 +80,7 @@ impl Retention {
         period: Duration,
         is_readable: impl Fn(&ArchiveFile) -> bool,
     ) -> Vec<Expiry> {
-        self.observe(histories, now.instant);
+        self.observe(histories, now.history, now.instant);
         let period_ms = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
         let cutoff_ms = now.cluster_ms.min(now.local_ms).saturating_sub(period_ms);
         let has_expired = |history: &History, point: &Position| {
@@ -99,17 +93,19 @@ impl Retention {
             let last = history.snapshots.iter().rfind(|file| is_readable(file))?;
             Some((*history, last))
         });
-        let newest = restorable.max_by_key(|(history, _)| (history.id == now.history, history.id));
+        let newest = restorable.max_by_key(|(history, _)| rank(history, now.history));
         let expiries = histories.iter().filter_map(|history| {
-            let files = history.snapshots.iter().chain(&history.changes).copied();
+            let files = history.files().copied();
             if let Some((later, snapshot)) = newest
-                && history.id != now.history
-                && is_superseded(history, later, snapshot)
+                && rank(history, now.history) < rank(later, now.history)
+                // A clone of a member's disk has the cluster's identity, but must not displace a later state.
+                && (history.cluster_key() != later.cluster_key()
+                    || history.end.revision <= snapshot.end.revision)
                 && has_expired(history, &history.end)
             {
                 return Some(Expiry {
                     replacement: Some(*snapshot),
-                    files: files.collect(),
+                    files: files.chain(history.forked_files.clone()).collect(),
                 });
             }
             if history.snapshots.is_empty() {
@@ -138,13 +134,13 @@ impl Retention {
         expiries.filter(|expiry| !expiry.files.is_empty()).collect()
     }
 
-    fn observe(&mut self, histories: &[&History], now: Instant) {
+    fn observe(&mut self, histories: &[&History], current: HistoryId, now: Instant) {
         let known = std::mem::take(&mut self.0);
-        for (number, history) in histories.iter().enumerate() {
+        for history in histories {
             let snapshots = history.snapshots.iter().map(|file| file.end);
             for point in snapshots.chain([history.end]) {
                 let key = (history.id, point.index, point.time_ms);
-                let first = || (now, credit(&point, history, &histories[number + 1..]));
+                let first = || (now, credit(&point, history, histories, current));
                 self.0
                     .insert(key, known.get(&key).copied().unwrap_or_else(first));
             }
@@ -163,12 +159,18 @@ impl Retention {
 }
 
 /// A lower bound of the time that has passed since `point`, from the files that follow it.
-fn credit(point: &Position, history: &History, later: &[&History]) -> Duration {
+fn credit(point: &Position, history: &History, all: &[&History], current: HistoryId) -> Duration {
     let own = history
         .changes
         .iter()
         .filter(|file| file.end.order() > point.order());
-    let files = own.chain(later.iter().flat_map(|history| &history.changes));
+    let later = all
+        .iter()
+        .filter(|other| rank(other, current) > rank(history, current));
+    let later = later.flat_map(|other| &other.changes);
+    let files = own.chain(
+        later.filter(|file| file.history > history.id || file.end.time_ms > history.end.time_ms),
+    );
     let (mut total_ms, mut latest_ms) = (0, None::<i64>);
     for time_ms in files.map(|file| file.end.time_ms) {
         let interval_ms = time_ms.saturating_sub(latest_ms.unwrap_or(time_ms));

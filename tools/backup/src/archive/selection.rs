@@ -1,9 +1,10 @@
 //! Finds the one place in an archive that a target stands for, or explains why there is none.
 
-use super::catalog::{Catalog, History, Target};
+use super::catalog::{Catalog, Cluster, History, Target};
 use super::change::Position;
 use super::error::ArchiveError;
-use super::lineage::{Cluster, Lineages};
+use super::name::is_same_or_clone;
+use crate::{ClusterLabel, print_stderr};
 use reeve_api::clock::Period;
 
 /// A target within one history.
@@ -65,102 +66,107 @@ fn points(history: &History, target: Target) -> Vec<Point> {
     points
 }
 
-/// Whether a cluster may have existed at this time, even if its archive has a gap there.
-fn spans(cluster: &Cluster<'_>, time_ms: i64) -> bool {
-    let any = |is_true: &dyn Fn(&History) -> bool| cluster.histories.iter().copied().any(is_true);
-    // The archive does not show how long each copy of a forked cluster lasted.
-    any(&|history| !points(history, Target::Time(time_ms)).is_empty())
-        || (any(&|history| history.start().time_ms <= time_ms)
-            && any(&|history| history.is_forked || history.end.time_ms >= time_ms))
-}
-
-/// Whether both clusters were archived at the same time.
-fn overlap(one: &Cluster<'_>, other: &Cluster<'_>) -> bool {
-    one.histories.iter().any(|one| {
-        let mut others = other.histories.iter();
-        others.any(|other| {
-            one.id.started_ms < other.end.time_ms && other.id.started_ms < one.end.time_ms
-        })
-    })
-}
-
-/// The clusters of one lineage that wrote a revision. There are several if one was restored to an earlier revision. If there is none,
-/// it is the last one that started with this revision.
-fn holders<'c, 'a>(clusters: &[&'c Cluster<'a>], revision: i64) -> Vec<&'c Cluster<'a>> {
-    let mut holders = clusters.to_vec();
-    holders.retain(|cluster| {
-        let mut ends = cluster.histories.iter().map(|history| history.end.revision);
-        cluster.inherited_revision() < revision && ends.any(|end| revision <= end)
-    });
-    if holders.is_empty() {
-        let mut clusters = clusters.iter();
-        holders.extend(clusters.rfind(|cluster| cluster.inherited_revision() == revision));
-    }
-    holders
-}
-
 impl Catalog {
-    /// Whether the histories are of clusters that did not replace each other.
-    pub fn has_several_lineages(&self) -> bool {
-        let lineages = Lineages::new(self);
-        let mut archived = lineages.with_files();
-        archived.retain(|cluster| !cluster.histories.is_empty());
-        lineages.current(&archived).len() > 1
+    fn can_restore(&self, cluster: &Cluster, target: Target) -> bool {
+        let mut histories = self.histories_of(cluster.identity);
+        histories.any(|history| !points(history, target).is_empty())
+    }
+
+    /// Whether a cluster may have had a state of its own at a time or revision, even if its archive has a gap there.
+    fn may_hold(&self, cluster: &Cluster, target: Target) -> bool {
+        let histories = || self.histories_of(cluster.identity);
+        match target {
+            Target::Latest => false,
+            Target::Revision(revision) => {
+                cluster.succession.revision < revision && revision <= cluster.last_revision
+            }
+            // The archive does not show how long each copy of a forked cluster lasted.
+            Target::Time(time_ms) => {
+                self.can_restore(cluster, target)
+                    || (histories().any(|own| own.start().time_ms <= time_ms)
+                        && histories().any(|own| own.is_forked || own.end.time_ms >= time_ms))
+            }
+        }
+    }
+
+    /// The cluster itself if it has written a revision or is yet to write it, or else the predecessor from which it has inherited it.
+    fn writer_of<'a>(&'a self, mut cluster: &'a Cluster, revision: i64) -> &'a Cluster {
+        for _ in &self.clusters {
+            let inherited = cluster.succession.revision;
+            let parent = cluster.succession.predecessors.first();
+            let is_parent =
+                |old: &Cluster| parent.is_some_and(|key| is_same_or_clone(*key, old.identity));
+            cluster = match self.clusters_where(is_parent)[..] {
+                [parent] if revision < inherited => parent,
+                [parent]
+                    if revision == inherited
+                        && self.can_restore(parent, Target::Revision(revision)) =>
+                {
+                    parent
+                }
+                _ => break,
+            };
+        }
+        cluster
     }
 
     /// The histories of the one cluster that the target refers to; none if no cluster had it.
     fn histories_for(&self, target: Target) -> Result<Vec<&History>, ArchiveError> {
-        let lineages = Lineages::new(self);
-        let mut clusters = lineages.by_default();
-        clusters.retain(|cluster| !cluster.histories.is_empty());
-        if clusters.is_empty() && !self.histories.is_empty() {
-            let available = self.available();
-            return Err(ArchiveError::OnlyDrills { available });
+        let current = self.current();
+        let mut found = self.by_default();
+        found.retain(|cluster| self.may_hold(cluster, target));
+        if !matches!(target, Target::Time(_)) || !found.iter().all(|own| own.is_replaced()) {
+            found.retain(|cluster| !cluster.is_replaced());
         }
-        let current = lineages.current(&clusters);
-        let found = match target {
-            Target::Time(time_ms) => {
-                let all = clusters.iter().copied();
-                all.filter(|cluster| spans(cluster, time_ms)).collect()
-            }
-            Target::Revision(revision) if current.len() == 1 => holders(&clusters, revision),
-            // Any other cluster may have had the revision: before its oldest remaining file, or after its last one.
-            Target::Revision(_) | Target::Latest => current,
-        };
-        let cluster = match found[..] {
-            [] => return Ok(Vec::new()),
-            [cluster] => cluster,
-            _ => {
-                return Err(ArchiveError::Ambiguous {
-                    target: target.to_string(),
-                    available: self.available(),
-                });
-            }
-        };
-        let is_rival = |other: &&Cluster<'_>| {
-            !other.is_in(&found) && overlap(cluster, other) && !lineages.are_in_line(cluster, other)
-        };
-        // The target may be just beyond the archive of the cluster that is meant.
-        if target != Target::Latest && clusters.iter().any(is_rival) {
-            let available = self.available();
-            return Err(ArchiveError::SharedDestination { available });
+        match (target, &current[..], found.first().copied()) {
+            (Target::Revision(revision), [only], _) => found.push(self.writer_of(only, revision)),
+            // A cluster that had begun by then may have run without being archived.
+            (Target::Time(time_ms), _, Some(own)) => found.extend(current.iter().filter(|other| {
+                other.first_ms <= own.last_ms.max(time_ms) && !self.continues(other, own)
+            })),
+            (Target::Time(_), _, None) => {}
+            _ => found.extend(&current),
         }
-        Ok(cluster.histories.clone())
+        found.dedup_by_key(|cluster| cluster.identity);
+        match found[..] {
+            [] => Ok(Vec::new()),
+            [only] if only.cluster_id.is_some() => Ok(self.histories_of(only.identity).collect()),
+            [_] => Err(ArchiveError::OnlySnapshots {
+                available: self.available(),
+            }),
+            _ => Err(ArchiveError::Ambiguous {
+                target: target.to_string(),
+                clusters: Vec::from_iter(self.clusters.iter().map(Cluster::to_string)).join(", "),
+                available: self.available(),
+            }),
+        }
     }
 
-    /// Fails if another cluster has replaced that of the history, whose end is then not the latest state.
+    /// Prints the history's cluster and all others, for the operator to check the choice.
+    pub(super) fn report_choice(&self, history: &History, target: Target) {
+        for cluster in &self.clusters {
+            print_stderr(&if cluster.identity == history.cluster_key() {
+                format!("Reading the backup of {cluster}")
+            } else if self.may_hold(cluster, target) {
+                format!("Not chosen: {cluster}, which could hold {target}")
+            } else if cluster.last_ms > history.end.time_ms {
+                format!("Not chosen: {cluster}, which has later backups")
+            } else {
+                format!("Not chosen: {cluster}")
+            });
+        }
+    }
+
+    /// Fails if another cluster follows that of the history, whose end is then not the latest state.
     fn check_is_not_replaced(&self, history: &History) -> Result<(), ArchiveError> {
-        let lineages = Lineages::new(self);
-        let own = lineages.find(history.cluster_key());
-        let successors = lineages
-            .clusters
-            .iter()
-            .filter(|cluster| own.is_some_and(|own| own.is_in(&lineages.replaced_by(&[cluster]))));
-        let successors = Vec::from_iter(successors);
-        let histories = successors.iter().flat_map(|cluster| &cluster.histories);
-        let backups = successors.iter().flat_map(|cluster| &cluster.backups);
-        let successor = match (histories.map(|last| last.id).max(), backups.max()) {
-            (Some(id), _) => format!("omit --history or pass --history={id}"),
+        let own = self.cluster(history.cluster_key());
+        let follows = |later: &&Cluster| own.is_some_and(|own| self.follows(later, own));
+        let Some(later) = self.clusters.iter().rfind(follows) else {
+            return Ok(());
+        };
+        let backup = self.inventory.own(&ClusterLabel(later.identity)).pop();
+        let successor = match (self.histories_of(later.identity).last(), backup) {
+            (Some(last), _) => format!("omit --history or pass --history={}", last.id),
             (None, Some(name)) => format!("restore {name}"),
             (None, None) => return Ok(()),
         };
@@ -184,17 +190,14 @@ impl Catalog {
         };
         histories
             .sort_by_key(|history| (history.end.index, !history.snapshots.is_empty(), history.id));
-        if let (Some(last), Some(_), Target::Latest) = (histories.last(), wanted, target) {
+        if let (Some(last), Target::Latest) = (histories.last(), target) {
             self.check_is_not_replaced(last)?;
-        }
-        if let Some(last) = histories
-            .last()
-            .filter(|last| target == Target::Latest && last.snapshots.is_empty())
-        {
-            return Err(ArchiveError::NoSnapshot {
-                history: last.id,
-                available: self.available(),
-            });
+            if last.snapshots.is_empty() {
+                return Err(ArchiveError::NoSnapshot {
+                    history: last.id,
+                    available: self.available(),
+                });
+            }
         }
         let mut candidates: Vec<(&History, Point)> = Vec::new();
         for history in histories.iter().rev() {

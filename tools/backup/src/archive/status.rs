@@ -1,14 +1,13 @@
 //! Decides from a listing whether the backups at a location are complete and recent.
 
-use super::catalog::{Catalog, History, Target};
+use super::catalog::{Catalog, Cluster, History, Target};
 use super::change::Position;
-use super::error::{ArchiveError, FileProblem};
-use super::lineage::Lineages;
+use super::error::ArchiveError;
 use super::merge;
 use super::name::HistoryId;
 use super::reader::Archive;
 use super::times::format_time;
-use crate::name::Name;
+use crate::ClusterLabel;
 use std::time::Duration;
 
 /// Without `--max-age`, an archive that is further behind than this causes a warning.
@@ -44,12 +43,17 @@ pub enum Defect {
     Unmerged(usize),
     #[error("the snapshot backups are of {0} clusters, and only the newest one's age was checked")]
     SeveralClusters(usize),
+    #[error(
+        "the files of {0} never expire unless that cluster is backed up. If it is gone for good, run `reevectl backup adopt {1}`"
+    )]
+    Unadopted(String, String),
 }
 
 /// A backup that is a single snapshot.
 #[derive(Debug)]
 pub struct SnapshotBackup {
     pub file: String,
+    pub identity: u64,
     pub revision: i64,
     pub time_ms: i64,
 }
@@ -58,7 +62,7 @@ pub struct SnapshotBackup {
 #[derive(Debug, Default)]
 pub struct Status {
     /// The histories that `--history` selects, or all. Oldest first.
-    pub histories: Vec<History>,
+    pub histories: Vec<(History, Cluster)>,
     /// Oldest first, without those of drills next to their original.
     pub backups: Vec<SnapshotBackup>,
     pub errors: Vec<Defect>,
@@ -89,50 +93,61 @@ impl Archive {
     /// Lists the location. With `max_age`, it is an error if the latest state that can be restored is older, or cannot be
     /// determined.
     pub async fn status(&self, max_age: Option<Duration>) -> Result<Status, ArchiveError> {
-        let mut status = Status::default();
-        for _ in 0..LISTINGS {
-            status = self.status_once(max_age).await?;
-            if !status
-                .errors
-                .iter()
-                .any(|error| matches!(error, Defect::Incomplete { .. }))
-            {
-                break;
+        let is_missing = |error: &Defect| matches!(error, Defect::Incomplete { .. });
+        for _ in 1..LISTINGS {
+            let status = self.status_once(max_age).await?;
+            if !status.errors.iter().any(is_missing) {
+                return Ok(status);
             }
         }
-        Ok(status)
+        self.status_once(max_age).await
     }
 
     async fn status_once(&self, max_age: Option<Duration>) -> Result<Status, ArchiveError> {
         // A listing can be slow, and shows at least the files that existed at its start.
-        let now_ms = jiff::Timestamp::now().as_millisecond();
-        let catalog = Catalog::new(self.storage.list().await?);
-        if let Some(name) = catalog.unknown_names.first() {
-            return Err(self.storage.file_error(name, FileProblem::UnknownName));
+        let now_ms = crate::schedule::now_ms();
+        let catalog = self.list().await?;
+        let considered = catalog.by_default();
+        let current = catalog.current();
+        let mut status = Status::default();
+        let mut times = Vec::new();
+        for (name, label, bytes) in catalog.inventory.labeled() {
+            let file = self.storage.path(name);
+            if bytes == 0 {
+                status.errors.push(Defect::EmptyFile(file.clone()));
+            }
+            let is_own = |cluster: &&Cluster| cluster.identity == label.0;
+            if label == ClusterLabel::UNKNOWN || current.iter().any(is_own) {
+                times.push(name.time_ms);
+            }
+            if label != ClusterLabel::UNKNOWN && !considered.iter().any(is_own) {
+                continue;
+            }
+            status.backups.push(SnapshotBackup {
+                file,
+                identity: label.0,
+                revision: name.revision,
+                time_ms: name.time_ms,
+            });
         }
-        let lineages = Lineages::new(&catalog);
-        let backups = lineages.backups().into_iter().map(|name| SnapshotBackup {
-            file: self.storage.path(name),
-            revision: name.revision,
-            time_ms: name.time_ms(),
-        });
-        let empty = catalog.inventory.empty();
-        let empty = empty.map(|name| Defect::EmptyFile(self.storage.path(name)));
-        let mut status = Status {
-            backups: backups.collect(),
-            errors: empty.collect(),
-            ..Status::default()
+        let unadopted = match current[..] {
+            [only] => catalog.foreign_to(only.identity),
+            _ => catalog.clusters_where(|cluster| !cluster.is_replaced()),
         };
-        let clusters = lineages.by_default();
+        for cluster in unadopted {
+            let location = self.storage.location().to_owned();
+            status
+                .warnings
+                .push(Defect::Unadopted(cluster.to_string(), location));
+        }
         let is_continuous = match self.wanted_history {
             Some(_) => !catalog.histories.is_empty(),
-            None => clusters.iter().any(|cluster| !cluster.histories.is_empty()),
+            None => current.iter().any(|cluster| cluster.cluster_id.is_some()),
         };
         if is_continuous {
             self.check_histories(&catalog, now_ms, max_age, &mut status)?;
             return Ok(status);
         }
-        let times = Vec::from_iter(lineages.backups().iter().map(Name::time_ms));
         let past = times.iter().rfind(|time_ms| **time_ms <= now_ms);
         // Snapshot backups belong to no history.
         let end_ms = past
@@ -142,10 +157,9 @@ impl Archive {
             end_ms.ok_or_else(|| ArchiveError::Empty(self.storage.location().to_owned()))?;
         if let Some(limit) = max_age {
             status.errors.extend(age_defect(*end_ms, now_ms, limit));
-            let count = lineages.current(&clusters).len();
-            status
-                .warnings
-                .extend((count > 1).then_some(Defect::SeveralClusters(count)));
+            if current.len() > 1 {
+                status.warnings.push(Defect::SeveralClusters(current.len()));
+            }
         }
         Ok(status)
     }
@@ -163,8 +177,11 @@ impl Archive {
                 history: history.id,
                 last,
             });
-            let files = history.snapshots.iter().chain(&history.changes);
-            let empty = files.filter(|file| file.bytes == 0);
+            let cluster = catalog.cluster(history.cluster_key());
+            let cluster = cluster.cloned().unwrap_or_default();
+            // A fork leaves a hole, which must not fail the checks of the cluster that replaces it.
+            let missing = missing.filter(|_| !(history.is_forked && cluster.is_replaced()));
+            let empty = history.files().filter(|file| file.bytes == 0);
             let empty = empty.map(|file| Defect::EmptyFile(self.storage.path(file)));
             status.errors.extend(missing.into_iter().chain(empty));
             let groups = merge::groups(&history.changes, history.end.time_ms);
@@ -172,7 +189,7 @@ impl Archive {
             if unmerged > merge::MAX_BACKLOG_FILES {
                 status.warnings.push(Defect::Unmerged(unmerged));
             }
-            status.histories.push(history.clone());
+            status.histories.push((history.clone(), cluster));
         }
         let defect = match catalog.select(Target::Latest, wanted) {
             Ok(history) => {

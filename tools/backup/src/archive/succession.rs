@@ -3,10 +3,10 @@
 use std::fmt;
 
 /// Where a cluster's data came from, and when its backups began. It displays as the name of its file.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Succession {
     pub(super) identity: u64,
-    /// When the cluster was first backed up to the destination. A predecessor with a later backup has not been replaced.
+    /// When the cluster was first backed up to the destination. A predecessor with a later backup still runs.
     pub(super) since_ms: i64,
     /// The revision at which the cluster took over.
     pub revision: i64,

@@ -1,10 +1,10 @@
 //! Times as people type and read them. Inside the archive, a time is a number of milliseconds since the Unix epoch.
 
+use crate::schedule::parse_period;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use reeve_api::journalpb::ClockChange;
-use std::time::Duration;
 
 /// Parses an RFC 3339 time, a local date and time, a local time of day, or a duration before now.
 pub fn parse_time(text: &str) -> Result<i64, String> {
@@ -31,11 +31,6 @@ fn local_zone() -> Result<TimeZone, String> {
             name => Err(unknown_zone(&name)),
         }
     })
-}
-
-/// Parses a duration such as `6h` or `7d`.
-pub fn parse_period(text: &str) -> Result<Duration, String> {
-    crate::schedule::parse_interval(text)
 }
 
 fn parse_time_at(

@@ -1,13 +1,13 @@
 //! Rehearses a restore. It replays the changes on a model of the cluster, and compares the result with each later snapshot.
 
-use super::catalog::{Catalog, History, Target};
+use super::catalog::{Cluster, History, Target};
 use super::change::{Change, Position};
 use super::error::{ArchiveError, FileProblem};
 use super::name::ArchiveFile;
 use super::reader::{Archive, ChangeReader};
+use super::selection::Point;
 use super::snapshot::Snapshot;
 use super::state::State;
-use crate::name::Name;
 use crate::{BackupError, is_encrypted_file};
 use futures_util::TryStreamExt as _;
 use std::fs::File;
@@ -35,33 +35,30 @@ impl Archive {
         work_directory: &Path,
         mut report: impl FnMut(Result<Verified, ArchiveError>),
     ) -> Result<(), ArchiveError> {
-        let mut listing = self.storage.list().await?;
-        listing.sort();
-        let backups: Vec<_> = listing
-            .iter()
-            .filter(|(name, _)| Name::read(name).is_some())
-            .collect();
-        for (name, bytes) in &backups {
+        let backups = Vec::from_iter(self.list().await?.inventory.labeled());
+        for (name, _, bytes) in &backups {
+            let name = &name.to_string();
             let result = self.verify_backup(name, *bytes, work_directory).await;
             if result.is_ok() || !self.has_expired(name).await {
                 report(result);
             }
         }
-        let catalog: Catalog = match self.catalog().await {
+        let catalog = match self.catalog().await {
             Err(ArchiveError::Empty(_)) if !backups.is_empty() => return Ok(()),
             catalog => catalog?,
         };
         let histories = catalog.matching(self.wanted_history.as_deref())?;
-        let latest = match catalog.select(Target::Latest, self.wanted_history.as_deref()) {
-            Err(ArchiveError::OnlyDrills { .. }) => Ok(()),
-            Ok(history) => self.check_is_latest(&catalog, history),
-            Err(error) => Err(error),
-        };
-        if let Err(error) = latest {
-            report(Err(error));
+        let latest = catalog.select(Target::Latest, self.wanted_history.as_deref());
+        match latest.and_then(|history| self.check_is_latest(&catalog, history)) {
+            Ok(()) | Err(ArchiveError::OnlySnapshots { .. }) => {}
+            Err(error) => report(Err(error)),
         }
         let copy = temporary_file(work_directory)?;
         for history in histories {
+            let cluster = catalog.cluster(history.cluster_key());
+            if history.is_forked && cluster.is_some_and(Cluster::is_replaced) {
+                continue;
+            }
             let mut replayed = None;
             for (number, file) in history.snapshots.iter().enumerate() {
                 let end = history
@@ -104,7 +101,7 @@ impl Archive {
                 differences.join(", ")
             )));
         }
-        let mut reader = ChangeReader::new(self, history, file.end, Target::Latest);
+        let mut reader = ChangeReader::new(self, history, file.end, Point::new(Target::Latest));
         (reader.end, reader.is_strict) = (end, true);
         let mut count = 0;
         while let Some(changes) = reader.next().await? {

@@ -1,16 +1,16 @@
 //! Writes an archive. Changes wait in a bounded queue, so a slow destination delays only the archiver.
 
 use super::block::{Block, Header};
-use super::catalog::Catalog;
+use super::catalog::{Catalog, History};
 use super::change::{Change, Changes, Position};
 use super::cleanup::Cleanup;
+use super::consent::Adoption;
 use super::error::ArchiveError;
 use super::keys::{self, Keys};
-use super::lineage::Lineages;
 use super::marker::Marker;
 use super::merge::MAX_FILE_BYTES;
 use super::name::{ArchiveFile, HistoryId, Kind};
-use super::retention::Now;
+use super::retention::{Now, own_key};
 use super::snapshot::Snapshot;
 use super::storage::{self, Storage, blocking};
 use crate::{BackupError, Options, Recipients};
@@ -28,6 +28,17 @@ use tokio::sync::Notify;
 /// The archiver stops reading from the cluster while this many compressed bytes wait for the destination.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
 
+/// The settings of a backup that [`Options`] lacks.
+#[derive(Default)]
+pub struct Job {
+    /// The keys of `--encrypt-to`.
+    pub recipients: Recipients,
+    /// The values of `--adopt`.
+    pub adoptions: Vec<Adoption>,
+    /// The cluster's endpoints.
+    pub endpoints: Vec<String>,
+}
+
 /// The end of a history, from which an archiver can continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tail {
@@ -39,11 +50,12 @@ pub struct Tail {
 pub struct Writer {
     storage: Storage,
     recipients: Recipients,
+    adoptions: Vec<Adoption>,
     staging_directory: PathBuf,
     /// Where a snapshot is kept until it is compressed and encrypted.
     download_directory: PathBuf,
-    /// The names of succession files. They are stored before any block, so that a drill's files never appear without theirs.
-    successions: RefCell<VecDeque<String>>,
+    /// The names of empty files. They are stored before any block, so that a drill's files never appear without its record.
+    records: RefCell<Vec<String>>,
     queue: RefCell<VecDeque<Block>>,
     queued_bytes: Cell<usize>,
     has_blocks: Notify,
@@ -52,13 +64,9 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub async fn open(options: &Options, recipients: Recipients) -> Result<Self, ArchiveError> {
-        let storage = Storage::open(
-            &options.place,
-            options.s3_endpoint.as_deref(),
-            &options.s3_region,
-        )
-        .await?;
+    pub async fn open(options: &Options, job: Job) -> Result<Self, ArchiveError> {
+        let endpoint = options.s3_endpoint.as_deref();
+        let storage = Storage::open(&options.place, endpoint, &options.s3_region).await?;
         let staging_directory = storage.directory().or(options.work_dir.as_deref());
         let staging_directory = staging_directory.map_or_else(std::env::temp_dir, PathBuf::from);
         let download_directory = options.work_dir.clone();
@@ -80,10 +88,11 @@ impl Writer {
         }
         Ok(Writer {
             storage,
-            recipients,
+            recipients: job.recipients,
+            adoptions: job.adoptions,
             staging_directory,
             download_directory,
-            successions: RefCell::default(),
+            records: RefCell::default(),
             queue: RefCell::default(),
             queued_bytes: Cell::new(0),
             has_blocks: Notify::new(),
@@ -92,36 +101,33 @@ impl Writer {
         })
     }
 
-    /// Lists the destination. The catalog includes the successions that are still queued.
+    /// Lists the destination. The catalog includes the records that are still queued.
     pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
-        let queued = self.successions.borrow().clone();
+        let queued = self.records.borrow().clone();
         let mut listing = self.storage.list().await?;
         listing.extend(queued.into_iter().map(|name| (name, 0)));
         Ok(Catalog::new(listing))
     }
 
-    /// Queues the record of the cluster's predecessors, unless the catalog has it.
-    pub fn record_lineage(&self, catalog: &Catalog, lineage: &ClusterLineage, now_ms: i64) {
-        if let Some(succession) = Lineages::new(catalog).missing_succession(lineage, now_ms) {
-            self.successions
-                .borrow_mut()
-                .push_back(succession.to_string());
-        }
+    /// Queues the records that the catalog lacks for a history's cluster, which must have responded after the listing.
+    pub fn record_lineage(
+        &self,
+        catalog: &Catalog,
+        history: HistoryId,
+        lineage: &ClusterLineage,
+        now_ms: i64,
+    ) {
+        let key = own_key(catalog, history);
+        let names = catalog.missing_records(key, lineage, &self.adoptions, now_ms);
+        self.records.borrow_mut().extend(names);
     }
 
     /// The end of the last stored file of changes of each history that is not forked, oldest history first.
     pub fn tails(catalog: &Catalog) -> Vec<Tail> {
-        let histories = catalog
-            .histories
-            .iter()
-            .filter(|history| !history.is_forked);
-        let tails = histories.filter_map(|history| {
-            let position = history
-                .changes
-                .iter()
-                .map(|file| file.end)
-                .max_by_key(Position::order)?;
-            Some(Tail {
+        let tails = catalog.histories.iter().filter_map(|history| {
+            let ends = history.changes.iter().map(|file| file.end);
+            let position = ends.max_by_key(Position::order)?;
+            (!history.is_forked).then_some(Tail {
                 history: history.id,
                 position,
             })
@@ -129,32 +135,9 @@ impl Writer {
         tails.collect()
     }
 
-    /// The position of the newest snapshot of a history.
-    pub fn last_snapshot(catalog: &Catalog, history: HistoryId) -> Option<Position> {
-        Some(catalog.history(history)?.snapshots.last()?.end)
-    }
-
     /// Compares this writer's keys with those of a history's newest files.
-    pub async fn compare_keys(
-        &self,
-        catalog: &Catalog,
-        history: HistoryId,
-    ) -> Result<Keys, ArchiveError> {
-        match catalog.history(history) {
-            Some(history) => keys::compare(&self.storage, history, &self.recipients).await,
-            None => Ok(Keys::Same),
-        }
-    }
-
-    /// Whether the newest history is encrypted, but this writer would add unencrypted files.
-    #[deprecated(note = "use `compare_keys`")]
-    pub async fn would_drop_encryption(&self, catalog: &Catalog) -> bool {
-        let mut histories = catalog.histories.iter();
-        let Some(newest) = histories.rfind(|history| !history.snapshots.is_empty()) else {
-            return false;
-        };
-        let keys = self.compare_keys(catalog, newest.id).await;
-        matches!(keys, Ok(Keys::Dropped))
+    pub async fn compare_keys(&self, history: &History) -> Result<Keys, ArchiveError> {
+        keys::compare(&self.storage, history, &self.recipients).await
     }
 
     /// True once after another archiver has stopped writing with other keys. This writer's keys then need a snapshot.
@@ -162,35 +145,21 @@ impl Writer {
         self.cleanup.other_keys.take_end(now)
     }
 
-    /// Verifies the checksums of a history's newest snapshot, for [`Writer::is_broken`].
-    pub async fn check_last_snapshot(
-        &self,
-        catalog: &Catalog,
-        history: HistoryId,
-    ) -> Result<(), ArchiveError> {
-        let history = catalog.history(history);
+    /// Verifies the checksums of a history's newest snapshot, for [`Writer::intact_snapshot`].
+    pub async fn check_last_snapshot(&self, history: Option<&History>) -> Result<(), ArchiveError> {
         let checked = self.cleanup.check_last_snapshot(&self.storage, history);
         checked.await
     }
 
-    /// Whether a restore to the end of the history would fail, because its newest snapshot or a later file is missing or corrupt.
-    pub fn is_broken(&self, catalog: &Catalog, history: HistoryId) -> bool {
-        let history = catalog.history(history);
-        history.is_some_and(|history| self.cleanup.is_broken(history))
+    /// The position of a history's newest snapshot, unless that or a later file is missing or corrupt.
+    pub fn intact_snapshot(&self, history: &History) -> Option<Position> {
+        let last = history.snapshots.last()?;
+        (!self.cleanup.is_broken(history)).then_some(last.end)
     }
 
     /// Queues the changes from `tail` to `end`. Without changes, this records that there were none.
+    /// With a `clock_change`, `end` must be the entry after `tail`, and have the time after the change.
     pub fn append(
-        &self,
-        tail: Tail,
-        end: Position,
-        changes: Vec<Change>,
-    ) -> Result<(), ArchiveError> {
-        self.append_with_clock_change(tail, end, changes, None)
-    }
-
-    /// Like [`Writer::append`]. With a `clock_change`, `end` must be the entry after `tail`, and have the time after the change.
-    pub fn append_with_clock_change(
         &self,
         tail: Tail,
         end: Position,
@@ -234,10 +203,9 @@ impl Writer {
                 None => self.has_blocks.notified().await,
             }
         };
-        while let Some(name) = self.next_succession() {
-            self.storage.write(name, Vec::new().into()).await?;
-            self.successions.borrow_mut().pop_front();
-        }
+        let records = self.records.borrow().clone();
+        self.storage.mark(records.clone()).await?;
+        self.records.borrow_mut().drain(..records.len());
         let length = bytes.len();
         self.storage.write(file.to_string(), bytes.into()).await?;
         self.queue.borrow_mut().drain(..count);
@@ -247,10 +215,6 @@ impl Writer {
             position: file.end,
         }));
         Ok(())
-    }
-
-    fn next_succession(&self) -> Option<String> {
-        self.successions.borrow().front().cloned()
     }
 
     /// The file for the first queued blocks, its contents, and the number of blocks.
@@ -311,10 +275,7 @@ impl Writer {
     }
 
     pub async fn store_marker(&self, marker: Marker) -> Result<(), ArchiveError> {
-        Ok(self
-            .storage
-            .write(marker.to_string(), Vec::new().into())
-            .await?)
+        Ok(self.storage.mark(vec![marker.to_string()]).await?)
     }
 
     /// Deletes the files that are older than `retention`, and writes nothing.

@@ -1,43 +1,27 @@
-//! Dispatches `backup`, and implements `backup status` and `backup verify`.
+//! Dispatches `backup`, and implements its subcommands.
 
-use super::{Context, backup, continuous};
+use super::{Context, backup, continuous, current_member, undo};
 use crate::failure::Failure;
-use crate::options::{Backup, BackupCommand, Format};
+use crate::options::{Adopt, Backup, BackupCheck, BackupCommand, Format};
 use crate::output::{print, print_stderr};
-use reeve_backup::Recipients;
 use reeve_backup::archive::{
-    Archive, Defect, History, Position, ReadOptions, SnapshotBackup, Verified, describe_step,
-    format_time,
+    Archive, Cluster, Defect, History, Position, ReadOptions, SnapshotBackup, Verified,
+    describe_step, format_time,
 };
+use reeve_backup::{ClusterLabel, Job, Recipients};
 use reeve_cli::{counted, escape_controls, human_bytes};
 use serde_json::json;
 use std::path::Path;
-use std::time::Duration;
+
+const SEVERAL_COPIES: &str = "a disk of this cluster was cloned or rolled back, so it has several identities here: pass --cluster with the one that is still being backed up from it";
 
 pub(super) async fn run(context: &Context, backup: Backup) -> Result<(), Failure> {
     let options = match (&backup.command, &backup.options) {
-        (
-            Some(BackupCommand::Status {
-                place,
-                read,
-                max_age,
-            }),
-            None,
-        ) => {
-            return status(context, place, read, *max_age).await;
+        (Some(BackupCommand::Status(check)), None) => return status(context, check).await,
+        (Some(BackupCommand::Verify { check, work_dir }), None) => {
+            return verify(check, &work_dir.clone().unwrap_or_else(std::env::temp_dir)).await;
         }
-        (
-            Some(BackupCommand::Verify {
-                place,
-                read,
-                work_dir,
-                max_age,
-            }),
-            None,
-        ) => {
-            let work_directory = work_dir.clone().unwrap_or_else(std::env::temp_dir);
-            return verify(place, read, &work_directory, *max_age).await;
-        }
+        (Some(BackupCommand::Adopt(options)), None) => return adopt(context, options).await,
         (None, Some(options)) => options,
         _ => {
             return Err(Failure::arguments(
@@ -46,36 +30,81 @@ pub(super) async fn run(context: &Context, backup: Backup) -> Result<(), Failure
         }
     };
     let recipients = Recipients::parse(&backup.encrypt_to);
-    let recipients = recipients.map_err(|error| Failure::arguments(error.to_string()))?;
+    let job = Job {
+        recipients: recipients.map_err(|error| Failure::arguments(error.to_string()))?,
+        adoptions: backup.adopt.clone(),
+        endpoints: context.globals.endpoints.clone(),
+    };
     if backup.continuous {
-        return continuous::run(context, &backup, options, recipients).await;
+        return continuous::run(context, &backup, options, job).await;
     }
     if backup.retention.is_some() || backup.flush_interval.is_some() {
         return Err(Failure::arguments(
             "--retention and --flush-interval need --continuous",
         ));
     }
-    backup::run(context, options.clone(), &recipients).await
+    backup::run(context, options.clone(), &job).await
 }
 
-async fn status(
-    context: &Context,
-    place: &str,
-    read: &ReadOptions,
-    max_age: Option<Duration>,
-) -> Result<(), Failure> {
+async fn adopt(context: &Context, options: &Adopt) -> Result<(), Failure> {
+    let read = ReadOptions {
+        s3: options.s3.clone(),
+        ..ReadOptions::default()
+    };
+    let archive = Archive::open(&options.place, &read).await?;
+    let catalog = archive.list().await?;
+    for cluster in &catalog.clusters {
+        print(format!("Found {cluster}"));
+    }
+    let named = options.cluster.iter().chain(&options.replaces);
+    for ClusterLabel(key) in named {
+        let missing = || Failure::error(format!("cluster {key:016x} has no backup here"));
+        catalog.cluster(*key).ok_or_else(missing)?;
+    }
+    let identity = if let Some(label) = options.cluster {
+        label.0
+    } else {
+        let label = backup::label(context, &current_member::connect(context).await?).await?;
+        match catalog.copies_of(label.0)[..] {
+            [] => label.0,
+            [only] => only.identity,
+            _ => return Err(Failure::error(SEVERAL_COPIES)),
+        }
+    };
+    let mut replaced = catalog.foreign_to(identity);
+    if !options.replaces.is_empty() {
+        replaced.retain(|old| options.replaces.iter().any(|own| own.0 == old.identity));
+    }
+    if replaced.is_empty() {
+        print(format!("Cluster {identity:016x} has nothing to adopt."));
+        return Ok(());
+    }
+    print(format!(
+        "The backups of cluster {identity:016x} will replace, and in time delete, those of:"
+    ));
+    replaced.iter().for_each(|old| print(format!("  {old}")));
+    if !options.yes {
+        undo::confirm()?;
+    }
+    archive.adopt(&catalog, identity, &replaced).await?;
+    print("Adopted. A replaced cluster that is backed up again keeps its remaining files.");
+    Ok(())
+}
+
+async fn status(context: &Context, check: &BackupCheck) -> Result<(), Failure> {
     let display = context.display()?;
     if !matches!(display.format, Format::Simple | Format::Json) {
         return Err(display.unsupported());
     }
     let is_json = display.format == Format::Json;
-    let status = Archive::open(place, read).await?.status(max_age).await?;
+    let archive = Archive::open(&check.place, &check.read).await?;
+    let status = archive.status(check.max_age).await?;
     let mut previous_end_ms = None;
-    for history in &status.histories {
+    for (history, cluster) in &status.histories {
         if is_json {
-            print(history_json(history).to_string());
+            print(history_json(history, cluster).to_string());
         } else {
-            print_history(history, &mut previous_end_ms);
+            print_history(history, cluster, &mut previous_end_ms);
         }
     }
     if status.histories.is_empty() {
@@ -85,49 +114,47 @@ async fn status(
             .for_each(|backup| print_backup(backup, is_json));
     }
     print_defects("Warning", &status.warnings);
-    if print_defects("Error", &status.errors) > 0 {
+    print_defects("Error", &status.errors);
+    if !status.errors.is_empty() {
         return Err(Failure::silent(1));
     }
     Ok(())
 }
 
-/// Returns their number.
-fn print_defects<'a>(level: &str, defects: impl IntoIterator<Item = &'a Defect>) -> usize {
-    let mut count = 0;
+fn print_defects(level: &str, defects: &[Defect]) {
     for defect in defects {
-        print_stderr(&format!(
-            "{level}: {}",
-            escape_controls(&defect.to_string())
-        ));
-        count += 1;
+        print_stderr(&escape_controls(&format!("{level}: {defect}")));
     }
-    count
 }
 
 fn print_backup(backup: &SnapshotBackup, is_json: bool) {
     let (file, revision, time) = (&backup.file, backup.revision, format_time(backup.time_ms));
+    let cluster = format!("{:016x}", backup.identity);
     if is_json {
-        print(json!({"backup": file, "revision": revision, "time": time}).to_string());
+        print(
+            json!({"backup": file, "revision": revision, "time": time, "cluster": cluster})
+                .to_string(),
+        );
     } else {
-        print(format!("Backup {file}: revision {revision} at {time}"));
+        print(format!(
+            "Backup {file}: revision {revision} at {time} of cluster {cluster}"
+        ));
     }
 }
 
-fn print_history(history: &History, previous_end_ms: &mut Option<i64>) {
+fn print_history(history: &History, cluster: &Cluster, previous_end_ms: &mut Option<i64>) {
     let ((files, bytes), ranges) = (history.size(), history.ranges());
     let (files, bytes) = (counted(files, "file"), human_bytes(bytes));
     print(format!("History {}: {files}, {bytes}", history.id));
-    let succession = history.succession.as_ref();
     // A drill's times say nothing about the gaps in the original's backup.
-    let previous_end_ms = match succession {
-        Some(own) if own.is_drill => {
-            print("  a drill: used only with --history, or in a destination of its own");
-            &mut None
-        }
-        _ => previous_end_ms,
+    let previous_end_ms = if cluster.is_drill {
+        print("  a drill: used only with --history, or in a destination of its own");
+        &mut None
+    } else {
+        previous_end_ms
     };
-    if let (Some(own), Some(predecessor)) = (succession, predecessor(history)) {
-        let revision = own.revision;
+    if let Some(predecessor) = predecessor(cluster) {
+        let revision = cluster.succession.revision;
         print(format!(
             "  continues cluster {predecessor} from revision {revision}"
         ));
@@ -161,12 +188,12 @@ fn print_history(history: &History, previous_end_ms: &mut Option<i64>) {
 }
 
 /// The identity, as it appears in the IDs of histories.
-fn predecessor(history: &History) -> Option<String> {
-    let identity = history.succession.as_ref()?.predecessors.first()?;
+fn predecessor(cluster: &Cluster) -> Option<String> {
+    let identity = cluster.succession.predecessors.first()?;
     Some(format!("{identity:016x}"))
 }
 
-fn history_json(history: &History) -> serde_json::Value {
+fn history_json(history: &History, cluster: &Cluster) -> serde_json::Value {
     let point = |position: &Position| json!({"revision": position.revision, "time": format_time(position.time_ms)});
     let ranges = history.ranges().into_iter();
     let ranges: Vec<_> = ranges
@@ -174,30 +201,27 @@ fn history_json(history: &History) -> serde_json::Value {
         .collect();
     let (files, bytes) = history.size();
     let is_complete = !ranges.is_empty() && history.missing_file_after().is_none();
-    let is_drill = history.succession.as_ref().is_some_and(|own| own.is_drill);
     json!({
         "history": history.id.to_string(), "restorable": ranges, "complete": is_complete, "files": files, "bytes": bytes,
-        "predecessor": predecessor(history), "drill": is_drill,
+        "predecessor": predecessor(cluster), "drill": cluster.is_drill,
     })
 }
 
-async fn verify(
-    place: &str,
-    read: &ReadOptions,
-    work_directory: &Path,
-    max_age: Option<Duration>,
-) -> Result<(), Failure> {
-    let archive = Archive::open(place, read).await?;
+async fn verify(check: &BackupCheck, work_directory: &Path) -> Result<(), Failure> {
+    let archive = Archive::open(&check.place, &check.read).await?;
     // The rehearsal reports the other defects, in more detail.
-    let status = archive.status(max_age).await?;
-    let is_age = |defect: &&Defect| {
+    let mut status = archive.status(check.max_age).await?;
+    let is_age = |defect: &Defect| {
         matches!(
             defect,
             Defect::Stale { .. } | Defect::InFuture(_) | Defect::SnapshotOverdue(_)
         )
     };
-    print_defects("Warning", status.warnings.iter().filter(is_age));
-    let mut problems = print_defects("Error", status.errors.iter().filter(is_age));
+    status.warnings.retain(is_age);
+    status.errors.retain(is_age);
+    print_defects("Warning", &status.warnings);
+    print_defects("Error", &status.errors);
+    let mut problems = status.errors.len();
     let report = |result| match result {
         Ok(Verified::Range {
             first,

@@ -12,9 +12,10 @@ use reeve_api::journalpb::{AuthChanged, Entry};
 use reeve_api::lease_to_hex;
 use reeve_api::mvccpb::KeyValue;
 use reeve_backup::archive::{
-    Archive, ArchiveError, Change, Target, describe_step, describe_time, format_time,
+    Archive, ArchiveError, Change, History, Target, describe_step, describe_time, format_time,
 };
 use serde_json::{Map, Value};
+use std::collections::HashSet;
 
 /// A running archiver keeps the end of the archive more recent than this.
 const MAX_AGE_MS: i64 = 60_000;
@@ -34,16 +35,7 @@ pub(super) async fn run(context: &Context, options: &Audit) -> Result<(), Failur
     ) {
         return Err(display.unsupported());
     }
-    let since = options.since.map_or(0, |time| time.0);
-    let until = options.until.map_or(i64::MAX, |time| time.0);
-    for (flag, time) in [("--since", options.since), ("--until", options.until)] {
-        if let Some(Time(time)) = time {
-            print_stderr(&format!("{flag} is {}", describe_time(time)));
-        }
-    }
-    if since > until {
-        return Err(Failure::arguments("--since is later than --until"));
-    }
+    let (since, until) = period(options)?;
     let archive = Archive::open(&options.place, &options.read).await?;
     let catalog = archive.catalog().await?;
     let histories = catalog.matching(options.read.history.as_deref())?;
@@ -57,6 +49,7 @@ pub(super) async fn run(context: &Context, options: &Audit) -> Result<(), Failur
         print(table_line("TIME", "REVISION", "USER", "ACTION", "OBJECT"));
     }
     let mut covered_until = options.since.map(|time| time.0);
+    let mut printed = HashSet::new();
     for &history in &histories {
         let Some(mut reader) = archive.changes_since(history, since, Target::Time(until)) else {
             continue;
@@ -76,10 +69,13 @@ pub(super) async fn run(context: &Context, options: &Audit) -> Result<(), Failur
         covered_until = covered_until.max(Some(history.end.time_ms));
         while let Some(changes) = reader.next().await.or_else(warn_of_unknown_times)? {
             let mut text = Text::default();
-            for change in changes
-                .iter()
-                .filter(|change| change.entry.time_ms >= since)
-            {
+            for change in &changes {
+                let entry = &change.entry;
+                let is_repeated = is_shared(&histories, history, entry.index)
+                    && !printed.insert((entry.index, entry.time_ms, entry.key_changes_hash));
+                if is_repeated || entry.time_ms < since {
+                    continue;
+                }
                 for row in rows(change, options) {
                     text.line(match display.format {
                         Format::Json => row.json(&change.entry, &history.id.to_string()),
@@ -96,6 +92,29 @@ pub(super) async fn run(context: &Context, options: &Audit) -> Result<(), Failur
         warn_if_stale(end_ms);
     }
     Ok(())
+}
+
+fn period(options: &Audit) -> Result<(i64, i64), Failure> {
+    let report = |flag: &str, Time(time_ms)| {
+        print_stderr(&format!("{flag} is {}", describe_time(time_ms)));
+        time_ms
+    };
+    let since = options.since.map_or(0, |time| report("--since", time));
+    let until = options.until.map_or(i64::MAX, |end| report("--until", end));
+    if since > until {
+        return Err(Failure::arguments("--since is later than --until"));
+    }
+    Ok((since, until))
+}
+
+/// Whether another history may have the same entry. Two archivers that start together each begin one.
+fn is_shared(histories: &[&History], own: &History, index: u64) -> bool {
+    histories.iter().any(|other| {
+        let first = other.spans_of_changes().next();
+        other.id != own.id
+            && other.may_be_of(own.id.cluster_id, own.identity)
+            && first.is_some_and(|(after, _)| after < index && index <= other.end.index)
+    })
 }
 
 fn warn_if_stale(end_ms: i64) {

@@ -6,16 +6,12 @@ use super::{Context, current_member};
 use crate::client::Client;
 use crate::failure::Failure;
 use reeve_api::etcdserverpb::{StatusRequest, StatusResponse, maintenance_methods};
-use reeve_backup::{ClusterLabel, Options, Recipients};
+use reeve_backup::{ClusterLabel, Job, Options};
 use reeve_cli::client::save_snapshot;
 use std::fs::{self, File};
 use std::path::Path;
 
-pub(super) async fn run(
-    context: &Context,
-    options: Options,
-    recipients: &Recipients,
-) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, options: Options, job: &Job) -> Result<(), Failure> {
     // Prompt for the password now, because later backups run unattended.
     context.globals.login()?;
     let work_directory = options.work_dir.clone();
@@ -24,7 +20,7 @@ pub(super) async fn run(
             // Log in for each backup, because tokens expire in between.
             let client = current_member::connect(context).await?;
             let cluster = label(context, &client).await?;
-            let file = if recipients.is_empty() {
+            let file = if job.recipients.is_empty() {
                 fetch(client, path).await?
             } else {
                 fetch_unnamed(&client, path, work_directory.as_deref()).await?
@@ -37,7 +33,7 @@ pub(super) async fn run(
         let client = current_member::connect(context).await.ok()?;
         label(context, &client).await.ok()
     };
-    let created = reeve_backup::run_for_cluster(options, recipients, identify, fetch).await;
+    let created = reeve_backup::run_for_cluster(options, job, identify, fetch).await;
     created.map_err(|error| Failure::error(error.to_string()))
 }
 
@@ -64,9 +60,9 @@ async fn fetch_unnamed(
     Ok(file)
 }
 
-async fn label(context: &Context, client: &Client) -> Result<ClusterLabel, Failure> {
+pub(super) async fn label(context: &Context, client: &Client) -> Result<ClusterLabel, Failure> {
     if let Some(identity) = cluster_identity(client).await {
-        return Ok(ClusterLabel::of_identity(identity));
+        return Ok(ClusterLabel(identity));
     }
     let status = client.call(maintenance_methods::STATUS, &StatusRequest {});
     let header = status.await?.read::<StatusResponse>()?.header;

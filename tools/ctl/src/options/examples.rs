@@ -64,6 +64,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ),
     ("backup status", "reevectl backup status /var/backups/reeve"),
     ("backup verify", "reevectl backup verify /var/backups/reeve"),
+    ("backup adopt", "reevectl backup adopt /var/backups/reeve"),
     ("undo", "reevectl undo app/ --to-time=10m"),
     ("audit", "reevectl audit /var/backups/reeve app/ --since=1h"),
     ("move-leader", "reevectl move-leader 8e9e05c52164694d"),

@@ -1,7 +1,8 @@
 //! The commands for backups and undo.
 
 use clap::{Args, Subcommand, ValueEnum};
-use reeve_backup::archive::{ReadOptions, parse_period, parse_time};
+use reeve_backup::ClusterLabel;
+use reeve_backup::archive::{Adoption, ReadOptions, S3Options, parse_period, parse_time};
 use reeve_duration::GoDuration;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -40,33 +41,53 @@ pub(crate) struct Backup {
     /// Encrypt to this age public key; may be repeated
     #[arg(long, value_name = "KEY")]
     pub(crate) encrypt_to: Vec<String>,
+    /// If this cluster has the identity NEW, record once that it replaces OLD, as `backup adopt` does; may be repeated
+    #[arg(long, value_name = "NEW:OLD")]
+    pub(crate) adopt: Vec<Adoption>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
     /// Shows the times and revisions that a backup can restore, and fails if a file is missing or snapshots fail
-    Status {
-        /// A directory, or s3://BUCKET/PREFIX
-        place: String,
-        #[command(flatten)]
-        read: ReadOptions,
-        /// Fail if the latest state that can be restored is older than this, such as 60s or 7h
-        #[arg(long, value_name = "DURATION", value_parser = parse_period)]
-        max_age: Option<Duration>,
-    },
+    Status(BackupCheck),
     /// Rehearses a restore of all backups at a location
     Verify {
-        /// A directory, or s3://BUCKET/PREFIX
-        place: String,
         #[command(flatten)]
-        read: ReadOptions,
+        check: BackupCheck,
         /// Directory for temporary files; needs space for one snapshot [default: the system's temporary directory]
         #[arg(long)]
         work_dir: Option<PathBuf>,
-        /// Fail if the latest state that can be restored is older than this, such as 60s or 7h
-        #[arg(long, value_name = "DURATION", value_parser = parse_period)]
-        max_age: Option<Duration>,
     },
+    /// Records that this cluster replaces others in a destination, so that restores select it and their backups expire
+    Adopt(Adopt),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupCheck {
+    /// A directory, or s3://BUCKET/PREFIX
+    pub(crate) place: String,
+    #[command(flatten)]
+    pub(crate) read: ReadOptions,
+    /// Fail if the latest state that can be restored is older than this, such as 60s or 7h
+    #[arg(long, value_name = "DURATION", value_parser = parse_period)]
+    pub(crate) max_age: Option<Duration>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Adopt {
+    /// A directory, or s3://BUCKET/PREFIX
+    pub(crate) place: String,
+    /// The cluster that stays in service [default: the one at --endpoints]
+    #[arg(long, value_name = "IDENTITY")]
+    pub(crate) cluster: Option<ClusterLabel>,
+    /// The clusters that are gone for good [default: all others in the destination]
+    #[arg(long, value_name = "IDENTITY", value_delimiter = ',')]
+    pub(crate) replaces: Vec<ClusterLabel>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) s3: S3Options,
 }
 
 /// What `undo` does with a key whose lease no longer exists.

@@ -291,8 +291,8 @@ fn a_revision_needs_the_history_if_another_cluster_has_a_snapshot_backup() {
     store.put("key", "third");
     succeeds(reevectl([&server], &["backup", &archive.place]));
     let refusal = archive.refusal(&["--to-revision=2"]);
-    assert_contains(&refusal, &["-r3.db may be a backup of another cluster"]);
-    let history = refusal.split_whitespace().last().unwrap();
+    assert_contains(&refusal, &["more than one cluster", "revision 3 at"]);
+    let history = &format!("--history={}", archive.history_ids()[0]);
     assert_eq!(restored(&["--to-revision=2", history]), ["key=first"]);
 }
 

@@ -22,6 +22,15 @@ fn commands() -> Vec<String> {
         .collect()
 }
 
+fn localized(line: &str, peer_url: &str, bucket: &Mock) -> String {
+    line.replace("/var/backups/", "")
+        .replace("/var/lib/reeve/", "")
+        .replace(",m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380", "")
+        .replace("http://10.0.0.1:2380", peer_url)
+        .replace("https://minio.example.org:9000", &bucket.url)
+        .replace("my-bucket", "backups")
+}
+
 fn shell(line: &str, folder: &Path, endpoint: &str, bucket: &Mock) -> Command {
     let programs = Path::new(env!("CARGO_BIN_EXE_reevectl")).parent().unwrap();
     let mut command = Command::new("/bin/sh");
@@ -60,15 +69,9 @@ fn the_commands_of_the_guide_work() {
     let endpoint = server.endpoint();
     let (mut archivers, mut time) = (Vec::<Archiver>::new(), String::new());
     for line in commands() {
-        let line = (line
-            .replace("/var/backups/", "")
-            .replace("/var/lib/reeve/", ""))
-        .replace(",m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380", "")
-        .replace("http://10.0.0.1:2380", &url)
-        .replace("https://minio.example.org:9000", &bucket.url)
-        .replace("my-bucket", "backups")
-        .replace("age1...", &key.to_public().to_string())
-        .replace("2026-12-30 14:30", &time);
+        let line = localized(&line, &url, &bucket)
+            .replace("age1...", &key.to_public().to_string())
+            .replace("2026-12-30 14:30", &time);
         let mut urls = line.split("http").skip(1);
         assert!(urls.all(|rest| rest.contains("://127.0.0.1:")), "{line}");
         match line.split(' ').collect::<Vec<_>>()[..] {
@@ -82,6 +85,11 @@ fn the_commands_of_the_guide_work() {
             }
             ["age-keygen", "-o", file] => {
                 std::fs::write(folder.join(file), key.to_string().expose_secret()).unwrap();
+            }
+            ["reevectl", "backup", "adopt", ..] => {
+                let line = format!("{line} <<END\ny\nEND");
+                let printed = succeeds(shell(&line, folder, &endpoint, &bucket));
+                assert!(printed.contains("Adopted."), "{printed}");
             }
             ["chown" | "export", ..] => {}
             [

@@ -6,6 +6,7 @@ use crate::tools::{
     Archive, Archiver, assert_contains, directory, fails, has_programs, now, reevectl, succeeds,
     wait_until,
 };
+use reeve_testing::process::signal;
 use reeve_testing::server::Server;
 use rustix::process::Signal;
 use std::fs;
@@ -30,6 +31,13 @@ fn clone_disk(server: &Server, copy: &Path) {
     let origin = "member/snap/reeve.origin";
     fs::remove_file(copy.join(origin)).unwrap();
     fs::hard_link(server.data_dir().join(origin), copy.join(origin)).unwrap();
+}
+
+/// Freezes the server meanwhile, because it renames WAL segments even while it is idle.
+pub fn clone_running_disk(server: &Server, copy: &Path) {
+    signal(server.pid(), Signal::STOP);
+    clone_disk(server, copy);
+    signal(server.pid(), Signal::CONT);
 }
 
 fn restore_in_place(server: &mut Server, archive: &Archive, flags: &[&str]) {
@@ -132,9 +140,7 @@ fn a_copy_of_a_single_member_is_a_fork_once_the_original_is_archived_again() {
     for (server, id) in [(&server, &ids[0]), (&staging, &ids[1])] {
         let archiver = Archiver::start([server], &archive, &[]);
         archiver.wait_for_output(&format!("Continuing history {id}"));
-        wait_until("a record of the fork", || {
-            !archive.files("rival").is_empty()
-        });
+        archiver.stop();
     }
     assert_contains(&archive.refusal(&[]), &["select one with --history"]);
     let (restored, _) = archive.restore(&["--history", &ids[0]]);
@@ -242,7 +248,7 @@ fn a_clone_does_not_displace_the_idle_original() {
     let (archive, copy) = (Archive::at(place.path()), copies.path().join("data"));
     let (server, store, _archiver) = archived_server(&archive, &[]);
     archive.wait_for(store.put("key", "original"));
-    clone_disk(&server, &copy);
+    clone_running_disk(&server, &copy);
     let clone = launch().data_dir(&copy).start();
     Store::new(&clone).put("key", "clone");
     let _other = Archiver::start([&clone], &archive, &[]);
@@ -274,6 +280,11 @@ fn two_copies_that_both_continued_a_history_leave_it() {
     let (restored, _) =
         archive.restore(&["--history", &ids[1], &format!("--to-revision={revision}")]);
     assert_eq!(Store::new(&restored).contents(), ["key=original"]);
+    let identity = ids[1].rsplit('-').next().unwrap();
+    succeeds(archive.ctl(&["backup", "adopt"], &["--yes", "--cluster", identity]));
+    for check in ["status", "verify"] {
+        succeeds(archive.ctl(&["backup", check], &["--max-age=1h"]));
+    }
 }
 
 #[test]
@@ -300,6 +311,11 @@ fn two_restores_of_one_revision_have_their_own_histories_and_rising_terms() {
         last = header;
         archive_once(&server, &later);
     }
+    assert_contains(&later.refusal(&[]), &["reevectl backup adopt"]);
+    succeeds(reevectl(
+        [&server],
+        &["backup", "adopt", "--yes", &later.place],
+    ));
     let (restored, _) = later.restore(&[]);
     assert!(Store::new(&restored).state().users.contains_key("ann"));
 }

@@ -2,7 +2,7 @@
 
 use crate::archive::archived_server;
 use crate::cluster::{Store, launch};
-use crate::identity::{archive_once, copy_data_dir};
+use crate::identity::{archive_once, clone_running_disk, copy_data_dir};
 use crate::tools::{
     Archive, Archiver, assert_contains, directory, fails, has_programs, reevectl, succeeds,
     wait_until,
@@ -45,7 +45,7 @@ fn a_moved_volume_continues_the_backup_and_a_pinned_history_gives_no_old_data() 
 }
 
 #[test]
-fn keep_follows_a_restore_to_a_lower_revision_but_not_a_drill() {
+fn keep_deletes_another_clusters_backups_only_after_the_command() {
     if !has_programs() {
         return;
     }
@@ -72,10 +72,129 @@ fn keep_follows_a_restore_to_a_lower_revision_but_not_a_drill() {
     back_up(&drill, 1);
     assert_eq!(back_up(&drill, 1), [2, 8, 9, 22]);
     let (restored, _) = earlier.restore(&[]);
-    assert_eq!(back_up(&restored, 1), [3, 8, 9, 22]);
-    assert_eq!(back_up(&restored, 1), [3, 4, 8, 9]);
+    assert_eq!(back_up(&restored, 1), [2, 3, 8, 9, 22]);
+    let status = succeeds(archive.ctl(&["backup", "status"], &["--max-age=1h"]));
+    assert_contains(
+        &status,
+        &["kB, revision 22 ", "never expire", "reevectl backup adopt"],
+    );
+    let adopt = |flags: &[&str]| {
+        let mut command = reevectl([&restored], &["backup", "adopt", &archive.place]);
+        command.args(flags);
+        command
+    };
+    assert_contains(
+        &fails(adopt(&[])),
+        &["revision 22 ", "a drill", "Nothing was changed"],
+    );
+    assert_contains(
+        &fails(adopt(&["--yes", "--replaces=0123456789abcdef"])),
+        &["no backup"],
+    );
+    assert_contains(&fails(adopt(&["--yes", "--cluster=12"])), &["16 lowercase"]);
+    assert_eq!(back_up(&restored, 1), [2, 3, 4, 8, 9, 22]);
+    let original = &status.split_once("of cluster ").unwrap().1[..16];
+    succeeds(adopt(&["--yes", "--replaces", original]));
+    assert_eq!(back_up(&restored, 1), [4, 5, 8, 9]);
+    // Release 0.2.0 did not record the cluster.
+    std::fs::write(place.path().join("backup-20200101T000000Z-r1.db"), "-").unwrap();
+    assert_eq!(back_up(&restored, 1), [1, 5, 6, 8, 9]);
+    succeeds(adopt(&["--yes"]));
+    assert_eq!(back_up(&restored, 1), [6, 7]);
     let status = succeeds(archive.ctl(&["backup", "status"], &["--max-age=1h"]));
     assert!(!status.contains("Warning"), "{status}");
+}
+
+#[test]
+fn a_rolled_back_volume_keeps_its_new_identity_across_gaps() {
+    if !has_programs() {
+        return;
+    }
+    let (place, volume) = (directory(), directory());
+    let (archive, data) = (Archive::at(place.path()), volume.path().join("data"));
+    let (mut server, store, archiver) = archived_server(&archive, &[]);
+    clone_running_disk(&server, &data);
+    (0..50).for_each(|_| _ = store.put("key", "lost"));
+    archiver.stop();
+    server.kill();
+    let mut server = server.launch().data_dir(&data).start();
+    archive_once(&server, &archive);
+    let identity = |number: usize| {
+        archive.history_ids()[number]
+            .rsplit('-')
+            .next()
+            .unwrap()
+            .to_owned()
+    };
+    let store = Store::new(&server);
+    store.put("key", "compacted");
+    store.compact(store.put("key", "kept"));
+    archive_once(&server, &archive);
+    assert_eq!(identity(2), identity(1));
+
+    let adopt = ["backup", "adopt", "--yes", &archive.place];
+    assert_contains(&fails(reevectl([&server], &adopt)), &["pass --cluster"]);
+    succeeds(archive.ctl(&adopt[..3], &["--cluster", &identity(1)]));
+    store.put("key", "not in the journal");
+    server.terminate();
+    std::fs::remove_file(data.join("member/reeve.journal")).unwrap();
+    server.restart();
+    archive_once(&server, &archive);
+    assert_eq!(identity(3), identity(1));
+    succeeds(archive.ctl(&["backup", "verify"], &["--max-age=1h"]));
+}
+
+#[test]
+fn the_command_adopts_a_cluster_that_no_record_connects() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    #[allow(deprecated, reason = "age-keygen generates X25519 keys by default")]
+    let key = age::x25519::Identity::generate().to_public().to_string();
+    archived_server(&archive, &["--encrypt-to", &key]).2.stop();
+    // The other cluster's encryption does not stop this archiver.
+    let (server, store, archiver) = archived_server(&archive, &[]);
+    archiver.wait_for_output("never deletes the files of cluster");
+    archive.wait_for(store.put("key", "new"));
+    let status = || archive.ctl(&["backup", "status"], &["--max-age=1h"]);
+    assert_contains(&fails(status()), &["reevectl backup adopt"]);
+    succeeds(reevectl(
+        [&server],
+        &["backup", "adopt", "--yes", &archive.place],
+    ));
+    succeeds(status());
+    let (restored, printed) = archive.restore(&[]);
+    assert_eq!(Store::new(&restored).contents(), ["key=new"]);
+    assert_contains(
+        &printed,
+        &["Reading the backup of cluster", "Not chosen: cluster"],
+    );
+}
+
+#[test]
+fn audit_prints_a_change_once_if_two_archivers_each_began_a_history() {
+    if !has_programs() {
+        return;
+    }
+    let places = [directory(), directory()];
+    let [archive, other] = places.each_ref().map(|place| Archive::at(place.path()));
+    let (server, store, first) = archived_server(&archive, &[]);
+    let second = Archiver::start([&server], &other, &[]);
+    second.wait_for_output("Snapshot stored");
+    store.put("in-both", "");
+    first.stop();
+    store.put("in-one", "");
+    second.stop();
+    for file in [other.files("snapshot"), other.files("changes")].concat() {
+        std::fs::copy(&file, places[0].path().join(file.file_name().unwrap())).unwrap();
+    }
+    let printed = succeeds(archive.ctl(&["audit"], &[]));
+    assert_eq!(
+        ["in-both", "in-one"].map(|key| printed.matches(key).count()),
+        [1, 1]
+    );
 }
 
 #[test]

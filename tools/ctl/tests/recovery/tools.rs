@@ -48,9 +48,15 @@ fn command(program: impl AsRef<Path>) -> Command {
     command
 }
 
+/// `REEVE_TOOLS` names a directory with the tools of another release.
+fn tool(name: &str) -> PathBuf {
+    let built = Path::new(env!("CARGO_BIN_EXE_reevectl")).with_file_name(name);
+    std::env::var_os("REEVE_TOOLS").map_or(built, |tools| Path::new(&tools).join(name))
+}
+
 pub fn reevectl<'a>(servers: impl IntoIterator<Item = &'a Server>, args: &[&str]) -> Command {
     let endpoints: Vec<String> = servers.into_iter().map(Server::endpoint).collect();
-    let mut command = command(env!("CARGO_BIN_EXE_reevectl"));
+    let mut command = command(tool("reevectl"));
     if !endpoints.is_empty() {
         command.arg(format!("--endpoints={}", endpoints.join(",")));
     }
@@ -59,7 +65,7 @@ pub fn reevectl<'a>(servers: impl IntoIterator<Item = &'a Server>, args: &[&str]
 }
 
 pub fn reeveutl(args: &[&str]) -> Command {
-    let mut command = command(Path::new(env!("CARGO_BIN_EXE_reevectl")).with_file_name("reeveutl"));
+    let mut command = command(tool("reeveutl"));
     command.args(args);
     command
 }
@@ -225,12 +231,7 @@ impl Archiver {
         archive: &Archive,
         args: &[&str],
     ) -> Archiver {
-        Archiver::with_program(
-            Path::new(env!("CARGO_BIN_EXE_reevectl")),
-            servers,
-            archive,
-            args,
-        )
+        Archiver::with_program(&tool("reevectl"), servers, archive, args)
     }
 
     pub fn with_program<'a>(

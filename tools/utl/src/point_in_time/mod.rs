@@ -176,10 +176,10 @@ async fn replay_archive(
     report(&format!(
         "Starting from the snapshot of {} in history {}",
         reader.position(),
-        reader.history()
+        reader.history().id
     ));
     let mut disk = disk()?;
-    let identity = reader.cluster_key();
+    let identity = reader.history().cluster_key();
     let mut replay = Replay::new(&mut disk, pages, &SnapshotFile::open(base)?, identity)?;
     drop((snapshot, file));
     fs::remove_file(base).map_err(|error| Failure::at(base, error))?;

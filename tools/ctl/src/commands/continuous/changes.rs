@@ -182,13 +182,8 @@ impl Archiver {
     }
 
     fn append(&self, batch: Batch) -> Result<Tail, Interruption> {
-        let appended = self.writer.append_with_clock_change(
-            batch.start,
-            batch.end,
-            batch.changes,
-            batch.clock_change,
-        );
-        appended.map_err(|error| Interruption::Failed(error.to_string()))?;
+        self.writer
+            .append(batch.start, batch.end, batch.changes, batch.clock_change)?;
         let tail = Tail {
             position: batch.end,
             ..batch.start

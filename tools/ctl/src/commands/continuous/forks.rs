@@ -6,7 +6,7 @@ use super::members::Source;
 use super::{Archiver, Interruption};
 use reeve_api::clock::TOLERANCE_MS;
 use reeve_api::journalpb::{JournalRequest, JournalResponse};
-use reeve_backup::archive::{ArchiveError, History, Marker, Position, Tail, Writer};
+use reeve_backup::archive::{History, Marker, Position, Tail, Writer};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -24,10 +24,6 @@ pub(super) const FORK_REASON: &str =
 pub(super) fn has_diverged(position: &Position, response: &JournalResponse) -> bool {
     let first = response.entries.first();
     response.last_index < position.index || first.is_some_and(|own| own.digest != position.digest)
-}
-
-fn failed(error: ArchiveError) -> Interruption {
-    Interruption::Failed(error.to_string())
 }
 
 impl Archiver {
@@ -66,7 +62,7 @@ impl Archiver {
             return Ok(Some(tail));
         }
         sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
-        let tails = Writer::tails(&self.writer.catalog().await.map_err(failed)?);
+        let tails = Writer::tails(&self.writer.catalog().await?);
         let later = tails
             .into_iter()
             .find(|later| later.history == tail.history);
@@ -102,14 +98,14 @@ impl Archiver {
                     after_index,
                     last_index,
                 };
-                self.writer.store_marker(marker).await.map_err(failed)?;
+                self.writer.store_marker(marker).await?;
             }
             self.abandoned.set(Some(history));
         } else if listed.identity == 0 {
             let identity = self.read_entry(source, 0).await?.cluster_identity;
             if identity != 0 {
                 let marker = Marker::Identity { history, identity };
-                self.writer.store_marker(marker).await.map_err(failed)?;
+                self.writer.store_marker(marker).await?;
             }
         }
         Ok(())

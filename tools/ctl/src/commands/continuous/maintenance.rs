@@ -5,7 +5,6 @@ use super::{Archiver, FailureLog, Interruption, RETRY_DELAY};
 use crate::commands::snapshot::download_snapshot;
 use crate::failure::Failure;
 use crate::output::print;
-use reeve_api::journalpb::JournalRequest;
 use reeve_backup::archive::{Catalog, History, HistoryId, Marker, Position, Tail, Writer};
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
@@ -65,18 +64,18 @@ impl Archiver {
                 Ok(catalog) => catalog,
                 Err(error) => {
                     log.report(&format!("failed to list the archive: {error}"));
-                    // No snapshot is taken without a listing, so the checks must fail in the same way.
-                    let index = tail.position.index;
-                    if unlisted.len() > History::OVERDUE_ATTEMPTS {
-                        self.restorable.set(None);
-                    } else if !unlisted.contains(&index) && self.record_attempt(tail).await {
-                        unlisted.push(index);
-                    }
+                    self.record_failed_listing(tail, &mut unlisted).await;
                     continue;
                 }
             };
             unlisted.clear();
-            if !self.may_maintain(source, &catalog, tail, &mut log).await {
+            let history = catalog.history(tail.history);
+            let checked = self.check_archive(source, &catalog, history).await;
+            let checked = checked.map_err(Interruption::into_text);
+            if let Err(text) = &checked {
+                log.report(&format!("failed to check the archive: {text}"));
+            }
+            if checked.is_err() || self.abandoned.get() == Some(tail.history) {
                 due = due.min(Instant::now() + CHECK_RETRY_DELAY);
                 continue;
             }
@@ -87,19 +86,27 @@ impl Archiver {
                 continue;
             }
             if !has_checked_snapshot {
-                let checked = self.writer.check_last_snapshot(&catalog, tail.history);
-                match checked.await {
+                match self.writer.check_last_snapshot(history).await {
                     Ok(()) => has_checked_snapshot = true,
                     Err(error) => log.report(&format!("failed to read the last snapshot: {error}")),
                 }
             }
-            self.snapshot_if_due(source, &catalog, tail, &mut attempts)
+            self.snapshot_if_due(source, history, tail, &mut attempts)
                 .await;
             due = attempts.retry_at.map_or(due, |retry_at| retry_at.min(due));
             let cleaned = self.writer.merge_and_expire(&catalog, tail, self.retention);
             if let Err(error) = cleaned.await {
                 log.report(&format!("failed to merge or delete files: {error}"));
             }
+        }
+    }
+
+    /// No snapshot is taken without a listing, so the checks must fail in the same way.
+    async fn record_failed_listing(&self, tail: Tail, unlisted: &mut Vec<u64>) {
+        if unlisted.len() > History::OVERDUE_ATTEMPTS {
+            self.restorable.set(None);
+        } else if !unlisted.contains(&tail.position.index) && self.record_attempt(tail).await {
+            unlisted.push(tail.position.index);
         }
     }
 
@@ -119,11 +126,11 @@ impl Archiver {
     async fn snapshot_if_due(
         &self,
         source: Source,
-        catalog: &Catalog,
+        history: Option<&History>,
         tail: Tail,
         attempts: &mut Attempts,
     ) {
-        let is_needed = self.needs_snapshot(catalog, tail) || attempts.is_forced;
+        let is_needed = self.needs_snapshot(history, tail) || attempts.is_forced;
         if is_needed && attempts.retry_at.is_some_and(|at| Instant::now() < at) {
             return;
         }
@@ -131,7 +138,7 @@ impl Archiver {
             (attempts.failures, attempts.retry_at) = (0, None);
             return;
         }
-        if !(catalog.history(tail.history)).is_some_and(History::is_snapshot_overdue) {
+        if !history.is_some_and(History::is_snapshot_overdue) {
             self.record_attempt(tail).await;
         }
         let Err(failure) = self.take_snapshot(source, tail.history).await else {
@@ -164,50 +171,28 @@ impl Archiver {
                 .take_end_of_other_keys(Instant::now().into_std())
     }
 
-    /// Whether the history is known to hold only this cluster's files.
-    async fn may_maintain(
-        &self,
-        source: Source,
-        catalog: &Catalog,
-        tail: Tail,
-        log: &mut FailureLog,
-    ) -> bool {
-        if let Err(failure) = self.check_archive(source, catalog, tail).await {
-            let text = failure.into_text();
-            log.report(&format!("failed to check the archive: {text}"));
-            return false;
-        }
-        self.abandoned.get() != Some(tail.history)
-    }
-
+    /// Records the cluster, and abandons the history if it has another one's files.
     async fn check_archive(
         &self,
         source: Source,
         catalog: &Catalog,
-        tail: Tail,
+        history: Option<&History>,
     ) -> Result<(), Interruption> {
-        let Some(history) = catalog.history(tail.history) else {
+        let Some(history) = history else {
             return Ok(());
         };
         // An archiver of release 0.3.0 may have begun the history, and recorded no predecessor.
         let lineage = self.members.lineage(source).await?;
+        // A response of the same process proves that the cluster has outlived everything in the listing.
+        let now_ms = self.read_entry(source, 0).await?.time_ms;
         self.writer
-            .record_lineage(catalog, &lineage, tail.position.time_ms);
-        for marker in catalog.missing_rivals(history) {
-            // A response after the listing proves that this cluster has outlived the start of the other one.
-            self.read_entry(source, 0).await?;
-            let stored = self.writer.store_marker(marker).await;
-            stored.map_err(|error| Interruption::Failed(error.to_string()))?;
-        }
+            .record_lineage(catalog, history.id, &lineage, now_ms);
         self.check_history(source, history).await
     }
 
-    fn needs_snapshot(&self, catalog: &Catalog, tail: Tail) -> bool {
-        let is_overdue = catalog
-            .history(tail.history)
-            .is_some_and(History::is_snapshot_overdue);
-        let last = Writer::last_snapshot(catalog, tail.history);
-        let last = last.filter(|_| !is_overdue && !self.writer.is_broken(catalog, tail.history));
+    fn needs_snapshot(&self, history: Option<&History>, tail: Tail) -> bool {
+        let history = history.filter(|history| !history.is_snapshot_overdue());
+        let last = history.and_then(|history| self.writer.intact_snapshot(history));
         self.restorable.set(last.map(|_| tail.history));
         last.is_none_or(|last| {
             // The snapshot's time is in the future if the clock has stepped back.
@@ -234,12 +219,7 @@ impl Archiver {
         }
         let (snapshot, position) = Writer::check_snapshot(file).await?;
         // The same process responded before and after the download, so the snapshot belongs to this history.
-        let request = JournalRequest {
-            start_index: position.index,
-            limit: 1,
-            archived_time_ms: 0,
-        };
-        let response = self.members.read_from(source, &request).await;
+        let response = self.read_entry(source, position.index).await;
         let response = response.map_err(|failure| Failure::error(failure.into_text()))?;
         let time_ms = response.time_ms;
         let position = response.entries.first().map_or(

@@ -15,8 +15,8 @@ use crate::options::Backup;
 use crate::output::print_stderr;
 use members::{Members, Source};
 use reeve_api::journalpb::{RevisionTimesRequest, RevisionTimesResponse, journal_methods};
-use reeve_backup::archive::{HistoryId, Tail, Writer};
-use reeve_backup::{Options, Recipients};
+use reeve_backup::archive::{ArchiveError, HistoryId, Tail, Writer};
+use reeve_backup::{Job, Options};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -87,6 +87,12 @@ enum Interruption {
     Refused(String),
 }
 
+impl From<ArchiveError> for Interruption {
+    fn from(error: ArchiveError) -> Self {
+        Interruption::Failed(error.to_string())
+    }
+}
+
 impl Interruption {
     fn into_text(self) -> String {
         let (Self::Failed(text) | Self::Gap(text) | Self::Refused(text)) = self;
@@ -131,7 +137,7 @@ pub(super) async fn run(
     context: &Context,
     backup: &Backup,
     options: &Options,
-    recipients: Recipients,
+    job: Job,
 ) -> Result<(), Failure> {
     if options.keep.is_some() {
         return Err(Failure::arguments(
@@ -152,7 +158,7 @@ pub(super) async fn run(
     registered.map_err(|error| Failure::error(error.to_string()))?;
     let archiver = Archiver {
         members: Members::new(&context.globals)?,
-        writer: Writer::open(options, recipients).await?,
+        writer: Writer::open(options, job).await?,
         snapshot_interval: options.every.unwrap_or(DEFAULT_SNAPSHOT_INTERVAL),
         retention: backup.retention.unwrap_or(DEFAULT_RETENTION),
         flush_interval,

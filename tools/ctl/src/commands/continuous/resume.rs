@@ -64,11 +64,7 @@ impl Archiver {
             }
         }
         let listed = match own {
-            None => self
-                .writer
-                .catalog()
-                .await
-                .map_err(|error| Interruption::Failed(error.to_string()))?,
+            None => self.writer.catalog().await?,
             Some(_) => timeout(LIST_TIMEOUT, self.writer.catalog())
                 .await
                 .ok()
@@ -93,41 +89,30 @@ impl Archiver {
             }
             let tail = latest.unwrap_or(tail);
             if let Some(source) = self.find_source(tail).await?
-                && listed
-                    .history(tail.history)
-                    .is_some_and(|history| history.may_be_of(source.cluster_id, source.identity))
+                && let Some(history) = listed.history(tail.history)
+                && history.may_be_of(source.cluster_id, source.identity)
             {
-                self.check_keys(&listed, Some(tail.history)).await?;
+                self.check_keys(Some(history)).await?;
                 return Ok(self.continue_history(tail, source));
             }
         }
         let newest = listed.histories.last().map(|history| history.id);
-        self.check_keys(&listed, newest).await?;
         self.start_history(&listed, newest.max(own.map(|tail| tail.history)))
             .await
     }
 
     /// Compares `--encrypt-to` with the keys of a history, before this process writes its first file.
-    async fn check_keys(
-        &self,
-        catalog: &Catalog,
-        history: Option<HistoryId>,
-    ) -> Result<(), Interruption> {
+    async fn check_keys(&self, history: Option<&History>) -> Result<(), Interruption> {
         let Some(history) = history.filter(|_| self.tail.get().is_none()) else {
             return Ok(());
         };
-        match self.writer.compare_keys(catalog, history).await {
-            Ok(Keys::Same) => Ok(()),
-            Ok(Keys::Changed) => {
-                self.wants_snapshot.store(true, Ordering::Relaxed);
-                Ok(())
-            }
-            Ok(Keys::Dropped) => Err(Interruption::Refused(
-                "the archive is encrypted: pass --encrypt-to, or use another destination"
-                    .to_owned(),
-            )),
-            Err(error) => Err(Interruption::Failed(error.to_string())),
+        let refusal = "the archive is encrypted: pass --encrypt-to, or use another destination";
+        match self.writer.compare_keys(history).await? {
+            Keys::Same => {}
+            Keys::Changed => self.wants_snapshot.store(true, Ordering::Relaxed),
+            Keys::Dropped => return Err(Interruption::Refused(refusal.to_owned())),
         }
+        Ok(())
     }
 
     fn continue_history(&self, tail: Tail, source: Source) -> Source {
@@ -236,21 +221,22 @@ impl Archiver {
         let (cluster_id, identity) = (source.cluster_id, source.identity);
         let own = self.tail.get().map(|tail| tail.history);
         let own = own.filter(|own| own.identity != 0 && own.may_be_of(cluster_id, identity));
-        let is_fork = |history: &History| {
-            history.may_be_of(cluster_id, identity)
-                && (history.is_forked || ![0, identity].contains(&history.identity))
+        let last = match (own, &listed.copies_of(identity)[..]) {
+            _ if identity == 0 => return 0,
+            (Some(own), _) => own.identity,
+            (None, []) => identity,
+            (None, [only]) => only.identity,
+            // Nothing shows which of the copies this is.
+            (None, _) => return HistoryId::identity_of_fork(identity),
         };
-        let has_identity = |id: &HistoryId| {
-            let history = listed.history(*id);
-            (id.identity != 0 && id.may_be_of(cluster_id, identity))
-                || history.is_some_and(|history| history.identity == identity)
-        };
-        match (self.forked_from.take().iter().any(has_identity), own) {
-            _ if identity == 0 => 0,
-            (false, Some(own)) => own.identity,
-            (false, None) if !listed.histories.iter().any(is_fork) => identity,
-            _ => HistoryId::identity_of_fork(identity),
+        let diverged = self.forked_from.take();
+        let mut histories = listed.histories_of(last);
+        if diverged.iter().any(|id| id.identity == last)
+            || histories.any(|own| own.is_forked || diverged.contains(&own.id))
+        {
+            return HistoryId::identity_of_fork(identity);
         }
+        last
     }
 
     async fn start_history(
@@ -273,13 +259,19 @@ impl Archiver {
         // The listing lacks the predecessor's changes that are still queued.
         let queued_ms = self.tail.get().map_or(0, |tail| tail.position.time_ms);
         let lineage = self.members.lineage(source).await?;
-        self.writer
-            .record_lineage(listed, &lineage, now_ms.max(queued_ms + 1));
+        // The keys of an unrelated cluster must not stop this one's backup.
+        let related = listed.histories.iter().rfind(|old| {
+            old.may_be_of(source.cluster_id, source.identity)
+                || lineage.predecessors.contains(&old.cluster_key())
+        });
+        self.check_keys(related).await?;
         let history = HistoryId {
             started_ms: now_ms.max(newest.map_or(0, |newest| newest.started_ms + 1)),
             cluster_id: source.cluster_id,
             identity: self.next_identity(listed, source),
         };
+        self.writer
+            .record_lineage(listed, history, &lineage, now_ms.max(queued_ms + 1));
         let position = Position::after(entry);
         let tail = Tail { history, position };
         self.idle_until_ms.set(0);

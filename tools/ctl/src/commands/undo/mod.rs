@@ -155,7 +155,7 @@ async fn current_header(client: &Client, scope: &Scope) -> Result<pb::ResponseHe
     Ok(response.header.unwrap_or_default())
 }
 
-fn confirm() -> Result<(), Failure> {
+pub(super) fn confirm() -> Result<(), Failure> {
     let mut out = std::io::stdout();
     let _ = write!(out, "Apply these changes? [y/N] ").and_then(|()| out.flush());
     let mut line = String::new();
@@ -176,8 +176,8 @@ fn source_flags(options: &Undo, past: &Past) -> Vec<String> {
     for (flag, value) in [
         ("from", &options.from),
         ("history", &history),
-        ("s3-endpoint", &read.s3_endpoint),
-        ("s3-region", &read.s3_region),
+        ("s3-endpoint", &read.s3.s3_endpoint),
+        ("s3-region", &read.s3.s3_region),
     ] {
         flags.extend(value.iter().map(|value| format!("--{flag}={value}")));
     }

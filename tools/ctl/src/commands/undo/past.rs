@@ -163,9 +163,7 @@ impl Past {
         let mut target = target.unwrap_or(Target::Latest);
         let cluster_id = current_header(client, scope).await?.cluster_id;
         let identity = cluster_identity(client).await.unwrap_or(0);
-        let history = archive
-            .select_history_preferring(target, cluster_id, identity)
-            .await?;
+        let history = archive.select_history_preferring(target, identity).await?;
         if options.read.history.is_none() {
             check_is_own(&history, cluster_id, identity)?;
         }

@@ -162,8 +162,14 @@ impl Incident {
             Incident::Wipe => wipe(site),
             Incident::Copy if site.members.len() == 1 => copy(site),
             Incident::Drill | Incident::Copy => drill(site),
-            Incident::Restore => restore(site),
-            Incident::RestoreTwice => restore_twice(site),
+            Incident::Restore => {
+                restore(site);
+                site.adopt();
+            }
+            Incident::RestoreTwice => {
+                restore_twice(site);
+                site.adopt();
+            }
             Incident::DamagedFile => damage(site),
         }
     }

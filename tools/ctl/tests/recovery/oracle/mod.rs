@@ -5,8 +5,8 @@
 //! 2. A point within the retention that was restorable stays so, unless files were damaged since.
 //! 3. After an incident, the archive catches up with the cluster.
 //! 4. After ordinary incidents alone, `status` and `verify` pass, and no restore is refused or needs `--history`. The exception is a
-//!    revision that a restored cluster may have written again.
-//! 5. After ordinary incidents alone, the archive shrinks to the current state once the retention has passed.
+//!    revision that a restored cluster may have written again. The operator runs `backup adopt` after a restore to an earlier point.
+//! 5. After ordinary incidents alone, the archive shrinks to the current state once it is adopted and the retention has passed.
 //! 6. `status` fails while the backup does not work.
 //!
 //! `REEVE_ARCHIVE_SEEDS` sets the number of seeds, `REEVE_ARCHIVE_SEED` the first one, and `REEVE_ARCHIVE_INCIDENTS` restricts them
@@ -14,6 +14,7 @@
 
 mod incident;
 mod model;
+mod sharing;
 mod site;
 
 use crate::tools::{has_programs, succeeds};
@@ -22,7 +23,6 @@ use model::Tally;
 use reeve_testing::random::Random;
 use reeve_testing::{env_number, notice, rounds};
 use site::Site;
-use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -85,6 +85,7 @@ fn a_year_of_moves_restores_and_a_full_destination_needs_no_choice_and_no_deleti
     let random = Random::with_logged_seed("year");
     let mut site = Site::with_fake_clocks(random, &events.map(|(_, incident)| incident), 1, true);
     for month in 1..=12 {
+        site.adopt();
         let mut backup = site.reevectl(&site.members, &["backup", "--keep=2"]);
         backup.arg("--work-dir").arg(site.folder.path());
         succeeds(backup);
@@ -107,19 +108,6 @@ fn a_year_of_moves_restores_and_a_full_destination_needs_no_choice_and_no_deleti
         }
     }
     site.finish();
-    let names = Vec::from_iter(
-        site.bucket
-            .as_ref()
-            .unwrap()
-            .state()
-            .objects
-            .keys()
-            .cloned(),
-    );
-    let successions = names.iter().filter(|name| name.ends_with(".successor"));
-    // Each archiver may have stored one for the same cluster.
-    let clusters = BTreeSet::from_iter(successions.map(|name| name.split('_').next()));
-    assert!(clusters.len() <= 3, "{names:#?}");
 }
 
 #[test]
@@ -145,40 +133,42 @@ fn a_restore_equals_the_model_or_is_refused() {
         return;
     }
     let count = rounds("REEVE_ARCHIVE_SEEDS", 4, 12);
+    let mut tallies = [Tally::default(); 2];
+    for (is_ordinary, tally) in run_seeds(count, run) {
+        tallies[usize::from(is_ordinary)] += tally;
+    }
+    let [with_faults, ordinary] = tallies;
+    notice(&format!(
+        "oracle: {count} seeds; with faults: {with_faults:?}; ordinary: {ordinary:?}"
+    ));
+    assert!(
+        with_faults.equal + ordinary.equal > 0,
+        "every restore was refused"
+    );
+}
+
+fn run_seeds<T: Send + 'static>(count: u64, run: fn(u64) -> T) -> Vec<T> {
     let first = Random::with_logged_seed("oracle").next() >> 32;
     let first = env_number("REEVE_ARCHIVE_SEED", first);
     let next = AtomicU64::new(first);
-    let (tallies, failed) = (Mutex::new([Tally::default(); 2]), Mutex::new(Vec::new()));
-    let run_seeds = || {
+    let (results, failed) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));
+    let work = || {
         while let seed = next.fetch_add(1, Ordering::Relaxed)
             && seed < first + count
         {
-            match std::thread::Builder::new()
-                .name(format!("seed {seed}"))
-                .spawn(move || run(seed))
-                .unwrap()
-                .join()
-            {
-                Ok((is_ordinary, tally)) => {
-                    tallies.lock().unwrap()[usize::from(is_ordinary)] += tally
-                }
+            let thread = std::thread::Builder::new().name(format!("seed {seed}"));
+            match thread.spawn(move || run(seed)).unwrap().join() {
+                Ok(result) => results.lock().unwrap().push(result),
                 Err(_) => failed.lock().unwrap().push(seed),
             }
         }
     };
     let threads = env_number("REEVE_ARCHIVE_THREADS", THREADS);
-    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(run_seeds))));
-    let [with_faults, ordinary] = tallies.into_inner().unwrap();
-    notice(&format!(
-        "oracle: {count} seeds; with faults: {with_faults:?}; ordinary: {ordinary:?}"
-    ));
+    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
     let failed = failed.into_inner().unwrap();
     assert!(
         failed.is_empty(),
-        "repeat with REEVE_ARCHIVE_SEEDS=1 and REEVE_ARCHIVE_SEED set to one of {failed:?}"
+        "repeat one seed with REEVE_ARCHIVE_SEED set to one of {failed:?}"
     );
-    assert!(
-        with_faults.equal + ordinary.equal > 0,
-        "every restore was refused"
-    );
+    results.into_inner().unwrap()
 }

@@ -156,9 +156,13 @@ impl Model {
         let own = own.filter(|(_, generation)| **generation == point.generation);
         let own: Vec<String> = own.map(|(id, _)| format!("--history={id}")).collect();
         let state = point.state.clone();
-        let mut restored = self.restore(archive, &[&target], &state, by).ok();
         let mut restores = self.restored_revisions.iter();
         let may_be_ambiguous = by == By::Revision && restores.any(|first| *first < state.revision);
+        // After `backup adopt`, such a revision means that of the restored cluster.
+        let is_reused = may_be_ambiguous && !self.may_refuse && point.generation != self.generation;
+        let mut restored = (!is_reused)
+            .then(|| self.restore(archive, &[&target], &state, by).ok())
+            .flatten();
         let may_fail = |model: &Model| model.may_refuse || model.may_have_expired(number);
         assert!(
             restored.is_some() || may_be_ambiguous || may_fail(self),

@@ -175,6 +175,15 @@ impl Site {
         }
     }
 
+    /// Runs `backup adopt`, unless faults can have left clusters that the operator still needs.
+    pub fn adopt(&mut self) {
+        if !self.model.may_refuse {
+            self.model.log(succeeds(
+                self.reevectl(&self.members, &["backup", "adopt", "--yes"]),
+            ));
+        }
+    }
+
     pub fn store(&self) -> Store {
         Store::new(&self.members[0])
     }
@@ -246,6 +255,7 @@ impl Site {
 
     /// Waits until retention has left nothing of production but its current state.
     fn await_expiry(&mut self) {
+        self.adopt();
         if let Some(bucket) = &self.bucket {
             bucket.state().refuses_deletes = false;
         }
