@@ -331,6 +331,7 @@ def check_values() -> None:
         (",tls.enabled=false", "need tls.enabled=true"),
         (",tls.enable=true", "enable'"),
         (",auth.rbac.rootPassword=secret", "rbac"),
+        (",adoptBackups={0123456789abcdef}", "adoptBackups"),
         (",backup.encryptTo={age1}", "encryptTo"),
     ):
         try:
@@ -339,6 +340,10 @@ def check_values() -> None:
             assert expected in error.stderr, error.stderr
         else:
             raise AssertionError(f"the chart accepts {values}")
+    pair = "0123456789abcdef:fedcba9876543210"
+    archiver = "continuousBackup.enabled=true,continuousBackup.existingClaim=backups"
+    objects = render(1, upgrade=False, values=f",{archiver},adoptBackups={{{pair}}}")
+    assert all(f"'--adopt={pair}'" in str(objects[kind]) for kind in ("CronJob", "Deployment"))
     # null removes the default, as --reuse-values does in an upgrade from a chart without the value.
     for values in ("", ",minReadySeconds=null"):
         assert render(3, upgrade=True, values=values)["StatefulSet"]["spec"]["minReadySeconds"] > 30

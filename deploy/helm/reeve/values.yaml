@@ -84,6 +84,10 @@ backup:
   # A Secret with the AWS_* variables for S3.
   envSecret: ""
 
+# After a restore, the old cluster's backups stay until you add "NEW:OLD" here: the identities of this cluster and of the one that it
+# replaces, as in the backup's warning. It applies to backup and continuousBackup. Any other cluster than NEW ignores the entry.
+adoptBackups: []
+
 # These need the Prometheus operator.
 monitoring:
   serviceMonitor: false

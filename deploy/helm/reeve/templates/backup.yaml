@@ -21,6 +21,9 @@ spec:
                 - reevectl
                 - backup
                 - --keep={{ int $backup.keep }}
+                {{- range .Values.adoptBackups }}
+                - {{ printf "--adopt=%s" . | quote }}
+                {{- end }}
                 {{- if $backup.destination }}
                 - --work-dir=/var/backups/reeve
                 {{- end }}

@@ -31,6 +31,9 @@ spec:
             {{- range $backup.encryptTo }}
             - {{ printf "--encrypt-to=%s" . | quote }}
             {{- end }}
+            {{- range .Values.adoptBackups }}
+            - {{ printf "--adopt=%s" . | quote }}
+            {{- end }}
             - --work-dir=/var/backups/reeve
             - {{ $backup.destination | default "/var/backups/reeve" | quote }}
           {{- with $backup.envSecret }}
