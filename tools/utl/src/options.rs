@@ -244,7 +244,7 @@ pub(crate) struct BackupOptions {
     /// Rehearse the restore in $TMPDIR and print its result, without touching --data-dir.
     #[arg(long, conflicts_with = "output_snapshot")]
     pub(crate) dry_run: bool,
-    /// The restored cluster does not replace the original: its backups never hide or expire those of the original.
+    /// The restored cluster does not replace the original: restores and checks ignore its backups.
     #[arg(long, conflicts_with = "output_snapshot")]
     pub(crate) drill: bool,
     #[command(flatten)]

@@ -188,9 +188,7 @@ fn fill(
     if let PostImport::Restore { is_drill, .. } = post_import {
         let mut source = lineage::read(file)?;
         if source.is_drill && !is_drill {
-            warn(
-                "the backup is of a drill, but without --drill the restored cluster replaces the original in backups",
-            );
+            warn("the backup is of a drill, but without --drill the restored cluster is not one");
         }
         source.is_drill = is_drill;
         lineage::inherit(&mut store, source)?;
