@@ -121,17 +121,25 @@ fn a_quiet_watcher_learns_where_to_resume() {
         return;
     }
     let server = Launch::under_test().start();
-    // A watcher that starts in the future must not be sent back.
-    let mut early = Http::connect(&server.endpoint());
-    let body = r#"{"create_request":{"key":"YQ==","start_revision":99}}"#;
-    let head = "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length";
-    early.send(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes());
-    assert_eq!(early.head().status, 200);
-    early.chunk().expect("the watch must be created");
+    // The first watcher starts in the future, so it must not be sent back. The second has not asked for progress.
+    let others = [
+        r#""start_revision":99,"progress_notify":true"#,
+        r#""progress_notify":false"#,
+    ];
+    let others = others.map(|options| {
+        let mut watch = Http::connect(&server.endpoint());
+        let body = format!(r#"{{"create_request":{{"key":"YQ==",{options}}}}}"#);
+        let head = "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length";
+        watch.send(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes());
+        assert_eq!(watch.head().status, 200);
+        watch.chunk().expect("the watch must be created");
+        watch
+    });
     let stopped = run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         let create = pb::WatchCreateRequest {
             key: "quiet".into(),
+            progress_notify: true,
             ..Default::default()
         };
         let mut watch = WatchStream::begin(&mut client, create).await;
@@ -141,7 +149,9 @@ fn a_quiet_watcher_learns_where_to_resume() {
         assert_eq!(header.map(|header| header.revision), Some(revision));
         stopped
     });
-    let last = early.chunk().expect("the stream must end with an error");
-    assert!(last.starts_with(br#"{"error":{"code":14,"#));
+    for mut watch in others {
+        let last = watch.chunk().expect("the stream must end with an error");
+        assert!(last.starts_with(br#"{"error":{"code":14,"#));
+    }
     stopped.join().expect("the server did not stop");
 }

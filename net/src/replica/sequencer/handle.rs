@@ -401,6 +401,10 @@ impl SequencerHandle {
         }
     }
 
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.is_shutting_down.get()
+    }
+
     /// Waits until this member is left behind by the cluster, or until it is not.
     pub(crate) async fn until_left_behind(&self, wanted: bool) {
         while self.published.stall.is_left_behind() != wanted {

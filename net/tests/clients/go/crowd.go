@@ -35,9 +35,6 @@ func crowd(ctx context.Context, config clientv3.Config, size int) {
 				<-renewals
 			}
 			response := next(ctx, events, "the watch")
-			if response.IsProgressNotify() {
-				response = next(ctx, events, "the watch")
-			}
 			succeeds(response.Err())
 			same(len(response.Events), 1, "the events after the restart")
 			next(ctx, renewals, "the lease")

@@ -50,10 +50,13 @@ impl Hub {
         let state = self.state.borrow();
         let open = state.streams.get(&stream)?;
         let is_full = open.sink.is_full();
+        // etcd also ends its streams at a shutdown, and some clients expect an event in every response.
+        let only_if_requested = self.handle.is_shutting_down();
         let mut watchers = open.watchers.range(first..);
         for (id, number) in watchers.by_ref().take(WATCHERS_PER_SLICE) {
             // During a delivery, some watchers are ahead of the hub.
             if let Some(watcher) = state.watchers.get(number)
+                && (watcher.options.progress_notify || !only_if_requested)
                 && watcher.can_report_progress(state.revision)
                 && watcher.next_revision <= state.revision + 1
             {
