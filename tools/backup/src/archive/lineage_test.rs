@@ -380,6 +380,17 @@ fn an_adopted_drill_is_production_also_after_a_move() {
 }
 
 #[test]
+fn an_inherited_revision_is_not_taken_from_a_clone_of_the_predecessor() {
+    let mut place = Destination::new();
+    let first = place.start(None, 1, false);
+    let second = place.moved(&first);
+    let of_clone = |name: &String| name.replace("-0000000100000000_", "-0000000100000001_");
+    place.names = place.names.iter().map(of_clone).collect();
+    place.assert_selects(Target::Latest, &second);
+    place.assert_needs_choice(Target::Revision(5));
+}
+
+#[test]
 fn a_rival_file_of_0_4_0_still_marks_a_fork() {
     let mut place = Destination::new();
     let first = place.start(None, 1, false);

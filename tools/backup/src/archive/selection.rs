@@ -91,19 +91,21 @@ impl Catalog {
 
     /// The cluster itself if it has written a revision or is yet to write it, or else the predecessor from which it has inherited it.
     fn writer_of<'a>(&'a self, mut cluster: &'a Cluster, revision: i64) -> &'a Cluster {
+        let target = Target::Revision(revision);
+        let expired = self.consents.iter().map(|consent| consent.replaced);
+        let known = self.clusters.iter().map(|own| own.identity).chain(expired);
         for _ in &self.clusters {
             let inherited = cluster.succession.revision;
             let parent = cluster.succession.predecessors.first();
-            let is_parent =
-                |old: &Cluster| parent.is_some_and(|key| is_same_or_clone(*key, old.identity));
-            cluster = match self.clusters_where(is_parent)[..] {
-                [parent] if revision < inherited => parent,
-                [parent]
-                    if revision == inherited
-                        && self.can_restore(parent, Target::Revision(revision)) =>
-                {
-                    parent
-                }
+            // A moved clone records the identity of its original, so that identity then proves nothing.
+            let parent = parent.filter(|key| {
+                !known
+                    .clone()
+                    .any(|other| other != **key && is_same_or_clone(other, **key))
+            });
+            cluster = match parent.and_then(|key| self.cluster(*key)) {
+                Some(parent) if revision < inherited => parent,
+                Some(parent) if revision == inherited && self.can_restore(parent, target) => parent,
                 _ => break,
             };
         }

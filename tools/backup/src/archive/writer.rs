@@ -122,6 +122,14 @@ impl Writer {
         self.records.borrow_mut().extend(names);
     }
 
+    /// Stores the queued records without waiting for the next block.
+    pub async fn store_records(&self) -> Result<(), ArchiveError> {
+        let names = self.records.borrow().clone();
+        self.storage.mark(names.clone()).await?;
+        self.records.borrow_mut().retain(|own| !names.contains(own));
+        Ok(())
+    }
+
     /// The end of the last stored file of changes of each history that is not forked, oldest history first.
     pub fn tails(catalog: &Catalog) -> Vec<Tail> {
         let tails = catalog.histories.iter().filter_map(|history| {
@@ -203,9 +211,7 @@ impl Writer {
                 None => self.has_blocks.notified().await,
             }
         };
-        let records = self.records.borrow().clone();
-        self.storage.mark(records.clone()).await?;
-        self.records.borrow_mut().drain(..records.len());
+        self.store_records().await?;
         let length = bytes.len();
         self.storage.write(file.to_string(), bytes.into()).await?;
         self.queue.borrow_mut().drain(..count);

@@ -187,6 +187,7 @@ impl Archiver {
         let now_ms = self.read_entry(source, 0).await?.time_ms;
         self.writer
             .record_lineage(catalog, history.id, &lineage, now_ms);
+        self.writer.store_records().await?;
         self.check_history(source, history).await
     }
 

@@ -260,10 +260,11 @@ impl Fleet {
 
     /// Adopts all other clusters, even running ones, with the command or the chart's flag.
     fn adopt(&mut self, number: usize) {
-        let disk = self.clusters[number].disk;
-        // A running clone could overtake its adopter, and would then be indistinguishable from it.
+        let disks = Vec::from_iter(self.clusters.iter().map(|cluster| cluster.disk));
+        let has_twin = |own: usize| disks.iter().filter(|disk| **disk == disks[own]).count() > 1;
+        // Once their files have expired, nothing tells a clone from its original.
         self.servers
-            .retain(|other, _| *other == number || self.clusters[*other].disk != disk);
+            .retain(|other, _| *other == number || !has_twin(*other));
         if self.consents.keys().any(|(_, old)| *old == number) {
             self.back_up(number, 1);
         }
@@ -280,13 +281,7 @@ impl Fleet {
         } else {
             let args = ["backup", "adopt", "--yes", &self.archive.place];
             let mut command = reevectl([&self.servers[&number]], &args);
-            if self
-                .clusters
-                .iter()
-                .filter(|other| other.disk == disk)
-                .count()
-                > 1
-            {
+            if has_twin(number) {
                 command.args(["--cluster", own]);
             }
             self.events.push(succeeds(command));
