@@ -131,6 +131,11 @@ impl Bench<'_> {
 }
 
 impl Load {
+    /// Fails if the run has ended.
+    pub(crate) fn check_running(&mut self) -> LabResult<()> {
+        self.job.check_running()
+    }
+
     /// Waits for the end of the run, and reads its result.
     pub(crate) fn finish<T: DeserializeOwned>(self) -> LabResult<T> {
         self.job.finish(self.timeout)?;

@@ -50,10 +50,15 @@ impl Cgroup {
 
     /// A group that limits writes to the device that holds `path`, to `iops` requests and 125 MB per second.
     pub(crate) fn write_limit(path: &Path, iops: u64) -> LabResult<Self> {
+        Self::bandwidth_limit(path, iops, 125_000_000)
+    }
+
+    /// Like [`Self::write_limit`], with `bytes` per second.
+    pub(crate) fn bandwidth_limit(path: &Path, iops: u64, bytes: u64) -> LabResult<Self> {
         let device = fs::metadata(path).map_err(LabError::file(path))?.dev();
         let device = format!("{}:{}", major(device), minor(device));
         let group = Self::new("blkio", "io")?;
-        for (unit, limit) in [("iops", iops), ("bps", 125_000_000)] {
+        for (unit, limit) in [("iops", iops), ("bps", bytes)] {
             let file = group.file(&format!("blkio.throttle.write_{unit}_device"), "io.max");
             let key = if group.is_v2 {
                 format!("w{unit}=")

@@ -33,6 +33,8 @@ pub(crate) struct Setup {
     pub(crate) round_trip: Option<Duration>,
     /// The cgroup of all members.
     pub(crate) cgroup: Option<Cgroup>,
+    /// Where members that join keep their data, if not next to the others.
+    pub(crate) learner_volume: Option<PathBuf>,
     /// Time allowed for one request, and for one run of the load generator.
     pub(crate) timeout: Duration,
 }
@@ -47,6 +49,7 @@ impl Setup {
             variables: Vec::new(),
             round_trip: None,
             cgroup: None,
+            learner_volume: None,
             timeout: Duration::from_secs(240),
         }
     }
@@ -132,8 +135,10 @@ impl Server {
         let cluster = self.ports.iter().enumerate();
         let cluster = cluster.map(|(member, ports)| format!("m{member}={}", url(ports.advertised)));
         let (name, ports) = (format!("m{index}"), &self.ports[index]);
+        let volume = self.setup.learner_volume.as_deref();
+        let volume = volume.filter(|_| index >= self.setup.members);
         let member = reeve_launch::Member {
-            data_dir: self.directory().join(&name),
+            data_dir: volume.unwrap_or(self.directory()).join(&name),
             name,
             client_urls: url(ports.client),
             listen_peer_url: url(ports.peer),
@@ -179,7 +184,7 @@ impl Server {
         let start = Instant::now();
         for member in 0..self.members.len() {
             while let Err(error) = self.count(member, b"x") {
-                self.members.iter_mut().try_for_each(Job::check_running)?;
+                self.check_running()?;
                 if start.elapsed() > START_TIMEOUT {
                     return Err(LabError::Server(format!("m{member} is not ready: {error}")));
                 }
@@ -187,6 +192,11 @@ impl Server {
             }
         }
         Ok(())
+    }
+
+    /// Fails if a member has exited.
+    pub(crate) fn check_running(&mut self) -> LabResult<()> {
+        self.members.iter_mut().try_for_each(Job::check_running)
     }
 
     fn count(&self, member: usize, key: &[u8]) -> LabResult<i64> {
@@ -249,18 +259,18 @@ impl Server {
     /// The first member's database size in use, in bytes.
     pub(crate) fn bytes_in_use(&self) -> LabResult<f64> {
         const DB_SIZE_IN_USE: u32 = 9;
-        self.status(DB_SIZE_IN_USE)
+        self.status(0, DB_SIZE_IN_USE)
     }
 
     /// The first member's database size, in MB.
     pub(crate) fn database_mb(&self) -> LabResult<f64> {
         const DB_SIZE: u32 = 3;
-        Ok(self.status(DB_SIZE)? / 1e6)
+        Ok(self.status(0, DB_SIZE)? / 1e6)
     }
 
-    /// A field of the first member's status.
-    fn status(&self, field: u32) -> LabResult<f64> {
-        let status = self.client_of(0)?.call(Method::Status, |_| {})?;
+    /// A field of a member's status.
+    pub(crate) fn status(&self, member: usize, field: u32) -> LabResult<f64> {
+        let status = self.client_of(member)?.call(Method::Status, |_| {})?;
         Ok(responses::number_of(&status, field) as f64)
     }
 

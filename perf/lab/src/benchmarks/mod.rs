@@ -4,6 +4,7 @@ mod cluster_tests;
 mod everyday;
 mod interference;
 mod kubernetes;
+mod learners;
 mod lists;
 mod peers;
 mod saturation;
@@ -54,7 +55,7 @@ const DEFAULTS: Benchmark = Benchmark {
 };
 
 /// All benchmarks in the order of measurement. A time limit cuts off the last ones.
-pub(crate) const ALL: [&Benchmark; 22] = [
+pub(crate) const ALL: [&Benchmark; 24] = [
     &everyday::CLUSTER,
     &everyday::WATCHERS,
     &interference::DISTANCE,
@@ -77,6 +78,8 @@ pub(crate) const ALL: [&Benchmark; 22] = [
     &saturation::MEMBERS,
     &sweep::SWEEP,
     &interference::SLOW_FOLLOWER,
+    &learners::SLOW_VOLUME,
+    &learners::UNDER_LOAD,
 ];
 
 /// The benchmarks with these names or aliases, each once.
