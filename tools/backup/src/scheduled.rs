@@ -20,9 +20,6 @@ const STAGING_FILE: &str = ".reeve-backup";
 /// The lock file, held while a backup is being taken.
 const LOCK: &str = ".reeve-backup.lock";
 
-/// The timeout for fetching a snapshot.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
-
 /// Takes one backup, or runs the schedule. `fetch` writes a snapshot to the given path, and returns the label of its cluster and
 /// the open file. If there are recipients, it may return a file without a name instead. A schedule calls `identify` once, to find
 /// the cluster's latest backup.
@@ -114,9 +111,7 @@ impl Destination {
         let list = async || Catalog::new(self.storage.list().await.unwrap_or_default());
         let before = list().await;
         let now = now_ms();
-        let fetched = tokio::time::timeout(FETCH_TIMEOUT, fetch(&path)).await;
-        let fetched = fetched.unwrap_or_else(|_| Err("the download timed out".to_owned()));
-        let (cluster, plain) = fetched.map_err(BackupError::Snapshot)?;
+        let (cluster, plain) = fetch(&path).await.map_err(BackupError::Snapshot)?;
         let found = check(&plain, &path)?;
         job.recipients
             .encrypt_to_path(plain, &path)

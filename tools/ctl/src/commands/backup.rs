@@ -39,7 +39,9 @@ pub(super) async fn run(context: &Context, options: Options, job: &Job) -> Resul
 
 async fn fetch(client: Client, path: &Path) -> Result<File, Failure> {
     let client = client.without_timeout();
-    let saved = save_snapshot(client.inner(), path, |_, _| {}).await;
+    let has_progressed = std::cell::Cell::new(false);
+    let saving = save_snapshot(client.inner(), path, |_, _| has_progressed.set(true));
+    let saved = super::snapshot::until_stalled(&has_progressed, saving).await?;
     saved.map_err(Failure::error)?;
     File::open(path).map_err(|error| Failure::file(format!("{}: {error}", path.display())))
 }

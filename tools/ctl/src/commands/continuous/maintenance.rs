@@ -18,8 +18,6 @@ const CHECK_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The longest delay after failed snapshots. Each attempt costs the member a scan of its store.
 const MAX_SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(600);
 
-const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
-
 /// The state of the attempts to take a snapshot.
 #[derive(Default)]
 struct Attempts {
@@ -205,12 +203,9 @@ impl Archiver {
 
     async fn take_snapshot(&self, source: Source, history: HistoryId) -> Result<(), Failure> {
         let mut file = self.writer.staging_file()?;
-        let deadline = Instant::now() + DOWNLOAD_TIMEOUT;
         let abandoned = async {
             // The source is also unset while the archiver reconnects to the same member.
-            while self.source.get().is_none_or(|current| current == source)
-                && Instant::now() < deadline
-            {
+            while self.source.get().is_none_or(|current| current == source) {
                 sleep(RETRY_DELAY).await;
             }
         };
