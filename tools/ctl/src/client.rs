@@ -69,6 +69,14 @@ impl Client {
         Client(self.0.without_timeout())
     }
 
+    /// Removes the default timeout, for a request whose work grows with the store. Keepalives still detect a dead server.
+    pub(crate) fn for_whole_store(self, globals: &Globals) -> Self {
+        match globals.command_timeout {
+            Some(_) => self,
+            None => self.without_timeout(),
+        }
+    }
+
     /// Shortens the connection timeout, for probing a server that may be down.
     pub(crate) fn with_connect_timeout(self, timeout: Duration) -> Self {
         Client(self.0.with_connect_timeout(timeout))

@@ -85,6 +85,43 @@ fn snapshot_save_honors_the_command_timeout() {
 }
 
 #[test]
+fn commands_on_the_whole_store_have_no_default_timeout() {
+    use std::io::Write as _;
+    const EMPTY_SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    // This server sends only its HTTP/2 preface, so a command without a timeout ends when its keepalive fails.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        let mut open = Vec::new();
+        for mut stream in listener.incoming().flatten() {
+            stream.write_all(&EMPTY_SETTINGS).unwrap();
+            open.push(stream);
+        }
+    });
+    std::thread::scope(|scope| {
+        for (command, times_out) in [
+            ("defrag", false),
+            ("endpoint hashkv", false),
+            ("compaction --physical 1", false),
+            ("compaction 1", true),
+            ("defrag --command-timeout=5s", true),
+        ] {
+            scope.spawn(move || {
+                let line = format!("{command} --endpoints={address} --dial-timeout=5s");
+                let output = run(&Vec::from_iter(line.split(' ')));
+                let message = String::from_utf8_lossy(&output.stderr);
+                assert!(!output.status.success(), "{command}");
+                assert_eq!(
+                    message.contains("deadline exceeded"),
+                    times_out,
+                    "{command}: {message}"
+                );
+            });
+        }
+    });
+}
+
+#[test]
 fn the_first_endpoint_is_chosen_at_random() {
     // Neither listener responds, and the command times out before it tries the other endpoint.
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());

@@ -236,7 +236,10 @@ async fn call_endpoint(
     path: &'static str,
     request: &impl prost::Message,
 ) -> Result<Result<RawResponse, Failure>, Failure> {
-    let client = client(context, endpoint).await?;
+    let mut client = client(context, endpoint).await?;
+    if path == maintenance_methods::HASH_KV {
+        client = client.for_whole_store(&context.globals);
+    }
     Ok(client.call(path, request).await)
 }
 
@@ -428,6 +431,7 @@ pub(super) async fn defragment(context: &Context, cluster: bool) -> Result<(), F
             if let Some(expected) = cluster_id {
                 check_cluster_id(&client, expected).await?;
             }
+            let client = client.for_whole_store(&context.globals);
             client.call(maintenance_methods::DEFRAGMENT, &request).await
         };
         let done = done.await;

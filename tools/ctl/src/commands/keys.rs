@@ -260,7 +260,10 @@ pub(super) async fn compact(
             "strconv.ParseInt: parsing {word:?}: invalid syntax"
         ))
     })?;
-    let (client, _) = context.connect().await?;
+    let (mut client, _) = context.connect().await?;
+    if physical {
+        client = client.for_whole_store(&context.globals);
+    }
     let request = pb::CompactionRequest { revision, physical };
     client.call(kv_methods::COMPACT, &request).await?;
     print(format!("compacted revision {revision}"));
