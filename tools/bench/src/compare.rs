@@ -94,7 +94,7 @@ fn compare_replays(
     sides.iter_mut().for_each(|side| side.compacts = compacts);
     printer::line(script.description());
     let runs = Cell::new(0);
-    let verdict = RefCell::new(Ok(()));
+    let problems = RefCell::new(Vec::new());
     let comparison = run_rounds(options.rounds, NAMES, |side| {
         let is_last_round = runs.replace(runs.get() + 1) / 2 + 1 == options.rounds;
         let mut playback = sides[side].replay(&script, replay.options.speed, &mut (), stop)?;
@@ -105,12 +105,18 @@ fn compare_replays(
                 .result
                 .ended_early
                 .get_or_insert(error.to_string());
-            *verdict.borrow_mut() = Err(error);
+            problems.borrow_mut().push(error);
         } else if !(is_last_round && cleanup.keep_data) {
             sides[side].clear(&script)?;
         }
         Ok(playback.outcome.result)
-    })?;
+    });
+    // A failure of one server must not hide a violation of the other.
+    let mut worst = problems
+        .take()
+        .into_iter()
+        .max_by_key(BenchError::exit_code);
+    let comparison = comparison.map_err(|error| worst.take().unwrap_or(error))?;
     for (name, count) in comparison
         .rounds
         .iter()
@@ -119,8 +125,8 @@ fn compare_replays(
     {
         printer::line(format!("NOTE: {name}: {count}"));
     }
-    verdict
-        .into_inner()
+    worst
+        .map_or(Ok(()), Err)
         .and(report(options, &output, comparison))?;
     printer::line("A and B ended with the recorded keys and values, and delivered every event.");
     Ok(())

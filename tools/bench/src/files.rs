@@ -7,12 +7,17 @@ use std::path::Path;
 use serde::Serialize;
 
 use super::error::{BenchError, BenchResult};
+use super::trace::is_trace;
 
 /// Checks before a run that its results can be written to `path`.
 ///
 /// # Errors
-/// [`BenchError::Local`] if the file cannot be opened for writing.
+/// [`BenchError::Local`] if the file cannot be opened for writing, or is a recorded trace.
 pub fn check_writable(path: &Path) -> BenchResult<()> {
+    if is_trace(path) {
+        let error = io::Error::other("the results would overwrite this trace; choose another file");
+        return Err(BenchError::local(path.display().to_string())(error));
+    }
     let existed = path.symlink_metadata().is_ok();
     let opened = OpenOptions::new().append(true).create(true).open(path);
     opened.map_err(BenchError::local(path.display().to_string()))?;

@@ -43,13 +43,13 @@ pub fn main() -> ExitCode {
         invocation,
         Invocation::Versus(_) | Invocation::Profile(_) | Invocation::ProfileReplay { .. }
     );
-    let handles_hangups = has_servers || matches!(invocation, Invocation::Record(_));
+    let must_finish = has_servers || matches!(invocation, Invocation::Record(_));
     for signal in [SIGINT, SIGTERM]
         .into_iter()
-        .chain((handles_hangups && !ignores_hangups()).then_some(SIGHUP))
+        .chain((must_finish && !ignores_hangups()).then_some(SIGHUP))
     {
-        // A second signal terminates the process immediately, unless that would leave servers and their data behind.
-        if !has_servers {
+        // A second signal terminates the process immediately, unless that would leave servers and their data behind, or a truncated trace.
+        if !must_finish {
             let _ = signal_hook::flag::register_conditional_default(signal, Arc::clone(&stop));
         }
         let _ = signal_hook::flag::register(signal, Arc::clone(&stop));

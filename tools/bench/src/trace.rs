@@ -89,6 +89,10 @@ pub(crate) struct Summary {
     /// Limits of this recording, which every report repeats.
     #[prost(string, repeated, tag = "7")]
     pub(crate) notes: Vec<String>,
+    /// The revision of the listing's last page, or `i64::MAX` if the listing is incomplete. The trace holds the key of every later delete.
+    #[prost(int64, tag = "8")]
+    #[serde(skip)]
+    pub(crate) listed_revision: i64,
 }
 
 /// Writes records as one frame.
@@ -154,6 +158,14 @@ impl From<io::Error> for TraceError {
             _ => Self::corrupt(error),
         }
     }
+}
+
+/// Whether the file begins like a trace of any version.
+pub(crate) fn is_trace(path: &Path) -> bool {
+    matches!(
+        Reader::check_header(path),
+        Ok(_) | Err(TraceError::Version(_))
+    )
 }
 
 /// Reads a trace record by record. The checksums have been verified once it returns [`Kind::End`].

@@ -114,6 +114,22 @@ fn refusal(status: &tonic::Status) -> BenchError {
     }
 }
 
+/// Lets a signal end the wait for the cluster before the recording begins.
+async fn unless_stopped<T>(
+    stop: &AtomicBool,
+    work: impl Future<Output = Result<T, SourceError>>,
+) -> Result<T, SourceError> {
+    let stopped = async {
+        while !stop.load(Ordering::Relaxed) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        outcome = work => outcome,
+        () = stopped => Err(SourceError::Interrupted),
+    }
+}
+
 /// Returns the reason if the trace is incomplete. An error leaves no file.
 async fn record(
     options: &RecordOptions,
@@ -123,16 +139,19 @@ async fn record(
 ) -> Result<Option<String>, SourceError> {
     let path = options.trace.display();
     let prefix = options.prefix.as_bytes();
-    client.call(kv_methods::RANGE, &probe(prefix, 0)).await?;
-    // The members and the status may need permissions that the user lacks.
-    let cluster = client.call_decoded(cluster_methods::MEMBER_LIST, &()).await;
-    let cluster: MemberListResponse = cluster.unwrap_or_default();
+    let cluster: MemberListResponse = unless_stopped(stop, async {
+        client.call(kv_methods::RANGE, &probe(prefix, 0)).await?;
+        // The members and the status may need permissions that the user lacks.
+        let cluster = client.call_decoded(cluster_methods::MEMBER_LIST, &()).await;
+        Ok(cluster.unwrap_or_default())
+    })
+    .await?;
     let scraper = Scraper::new(target, &cluster.members);
     let mut notes = scope_notes(options, scraper.members.len(), cluster.members.len());
     let output = Output::create(&options.trace, options.anonymize)?;
-    let source = Source::new(client.clone(), prefix, output).await?;
+    let source = unless_stopped(stop, Source::new(client.clone(), prefix, output)).await?;
     // The watch comes before the listing, because etcd loads the backlog of a late watch under its lock.
-    let mut watch = source.open_watch().await?;
+    let mut watch = unless_stopped(stop, source.open_watch()).await?;
     let contents = if options.anonymize {
         "keys and values are replaced, but their shape, sizes and times remain visible"
     } else {
@@ -145,7 +164,7 @@ async fn record(
     let problem = match follow(options, &source, &mut watch, &mut last_revision, stop).await {
         Err(SourceError::Output(error)) => return Err(error.into()),
         Err(error) => Some(error.to_string()),
-        Ok(()) if !source.has_all_keys.get() => Some("interrupted".to_owned()),
+        Ok(()) if !source.has_all_keys() => Some("interrupted".to_owned()),
         Ok(()) => None,
     };
     let micros = source.micros();
@@ -191,7 +210,7 @@ fn gap_notes(source: &Source, has_failed: bool, is_behind: bool) -> impl Iterato
             "The watch lagged, so the last changes are missing.",
         ),
         (
-            !source.has_all_keys.get(),
+            !source.has_all_keys(),
             "Only some of the existing keys were listed.",
         ),
         (
@@ -239,9 +258,13 @@ async fn follow(
             Err(error) = source.list_keys(f64::from(options.list_rate) * 1e6) => return Err(error),
             () = show_progress(source, options.duration, stop) => {}
         }
-        timeout(FINISH_TIMEOUT, source.catch_up(last_revision))
-            .await
-            .unwrap_or(Ok(()))
+        printer::line("finishing the trace");
+        let caught_up = timeout(FINISH_TIMEOUT, source.catch_up(last_revision)).await;
+        match caught_up {
+            Ok(outcome) => outcome,
+            Err(_) if *last_revision == 0 => Err(SourceError::Unavailable),
+            Err(_) => Ok(()),
+        }
     };
     tokio::select! {
         Err(error) = source.follow_changes(watch) => Err(error),
@@ -257,7 +280,7 @@ async fn show_progress(source: &Source, duration: Duration, stop: &AtomicBool) {
     let mut printed_at = 0;
     let mut is_listing = true;
     while !stop.load(Ordering::Relaxed)
-        && (source.started.elapsed() < duration || !source.has_all_keys.get())
+        && (source.started.elapsed() < duration || !source.has_all_keys())
     {
         let seconds = source.started.elapsed().as_secs();
         let recorded = source.output.borrow().progress();
@@ -266,7 +289,7 @@ async fn show_progress(source: &Source, duration: Duration, stop: &AtomicBool) {
         } else {
             format!("{seconds} of {} s: {recorded}", duration.as_secs())
         };
-        if is_listing && source.has_all_keys.get() {
+        if is_listing && source.has_all_keys() {
             is_listing = false;
             bar.suspend(|| {
                 printer::line("all keys are listed; Ctrl-C ends the recording and keeps the trace")
@@ -292,6 +315,7 @@ fn summarize(source: &Source, micros: u64, last_revision: i64, levels: Levels) -
         fan_out: (levels.events - own_events).max(0.0) / changes.max(1.0),
         reads_per_second: (levels.reads - source.own_reads.get() as f64).max(0.0) / seconds,
         cores: levels.cpu_seconds / seconds,
+        listed_revision: source.listed_revision.get().unwrap_or(i64::MAX),
         ..Summary::default()
     }
 }

@@ -38,6 +38,10 @@ pub(super) enum SourceError {
     Compacted,
     #[error("the cluster was replaced or restored")]
     Replaced,
+    #[error("the cluster was unavailable at the end of the recording")]
+    Unavailable,
+    #[error("interrupted while waiting for the cluster")]
+    Interrupted,
     #[error("{}", describe_status(.0))]
     Request(#[from] Status),
     #[error(transparent)]
@@ -55,7 +59,8 @@ pub(super) struct Source {
     pub(super) revision: Cell<i64>,
     pub(super) own_reads: Cell<u64>,
     pub(super) has_reconnected: Cell<bool>,
-    pub(super) has_all_keys: Cell<bool>,
+    /// The revision of the last page, once all keys are listed.
+    pub(super) listed_revision: Cell<Option<i64>>,
     /// The oldest revision of the recording that was readable at the last check.
     oldest_revision: Cell<i64>,
 }
@@ -100,7 +105,11 @@ async fn next_response(stream: &mut Streaming<Bytes>) -> Option<WatchResponse> {
 }
 
 impl Source {
-    pub(super) async fn new(client: Client, prefix: &[u8], output: Output) -> Result<Self, Status> {
+    pub(super) async fn new(
+        client: Client,
+        prefix: &[u8],
+        output: Output,
+    ) -> Result<Self, SourceError> {
         let response: RangeResponse = client
             .call_decoded(kv_methods::RANGE, &probe(prefix, 0))
             .await?;
@@ -113,10 +122,14 @@ impl Source {
             revision: Cell::new(first.revision),
             own_reads: Cell::new(1),
             has_reconnected: Cell::new(false),
-            has_all_keys: Cell::new(false),
+            listed_revision: Cell::new(None),
             oldest_revision: Cell::new(first.revision),
             first,
         })
+    }
+
+    pub(super) fn has_all_keys(&self) -> bool {
+        self.listed_revision.get().is_some()
     }
 
     pub(super) fn micros(&self) -> u64 {
@@ -178,9 +191,9 @@ impl Source {
                 }
                 Some(response) if !response.canceled => self.add_events(response)?,
                 _ => {
-                    self.has_reconnected.set(true);
                     sleep(RETRY_DELAY).await;
                     *stream = self.open_watch().await?;
+                    self.has_reconnected.set(true);
                 }
             }
         }
@@ -211,7 +224,7 @@ impl Source {
         let mut page = Page::first(&self.prefix);
         let mut revision = self.first.revision;
         let mut due = Instant::now();
-        while !self.has_all_keys.get() {
+        while !self.has_all_keys() {
             // The timer would round every short pause up to a millisecond.
             if due > Instant::now() + POLL_INTERVAL {
                 tokio::time::sleep_until(due.into()).await;
@@ -236,8 +249,9 @@ impl Source {
             let bytes = response.encoded_len();
             due += Duration::from_secs_f64(bytes as f64 / bytes_per_second);
             let keys = Vec::from_iter(response.kvs.iter().map(|found| &found.key[..]));
-            self.has_all_keys
-                .set(!page.advance(&keys, bytes, response.count));
+            if !page.advance(&keys, bytes, response.count) {
+                self.listed_revision.set(Some(revision));
+            }
             for found in response.kvs {
                 self.output
                     .borrow_mut()

@@ -54,6 +54,8 @@ pub(super) struct Settings {
     pub(super) lease_base: i64,
     /// The store's revision before the phase.
     pub(super) revision: i64,
+    /// Every delete after this recorded revision must find its key.
+    pub(super) listed_revision: i64,
     pub(super) watchers: u32,
     pub(super) active_watchers: u32,
     pub(super) compacts: bool,
@@ -204,9 +206,9 @@ impl ReplayDriver {
                         write_txn(out, changes, lease_base)
                     }),
                 },
-                Step::Read(key) => pool.unary(connection, Method::Range, tag, |out| {
+                Step::Read(read) => pool.unary(connection, Method::Range, tag, |out| {
                     requests::Range {
-                        key,
+                        key: &read.key,
                         ..Default::default()
                     }
                     .write(out);
@@ -231,6 +233,8 @@ impl ReplayDriver {
             let value = (change.kind() != Kind::Delete).then_some(&change.value[..]);
             if value.is_some() || number_of(bytes_of(result, DELETE_RANGE), DELETED) > 0 {
                 self.events.expected.add(revision, &change.key, value);
+            } else if change.revision > self.settings.listed_revision {
+                self.events.lost_keys += 1;
             }
         }
         if self.events.expected.count == count {

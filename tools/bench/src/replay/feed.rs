@@ -2,9 +2,7 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use bytes::Bytes;
-
-use super::script::{DEFAULT_LIMITS, Limits, REQUEST_OVERHEAD_BYTES, Script};
+use super::script::{DEFAULT_LIMITS, Limits, REQUEST_OVERHEAD_BYTES, ReadKey, Script};
 use crate::error::BenchResult;
 use crate::trace::{Kind, Reader, Record};
 
@@ -19,7 +17,7 @@ pub(super) enum Phase {
 pub(super) enum Step {
     Grant(u32),
     Write(Vec<Record>),
-    Read(Bytes),
+    Read(ReadKey),
     /// Compacts the history of this many writes.
     Compact(i64),
     /// The phase has no more requests.
@@ -31,7 +29,7 @@ pub(super) struct Feed {
     next: Record,
     limits: Limits,
     leases: std::ops::RangeInclusive<u32>,
-    read_keys: Vec<Bytes>,
+    read_keys: Vec<ReadKey>,
     read_rate: f64,
     reads: u64,
     random: fastrand::Rng,

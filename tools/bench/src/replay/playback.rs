@@ -12,6 +12,7 @@ use super::feed::{Feed, Phase};
 use super::script::Script;
 use super::state;
 use super::window::MAX_IN_FLIGHT;
+use crate::client::Client;
 use crate::clock::nanos;
 use crate::compactions::compact;
 use crate::control_plane::{Usage, usage_when_idle};
@@ -23,9 +24,11 @@ use crate::options::RunOptions;
 use crate::plan::{Group, Plan};
 use crate::run::{Outcome, run_with_threads};
 use crate::servers::Servers;
+use crate::target::Target;
 use crate::threads::ThreadCosts;
 
 const CONNECTIONS_PER_ENDPOINT: usize = 4;
+const COUNT_TIMEOUT: Duration = Duration::from_secs(60);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// etcd's size includes a write only after the next commit of its backend.
 const BACKEND_COMMIT_DELAY: Duration = Duration::from_millis(200);
@@ -78,6 +81,24 @@ impl Playback {
     }
 }
 
+/// Fails if any endpoint has a key, and returns the highest revision. Unrelated servers can share a cluster ID, so each is asked.
+fn check_empty(target: &Target) -> BenchResult<i64> {
+    let mut highest = 0;
+    for endpoint in &target.endpoints {
+        let (keys, revision) =
+            Client::connect(target, endpoint, COUNT_TIMEOUT)?.count(b"\0", b"\0")?;
+        if keys > 0 {
+            return Err(BenchError::Options(format!(
+                "{} is not empty, and replay would overwrite the recorded keys in it; use an empty server, or \
+                 `reeve-bench versus replay`, which starts temporary ones",
+                endpoint.authority
+            )));
+        }
+        highest = highest.max(revision);
+    }
+    Ok(highest)
+}
+
 /// A cluster that has no keys of its own.
 pub(crate) struct Destination {
     servers: Servers,
@@ -91,14 +112,7 @@ impl Destination {
     /// Fails if the cluster has a key.
     pub(crate) fn connect(run: &RunOptions) -> BenchResult<Self> {
         let servers = Servers::connect(&run.target)?;
-        let (keys, revision) = servers.client()?.count(b"\0", b"\0")?;
-        if keys > 0 {
-            return Err(BenchError::Options(format!(
-                "{} is not empty, and replay would overwrite the recorded keys in it; use an empty server, or \
-                 `reeve-bench versus replay`, which starts temporary ones",
-                servers.target.endpoints[0].authority
-            )));
-        }
+        let revision = check_empty(&servers.target)?;
         Ok(Self {
             servers,
             run: run.clone(),
@@ -114,6 +128,8 @@ impl Destination {
         observer: &mut dyn Observer,
         stop: &Arc<AtomicBool>,
     ) -> BenchResult<Playback> {
+        // In a comparison, hours can have passed since the first check.
+        check_empty(&self.servers.target)?;
         let shared = Arc::new(Mutex::new(Shared {
             feed: Feed::open(script)?,
             violation: None,
@@ -124,6 +140,7 @@ impl Destination {
             timeout: nanos(script.options.timeout),
             lease_base: self.lease_base,
             revision: 0,
+            listed_revision: script.contents.source.listed_revision,
             watchers: 0,
             active_watchers: 0,
             compacts: self.compacts,

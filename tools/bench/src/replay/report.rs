@@ -43,6 +43,11 @@ impl Column {
             "NO"
         } else if self.run.outcome.result.ended_early.is_some() {
             "not checked"
+        } else if self
+            .runs()
+            .any(|run| run.outcome.result.ended_early.is_some())
+        {
+            "yes, but not checked at full speed"
         } else {
             "yes"
         };

@@ -75,6 +75,14 @@ pub(super) struct Limits {
     pub(super) bytes: usize,
 }
 
+/// A key that the added reads get.
+#[derive(Clone)]
+pub(super) struct ReadKey {
+    pub(super) key: Bytes,
+    /// An estimate, from one version of the key.
+    pub(super) response_bytes: usize,
+}
+
 /// The totals of a trace.
 #[derive(Default, Serialize)]
 pub(super) struct Contents {
@@ -89,7 +97,7 @@ pub(super) struct Contents {
     pub(super) compactions: Vec<i64>,
     pub(super) source: Summary,
     #[serde(skip)]
-    pub(super) read_keys: Vec<Bytes>,
+    pub(super) read_keys: Vec<ReadKey>,
     #[serde(skip)]
     largest_revision: Limits,
 }
@@ -135,8 +143,10 @@ impl Contents {
         self.bytes += (record.key.len() + record.value.len()) as u64;
         self.leases = self.leases.max(record.lease);
         // Reservoir sampling. The key is copied, because it shares its buffer with the value.
-        let key =
-            || Bytes::copy_from_slice(&record.key[..record.key.len().min(MAX_READ_KEY_BYTES)]);
+        let key = || ReadKey {
+            key: Bytes::copy_from_slice(&record.key[..record.key.len().min(MAX_READ_KEY_BYTES)]),
+            response_bytes: record.request_bytes(),
+        };
         let index = random.u64(..self.keys + self.changes) as usize;
         if self.read_keys.len() < READ_KEYS {
             self.read_keys.push(key());

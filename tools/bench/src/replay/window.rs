@@ -25,6 +25,14 @@ pub(super) struct Request {
 }
 
 impl Request {
+    /// A server interleaves its responses, so those of all reads in flight can be in memory at once.
+    fn bytes(&self) -> usize {
+        match &self.step {
+            Step::Read(read) => read.response_bytes,
+            _ => self.changes().iter().map(Record::request_bytes).sum(),
+        }
+    }
+
     fn changes(&self) -> &[Record] {
         match &self.step {
             Step::Write(changes) => changes,
@@ -64,8 +72,8 @@ impl Window {
             dependents: Vec::new(),
         };
         let mut blockers = 0;
+        self.bytes += request.bytes();
         for change in request.changes() {
-            self.bytes += change.request_bytes();
             let previous = self.writers.insert(XxHash3_64::oneshot(&change.key), tag);
             if let Some(previous) = previous.and_then(|tag| self.requests.get_mut(&tag)) {
                 previous.dependents.push(tag);
@@ -104,8 +112,8 @@ impl Window {
     pub(super) fn complete(&mut self, tag: u32) -> Option<Request> {
         let request = self.requests.remove(&tag)?;
         self.in_flight -= 1;
+        self.bytes -= request.bytes();
         for change in request.changes() {
-            self.bytes -= change.request_bytes();
             let key = XxHash3_64::oneshot(&change.key);
             if self.writers.get(&key) == Some(&tag) {
                 self.writers.remove(&key);
@@ -123,6 +131,21 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replay::script::ReadKey;
+
+    #[test]
+    fn the_responses_of_reads_count_toward_the_limit() {
+        let mut window = Window::default();
+        let read = ReadKey {
+            key: "key".into(),
+            response_bytes: MAX_BYTES,
+        };
+        window.push(Step::Read(read), 0);
+        assert!(window.is_full());
+        window.start().unwrap();
+        window.complete(0).unwrap();
+        assert!(!window.is_full());
+    }
 
     #[test]
     fn a_write_waits_for_its_own_keys_only() {

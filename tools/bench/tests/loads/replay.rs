@@ -310,6 +310,103 @@ fn a_lost_write_is_reported() {
 }
 
 #[test]
+fn a_lost_key_is_reported_even_if_the_trace_deletes_it() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    let source = Launch::under_test().start();
+    let mut store = Store::of(&source);
+    (0..60).for_each(|number| store.put(&format!("key{number}"), "", 0));
+    workspace.record_during(&source.endpoint(), "", || {
+        store.call(Method::DeleteRange, |out| {
+            requests::delete(out, b"\0", b"\0")
+        });
+    });
+    let lossy = Fake::in_front_of(&source.endpoint(), Fault::DroppedWrite);
+    // The second server's failure must not hide the violation.
+    let failing = Fake::start(Fault::Refuses);
+    let [a, b] = [&lossy, &failing].map(Fake::endpoint);
+    let line = format!("compare {a} {b} replay trace --speed=max --max-txn-ops=1");
+    workspace.run(&line, 4, &["A: the server lost 1 key"]);
+}
+
+#[test]
+fn neither_keys_nor_a_trace_are_overwritten() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    // Servers with the same peer URL have the same cluster ID.
+    let url = format!("http://127.0.0.1:{}", reeve_testing::ports::free());
+    let servers = [(); 2].map(|()| {
+        Launch::program(workspace.reeve.clone())
+            .member("a", &url, &format!("a={url}"))
+            .peer_port(reeve_testing::ports::free())
+            .start()
+    });
+    let [empty, used] = servers.each_ref().map(Server::endpoint);
+    workspace.record_during(&used, "", || Store::of(&servers[1]).put("key", "", 0));
+    workspace.replay(
+        &format!("{empty},{used}"),
+        128,
+        &[&format!("{used} is not empty")],
+    );
+    let line = format!("replay trace --endpoints={empty} --json=./trace");
+    workspace.run(&line, 6, &["overwrite this trace"]);
+    // The second server gets a key after the comparison has begun.
+    let line = format!("compare --rounds=1 --keep-data {empty} {empty} replay trace --speed=max");
+    workspace.run(&line, 128, &["is not empty"]);
+    assert_eq!(
+        servers
+            .each_ref()
+            .map(|server| Store::of(server).revision()),
+        [2, 2]
+    );
+}
+
+#[test]
+fn an_outage_at_the_end_is_reported_and_a_second_signal_keeps_the_trace() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    let mut source = Launch::under_test().start();
+    Store::of(&source).put("key", "", 0);
+    let mut recorder = workspace.record(&source.endpoint(), "--duration=1h");
+    wait_until!(
+        TIMEOUT,
+        workspace.read("log").contains("listed"),
+        "no keys were listed"
+    );
+    source.kill();
+    recorder.signal(Signal::INT);
+    recorder.signal(Signal::TERM);
+    workspace.finish(recorder, 3, &["unavailable at the end"]);
+    workspace.replay(
+        &workspace.empty_server().endpoint(),
+        0,
+        &["0 writes in 0.0 s"],
+    );
+}
+
+#[test]
+fn a_failure_at_full_speed_qualifies_the_verdict() {
+    let oracle = Oracle::find("a_failure_at_full_speed_qualifies_the_verdict");
+    let Some((oracle, workspace)) = oracle.zip(Workspace::new()) else {
+        return;
+    };
+    record_mixed_changes(&workspace);
+    // In its second replay, etcd rejects the largest revision.
+    let limit = r#"case "$*" in *txn-ops*) mkdir "$0.used" || set -- "$@" --max-txn-ops=128; esac"#;
+    let script = format!(
+        "#!/bin/sh\n{limit}\nexec '{}' \"$@\"\n",
+        oracle.etcd().display()
+    );
+    fs::write(workspace.path("etcd"), script).unwrap();
+    fs::set_permissions(workspace.path("etcd"), fs::Permissions::from_mode(0o700)).unwrap();
+    let line = "versus --etcd=./etcd replay trace --members=1 --speed=100";
+    workspace.run(line, 3, &["not checked at full speed"]);
+}
+
+#[test]
 fn a_bad_file_is_refused_before_anything_is_written() {
     let Some(workspace) = Workspace::new() else {
         return;
