@@ -206,6 +206,10 @@ fn gap_notes(source: &Source, has_failed: bool, is_behind: bool) -> impl Iterato
     let notes = [
         (has_failed, "The recording ended early."),
         (
+            source.prefix.is_empty() && source.has_gaps.get(),
+            "The watch skipped revisions. Unless a proxy hides other keys, the trace lacks changes.",
+        ),
+        (
             is_behind,
             "The watch lagged, so the last changes are missing.",
         ),
@@ -315,7 +319,11 @@ fn summarize(source: &Source, micros: u64, last_revision: i64, levels: Levels) -
         fan_out: (levels.events - own_events).max(0.0) / changes.max(1.0),
         reads_per_second: (levels.reads - source.own_reads.get() as f64).max(0.0) / seconds,
         cores: levels.cpu_seconds / seconds,
-        listed_revision: source.listed_revision.get().unwrap_or(i64::MAX),
+        listed_revision: source
+            .listed_revision
+            .get()
+            .filter(|_| !source.has_gaps.get())
+            .unwrap_or(i64::MAX),
         ..Summary::default()
     }
 }

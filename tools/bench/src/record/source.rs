@@ -50,7 +50,7 @@ pub(super) enum SourceError {
 
 pub(super) struct Source {
     client: Client,
-    prefix: Vec<u8>,
+    pub(super) prefix: Vec<u8>,
     /// The cluster's ID and revision at the start.
     pub(super) first: ResponseHeader,
     pub(super) started: Instant,
@@ -59,6 +59,8 @@ pub(super) struct Source {
     pub(super) revision: Cell<i64>,
     pub(super) own_reads: Cell<u64>,
     pub(super) has_reconnected: Cell<bool>,
+    /// Some revisions had no event. They changed other keys, or an old etcd dropped them when it compacted past a slow watch.
+    pub(super) has_gaps: Cell<bool>,
     /// The revision of the last page, once all keys are listed.
     pub(super) listed_revision: Cell<Option<i64>>,
     /// The oldest revision of the recording that was readable at the last check.
@@ -122,6 +124,7 @@ impl Source {
             revision: Cell::new(first.revision),
             own_reads: Cell::new(1),
             has_reconnected: Cell::new(false),
+            has_gaps: Cell::new(false),
             listed_revision: Cell::new(None),
             oldest_revision: Cell::new(first.revision),
             first,
@@ -211,7 +214,9 @@ impl Source {
                 EventType::Delete => Kind::Delete,
             };
             let change = event.kv.unwrap_or_default();
-            self.revision.set(change.mod_revision);
+            if self.revision.replace(change.mod_revision) < change.mod_revision.saturating_sub(1) {
+                self.has_gaps.set(true);
+            }
             self.output
                 .borrow_mut()
                 .add_key_value(kind, micros, change)?;

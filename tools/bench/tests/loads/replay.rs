@@ -185,6 +185,7 @@ fn record_mixed_changes(workspace: &Workspace) -> Server {
         store.compact(last - 10);
     });
     assert!(workspace.read("log").contains("SECRETS"));
+    assert!(!workspace.read("log").contains("skipped revisions"));
     assert_eq!(store.revision(), last, "the recorder must not write");
     source
 }
@@ -404,6 +405,41 @@ fn a_failure_at_full_speed_qualifies_the_verdict() {
     fs::set_permissions(workspace.path("etcd"), fs::Permissions::from_mode(0o700)).unwrap();
     let line = "versus --etcd=./etcd replay trace --members=1 --speed=100";
     workspace.run(line, 3, &["not checked at full speed"]);
+}
+
+#[test]
+fn revisions_without_an_event_are_reported() {
+    let oracle = Oracle::find("revisions_without_an_event_are_reported");
+    let Some((oracle, workspace)) = oracle.zip(Workspace::new()) else {
+        return;
+    };
+    let source = Launch::under_test().start();
+    let endpoint = format!("127.0.0.1:{}", reeve_testing::ports::free());
+    let mut command = Command::new(oracle.etcd());
+    command
+        .current_dir(&workspace.directory)
+        .args(["grpc-proxy", "start", "--namespace=in/"]);
+    command.args([
+        "--endpoints",
+        &source.endpoint(),
+        "--listen-addr",
+        &endpoint,
+        "--advertise-client-url",
+        &endpoint,
+    ]);
+    let log = File::create(workspace.path("proxy.log")).unwrap();
+    let _proxy = Process::logging_to(&mut command, log).unwrap();
+    wait_until!(
+        TIMEOUT,
+        workspace.read("proxy.log").contains("started gRPC proxy"),
+        "the proxy did not start"
+    );
+    workspace.record_during(&endpoint, "", || {
+        for key in ["out/key", "in/key"] {
+            Store::of(&source).put(key, "", 0);
+        }
+    });
+    assert!(workspace.read("log").contains("skipped revisions"));
 }
 
 #[test]
