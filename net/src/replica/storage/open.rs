@@ -5,6 +5,7 @@ use super::lock::Locks;
 use super::small_volume::volume_of;
 use crate::config::Config;
 use crate::metrics::TimedDisk;
+use crate::metrics::process::open_file_limit;
 pub(crate) use reeve_datadir::REBUILD_ADVICE as REBUILD;
 use reeve_datadir::layout::has_wal;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
@@ -213,8 +214,14 @@ impl PageFiles for MappedPageFiles {
 
     fn free_bytes(&self) -> Option<u64> {
         let free = [&self.pages, &self.wal].map(|path| reeve_datadir::files::free_bytes(path));
-        free.into_iter().flatten().min()
+        let free = free.into_iter().flatten().min()?;
+        Some(usable_by_wal(free, open_file_limit()))
     }
+}
+
+/// The part of the free space that the WAL can certainly fill. All its segments stay open, and a member stops if it cannot open one.
+fn usable_by_wal(free_bytes: u64, descriptors: u64) -> u64 {
+    free_bytes.min(descriptors.saturating_mul(SHORT_SEGMENT_BYTES))
 }
 
 fn open_pages(
@@ -246,4 +253,16 @@ fn open_pages(
         });
     }
     Ok(opened?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::usable_by_wal;
+
+    #[test]
+    fn the_open_file_limit_bounds_the_space_for_retained_segments() {
+        assert_eq!(usable_by_wal(1 << 40, 4096), 16 << 30);
+        assert_eq!(usable_by_wal(1 << 30, 4096), 1 << 30);
+        assert_eq!(usable_by_wal(1 << 40, u64::MAX), 1 << 40);
+    }
 }
