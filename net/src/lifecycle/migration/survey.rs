@@ -106,13 +106,21 @@ impl Survey {
         reported.chain(self.unreported.iter().copied())
     }
 
-    /// Whether peers run etcd or were migrated from it, and the member `own` has never started in their cluster.
+    /// Whether peers have served under etcd, and the member `own` has never started in their cluster.
     pub(super) fn has_etcd_log_that_awaits(&self, own: u64) -> bool {
         let is_migrated = self.origins.iter().any(|(_, origin)| origin.is_some());
         let migrated = self.reeve.iter().filter(|_| is_migrated);
-        let records = self.etcd.iter().chain(migrated).flat_map(|(_, list)| list);
-        let mut records = records.filter(|record| record.id == own).peekable();
-        records.peek().is_some() && records.all(|record| record.client_urls.is_empty())
+        let has_started = |record: &MemberRecord| !record.client_urls.is_empty();
+        // An etcd member that has never had a leader will be imported as a restore too.
+        let served = self
+            .etcd
+            .iter()
+            .filter(|(_, list)| list.iter().any(has_started));
+        let records = served.chain(migrated).flat_map(|(_, list)| list);
+        let listed = records.filter(|record| record.id == own).map(has_started);
+        let reported = self.standby.iter().filter_map(|peer| peer.has_started(own));
+        let started: Vec<bool> = listed.chain(reported).collect();
+        !started.is_empty() && !started.contains(&true)
     }
 
     /// The election reports of the members in standby.

@@ -27,6 +27,7 @@ use reeve_testing::{ports, run, scheduler};
 
 pub(super) const FORWARDING: &str = "forwarding clients to etcd";
 pub(super) const WAITING: &str = "waiting for a majority";
+const IMPORTED_RESTORE: &str = "imported a restored snapshot";
 const IMPORTING: &str = "imported etcd's data";
 const FIRST_SEGMENT: &str = "member/wal/0000000000000000-0000000000000000.wal";
 
@@ -181,8 +182,8 @@ pub(super) fn restore(oracle: &Oracle, launch: &Launch, snapshot: &str) {
     assert!(succeeded, "{printed}");
 }
 
-/// Three restored members. The first has never run, and the others run etcd and have written the key `a`.
-fn restored_without_first(oracle: &Oracle) -> Cluster {
+/// Three members that `etcdutl` has restored, and that have never run.
+fn restored_cluster(oracle: &Oracle) -> Cluster {
     let mut cluster = etcd_cluster(oracle, 3);
     let snapshot = cluster.members[0].data_dir().with_file_name("snapshot");
     let snapshot = snapshot.display().to_string();
@@ -195,6 +196,12 @@ fn restored_without_first(oracle: &Oracle) -> Cluster {
         cluster.kill(member);
         restore(oracle, &cluster.members[member].launch(), &snapshot);
     }
+    cluster
+}
+
+/// Three restored members. The first has never run, and the others run etcd and have written the key `a`.
+fn restored_without_first(oracle: &Oracle) -> Cluster {
+    let mut cluster = restored_cluster(oracle);
     (1..3).for_each(|member| cluster.respawn(member));
     await_serving(&mut cluster, &[1, 2]);
     ctl(oracle, &cluster.members[1], "put a 1");
@@ -259,6 +266,45 @@ fn a_restored_member_whose_peers_went_on_under_etcd_is_migrated() {
     replace(&mut cluster, 1, &programs::under_test());
     await_serving(&mut cluster, &[0, 1]);
     assert_eq!(ctl(&oracle, &cluster.members[0], "get a"), "a\n1\n");
+}
+
+#[test]
+fn a_restored_member_joins_a_peer_in_standby_unless_it_was_restored_again() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle("switch::restored_standby") else {
+        return;
+    };
+    let mut cluster = restored_without_first(&oracle);
+    cluster.kill(2);
+    cluster.members[1].terminate();
+    replace(&mut cluster, 1, &programs::under_test());
+    await_log(&cluster.members[1], WAITING);
+
+    let snapshot = cluster.members[0].data_dir().with_file_name("snapshot");
+    let snapshot = snapshot.display().to_string();
+    restore(&oracle, &cluster.members[2].launch(), &snapshot);
+    replace(&mut cluster, 2, &programs::under_test());
+    await_log(&cluster.members[2], IMPORTED_RESTORE);
+    cluster.kill(2);
+
+    replace(&mut cluster, 0, &programs::under_test());
+    await_serving(&mut cluster, &[0, 1]);
+    assert_eq!(ctl(&oracle, &cluster.members[0], "get a"), "a\n1\n");
+}
+
+#[test]
+fn a_restored_member_does_not_wait_for_an_etcd_that_never_had_a_leader() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle("switch::restored_leaderless") else {
+        return;
+    };
+    let mut cluster = restored_cluster(&oracle);
+    cluster.respawn(0);
+    await_log(&cluster.members[0], "serving peer traffic");
+    replace(&mut cluster, 1, &programs::under_test());
+    await_log(&cluster.members[1], IMPORTED_RESTORE);
+    replace(&mut cluster, 0, &programs::under_test());
+    await_serving(&mut cluster, &[0, 1]);
 }
 
 #[test]

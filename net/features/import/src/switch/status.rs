@@ -1,7 +1,7 @@
 //! The state of a member's migration, which the member persists and sends to its peers.
 
 use crate::election::{Imported, Position, Report, Stage};
-use crate::etcd::{Alarms, EtcdMember};
+use crate::etcd::{Alarms, EtcdMember, Membership};
 use crate::failure::Failure;
 use crate::history::{Compactions, current_revision};
 use reeve_engine::members::MemberRecord;
@@ -49,6 +49,9 @@ pub struct Status {
     /// The files are imported as a restore, in which every member keeps its data and its vote.
     #[serde(default)]
     pub(super) is_restore: bool,
+    /// The members that have published client URLs in this member's etcd database. Earlier releases do not report them.
+    #[serde(default)]
+    started: BTreeSet<u64>,
 }
 
 /// The `HashKV` of an etcd member.
@@ -121,6 +124,7 @@ impl Status {
             is_compared: false,
             dispute: None,
             is_restore: false,
+            started: Membership::started(&source.file).unwrap_or_default(),
         })
     }
 
@@ -162,6 +166,15 @@ impl Status {
     #[must_use]
     pub fn confirms(&self, peer: &Status) -> bool {
         self.hash.is_some() && self.hash == peer.hash && self.database.0 >= peer.database.0
+    }
+
+    /// Whether `member` has served under etcd. `None` if it is not a member, or if this member is not known to have served.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_started(&self, member: u64) -> Option<bool> {
+        let is_known = self.started.contains(&self.report.member)
+            && self.members.iter().any(|peer| peer.id == member);
+        is_known.then(|| self.started.contains(&member))
     }
 
     /// The bytes in use after this member's import; 0 before it.

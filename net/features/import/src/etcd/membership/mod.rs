@@ -37,6 +37,8 @@ pub struct Membership {
 struct Attributes {
     #[serde(rename = "peerURLs")]
     peer_urls: Option<Vec<String>>,
+    #[serde(rename = "clientURLs")]
+    client_urls: Option<Vec<String>>,
     #[serde(rename = "isLearner")]
     learner: bool,
     #[serde(rename = "isPromote")]
@@ -145,6 +147,20 @@ impl Membership {
     fn voters(&self) -> Vec<u64> {
         let voters = self.members.values().filter(|member| !member.learner);
         voters.map(|member| member.id).collect()
+    }
+
+    /// The IDs of the members that have client URLs in the database. `None` if a record is unreadable.
+    pub(crate) fn started(file: &SnapshotFile) -> Option<BTreeSet<u64>> {
+        let mut started = BTreeSet::new();
+        let read = file.each(schema::MEMBERS, |key, value| {
+            let member = serde_json::from_slice::<Attributes>(value);
+            let member = member.map_err(|_| file.unreadable("a member"))?;
+            if member.client_urls.is_some_and(|urls| !urls.is_empty()) {
+                started.extend(u64::from_str_radix(&String::from_utf8_lossy(key), 16));
+            }
+            Ok(())
+        });
+        read.is_ok().then_some(started)
     }
 
     fn in_database(file: &SnapshotFile) -> Result<Self, Failure> {
