@@ -167,7 +167,7 @@ async fn range_in_task(
         let needs = [Need::Read(converted.interval())];
         let revision = authorize(handle, context, &read, &needs).await?;
         let total = remaining.count_of(&converted);
-        let mut range = FoundRange::new(converted, total).as_of(revision);
+        let mut range = FoundRange::new(converted, total).at_revision(revision);
         let summary = range.find_all(&read, &responder, &mut slot).await?;
         size = Some((range.count, range.bytes as u64));
         remaining.record(&converted, &summary, range.last_key.as_deref());

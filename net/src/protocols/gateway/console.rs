@@ -47,7 +47,7 @@ impl Caller<'_> {
         if let Route::Rpc(method) = route
             && method.streams_requests
         {
-            let responses = self.start(method.path, Requests::Read(requests))?;
+            let responses = self.start(method.path, Requests::Read(Box::new(requests)))?;
             return Ok(response::stream(responses, method.response).await);
         }
         let message = poll_fn(|cx| requests.poll_next(cx)).await?;

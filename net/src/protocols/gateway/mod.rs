@@ -84,7 +84,7 @@ impl Gateway {
         let timeout = headers::timeout(request)?;
         let mut requests = JsonRequests::new(request, body, method.request, self.max_message_bytes);
         let (requests, reservation) = if method.streams_requests {
-            (Requests::Read(requests), None)
+            (Requests::Read(Box::new(requests)), None)
         } else {
             // An empty body is an empty message.
             let message = poll_fn(|cx| requests.poll_next(cx)).await?;

@@ -19,7 +19,7 @@ pub(super) enum Requests {
     /// A single message that has already been parsed.
     Buffered(Option<Bytes>),
     /// Messages that are parsed as the handler asks for them.
-    Read(JsonRequests),
+    Read(Box<JsonRequests>),
 }
 
 impl Requests {

@@ -62,7 +62,7 @@ impl<'r> FoundRange<'r> {
     }
 
     /// See [`RangeEncoder::read_as_of`].
-    pub(super) fn as_of(mut self, revision: i64) -> Self {
+    pub(super) fn at_revision(mut self, revision: i64) -> Self {
         self.encoder.read_as_of(revision);
         self
     }

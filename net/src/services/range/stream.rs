@@ -46,7 +46,7 @@ pub(super) async fn range_stream(
     let read = PinnedRead::new(&handle);
     let needs = [Need::Read(converted.interval())];
     let revision = authorize(&handle, &context, &read, &needs).await?;
-    let range = FoundRange::new(converted, None).as_of(revision);
+    let range = FoundRange::new(converted, None).at_revision(revision);
     send(&handle, &read, range, &sink).await
 }
 

@@ -121,7 +121,7 @@ async fn find_ranges<'r>(
         let FlatOperation::Range(request) = operation else {
             continue;
         };
-        let mut range = FoundRange::new(**request, None).as_of(branches.revision);
+        let mut range = FoundRange::new(**request, None).at_revision(branches.revision);
         let summary = range.find_all(&read, responder, &mut slot).await?;
         let (head, tail) = encode::around_txn_range(&summary, range.bytes);
         let mut segment = Segment::of(range, &read, held).await?;

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 const KIND_PART: u8 = 1;
-const VALUE: [u8; 20_000] = [7; 20_000];
+static VALUE: [u8; 20_000] = [7; 20_000];
 
 /// Page files whose host reports this much free space.
 #[derive(Debug)]
