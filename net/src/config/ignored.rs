@@ -145,6 +145,9 @@ fn with_ignored_listeners(config: &Config, ignored: &[Ignored]) -> Config {
 }
 
 fn with_setting(config: &Config, flag: &Flag, value: &str) -> Config {
+    // In an environment file of systemd, a trailing comment is part of the value.
+    let comment = if flag.kind.is_bool() { "#" } else { " #" };
+    let value = value.split(comment).next().unwrap_or(value).trim();
     let value = match &*value.to_ascii_lowercase() {
         "yes" | "on" if flag.kind.is_bool() => "true",
         "no" | "off" if flag.kind.is_bool() => "false",

@@ -55,6 +55,7 @@ fn an_ignored_restriction_is_refused() {
         ("name: a", "ETCD_TLS_MIN_VERSION=TLS1.3", "tls-min-version"),
         ("host-whitelist: a", "ETCD_HOST_WHITELIST=b", "host-whitelist"),
         ("name: a", "ETCD_CLIENT_CERT_AUTH=yes", "client-cert-auth"),
+        ("name: a", "ETCD_CLIENT_CERT_AUTH=true#comment", "client-cert-auth"),
         ("name: a", "--enable-grpc-gateway=false", "enable-grpc-gateway"),
         ("cipher-suites: [A, B]", "--cipher-suites=A", "cipher-suites"),
         ("client-transport-security: {client-cert-auth: true}", "--trusted-ca-file=ca", "trusted-ca-file"),
