@@ -50,8 +50,8 @@ pub struct Options {
     pub work_dir: Option<PathBuf>,
 }
 
-/// Takes one backup, or runs the schedule. `fetch` writes a snapshot of the cluster to the given path. All callers of this
-/// function count as one cluster, so they must not share a destination.
+/// Takes one backup, or runs the schedule. `fetch` writes a snapshot of the cluster to the given path. Different clusters can
+/// count as one here, so they must not share a destination.
 ///
 /// # Errors
 /// [`BackupError`]. With a schedule, only setup errors are returned; failed backups are reported and retried.

@@ -37,7 +37,10 @@ pub async fn run(
     let mut latest = match (identify().await, destination.storage.list().await) {
         (Some(cluster), Ok(listing)) => {
             let catalog = Catalog::new(listing);
-            let cluster = catalog.label_for(cluster, &job.endpoints, i64::MAX);
+            let cluster = match catalog.copies_of(cluster.0)[..] {
+                [only] => ClusterLabel(only.identity),
+                _ => catalog.label_for(cluster, &job.endpoints, i64::MAX),
+            };
             catalog.inventory.latest_time(&cluster, now_ms())
         }
         // The first backup reports the cause.
@@ -120,7 +123,8 @@ impl Destination {
             time_ms: now - now % 1000,
             revision: found.revision,
         };
-        let cluster = before.label_for(cluster, &job.endpoints, found.revision);
+        let reported = cluster.with_snapshot_identity(found.lineage.identity);
+        let cluster = before.label_for(reported, &job.endpoints, found.revision);
         let catalog = list().await;
         while catalog.inventory.is_foreign(&name, &cluster) {
             name.time_ms += 1000;
@@ -146,7 +150,7 @@ impl Destination {
             print_stderr(&format!(
                 "Warning: failed to record the backup's cluster, so --keep will not delete it: {error}"
             ));
-        } else if let Err(error) = self.prune(&cluster, &name, original).await {
+        } else if let Err(error) = self.prune(&cluster, &reported, &name, original).await {
             if matches!(error, BackupError::Damaged(_)) {
                 // It would otherwise count toward --keep, and as a recent backup.
                 let names = [name.to_string(), name.marker(&cluster)];
@@ -166,6 +170,7 @@ impl Destination {
     async fn prune(
         &self,
         cluster: &ClusterLabel,
+        reported: &ClusterLabel,
         created: &Name,
         original: File,
     ) -> Result<(), BackupError> {
@@ -175,6 +180,14 @@ impl Destination {
         let catalog = Catalog::new(self.storage.list().await?);
         let inventory = &catalog.inventory;
         catalog.warn_of_foreign_files(cluster.0, self.storage.location());
+        // The label of a copy is an inference: with the same endpoints, the original gets it too.
+        if cluster != reported && catalog.copies_of(cluster.0).len() > 1 {
+            print_stderr(
+                "Warning: a disk of this cluster was cloned or rolled back, so --keep deletes nothing. Adopt the other copies if \
+                 they are gone for good, or else give each its own destination",
+            );
+            return Ok(());
+        }
         let replaced = catalog.clusters_where(|old| old.replaced_by.contains(&cluster.0));
         let mut labels = Vec::from_iter(replaced.iter().map(|old| ClusterLabel(old.identity)));
         let inherited = labels.iter().flat_map(|old| inventory.own(old));

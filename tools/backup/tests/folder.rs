@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use aws_lc_rs::digest::{SHA256, digest};
+use prost::Message as _;
+use reeve_api::journalpb::ClusterLineage;
 use reeve_backup::{BackupError, ClusterLabel, Job, Options, run, run_for_cluster};
 use reeve_bbolt::{FileWriter, schema};
 use std::cell::Cell;
@@ -9,6 +11,14 @@ use std::path::Path;
 use std::time::Duration;
 
 fn snapshot(revision: i64) -> Vec<u8> {
+    snapshot_of(0, revision)
+}
+
+fn snapshot_of(identity: u64, revision: i64) -> Vec<u8> {
+    let lineage = ClusterLineage {
+        identity,
+        ..ClusterLineage::default()
+    };
     let write = |writer: &mut FileWriter| {
         writer.bucket(schema::KEY).unwrap();
         let revision = schema::RevisionKey {
@@ -16,6 +26,12 @@ fn snapshot(revision: i64) -> Vec<u8> {
             ..schema::RevisionKey::default()
         };
         writer.put(&revision.encode(), b"\x0a\x01k").unwrap();
+        if identity != 0 {
+            writer.bucket(schema::META).unwrap();
+            writer
+                .put(schema::LINEAGE, &lineage.encode_to_vec())
+                .unwrap();
+        }
         writer.finish().unwrap()
     };
     let layout = write(&mut FileWriter::measuring());
@@ -188,7 +204,48 @@ fn a_clone_that_is_behind_does_not_lose_its_backups_to_the_original() {
         };
         block_on(run_for_cluster(options.clone(), &job, async || None, fetch)).unwrap();
     }
-    assert_eq!(revisions(directory.path()), [11, 12, 20, 21]);
+    assert_eq!(revisions(directory.path()), [5, 11, 12, 20, 21]);
+}
+
+#[test]
+fn clones_with_the_same_endpoints_do_not_delete_each_others_backups() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = Options {
+        keep: Some(1),
+        ..options(directory.path())
+    };
+    for revision in (1..=10).flat_map(|round| [100 + round, round]) {
+        block_on(back_up(options.clone(), 7 << 32, revision)).unwrap();
+    }
+    assert_eq!(revisions(directory.path()).len(), 20);
+}
+
+#[test]
+fn clusters_behind_proxies_with_one_address_keep_their_backups_and_schedule() {
+    let directory = tempfile::tempdir().unwrap();
+    let label = ClusterLabel::of_endpoints(7, &["proxy".to_owned()]);
+    let back_up = async |identity, revision, every| {
+        let options = Options {
+            keep: Some(1),
+            every,
+            ..options(directory.path())
+        };
+        let fetch = async |path: &Path| {
+            assert!(every.is_none(), "no backup is due");
+            std::fs::write(path, snapshot_of(identity, revision)).unwrap();
+            Ok((label, std::fs::File::open(path).unwrap()))
+        };
+        run_for_cluster(options, &Job::default(), async || Some(label), fetch).await
+    };
+    block_on(async {
+        back_up(1, 10, None).await.unwrap();
+        let schedule = back_up(1, 11, Some(Duration::from_secs(3600)));
+        let waited = tokio::time::timeout(Duration::from_millis(300), schedule);
+        waited.await.unwrap_err();
+        back_up(2, 20, None).await.unwrap();
+        back_up(2, 21, None).await.unwrap();
+    });
+    assert_eq!(revisions(directory.path()), [10, 21]);
 }
 
 #[test]

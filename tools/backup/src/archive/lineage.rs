@@ -13,6 +13,17 @@ use reeve_api::journalpb::ClusterLineage;
 /// How many times the snapshot backups of one identity can fall behind and get a new label. They share the last one from then on.
 const MAX_ROLLBACKS: u64 = 8;
 
+impl ClusterLabel {
+    /// Separates the clusters behind proxies with one address by the identity in their snapshots. That identity cannot be the label
+    /// itself, because an etcd that was restored from such a snapshot repeats it in its own.
+    pub(crate) fn with_snapshot_identity(self, identity: u64) -> Self {
+        if self.0 == identity {
+            return self;
+        }
+        ClusterLabel(self.0 ^ (identity & FORK_BITS))
+    }
+}
+
 impl Catalog {
     /// The cluster with this identity, and the clones of its disks. It omits those that another of them replaces.
     pub fn copies_of(&self, identity: u64) -> Vec<&Cluster> {
@@ -22,6 +33,7 @@ impl Catalog {
 
     pub(super) fn continues(&self, later: &Cluster, earlier: &Cluster) -> bool {
         later.is_drill == earlier.is_drill
+            && !(later.succession.is_drill && earlier.is_kept_drill())
             && !later.is_replaced()
             && later.descends_from(earlier.identity)
             && earlier.last_ms < later.succession.since_ms
@@ -170,12 +182,14 @@ impl Catalog {
         let unrecorded = || self.succession_without_identity(self.histories_of(identity).next()?);
         let succession = self.succession_of(identity).or_else(unrecorded);
         cluster.succession = succession.unwrap_or_default();
-        // The members of an adopted drill still report a drill after a move. Unlike a new drill, they keep their cluster ID.
+        // The members of an adopted drill still report a drill after a move. A new drill can have their cluster ID too, so both
+        // clusters are current until the older one is backed up again or adopted.
         let mut is_kept = self.clusters.iter().any(|old| {
             let has_same_id = old.cluster_id.is_some() && old.cluster_id == cluster.cluster_id;
             has_same_id
-                && old.succession.is_drill
-                && !old.is_drill
+                && old.is_kept_drill()
+                && !old.is_replaced()
+                && old.last_ms < cluster.succession.since_ms
                 && cluster.descends_from(old.identity)
         });
         for consent in &self.consents {

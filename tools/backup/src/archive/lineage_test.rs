@@ -367,7 +367,7 @@ fn a_directory_that_is_put_back_adopts_its_successor_even_if_the_archiver_restar
 }
 
 #[test]
-fn an_adopted_drill_is_production_also_after_a_move() {
+fn an_adopted_drill_is_production_and_the_next_drill_is_not() {
     let mut place = Destination::new();
     let first = place.start(None, 1, false);
     let mut drill = place.start(Some(&first), 5, true);
@@ -375,7 +375,15 @@ fn an_adopted_drill_is_production_also_after_a_move() {
     place.assert_selects(Target::Latest, &drill);
     place.write(&mut drill, 60);
     assert!(!place.has(&first));
-    let moved = place.start(Some(&drill), drill.tail.position.revision, true);
+    // A new drill with the same cluster ID looks like a move, until production is backed up again.
+    place.start(Some(&drill), drill.tail.position.revision, true);
+    place.assert_needs_choice(Target::Latest);
+    place.write(&mut drill, 1);
+    place.assert_selects(Target::Latest, &drill);
+    let mut moved = place.start(Some(&drill), drill.tail.position.revision, true);
+    place.adopt(&moved, &[&drill]);
+    place.start(Some(&moved), moved.tail.position.revision, true);
+    place.write(&mut moved, 1);
     place.assert_selects(Target::Latest, &moved);
 }
 

@@ -13,7 +13,7 @@ use reeve_cli::{counted, escape_controls, human_bytes};
 use serde_json::json;
 use std::path::Path;
 
-const SEVERAL_COPIES: &str = "a disk of this cluster was cloned or rolled back, so it has several identities here: pass --cluster with the one that is still being backed up from it";
+const SEVERAL_COPIES: &str = "several identities here may be this cluster's, because of a proxy or a cloned or rolled back disk: pass --cluster with the one that is still being backed up from it";
 
 pub(super) async fn run(context: &Context, backup: Backup) -> Result<(), Failure> {
     let options = match (&backup.command, &backup.options) {
