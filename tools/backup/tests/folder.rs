@@ -256,7 +256,7 @@ fn a_sleeping_schedule_does_not_block_a_manual_backup() {
         ..options(directory.path())
     };
     // Another cluster's backup does not postpone the schedule.
-    block_on(back_up(options(directory.path()), 8, 1)).unwrap();
+    block_on(back_up(options(directory.path()), 8 << 32, 1)).unwrap();
     let manual = async {
         while revisions(directory.path()).len() < 2
             || back_up(options(directory.path()), 7, 3).await.is_err()
