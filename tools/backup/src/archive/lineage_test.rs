@@ -339,6 +339,39 @@ fn a_later_backup_voids_a_consent_and_only_the_command_renews_it() {
 }
 
 #[test]
+fn a_time_is_not_taken_from_an_ended_copy_after_production_has_moved() {
+    // In the second case, production's files of that time have expired.
+    for writes in [1, 60] {
+        let mut place = Destination::new();
+        let mut first = place.start(None, 1, false);
+        let staging = place.moved(&first);
+        let target = Target::Time(place.now_ms);
+        place.write(&mut first, writes);
+        let second = place.moved(&first);
+        place.assert_needs_choice(target);
+        place.adopt(&second, &[&first]);
+        place.assert_needs_choice(target);
+        place.adopt(&second, &[&staging]);
+        place.assert_needs_choice(target);
+        place.assert_selects(Target::Time(place.now_ms), &second);
+    }
+}
+
+#[test]
+fn a_time_before_an_adopted_drill_began_is_the_originals() {
+    let mut place = Destination::new();
+    let mut first = place.start(None, 1, false);
+    let before = Target::Time(place.now_ms);
+    let drill = place.start(Some(&first), 11, true);
+    let during = Target::Time(place.now_ms);
+    place.write(&mut first, 1);
+    place.adopt(&drill, &[&first]);
+    place.assert_selects(before, &first);
+    place.assert_selects(during, &drill);
+    place.assert_needs_choice(Target::Time(place.now_ms));
+}
+
+#[test]
 fn a_copy_of_the_flag_consents_to_nothing() {
     let mut place = Destination::new();
     place.adoptions = vec![Adoption(2 << 32, 1 << 32)];

@@ -112,6 +112,23 @@ impl Catalog {
         cluster
     }
 
+    /// The clusters that may have run next to `own` at a time, even if their files of that time are missing or have expired.
+    fn rivals_at(&self, own: &Cluster, time_ms: i64) -> Vec<&Cluster> {
+        let current = self.current();
+        let mut rivals = self.by_default();
+        rivals.retain(|other| {
+            let is_heir = own.is_replaced() && other.descends_from(own.identity);
+            let is_later = other.first_ms > own.last_ms.max(time_ms)
+                || self.continues(other, own)
+                || (is_heir && time_ms < other.succession.since_ms);
+            let has_ended = other.last_ms < time_ms
+                || self.follows(own, other)
+                || (other.is_replaced() && !own.is_replaced() && current.len() == 1);
+            !is_later && (!has_ended || current.iter().any(|one| one.identity == other.identity))
+        });
+        rivals
+    }
+
     /// The histories of the one cluster that the target refers to; none if no cluster had it.
     fn histories_for(&self, target: Target) -> Result<Vec<&History>, ArchiveError> {
         let current = self.current();
@@ -122,10 +139,7 @@ impl Catalog {
         }
         match (target, &current[..], found.first().copied()) {
             (Target::Revision(revision), [only], _) => found.push(self.writer_of(only, revision)),
-            // A cluster that had begun by then may have run without being archived.
-            (Target::Time(time_ms), _, Some(own)) => found.extend(current.iter().filter(|other| {
-                other.first_ms <= own.last_ms.max(time_ms) && !self.continues(other, own)
-            })),
+            (Target::Time(time_ms), _, Some(own)) => found.extend(self.rivals_at(own, time_ms)),
             (Target::Time(_), _, None) => {}
             _ => found.extend(&current),
         }
