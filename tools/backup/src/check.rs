@@ -5,21 +5,23 @@ use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message as _;
 use reeve_api::journalpb::ClusterLineage;
 use reeve_api::mvccpb::KeyValue;
-use reeve_bbolt::schema::{KEY, LINEAGE, META, RevisionKey, SCHEDULED_COMPACTION};
+use reeve_bbolt::schema::{
+    CONSISTENT_INDEX, KEY, LINEAGE, META, RevisionKey, SCHEDULED_COMPACTION,
+};
 use reeve_bbolt::{Database, HASH_BYTES, Source};
 use std::fs::File;
-use std::io::{self, Read, Seek as _};
+use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
 
 /// The size of the read buffer for hashing.
-const CHUNK_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// A summary of a verified snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Summary {
     /// The last revision.
     pub(crate) revision: i64,
+    pub(crate) raft_index: u64,
     pub(crate) changes: u64,
     pub(crate) bytes: u64,
     pub(crate) lineage: ClusterLineage,
@@ -40,21 +42,26 @@ impl Source for FileSource {
     }
 }
 
-/// `path` is for error messages.
-pub(crate) fn check(file: &File, path: &Path) -> Result<Summary, BackupError> {
-    let with_path = |error| BackupError::file(path, error);
-    let mut file = file.try_clone().map_err(with_path)?;
-    file.rewind().map_err(with_path)?;
-    let length = file.metadata().map_err(with_path)?.len();
-    if !hash_matches(&mut file, length).map_err(with_path)? {
+/// Opens a snapshot if it ends with the SHA-256 of the preceding bytes.
+pub(crate) fn open(
+    file: &File,
+    io_error: impl Fn(io::Error) -> BackupError,
+) -> Result<Database<FileSource>, BackupError> {
+    let file = file.try_clone().map_err(&io_error)?;
+    let length = file.metadata().map_err(&io_error)?.len();
+    if !hash_matches(&file, length).map_err(&io_error)? {
         return Err(corrupt("SHA-256 mismatch"));
     }
+    Database::open(FileSource { file, length }).map_err(corrupt)
+}
+
+/// Reads, and so checks, every record.
+pub(crate) fn summarize(database: &Database<FileSource>) -> Result<Summary, BackupError> {
     let mut summary = Summary {
         revision: 1,
-        bytes: length,
+        bytes: database.source().length,
         ..Summary::default()
     };
-    let database = Database::open(FileSource { file, length }).map_err(corrupt)?;
     let mut buckets = database.buckets();
     let mut has_history = false;
     while let Some(bucket) = buckets.next().map_err(corrupt)? {
@@ -78,6 +85,8 @@ pub(crate) fn check(file: &File, path: &Path) -> Result<Summary, BackupError> {
                 let compacted =
                     RevisionKey::decode(record.value).map_or(0, |revision| revision.main);
                 summary.revision = summary.revision.max(compacted);
+            } else if is_meta && record.key == CONSISTENT_INDEX {
+                summary.raft_index = u64::from_be_bytes(record.value.try_into().map_err(corrupt)?);
             } else if is_meta && record.key == LINEAGE {
                 summary.lineage = ClusterLineage::decode(record.value)
                     .map_err(|_| corrupt("the cluster's lineage cannot be read"))?;
@@ -91,27 +100,20 @@ pub(crate) fn check(file: &File, path: &Path) -> Result<Summary, BackupError> {
     }
 }
 
-fn corrupt(what: impl ToString) -> BackupError {
+pub(crate) fn corrupt(what: impl ToString) -> BackupError {
     BackupError::Damaged(what.to_string())
 }
 
-/// Whether a snapshot of this length ends with the SHA-256 of the preceding bytes.
-pub(crate) fn hash_matches(bytes: &mut impl Read, length: u64) -> io::Result<bool> {
-    let Some(mut left) = length.checked_sub(HASH_BYTES) else {
-        return Ok(false);
-    };
+fn hash_matches(mut file: &File, length: u64) -> io::Result<bool> {
+    file.rewind()?;
+    let mut body = file.take(length.saturating_sub(HASH_BYTES));
     let mut digest = Context::new(&SHA256);
-    let mut chunk = vec![0; CHUNK_BYTES];
-    while left > 0 {
-        let length = usize::try_from(left)
-            .unwrap_or(CHUNK_BYTES)
-            .min(CHUNK_BYTES);
-        let chunk = chunk.get_mut(..length).unwrap_or_default();
-        bytes.read_exact(chunk)?;
-        digest.update(chunk);
-        left -= length as u64;
+    let mut chunk = Vec::new();
+    while (&mut body).take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
+        digest.update(&chunk);
+        chunk.clear();
     }
     let mut expected = Vec::new();
-    bytes.read_to_end(&mut expected)?;
+    file.read_to_end(&mut expected)?;
     Ok(digest.finish().as_ref() == expected)
 }

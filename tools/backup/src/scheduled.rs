@@ -1,7 +1,7 @@
 //! Takes snapshot backups, once or on a schedule, and deletes old ones.
 
-use crate::archive::{Catalog, Job};
-use crate::check::check;
+use crate::archive::{Catalog, Cluster, Job};
+use crate::check;
 use crate::name::{ClusterLabel, Name};
 use crate::retention::expired;
 use crate::schedule::{now_ms, retry_delay, until_due};
@@ -34,22 +34,17 @@ pub async fn run(
         return backup().await;
     };
     // Continue from the latest existing backup, so that restarts do not cause extra backups.
-    let mut latest = match (identify().await, destination.storage.list().await) {
-        (Some(cluster), Ok(listing)) => {
-            let catalog = Catalog::new(listing);
-            let cluster = match catalog.copies_of(cluster.0)[..] {
-                [only] => ClusterLabel(only.identity),
-                _ => catalog.label_for(cluster, &job.endpoints, i64::MAX),
-            };
-            catalog.inventory.latest_time(&cluster, now_ms())
-        }
-        // The first backup reports the cause.
-        (None, Ok(_)) => None,
-        (_, Err(error)) => {
-            print_stderr(&format!("Warning: failed to list earlier backups: {error}"));
-            None
-        }
-    };
+    let catalog = Catalog::new(destination.storage.list().await.unwrap_or_else(|error| {
+        print_stderr(&format!("Warning: failed to list earlier backups: {error}"));
+        Vec::new()
+    }));
+    let mut latest = identify().await.and_then(|cluster| {
+        let cluster = match catalog.copies_of(cluster.0)[..] {
+            [only] => ClusterLabel(only.identity),
+            _ => catalog.label_for(cluster, &job.endpoints, i64::MAX),
+        };
+        catalog.inventory.latest_time(&cluster, now_ms())
+    });
     let mut failures = 0;
     loop {
         while let Some(delay) = until_due(latest, every, now_ms()) {
@@ -114,7 +109,7 @@ impl Destination {
         let before = list().await;
         let now = now_ms();
         let (cluster, plain) = fetch(&path).await.map_err(BackupError::Snapshot)?;
-        let found = check(&plain, &path)?;
+        let found = check::summarize(&check::open(&plain, local)?)?;
         job.recipients
             .encrypt_to_path(plain, &path)
             .map_err(local)?;
@@ -125,6 +120,8 @@ impl Destination {
         };
         let reported = cluster.with_snapshot_identity(found.lineage.identity);
         let cluster = before.label_for(reported, &job.endpoints, found.revision);
+        // A copy's label is an inference: with the same endpoints, the original gets it too. Without a listing, no copy is detected.
+        let may_be_copy = cluster != reported || before.clusters.is_empty();
         let catalog = list().await;
         while catalog.inventory.is_foreign(&name, &cluster) {
             name.time_ms += 1000;
@@ -150,7 +147,7 @@ impl Destination {
             print_stderr(&format!(
                 "Warning: failed to record the backup's cluster, so --keep will not delete it: {error}"
             ));
-        } else if let Err(error) = self.prune(&cluster, &reported, &name, original).await {
+        } else if let Err(error) = self.prune(&cluster, may_be_copy, &name, original).await {
             if matches!(error, BackupError::Damaged(_)) {
                 // It would otherwise count toward --keep, and as a recent backup.
                 let names = [name.to_string(), name.marker(&cluster)];
@@ -170,7 +167,7 @@ impl Destination {
     async fn prune(
         &self,
         cluster: &ClusterLabel,
-        reported: &ClusterLabel,
+        may_be_copy: bool,
         created: &Name,
         original: File,
     ) -> Result<(), BackupError> {
@@ -180,8 +177,10 @@ impl Destination {
         let catalog = Catalog::new(self.storage.list().await?);
         let inventory = &catalog.inventory;
         catalog.warn_of_foreign_files(cluster.0, self.storage.location());
-        // The label of a copy is an inference: with the same endpoints, the original gets it too.
-        if cluster != reported && catalog.copies_of(cluster.0).len() > 1 {
+        // A snapshot does not show which of the copies that archivers have detected it is from.
+        let is_archived = |copy: &&Cluster| copy.identity != cluster.0 && copy.cluster_id.is_some();
+        let copies = catalog.copies_of(cluster.0);
+        if copies.len() > 1 && (may_be_copy || copies.iter().any(is_archived)) {
             print_stderr(
                 "Warning: a disk of this cluster was cloned or rolled back, so --keep deletes nothing. Adopt the other copies if \
                  they are gone for good, or else give each its own destination",

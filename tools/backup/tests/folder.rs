@@ -221,6 +221,24 @@ fn clones_with_the_same_endpoints_do_not_delete_each_others_backups() {
 }
 
 #[test]
+fn keep_deletes_nothing_next_to_the_archive_of_a_clone() {
+    // The archive is of a clone, of the cluster itself, or of an unrelated cluster.
+    for (archived, kept) in [((7_u64 << 32) + 1, 2), (7 << 32, 1), (8 << 32, 1)] {
+        let directory = tempfile::tempdir().unwrap();
+        let options = Options {
+            keep: Some(1),
+            ..options(directory.path())
+        };
+        block_on(back_up(options.clone(), 7 << 32, 1)).unwrap();
+        let history = format!("20260101T000000.000Z-7-{archived:016x}");
+        let file = "000000000000-000000000005_r2_t1_0000000000000000_00000000.snapshot";
+        std::fs::write(directory.path().join(format!("{history}_{file}")), "x").unwrap();
+        block_on(back_up(options, 7 << 32, 2)).unwrap();
+        assert_eq!(revisions(directory.path()).len(), kept);
+    }
+}
+
+#[test]
 fn clusters_behind_proxies_with_one_address_keep_their_backups_and_schedule() {
     let directory = tempfile::tempdir().unwrap();
     let label = ClusterLabel::of_endpoints(7, &["proxy".to_owned()]);

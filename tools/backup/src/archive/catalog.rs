@@ -220,7 +220,7 @@ pub struct Cluster {
     /// Its identity, or what stands for one if it has none.
     pub identity: u64,
     /// Known only if it has a history.
-    pub(super) cluster_id: Option<u64>,
+    pub(crate) cluster_id: Option<u64>,
     bytes: u64,
     pub(super) first_ms: i64,
     pub(super) last_ms: i64,
@@ -323,10 +323,8 @@ impl Catalog {
     }
 
     fn add(&mut self, identity: u64, first_ms: i64, revision: i64, bytes: u64) -> &mut Cluster {
-        let found = self
-            .clusters
-            .iter()
-            .position(|own| own.identity == identity);
+        let mut all = self.clusters.iter();
+        let found = all.position(|own| own.identity == identity);
         let number = found.unwrap_or_else(|| {
             self.clusters.push(Cluster {
                 identity,

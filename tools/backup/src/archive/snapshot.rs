@@ -5,7 +5,7 @@ use super::change::Position;
 use super::error::{ArchiveError, FileProblem};
 use super::name::{ArchiveFile, HistoryId};
 use super::storage::Storage;
-use crate::check::{FileSource, hash_matches};
+use crate::check::{self, FileSource, corrupt};
 use crate::{BackupError, Identities, Recipients};
 use bytes::Bytes;
 use prost::Message as _;
@@ -22,20 +22,9 @@ const BLOCK_BYTES: u64 = 4 << 20;
 /// A snapshot in etcd's format whose SHA-256, which the member computed, has been checked.
 pub struct Snapshot(Database<FileSource>);
 
-fn corrupt(what: impl ToString) -> BackupError {
-    BackupError::Damaged(what.to_string())
-}
-
 impl Snapshot {
-    pub(super) fn open(mut file: File) -> Result<Self, BackupError> {
-        let length = file.metadata().map_err(corrupt)?.len();
-        file.rewind().map_err(corrupt)?;
-        if !hash_matches(&mut file, length).map_err(corrupt)? {
-            return Err(corrupt("SHA-256 mismatch"));
-        }
-        Database::open(FileSource { file, length })
-            .map(Snapshot)
-            .map_err(corrupt)
+    pub(super) fn open(file: &File) -> Result<Self, BackupError> {
+        check::open(file, corrupt).map(Snapshot)
     }
 
     pub(super) fn each(
@@ -44,9 +33,8 @@ impl Snapshot {
         mut visit: impl FnMut(&[u8], &[u8]) -> Option<()>,
     ) -> Result<(), BackupError> {
         let found = self.0.bucket(bucket.as_bytes()).map_err(corrupt)?;
-        let mut records = self
-            .0
-            .records(found.ok_or_else(|| corrupt(format!("it has no {bucket} bucket")))?);
+        let found = found.ok_or_else(|| corrupt(format!("it has no {bucket} bucket")))?;
+        let mut records = self.0.records(found);
         while let Some(record) = records.next().map_err(corrupt)? {
             visit(record.key, record.value).ok_or_else(|| {
                 corrupt(format!("a record in the {bucket} bucket cannot be read"))
@@ -81,20 +69,11 @@ impl Snapshot {
 
     /// The Raft index and the revision of the snapshot. This reads, and so checks, the whole history.
     pub(super) fn position(&self) -> Result<Position, BackupError> {
-        let mut position = Position {
-            revision: 1,
+        check::summarize(&self.0).map(|summary| Position {
+            index: summary.raft_index,
+            revision: summary.revision,
             ..Position::default()
-        };
-        self.each_version(|kv| position.revision = position.revision.max(kv.mod_revision))?;
-        self.each(schema::META, |key, value| {
-            if key == schema::CONSISTENT_INDEX {
-                position.index = u64::from_be_bytes(value.try_into().ok()?);
-            } else if key == schema::SCHEDULED_COMPACTION {
-                position.revision = position.revision.max(RevisionKey::decode(value)?.main);
-            }
-            Some(())
-        })?;
-        Ok(position)
+        })
     }
 
     /// Writes the snapshot as blocks.
@@ -125,10 +104,8 @@ impl Snapshot {
     ) -> Result<Self, ArchiveError> {
         let local =
             |error| BackupError::Snapshot(format!("failed to write a temporary copy: {error}"));
-        output
-            .set_len(0)
-            .and_then(|()| output.rewind())
-            .map_err(local)?;
+        output.set_len(0).map_err(local)?;
+        output.rewind().map_err(local)?;
         let mut blocks = BlockReader::new(storage, file);
         let (mut written, mut expected) = (0, 0);
         while let Some(block) = blocks.next().await? {
@@ -141,7 +118,6 @@ impl Snapshot {
         if written < expected {
             return Err(blocks.error(FileProblem::Truncated));
         }
-        let snapshot = Snapshot::open(output.try_clone().map_err(local)?);
-        snapshot.map_err(|error| blocks.error(FileProblem::corrupt(error)))
+        Snapshot::open(output).map_err(|error| blocks.error(FileProblem::corrupt(error)))
     }
 }

@@ -136,9 +136,8 @@ impl Archive {
         };
         for cluster in unadopted {
             let location = self.storage.location().to_owned();
-            status
-                .warnings
-                .push(Defect::Unadopted(cluster.to_string(), location));
+            let defect = Defect::Unadopted(cluster.to_string(), location);
+            status.warnings.push(defect);
         }
         let is_continuous = match self.wanted_history {
             Some(_) => !catalog.histories.is_empty(),

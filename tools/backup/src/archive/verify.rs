@@ -141,7 +141,7 @@ impl Archive {
             let decrypted = self.identities.decrypt(encrypted, &mut copy);
             decrypted.map_err(|error| self.storage.file_error(name, error.into()))?;
         }
-        let position = Snapshot::open(copy).and_then(|snapshot| snapshot.position());
+        let position = Snapshot::open(&copy).and_then(|snapshot| snapshot.position());
         let position =
             position.map_err(|error| self.storage.file_error(name, FileProblem::corrupt(error)))?;
         Ok(Verified::Backup {

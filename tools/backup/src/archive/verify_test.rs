@@ -35,7 +35,7 @@ fn state_of(rows: &[Row]) -> State {
     let (bytes, mut file) = (writer.take(), tempfile::tempfile().unwrap());
     file.write_all(&[&bytes, digest(&SHA256, &bytes).as_ref()].concat())
         .unwrap();
-    State::of(&Snapshot::open(file).unwrap()).unwrap()
+    State::of(&Snapshot::open(&file).unwrap()).unwrap()
 }
 
 fn change(effect: Effect) -> Change {

@@ -49,8 +49,7 @@ pub struct Tail {
 /// An archive that is open for writing. Its methods may run concurrently on one thread.
 pub struct Writer {
     storage: Storage,
-    recipients: Recipients,
-    adoptions: Vec<Adoption>,
+    job: Job,
     staging_directory: PathBuf,
     /// Where a snapshot is kept until it is compressed and encrypted.
     download_directory: PathBuf,
@@ -88,8 +87,7 @@ impl Writer {
         }
         Ok(Writer {
             storage,
-            recipients: job.recipients,
-            adoptions: job.adoptions,
+            job,
             staging_directory,
             download_directory,
             records: RefCell::default(),
@@ -118,7 +116,7 @@ impl Writer {
         now_ms: i64,
     ) {
         let key = own_key(catalog, history);
-        let names = catalog.missing_records(key, lineage, &self.adoptions, now_ms);
+        let names = catalog.missing_records(key, lineage, &self.job.adoptions, now_ms);
         self.records.borrow_mut().extend(names);
     }
 
@@ -145,7 +143,7 @@ impl Writer {
 
     /// Compares this writer's keys with those of a history's newest files.
     pub async fn compare_keys(&self, history: &History) -> Result<Keys, ArchiveError> {
-        keys::compare(&self.storage, history, &self.recipients).await
+        keys::compare(&self.storage, history, &self.job.recipients).await
     }
 
     /// True once after another archiver has stopped writing with other keys. This writer's keys then need a snapshot.
@@ -176,14 +174,10 @@ impl Writer {
     ) -> Result<(), ArchiveError> {
         let mut header = Header::of_changes(tail.history, tail.position, end);
         header.clock_change = clock_change;
-        let block = Block::encode(
-            header,
-            &Changes { changes }.encode_to_vec(),
-            &self.recipients,
-        );
+        let contents = Changes { changes }.encode_to_vec();
+        let block = Block::encode(header, &contents, &self.job.recipients);
         let block = block.map_err(|error| BackupError::file(&self.staging_directory, error))?;
-        self.queued_bytes
-            .set(self.queued_bytes.get() + block.bytes.len());
+        self.queued_bytes.update(|bytes| bytes + block.bytes.len());
         self.cleanup.other_keys.observe_written(&block.header);
         self.queue.borrow_mut().push_back(block);
         self.has_blocks.notify_one();
@@ -232,11 +226,8 @@ impl Writer {
         for block in queue.iter().skip(1) {
             let continues = block.header.history() == history
                 && block.header.start == Some(end)
-                && first
-                    .header
-                    .clock_change
-                    .or(block.header.clock_change)
-                    .is_none();
+                && first.header.clock_change.is_none()
+                && block.header.clock_change.is_none();
             if !continues || (bytes.len() + block.bytes.len()) as u64 > MAX_FILE_BYTES {
                 break;
             }
@@ -256,8 +247,8 @@ impl Writer {
 
     /// Checks a downloaded snapshot, and returns it with its Raft index and revision.
     pub async fn check_snapshot(file: File) -> Result<(Snapshot, Position), ArchiveError> {
-        let check = || {
-            let snapshot = Snapshot::open(file)?;
+        let check = move || {
+            let snapshot = Snapshot::open(&file)?;
             let position = snapshot.position()?;
             Ok((snapshot, position))
         };
@@ -265,7 +256,7 @@ impl Writer {
     }
 
     pub async fn store_snapshot(&self, snapshot: Snapshot, at: Tail) -> Result<(), ArchiveError> {
-        let (directory, recipients) = (self.staging_directory.clone(), self.recipients.clone());
+        let (directory, recipients) = (self.staging_directory.clone(), self.job.recipients.clone());
         let encode = move || {
             storage::remove_abandoned_files(&directory);
             let mut file = storage::partial_file(&directory)?;

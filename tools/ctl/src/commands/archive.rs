@@ -108,10 +108,9 @@ async fn status(context: &Context, check: &BackupCheck) -> Result<(), Failure> {
         }
     }
     if status.histories.is_empty() {
-        status
-            .backups
-            .iter()
-            .for_each(|backup| print_backup(backup, is_json));
+        for backup in &status.backups {
+            print_backup(backup, is_json);
+        }
     }
     print_defects("Warning", &status.warnings);
     print_defects("Error", &status.errors);
@@ -131,10 +130,8 @@ fn print_backup(backup: &SnapshotBackup, is_json: bool) {
     let (file, revision, time) = (&backup.file, backup.revision, format_time(backup.time_ms));
     let cluster = format!("{:016x}", backup.identity);
     if is_json {
-        print(
-            json!({"backup": file, "revision": revision, "time": time, "cluster": cluster})
-                .to_string(),
-        );
+        let line = json!({"backup": file, "revision": revision, "time": time, "cluster": cluster});
+        print(line.to_string());
     } else {
         print(format!(
             "Backup {file}: revision {revision} at {time} of cluster {cluster}"
