@@ -27,6 +27,7 @@ pub(super) enum Step {
 pub(super) struct Feed {
     reader: Reader,
     next: Record,
+    end_micros: u64,
     limits: Limits,
     leases: std::ops::RangeInclusive<u32>,
     read_keys: Vec<ReadKey>,
@@ -47,6 +48,7 @@ impl Feed {
         Ok(Self {
             next: reader.read()?,
             reader,
+            end_micros: (script.contents.seconds * 1e6).round() as u64,
             limits: script.limits,
             leases: 1..=script.contents.leases,
             read_keys: script.contents.read_keys.clone(),
@@ -81,9 +83,9 @@ impl Feed {
     }
 
     fn timed_step(&mut self) -> BenchResult<(Step, u64)> {
-        let Record {
-            micros, revision, ..
-        } = self.next;
+        let revision = self.next.revision;
+        // An incomplete trace ends with its last change, but can hold compactions that were observed later.
+        let micros = self.next.micros.min(self.end_micros);
         let read_at = ((self.reads + 1) as f64 * 1e6 / self.read_rate) as u64;
         if read_at < micros
             && let Some(key) = self.random.choice(&self.read_keys)

@@ -17,7 +17,7 @@ use crate::clock::nanos;
 use crate::compactions::compact;
 use crate::control_plane::{Usage, usage_when_idle};
 use crate::error::{BenchError, BenchResult};
-use crate::messages::{requests, responses};
+use crate::messages::responses;
 use crate::method::Method;
 use crate::observer::Observer;
 use crate::options::RunOptions;
@@ -182,7 +182,7 @@ impl Destination {
         }
         let mut state_violation = None;
         if result.ended_early.is_none() {
-            match state::check(script, &self.servers, self.lease_base, stop) {
+            match state::check(script, &self.servers.target, self.lease_base, stop) {
                 Ok(violation) => state_violation = violation,
                 Err(error) => {
                     result.ended_early = Some(format!("checking the final state: {error}"))
@@ -267,14 +267,13 @@ impl Destination {
         })
     }
 
-    /// Deletes all keys. The caller has checked that the store holds only those of the trace.
+    /// Removes the trace's keys and leases. It compacts only if no other key remains.
     pub(crate) fn clear(&self, script: &Script) -> BenchResult<()> {
-        self.servers.client()?.call(Method::DeleteRange, |out| {
-            requests::delete(out, b"\0", b"\0")
-        })?;
+        state::delete_keys(script, self.servers.client()?)?;
         let leases = (1..=script.contents.leases).map(|number| lease_id(self.lease_base, number));
         self.servers.revoke(&Vec::from_iter(leases));
         if self.compacts {
+            check_empty(&self.servers.target)?;
             compact(&self.servers, true)?;
         }
         Ok(())

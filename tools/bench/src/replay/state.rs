@@ -1,29 +1,75 @@
-//! Compares a store's keys, values and leases with the state at the end of a trace.
+//! Compares a store's keys, values and leases with the state at the end of a trace, and removes that state.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use reeve_cli::counted;
 use twox_hash::XxHash3_64;
 
 use super::driver::lease_id;
-use super::script::Script;
+use super::script::{REQUEST_OVERHEAD_BYTES, Script};
+use crate::client::Client;
 use crate::error::{BenchResult, check_stop};
-use crate::messages::requests::Range;
+use crate::messages::requests::{Range, Txn};
 use crate::messages::responses::{KeyValue, range_count, range_keys};
 use crate::method::Method;
 use crate::pages::Page;
-use crate::servers::Servers;
+use crate::target::Target;
 use crate::trace::{Kind, Reader, Record};
 
 /// Keeps the table of hashes under 150 MB. A larger trace is compared in several passes, each for a part of the keys.
 const RECORDS_PER_PASS: u64 = 7_000_000;
 const QUOTED_KEY_BYTES: usize = 200;
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Describes the differences, if there are any.
+/// Describes the differences at the first endpoint that has any. Each member applies the writes to its own store.
 pub(super) fn check(
     script: &Script,
-    servers: &Servers,
+    target: &Target,
+    lease_base: i64,
+    stop: &AtomicBool,
+) -> BenchResult<Option<String>> {
+    for endpoint in &target.endpoints {
+        let connect = || Client::connect(target, endpoint, PAGE_TIMEOUT);
+        if let Some(differences) = check_member(script, connect, lease_base, stop)? {
+            return Ok(Some(format!("{differences} on {}", endpoint.authority)));
+        }
+    }
+    Ok(None)
+}
+
+/// Deletes the trace's keys by name. A range would include keys that another client has written since the check.
+pub(super) fn delete_keys(script: &Script, mut client: Client) -> BenchResult<()> {
+    let mut reader = Reader::open(&script.options.trace)?;
+    let mut keys = BTreeSet::<Vec<u8>>::new();
+    let mut bytes = REQUEST_OVERHEAD_BYTES;
+    loop {
+        let mut record = reader.read()?;
+        record.value.clear();
+        let is_full = keys.len() >= script.limits.operations
+            || bytes + record.request_bytes() > script.limits.bytes;
+        if is_full || record.kind() == Kind::End {
+            client.call(Method::Txn, |out| {
+                for key in std::mem::take(&mut keys) {
+                    Txn(out).then_delete(&key);
+                }
+            })?;
+            bytes = REQUEST_OVERHEAD_BYTES;
+        }
+        match record.kind() {
+            Kind::End => return Ok(()),
+            Kind::Key | Kind::Put if keys.insert(record.key.to_vec()) => {
+                bytes += record.request_bytes()
+            }
+            _ => {}
+        }
+    }
+}
+
+fn check_member(
+    script: &Script,
+    connect: impl Fn() -> BenchResult<Client>,
     lease_base: i64,
     stop: &AtomicBool,
 ) -> BenchResult<Option<String>> {
@@ -48,7 +94,7 @@ pub(super) fn check(
                 _ => expected.insert(id, hash(&record.value, lease_id(lease_base, record.lease))),
             };
         })?;
-        scan_store(servers, stop, |found| {
+        scan_store(connect()?, stop, |found| {
             let Some(id) = select(found.key) else { return };
             match expected.remove(&id) {
                 Some(recorded) if recorded == hash(found.value, found.lease) => {}
@@ -90,11 +136,10 @@ fn scan_trace(
 }
 
 fn scan_store(
-    servers: &Servers,
+    mut client: Client,
     stop: &AtomicBool,
     mut each: impl FnMut(KeyValue<'_>),
 ) -> BenchResult<()> {
-    let mut client = servers.client()?;
     let mut page = Page::first(b"");
     loop {
         check_stop(stop)?;

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use reeve_bench::client::Client;
-use reeve_bench::messages::{requests, responses};
+use reeve_bench::messages::{self, requests, responses};
 use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
 use reeve_launch::{Process, Signal};
@@ -331,19 +331,85 @@ fn a_lost_key_is_reported_even_if_the_trace_deletes_it() {
     workspace.run(&line, 4, &["A: the server lost 1 key"]);
 }
 
+fn servers_with_one_cluster_id(workspace: &Workspace) -> [Server; 2] {
+    // Servers with the same peer URL have the same cluster ID.
+    let url = format!("http://127.0.0.1:{}", reeve_testing::ports::free());
+    [(); 2].map(|()| {
+        Launch::program(workspace.reeve.clone())
+            .member("a", &url, &format!("a={url}"))
+            .peer_port(reeve_testing::ports::free())
+            .start()
+    })
+}
+
+/// Writes a trace that ends at its start. It has one initial key, and a compaction after 10 s.
+fn write_incomplete_trace(workspace: &Workspace) {
+    const KEY: i64 = 0;
+    const COMPACTION: i64 = 4;
+    const END: i64 = 5;
+    let mut records = Vec::new();
+    for (kind, micros, key) in [(KEY, 0, "key"), (COMPACTION, 10_000_000, ""), (END, 0, "")] {
+        let mut record = Vec::new();
+        messages::integer(&mut record, 1, kind);
+        messages::integer(&mut record, 2, micros);
+        messages::bytes(&mut record, 4, key.as_bytes());
+        records.extend((record.len() as u32).to_le_bytes());
+        records.extend(record);
+    }
+    let mut trace = b"\x50\x2a\x4d\x18\x0c\0\0\0reeve trace\x01".to_vec();
+    trace.extend(zstd::encode_all(&records[..], 1).unwrap());
+    fs::write(workspace.path("trace"), trace).unwrap();
+}
+
+#[test]
+fn the_final_state_is_checked_at_every_endpoint() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    write_incomplete_trace(&workspace);
+    // The only write goes to the first server, so the second looks like a member that lost it.
+    let servers = servers_with_one_cluster_id(&workspace);
+    let [a, b] = servers.each_ref().map(Server::endpoint);
+    workspace.replay(&format!("{a},{b}"), 4, &[&format!("is missing on {b}")]);
+}
+
+#[test]
+fn the_cleanup_keeps_a_key_that_was_written_after_the_check() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    write_incomplete_trace(&workspace);
+    let servers = [workspace.empty_server(), workspace.empty_server()];
+    let proxy = Fake::in_front_of(&servers[0].endpoint(), Fault::ForeignWrite);
+    let [a, b] = [proxy.endpoint(), servers[1].endpoint()];
+    let line = format!("compare --rounds=1 {a} {b} replay trace --speed=max");
+    workspace.spawn(&line).wait(TIMEOUT).unwrap();
+    let mut store = Store::of(&servers[0]);
+    let foreign = ("foreign".to_owned(), Vec::new(), false);
+    assert_eq!(store.contents(0), Some(vec![foreign]));
+    assert!(store.contents(3).is_some(), "its history was compacted");
+}
+
+#[test]
+fn a_late_compaction_does_not_extend_an_incomplete_trace() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    write_incomplete_trace(&workspace);
+    let server = workspace.empty_server();
+    let endpoint = server.endpoint();
+    let line = format!("replay trace --speed=max --read-rate=1 --json=r --endpoints={endpoint}");
+    workspace.run(&line, 0, &[]);
+    let json: Value = serde_json::from_str(&workspace.read("r")).unwrap();
+    assert_eq!(json["operations"][1]["count"], 0, "reads");
+}
+
 #[test]
 fn neither_keys_nor_a_trace_are_overwritten() {
     let Some(workspace) = Workspace::new() else {
         return;
     };
-    // Servers with the same peer URL have the same cluster ID.
-    let url = format!("http://127.0.0.1:{}", reeve_testing::ports::free());
-    let servers = [(); 2].map(|()| {
-        Launch::program(workspace.reeve.clone())
-            .member("a", &url, &format!("a={url}"))
-            .peer_port(reeve_testing::ports::free())
-            .start()
-    });
+    let servers = servers_with_one_cluster_id(&workspace);
     let [empty, used] = servers.each_ref().map(Server::endpoint);
     workspace.record_during(&used, "", || Store::of(&servers[1]).put("key", "", 0));
     workspace.replay(

@@ -41,11 +41,12 @@ impl Upstream {
     }
 }
 
-const METHODS: [Method; 6] = [
+const METHODS: [Method; 7] = [
     Method::Put,
     Method::Range,
     Method::DeleteRange,
     Method::Txn,
+    Method::Compact,
     Method::Status,
     Method::Watch,
 ];

@@ -17,6 +17,7 @@ use std::time::Duration;
 use forward::Upstream;
 use reeve_bench::http2::frame::{self, FrameHeader, HEADER_LENGTH};
 use reeve_bench::messages::{self, responses::bytes_of};
+use reeve_bench::method::Method;
 use reeve_http2::hpack::{self, StreamingDecoder};
 use store::Store;
 
@@ -31,6 +32,8 @@ pub(crate) enum Fault {
     StaleReadUnderFreshHeader,
     /// Every 50th put is acknowledged with a new revision but not applied.
     DroppedWrite,
+    /// In proxy mode, another client puts the key `foreign` just before each transaction or delete.
+    ForeignWrite,
     /// The server stops after 500 requests.
     Dies,
     /// Every write is rejected.
@@ -281,6 +284,16 @@ fn serve_frames(mut input: impl Read, out: &SharedWriter, shared: &Arc<Shared>) 
             && (head.has(frame::END_STREAM) || requests[&head.stream].path.ends_with("/Watch"));
         if complete {
             let request = requests.remove(&head.stream).unwrap();
+            if let Some(client) = &mut upstream
+                && shared.fault == Fault::ForeignWrite
+                && [Method::Txn.path(), Method::DeleteRange.path()].contains(&request.path.as_str())
+            {
+                client
+                    .call(Method::Put, |out| {
+                        messages::requests::put(out, b"foreign", b"", 0)
+                    })
+                    .unwrap();
+            }
             match &mut upstream {
                 None => respond(head.stream, &request, out, shared),
                 Some(client) => forward::forward(head.stream, &request, client, out, shared),
