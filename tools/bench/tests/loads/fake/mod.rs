@@ -222,12 +222,7 @@ struct Request {
     body: Vec<u8>,
 }
 
-/// Handles frames until the client disconnects.
-fn serve_frames(mut input: impl Read, out: &SharedWriter, shared: &Arc<Shared>) {
-    let mut preface = [0; 24];
-    if input.read_exact(&mut preface).is_err() || preface != *frame::PREFACE {
-        return;
-    }
+fn send_settings(out: &SharedWriter) {
     let mut hello = Vec::new();
     frame::write(&mut hello, frame::SETTINGS, 0, 0, &[]);
     // Make the client's send window large enough never to be exhausted in a test.
@@ -239,6 +234,15 @@ fn serve_frames(mut input: impl Read, out: &SharedWriter, shared: &Arc<Shared>) 
         &(1u32 << 30).to_be_bytes(),
     );
     let _ = out.lock().unwrap().write_all(&hello);
+}
+
+/// Handles frames until the client disconnects.
+fn serve_frames(mut input: impl Read, out: &SharedWriter, shared: &Arc<Shared>) {
+    let mut preface = [0; 24];
+    if input.read_exact(&mut preface).is_err() || preface != *frame::PREFACE {
+        return;
+    }
+    send_settings(out);
     let mut decoder = StreamingDecoder::default();
     let mut requests: HashMap<u32, Request> = HashMap::new();
     let mut received = 0u32;
