@@ -97,6 +97,9 @@ pub(super) fn check(
 ) -> Result<(), Refusal> {
     let intended = with_ignored_listeners(config, &ignored);
     for Ignored { name, value, cause } in ignored {
+        if let Some(flag) = lost_tls_listener(config, &name, &value) {
+            return Err(Refusal::Restriction { name, cause, flag });
+        }
         let Some(flag) = guarded_flag(&name).filter(|_| !value.is_empty()) else {
             continue;
         };
@@ -124,6 +127,23 @@ pub(super) fn check(
         }
     }
     check_root_password(environment)
+}
+
+/// The flag of an ignored TLS listen URL without which a port's certificate checks have no effect.
+fn lost_tls_listener(config: &Config, name: &str, value: &str) -> Option<&'static str> {
+    let name = name.to_ascii_lowercase().replace('_', "-");
+    let (flag, security, used) = if name.contains("peer") {
+        let security = &config.peer_transport_security;
+        ("listen-peer-urls", security, &config.listen_peer_urls)
+    } else {
+        let security = &config.client_transport_security;
+        ("listen-client-urls", security, &config.listen_client_urls)
+    };
+    let is_lost = name.ends_with(flag)
+        && security.verifies_certificates()
+        && !used.iter().any(Url::is_secure)
+        && Url::parse_list(value).is_ok_and(|urls| urls.iter().any(Url::is_secure));
+    is_lost.then_some(flag)
 }
 
 /// Adds the ignored listen URLs. A plaintext port makes TLS settings irrelevant only if it was meant to be plaintext.

@@ -132,6 +132,17 @@ fn ignored_tls_settings_are_accepted_on_a_port_that_is_meant_to_be_plaintext() {
 }
 
 #[test]
+fn an_ignored_tls_url_is_refused_if_certificate_checks_depend_on_it() {
+    for port in ["client", "peer"] {
+        let file = format!("{port}-transport-security: {{trusted-ca-file: ca}}");
+        let flag = |scheme: &str| format!("--listen-{port}-urls={scheme}://127.0.0.1:1");
+        assert!(refusal(&file, &flag("https")).is_some(), "{port}");
+        assert_eq!(refusal(&file, &flag("http")), None);
+        assert_eq!(refusal_with_tls(&file, &flag("https")), None);
+    }
+}
+
+#[test]
 fn ignored_ca_and_crl_files_are_compared_by_content() {
     let folder = tempfile::tempdir().expect("failed to create a temp dir");
     let [one, copy, bundle] =
