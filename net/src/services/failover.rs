@@ -36,7 +36,7 @@ pub(super) async fn until_shutdown(
 ) -> Result<(), Status> {
     let shutdown = async {
         handle.until_shutdown().await;
-        // Many clients open a stream for a single renewal.
+        // The client may still be waiting for its first response.
         allow_round_trips(handle).await;
         Err(errors::stopped())
     };

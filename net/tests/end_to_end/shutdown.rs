@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use reeve_api::etcdserverpb::{self as pb, kv_methods, maintenance_methods};
+use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods, maintenance_methods};
 
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
@@ -86,6 +86,27 @@ fn finite_streams_are_completed() {
     });
     let chunks = std::iter::from_fn(|| http.chunk());
     assert!(chunks.map(|chunk| chunk.len()).sum::<usize>() > KEYS * VALUE_BYTES * 4 / 3);
+    stopped.join().expect("the server did not stop");
+}
+
+#[test]
+fn a_keepalive_stream_is_served_during_the_grace_period() {
+    let _permit = scheduler::shared();
+    let server = start_with_data();
+    let mut connection = Connection::open(&server.endpoint());
+    let headers = http2::call_headers(lease_methods::LEASE_KEEP_ALIVE);
+    connection.send(&frame(http2::HEADERS, http2::END_HEADERS, 1, &headers));
+    let request = http2::message(&pb::LeaseKeepAliveRequest { id: 1 }.encode_to_vec());
+    let mut renew = || {
+        connection.send(&frame(http2::DATA, 0, 1, &request));
+        while connection.frame(TIMEOUT).0 != http2::DATA {}
+    };
+    renew();
+    let stopped = begin_shutdown(server);
+    // Other endless streams end within a quarter of the election timeout.
+    std::thread::sleep(Duration::from_secs(4));
+    renew();
+    drop(connection);
     stopped.join().expect("the server did not stop");
 }
 
