@@ -56,6 +56,9 @@ impl Catalog {
     pub(super) fn current(&self) -> Vec<&Cluster> {
         let mut current = self.by_default();
         current.retain(|own| !self.clusters.iter().any(|later| self.follows(later, own)));
+        // An adoption still holds after the successor has been adopted in turn, and its files have expired.
+        let had_files = |key: &u64| self.consents.iter().any(|consent| consent.replaced == *key);
+        current.retain(|own| !own.replaced_by.iter().any(had_files));
         current
     }
 
@@ -129,7 +132,9 @@ impl Catalog {
             }
         }
         for other in replaced {
-            let decision = if other.is_known() && !other.is_drill {
+            let mut all = self.clusters.iter();
+            let has_successor = all.any(|later| other.replaced_by.contains(&later.identity));
+            let decision = if other.is_known() && !other.is_drill && !has_successor {
                 Decision::Replaces
             } else {
                 Decision::ReplacesDrill

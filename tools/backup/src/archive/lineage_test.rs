@@ -497,3 +497,27 @@ fn attempts_count_until_a_snapshot_is_stored() {
     let obsolete = obsolete(place.catalog());
     assert_eq!(obsolete.len(), History::OVERDUE_ATTEMPTS);
 }
+
+#[test]
+fn a_drill_stays_one_if_it_adopts_only_a_replaced_cluster() {
+    let mut place = Destination::new();
+    let first = place.start(None, 1, false);
+    let production = place.moved(&first);
+    place.adopt(&production, &[&first]);
+    let drill = place.start(Some(&production), 11, true);
+    place.adopt(&drill, &[&first]);
+    place.assert_selects(Target::Latest, &production);
+}
+
+#[test]
+fn an_adoption_outlasts_the_files_of_the_successor() {
+    let mut place = Destination::new();
+    let first = place.start(None, 1, false);
+    let staging = place.moved(&first);
+    place.adopt(&first, &[&staging]);
+    let mut second = place.moved(&first);
+    place.adopt(&second, &[&first]);
+    place.write(&mut second, 60);
+    assert!(!place.has(&first) && place.has(&staging));
+    place.assert_selects(Target::Latest, &second);
+}

@@ -44,9 +44,9 @@ pub enum Defect {
     #[error("the snapshot backups are of {0} clusters, and only the newest one's age was checked")]
     SeveralClusters(usize),
     #[error(
-        "the files of {0} never expire unless that cluster is backed up. If it is gone for good, run `reevectl backup adopt {1}`"
+        "the files of {0} never expire unless that cluster is backed up. If it is gone for good, run `reevectl backup adopt {1} --replaces={2:016x}`"
     )]
-    Unadopted(String, String),
+    Unadopted(String, String, u64),
 }
 
 /// A backup that is a single snapshot.
@@ -136,7 +136,7 @@ impl Archive {
         };
         for cluster in unadopted {
             let location = self.storage.location().to_owned();
-            let defect = Defect::Unadopted(cluster.to_string(), location);
+            let defect = Defect::Unadopted(cluster.to_string(), location, cluster.identity);
             status.warnings.push(defect);
         }
         let is_continuous = match self.wanted_history {

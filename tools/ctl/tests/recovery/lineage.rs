@@ -94,6 +94,7 @@ fn keep_deletes_another_clusters_backups_only_after_the_command() {
     assert_contains(&fails(adopt(&["--yes", "--cluster=12"])), &["16 lowercase"]);
     assert_eq!(back_up(&restored, 1), [2, 3, 4, 8, 9, 22]);
     let original = &status.split_once("of cluster ").unwrap().1[..16];
+    assert_contains(&status, &[&format!("--replaces={original}`")]);
     succeeds(adopt(&["--yes", "--replaces", original]));
     assert_eq!(back_up(&restored, 1), [4, 5, 8, 9]);
     // Release 0.2.0 did not record the cluster.
