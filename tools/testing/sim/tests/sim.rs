@@ -343,7 +343,8 @@ fn finds_a_read_before_its_index_is_applied() {
 
 #[test]
 fn finds_a_checkpoint_ahead_of_the_log() {
-    check_rare("checkpoint-ahead", 9);
+    // It needs crashes, a slow WAL and frequent checkpoints.
+    check_rare("checkpoint-ahead", 917);
 }
 
 #[test]
