@@ -132,8 +132,13 @@ impl Catalog {
             }
         }
         for other in replaced {
-            let mut all = self.clusters.iter();
-            let has_successor = all.any(|later| other.replaced_by.contains(&later.identity));
+            // A drill does not become production by replacing a predecessor of the cluster that it was made from.
+            let has_successor = self.clusters.iter().any(|later| {
+                let own = self.cluster(identity);
+                !later.is_drill
+                    && own.is_some_and(|own| own.descends_from(later.identity))
+                    && self.follows(later, other)
+            });
             let decision = if other.is_known() && !other.is_drill && !has_successor {
                 Decision::Replaces
             } else {

@@ -500,13 +500,17 @@ fn attempts_count_until_a_snapshot_is_stored() {
 
 #[test]
 fn a_drill_stays_one_if_it_adopts_only_a_replaced_cluster() {
-    let mut place = Destination::new();
-    let first = place.start(None, 1, false);
-    let production = place.moved(&first);
-    place.adopt(&production, &[&first]);
-    let drill = place.start(Some(&production), 11, true);
-    place.adopt(&drill, &[&first]);
-    place.assert_selects(Target::Latest, &production);
+    for is_adopted in [true, false] {
+        let mut place = Destination::new();
+        let first = place.start(None, 1, false);
+        let production = place.moved(&first);
+        if is_adopted {
+            place.adopt(&production, &[&first]);
+        }
+        let drill = place.start(Some(&production), 11, true);
+        place.adopt(&drill, &[&first]);
+        place.assert_selects(Target::Latest, &production);
+    }
 }
 
 #[test]
