@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use clap::{Args, CommandFactory, FromArgMatches};
 use reeve_client::escape_controls;
+use serde::Serialize;
 
 use super::arguments;
 use super::campaign::{connect, load_keys, once};
@@ -70,7 +71,7 @@ pub(crate) fn compare_with(
         side.write_keys(stop)?;
     }
     let comparison = run_rounds(options.rounds, NAMES, |side| sides[side].run(stop))?;
-    report(options, &output, comparison)
+    report(options, &output, comparison, &[])
 }
 
 fn compare_replays(
@@ -84,7 +85,13 @@ fn compare_replays(
         .map_err(|error| BenchError::Options(format!("the workload to compare: {error}")))?;
     let mut run = replay.run_options()?;
     let output = output_files(options, &run)?;
-    let script = Script::read(&replay.options, false, stop)?;
+    // Both servers get the same watchers.
+    let [a, b] = [&options.a, &options.b].map(|endpoints| endpoints.split(',').count());
+    let script = Script::read(&replay.options, false, a.max(b), stop)?;
+    if !script.has_requests() {
+        let text = "the trace has no writes and no reads, so there is nothing to compare";
+        return Err(BenchError::Options(text.into()));
+    }
     let mut connect = |endpoints| {
         direct(&mut run, endpoints)?;
         Destination::connect(&run)
@@ -117,17 +124,16 @@ fn compare_replays(
         .into_iter()
         .max_by_key(BenchError::exit_code);
     let comparison = comparison.map_err(|error| worst.take().unwrap_or(error))?;
-    for (name, count) in comparison
+    let counters = comparison
         .rounds
         .iter()
         .take(1)
-        .flat_map(|(a, _)| &a.counters)
-    {
-        printer::line(format!("NOTE: {name}: {count}"));
-    }
+        .flat_map(|(a, _)| &a.counters);
+    let counters = counters.map(|(name, count)| format!("{name}: {count}"));
+    let notes = Vec::from_iter(counters.chain(script.notes()));
     worst
         .map_or(Ok(()), Err)
-        .and(report(options, &output, comparison))?;
+        .and(report(options, &output, comparison, &notes))?;
     printer::line("A and B ended with the recorded keys and values, and delivered every event.");
     Ok(())
 }
@@ -143,24 +149,40 @@ fn output_files(options: &CompareOptions, run: &RunOptions) -> BenchResult<Outpu
     Ok(output)
 }
 
+#[derive(Serialize)]
+struct Json<'a> {
+    #[serde(flatten)]
+    comparison: &'a Comparison,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    notes: &'a [String],
+}
+
 fn report(
     options: &CompareOptions,
     output: &OutputOptions,
     comparison: Comparison,
+    trace_notes: &[String],
 ) -> BenchResult<()> {
     printer::line(table(options, &comparison));
     let notes = missed_keys(&comparison).chain(keys_per_request(&comparison));
     let bottleneck = comparison.bottleneck().map(|why| format!("NOTE: {why}"));
     notes.chain(bottleneck).for_each(printer::line);
+    for note in trace_notes {
+        printer::line(format!("NOTE: {note}"));
+    }
     let failures = comparison.failed_rounds(NAMES);
     for failure in &failures {
         printer::line(format!("NOT COUNTED: {failure}"));
     }
     if let Some(path) = &output.json {
-        write(path, &to_json(&comparison)?)?;
+        let json = Json {
+            comparison: &comparison,
+            notes: trace_notes,
+        };
+        write(path, &to_json(&json)?)?;
     }
     if let Some(path) = &output.html {
-        write(path, &compare_html::comparison(&comparison))?;
+        write(path, &compare_html::with_notes(&comparison, trace_notes))?;
     }
     let problem = comparison.ended_early.or(failures.into_iter().next());
     problem.map_or(Ok(()), |why| Err(BenchError::Partial(why)))

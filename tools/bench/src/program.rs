@@ -137,6 +137,7 @@ fn program() -> clap::Command {
     let bystander = BystanderOptions::augment_args(clap::Command::new(BYSTANDER));
     let command = command.subcommand(bystander.about(bystander::ABOUT));
     let record = RecordOptions::augment_args(clap::Command::new(RECORD))
+        .after_help(record::AFTER_HELP)
         .mut_arg("target_leader", |flag| flag.hide(true))
         .mut_arg("server_pid", |flag| flag.hide(true));
     let command = command.subcommands([record.about(record::ABOUT), replay]);
@@ -216,6 +217,7 @@ fn trace_command(
             {
                 options.target.endpoints = list.split(',').flat_map(reeve_cli::list_item).collect();
             }
+            variables::add_credentials(&mut options.target, variable);
             Invocation::Record(options)
         }
         Some((replay::NAME, _)) if has_default_endpoints(matches) => {
@@ -318,6 +320,26 @@ mod tests {
         for endpoints in ["", "a:1"] {
             assert!(parse("reeve-bench replay file", endpoints).is_err());
             assert!(parse("reeve-bench replay file --endpoints=a:1", endpoints).is_ok());
+        }
+    }
+
+    #[test]
+    fn record_uses_the_credentials_of_the_shell_unless_flags_override_them() {
+        for (flags, user, cert) in [
+            ("", "USER:PASSWORD", "CERT"),
+            ("--user=a --cert=c", "a:PASSWORD", "c"),
+            ("--user=a:b", "a:b", "CERT"),
+        ] {
+            let line = format!("reeve-bench record file {flags}");
+            let variable = |name: &str| name.strip_prefix("ETCDCTL_").map(str::to_owned);
+            let Ok(Invocation::Record(options)) =
+                parse_arguments(line.split_whitespace(), variable)
+            else {
+                panic!("parsed as the wrong subcommand");
+            };
+            assert_eq!(options.target.user.as_deref(), Some(user));
+            assert_eq!(options.target.cert, Some(cert.into()));
+            assert_eq!(options.target.key, Some("KEY".into()));
         }
     }
 

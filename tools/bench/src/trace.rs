@@ -89,10 +89,6 @@ pub(crate) struct Summary {
     /// Limits of this recording, which every report repeats.
     #[prost(string, repeated, tag = "7")]
     pub(crate) notes: Vec<String>,
-    /// The revision of the listing's last page, or `i64::MAX` if keys or changes may be missing. The trace holds the key of every later delete.
-    #[prost(int64, tag = "8")]
-    #[serde(skip)]
-    pub(crate) listed_revision: i64,
 }
 
 /// Writes records as one frame.

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use crate::options::TargetOptions;
+
 /// `ETCDCTL_ENDPOINTS` names servers other than the default, so neither is safe to assume.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -26,7 +28,28 @@ pub(crate) fn endpoints(
     Err(UnconfirmedEndpoints)
 }
 
-/// The CA bundle for TLS endpoints without `--cacert`. Credentials are never taken from the environment.
+/// Fills in the credentials that the flags omit. Only `record` may do so, because it does not write.
+pub(crate) fn add_credentials(
+    target: &mut TargetOptions,
+    variable: impl Fn(&str) -> Option<String>,
+) {
+    let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
+    target.cert = target
+        .cert
+        .take()
+        .or(variable("ETCDCTL_CERT").map(PathBuf::from));
+    target.key = target
+        .key
+        .take()
+        .or(variable("ETCDCTL_KEY").map(PathBuf::from));
+    let user = target.user.take().or(variable("ETCDCTL_USER"));
+    target.user = user.map(|user| match variable("ETCDCTL_PASSWORD") {
+        Some(password) if !user.contains(':') => format!("{user}:{password}"),
+        _ => user,
+    });
+}
+
+/// The CA bundle for TLS endpoints without `--cacert`.
 pub(crate) fn cacert() -> Option<PathBuf> {
     let path = std::env::var_os("ETCDCTL_CACERT");
     path.filter(|path| !path.is_empty()).map(PathBuf::from)

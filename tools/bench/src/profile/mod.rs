@@ -96,8 +96,9 @@ pub(crate) fn run_replay(
     starts_server: bool,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<()> {
-    let script = Script::read(&replay.options, starts_server, stop)?;
     let mut run = replay.run_options()?;
+    let endpoints = run.target.endpoints.len();
+    let script = Script::read(&replay.options, starts_server, endpoints, stop)?;
     let mut profiler = Profiler::new(
         options,
         starts_server,

@@ -35,6 +35,12 @@ use crate::{http2, variables};
 pub(crate) const ABOUT: &str =
     "Save a cluster's keys and changes as a trace for replay; only reads from the cluster";
 
+pub(crate) const AFTER_HELP: &str = "As in etcdctl, the defaults come from ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ETCDCTL_CERT, \
+    ETCDCTL_KEY, ETCDCTL_USER and ETCDCTL_PASSWORD.";
+
+const VALID_USER: &str =
+    "set a valid ETCDCTL_USER and ETCDCTL_PASSWORD, or pass --user NAME:PASSWORD";
+
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Limits the wait for the last changes, and for the cluster's size.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,11 +90,12 @@ pub(crate) fn run(options: &RecordOptions, stop: &AtomicBool) -> BenchResult<()>
 
 fn client(options: &TargetOptions, target: &Target) -> BenchResult<Client> {
     let default_ca = || variables::cacert().filter(|_| target.tls.is_some());
+    let login = credentials(options).map_err(|_| BenchError::Options(VALID_USER.to_owned()))?;
     let connection = Connection {
         cacert: options.cacert.clone().or_else(default_ca),
         skips_verification: options.insecure_skip_tls_verify,
         identity: options.cert.clone().zip(options.key.clone()),
-        login: credentials(options)?.map(|(name, password)| (name.into(), password.into())),
+        login: login.map(|(name, password)| (name.into(), password.into())),
         dial_timeout: options.dial_timeout,
         waits_for_server: false,
         limit: REQUEST_TIMEOUT,
@@ -104,7 +111,7 @@ fn client(options: &TargetOptions, target: &Target) -> BenchResult<Client> {
 fn refusal(status: &tonic::Status) -> BenchError {
     let what = match status.code() {
         Code::PermissionDenied => "pass a --prefix that the user may read",
-        Code::InvalidArgument | Code::Unauthenticated => "pass a valid --user NAME:PASSWORD",
+        Code::InvalidArgument | Code::Unauthenticated => VALID_USER,
         _ => return BenchError::Unreachable(describe_status(status)),
     };
     let code = http2::Code(status.code() as u32);
@@ -159,22 +166,18 @@ async fn record(
     };
     printer::line(format!("recording to {path} with mode 0600; {contents}"));
     let (is_recording, end) = channel();
-    let levels = tokio::task::spawn_blocking(move || scraper.run(&end));
+    let started = source.started;
+    let levels = tokio::task::spawn_blocking(move || scraper.run(started, &end));
     let mut last_revision = 0;
     let problem = match follow(options, &source, &mut watch, &mut last_revision, stop).await {
         Err(SourceError::Output(error)) => return Err(error.into()),
         Err(error) => Some(error.to_string()),
-        Ok(()) if !source.has_all_keys() => Some("interrupted".to_owned()),
+        Ok(()) if !source.has_all_keys.get() => Some("interrupted".to_owned()),
         Ok(()) => None,
     };
     let micros = source.micros();
     drop(is_recording);
-    let mut summary = summarize(
-        &source,
-        micros,
-        last_revision,
-        levels.await.unwrap_or_default(),
-    );
+    let mut summary = summarize(&source, last_revision, levels.await.unwrap_or_default());
     let status = client.call_decoded::<StatusResponse>(maintenance_methods::STATUS, &());
     if let Ok(Ok(status)) = timeout(FINISH_TIMEOUT, status).await {
         summary.version = status.version;
@@ -183,11 +186,11 @@ async fn record(
     let is_behind = prefix.is_empty() && source.revision.get() < last_revision;
     notes.extend(gap_notes(&source, problem.is_some(), is_behind));
     summary.notes = notes;
+    let problem = problem.or(is_behind.then(|| "the watch lagged".to_owned()));
     let output = source.output.into_inner();
     let recorded = output.progress();
     // The time without a working watch would count as idle, and inflate the capacity of both servers.
-    let is_complete = problem.is_none() && !is_behind;
-    output.finish(is_complete.then_some(micros), &summary)?;
+    output.finish(problem.is_none().then_some(micros), &summary)?;
     printer::line(format!(
         "recorded {recorded}, up to revision {}",
         source.revision.get()
@@ -214,7 +217,7 @@ fn gap_notes(source: &Source, has_failed: bool, is_behind: bool) -> impl Iterato
             "The watch lagged, so the last changes are missing.",
         ),
         (
-            !source.has_all_keys(),
+            !source.has_all_keys.get(),
             "Only some of the existing keys were listed.",
         ),
         (
@@ -284,7 +287,7 @@ async fn show_progress(source: &Source, duration: Duration, stop: &AtomicBool) {
     let mut printed_at = 0;
     let mut is_listing = true;
     while !stop.load(Ordering::Relaxed)
-        && (source.started.elapsed() < duration || !source.has_all_keys())
+        && (source.started.elapsed() < duration || !source.has_all_keys.get())
     {
         let seconds = source.started.elapsed().as_secs();
         let recorded = source.output.borrow().progress();
@@ -293,7 +296,7 @@ async fn show_progress(source: &Source, duration: Duration, stop: &AtomicBool) {
         } else {
             format!("{seconds} of {} s: {recorded}", duration.as_secs())
         };
-        if is_listing && source.has_all_keys() {
+        if is_listing && source.has_all_keys.get() {
             is_listing = false;
             bar.suspend(|| {
                 printer::line("all keys are listed; Ctrl-C ends the recording and keeps the trace")
@@ -309,21 +312,15 @@ async fn show_progress(source: &Source, duration: Duration, stop: &AtomicBool) {
 }
 
 /// Subtracts the recorder's own watcher and reads from the metrics.
-fn summarize(source: &Source, micros: u64, last_revision: i64, levels: Levels) -> Summary {
-    let seconds = micros as f64 / 1e6;
+fn summarize(source: &Source, last_revision: i64, levels: Levels) -> Summary {
     let own_events = source.output.borrow().changes as f64;
     // The revisions include the changes outside the prefix.
     let changes = own_events.max((last_revision - source.first.revision) as f64);
     Summary {
         watchers: (levels.watchers - 1.0).round() as u32,
         fan_out: (levels.events - own_events).max(0.0) / changes.max(1.0),
-        reads_per_second: (levels.reads - source.own_reads.get() as f64).max(0.0) / seconds,
-        cores: levels.cpu_seconds / seconds,
-        listed_revision: source
-            .listed_revision
-            .get()
-            .filter(|_| !source.has_gaps.get())
-            .unwrap_or(i64::MAX),
+        reads_per_second: (levels.reads - source.own_reads.get() as f64 / levels.seconds).max(0.0),
+        cores: levels.cores,
         ..Summary::default()
     }
 }

@@ -13,6 +13,7 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::mvccpb::event::EventType;
 use reeve_client::{Client, describe_status};
+use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_stream::StreamExt;
 use tonic::{Code, Status, Streaming};
@@ -61,8 +62,9 @@ pub(super) struct Source {
     pub(super) has_reconnected: Cell<bool>,
     /// Some revisions had no event. They changed other keys, or an old etcd dropped them when it compacted past a slow watch.
     pub(super) has_gaps: Cell<bool>,
-    /// The revision of the last page, once all keys are listed.
-    pub(super) listed_revision: Cell<Option<i64>>,
+    pub(super) has_all_keys: Cell<bool>,
+    /// A member without a leader keeps a watch open but sends nothing. Its linearizable reads fail, and one is sent every second.
+    member_failed: Notify,
     /// The oldest revision of the recording that was readable at the last check.
     oldest_revision: Cell<i64>,
 }
@@ -81,15 +83,20 @@ fn is_compacted(status: &Status) -> bool {
     status.message().ends_with("has been compacted")
 }
 
-/// Repeats a request while members restart, catch up or elect a leader.
-async fn retry<T>(request: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
+/// Whether the same request may succeed on another member. etcd's gRPC proxy reports a compaction with the code `Unknown`.
+fn is_member_failure(status: &Status) -> bool {
     const PERMANENT: [Code; 3] = [
         Code::InvalidArgument,
         Code::OutOfRange,
         Code::PermissionDenied,
     ];
+    !PERMANENT.contains(&status.code()) && !is_compacted(status)
+}
+
+/// Repeats a request while members restart, catch up or elect a leader.
+async fn retry<T>(request: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
     let is_temporary = |status: &Status| {
-        !PERMANENT.contains(&status.code()) || status.message().ends_with("future revision")
+        is_member_failure(status) || status.message().ends_with("future revision")
     };
     let deadline = Instant::now() + OUTAGE_TIMEOUT;
     loop {
@@ -125,14 +132,11 @@ impl Source {
             own_reads: Cell::new(1),
             has_reconnected: Cell::new(false),
             has_gaps: Cell::new(false),
-            listed_revision: Cell::new(None),
+            has_all_keys: Cell::new(false),
+            member_failed: Notify::new(),
             oldest_revision: Cell::new(first.revision),
             first,
         })
-    }
-
-    pub(super) fn has_all_keys(&self) -> bool {
-        self.listed_revision.get().is_some()
     }
 
     pub(super) fn micros(&self) -> u64 {
@@ -141,7 +145,14 @@ impl Source {
 
     async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Status> {
         self.own_reads.update(|count| count + 1);
-        retry(async || self.client.call_decoded(kv_methods::RANGE, request).await).await
+        retry(async || {
+            let outcome = self.client.call_decoded(kv_methods::RANGE, request).await;
+            if outcome.as_ref().is_err_and(is_member_failure) {
+                self.member_failed.notify_one();
+            }
+            outcome
+        })
+        .await
     }
 
     async fn header(&self) -> Result<ResponseHeader, Status> {
@@ -188,7 +199,12 @@ impl Source {
         stream: &mut Streaming<Bytes>,
     ) -> Result<Infallible, SourceError> {
         loop {
-            match next_response(stream).await {
+            let response = tokio::select! {
+                response = next_response(stream) => response,
+                // The client has moved to the next endpoint, and the watch follows it.
+                () = self.member_failed.notified() => None,
+            };
+            match response {
                 Some(response) if response.compact_revision != 0 => {
                     return Err(SourceError::Compacted);
                 }
@@ -229,7 +245,7 @@ impl Source {
         let mut page = Page::first(&self.prefix);
         let mut revision = self.first.revision;
         let mut due = Instant::now();
-        while !self.has_all_keys() {
+        while !self.has_all_keys.get() {
             // The timer would round every short pause up to a millisecond.
             if due > Instant::now() + POLL_INTERVAL {
                 tokio::time::sleep_until(due.into()).await;
@@ -255,7 +271,7 @@ impl Source {
             due += Duration::from_secs_f64(bytes as f64 / bytes_per_second);
             let keys = Vec::from_iter(response.kvs.iter().map(|found| &found.key[..]));
             if !page.advance(&keys, bytes, response.count) {
-                self.listed_revision.set(Some(revision));
+                self.has_all_keys.set(true);
             }
             for found in response.kvs {
                 self.output
@@ -267,6 +283,8 @@ impl Source {
     }
 
     pub(super) async fn follow_leases(&self) -> Result<Infallible, SourceError> {
+        // A failure here must not move the reads away from the member that serves the watch.
+        let client = self.client.clone();
         loop {
             let next = self.output.borrow().new_leases.front().copied();
             let Some((id, number)) = next else {
@@ -274,9 +292,7 @@ impl Source {
                 continue;
             };
             let request = LeaseTimeToLiveRequest { id, keys: false };
-            let response = self
-                .client
-                .call_decoded(lease_methods::LEASE_TIME_TO_LIVE, &request);
+            let response = client.call_decoded(lease_methods::LEASE_TIME_TO_LIVE, &request);
             // The lease may have ended already, and a replay does not depend on its TTL.
             if let Ok(LeaseTimeToLiveResponse {
                 granted_ttl: ttl @ 1..,

@@ -1,6 +1,6 @@
 //! Sends the requests of one phase at their times, and runs the watchers.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,14 +31,17 @@ const LEASE_TTL_SECONDS: i64 = 365 * 24 * 3_600;
 const MAX_WATCH_LAG: i64 = 10_000;
 /// Responses are read after at most this many new requests.
 const STEPS_PER_TURN: usize = 64;
-/// Active watcher `n` has a stream with the tag `TAGS + n`. The idle watchers of a connection share this one.
-const IDLE_STREAM: u32 = u32::MAX;
+/// A connection's active watchers share one stream, because each stream buffers a whole response. Its idle watchers share another.
+const ACTIVE_STREAM: u32 = TAGS;
+const IDLE_STREAM: u32 = TAGS + 1;
 
 /// The state that outlives a phase.
 pub(super) struct Shared {
     pub(super) feed: Feed,
     /// Set if the events differed from the writes.
     pub(super) violation: Option<String>,
+    /// The deletes for which the server had no key.
+    pub(super) empty_deletes: u64,
 }
 
 pub(super) fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
@@ -54,8 +57,6 @@ pub(super) struct Settings {
     pub(super) lease_base: i64,
     /// The store's revision before the phase.
     pub(super) revision: i64,
-    /// Every delete after this recorded revision must find its key.
-    pub(super) listed_revision: i64,
     pub(super) watchers: u32,
     pub(super) active_watchers: u32,
     pub(super) compacts: bool,
@@ -83,6 +84,8 @@ pub(super) struct ReplayDriver {
     window: Window,
     events: Events,
     created_watchers: u32,
+    /// The number of each active watcher, by its connection and by the ID that the server assigned.
+    watcher_numbers: HashMap<ConnectionId, HashMap<i64, usize>>,
     /// The due compactions, each as the number of writes that it covers.
     compactions: VecDeque<i64>,
     /// Deletes that found no key, and so created no revision. The listing misses such keys if it continues after a compaction.
@@ -109,6 +112,7 @@ impl ReplayDriver {
             window: Window::default(),
             events: Events::new(settings.active_watchers, settings.revision),
             created_watchers: 0,
+            watcher_numbers: HashMap::new(),
             compactions: VecDeque::new(),
             empty_writes: 0,
             last_progress: 0,
@@ -233,8 +237,8 @@ impl ReplayDriver {
             let value = (change.kind() != Kind::Delete).then_some(&change.value[..]);
             if value.is_some() || number_of(bytes_of(result, DELETE_RANGE), DELETED) > 0 {
                 self.events.expected.add(revision, &change.key, value);
-            } else if change.revision > self.settings.listed_revision {
-                self.events.lost_keys += 1;
+            } else {
+                lock(&self.shared).empty_deletes += 1;
             }
         }
         if self.events.expected.count == count {
@@ -263,32 +267,37 @@ fn write_txn(out: &mut Vec<u8>, changes: &[Record], lease_base: i64) {
 impl Driver for ReplayDriver {
     fn ready(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, _: Nanos) {
         for watcher in (connection as u32..self.settings.watchers).step_by(pool.len()) {
-            if watcher < self.settings.active_watchers {
-                pool.stream(connection, Method::Watch, TAGS + watcher, |out| {
+            let is_active = watcher < self.settings.active_watchers;
+            let stream = if is_active {
+                ACTIVE_STREAM
+            } else {
+                IDLE_STREAM
+            };
+            let create = |out: &mut Vec<u8>| {
+                if is_active {
                     requests::watch_create(out, b"\0", b"\0", self.settings.revision + 1, false);
-                });
-                continue;
-            }
-            let key = format!("reeve-bench/idle/{watcher}");
-            let create =
-                |out: &mut Vec<u8>| requests::watch_create(out, key.as_bytes(), b"", 0, false);
-            if !pool.send(connection, IDLE_STREAM, create) {
-                pool.stream(connection, Method::Watch, IDLE_STREAM, create);
+                } else {
+                    let key = format!("reeve-bench/idle/{watcher}");
+                    requests::watch_create(out, key.as_bytes(), b"", 0, false);
+                }
+            };
+            if !pool.send(connection, stream, create) {
+                pool.stream(connection, Method::Watch, stream, create);
             }
         }
     }
 
     fn message(
         &mut self,
-        _: &mut ConnectionPool,
-        _: ConnectionId,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
         tag: u32,
         payload: &[u8],
         now: Nanos,
     ) {
-        let Some(watcher) = tag.checked_sub(TAGS) else {
+        if tag < TAGS {
             return self.window.set_response(tag, payload);
-        };
+        }
         self.last_progress = now;
         let head = responses::watch_head(payload);
         self.created_watchers += u32::from(head.created);
@@ -296,11 +305,17 @@ impl Driver for ReplayDriver {
             let reason = responses::watch_cancel_reason(payload);
             self.fail(format!("the server canceled a watcher: {reason:?}"));
         }
+        if tag == IDLE_STREAM {
+            return;
+        }
+        let numbers = self.watcher_numbers.entry(connection).or_default();
+        let next = connection + numbers.len() * pool.len();
+        let watcher = *numbers.entry(head.watch).or_insert(next);
         for (is_delete, event) in responses::watch_events(payload) {
             let value = (!is_delete).then_some(event.value);
-            let latency =
-                self.events
-                    .receive(watcher as usize, event.mod_revision, event.key, value, now);
+            let latency = self
+                .events
+                .receive(watcher, event.mod_revision, event.key, value, now);
             self.measure(EVENT, latency, now);
         }
     }

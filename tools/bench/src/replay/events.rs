@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use reeve_cli::counted;
 use twox_hash::XxHash3_64;
 
 use crate::clock::Nanos;
@@ -30,8 +29,6 @@ impl Digest {
 
 pub(super) struct Events {
     pub(super) expected: Digest,
-    /// The deletes that had no event, because the server no longer had a key that it had acknowledged.
-    pub(super) lost_keys: u64,
     received: Vec<Digest>,
     is_out_of_order: bool,
     /// By revision: the start of each write whose event has not reached the first watcher, and the arrival of each event that
@@ -50,7 +47,6 @@ impl Events {
         Self {
             expected,
             received: vec![expected; watchers as usize],
-            lost_keys: 0,
             is_out_of_order: false,
             starts: BTreeMap::new(),
             arrivals: BTreeMap::new(),
@@ -99,12 +95,6 @@ impl Events {
     pub(super) fn violation(&self) -> Option<String> {
         if self.is_out_of_order {
             return Some("a watcher received events out of order".to_owned());
-        }
-        if self.lost_keys > 0 {
-            return Some(format!(
-                "the server lost {} before the recorded delete",
-                counted(self.lost_keys, "key")
-            ));
         }
         let wrong = self
             .received

@@ -52,7 +52,7 @@ impl Replay {
 
     /// Replays on the servers that `--endpoints` names.
     pub(crate) fn run(&self, stop: &Arc<AtomicBool>) -> BenchResult<()> {
-        let script = Script::read(&self.options, false, stop)?;
+        let script = Script::read(&self.options, false, self.target.endpoints.len(), stop)?;
         measure(&script, &self.run_options()?, &mut (), stop)
     }
 }

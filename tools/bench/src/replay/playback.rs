@@ -22,6 +22,7 @@ use crate::method::Method;
 use crate::observer::Observer;
 use crate::options::RunOptions;
 use crate::plan::{Group, Plan};
+use crate::result::RunResult;
 use crate::run::{Outcome, run_with_threads};
 use crate::servers::Servers;
 use crate::target::Target;
@@ -133,6 +134,7 @@ impl Destination {
         let shared = Arc::new(Mutex::new(Shared {
             feed: Feed::open(script)?,
             violation: None,
+            empty_deletes: 0,
         }));
         let mut settings = Settings {
             phase: Phase::Leases,
@@ -140,7 +142,6 @@ impl Destination {
             timeout: nanos(script.options.timeout),
             lease_base: self.lease_base,
             revision: 0,
-            listed_revision: script.contents.source.listed_revision,
             watchers: 0,
             active_watchers: 0,
             compacts: self.compacts,
@@ -175,14 +176,12 @@ impl Destination {
         let (mut outcome, thread_costs) = measured?;
         let sections = observer.end(&self.servers);
         let result = &mut outcome.result;
-        let skipped = script.contents.compactions.len() as u64;
-        if !self.compacts && skipped > 0 {
-            let name = "compactions that were skipped because the server is not new";
-            result.counters.insert(name.to_owned(), skipped);
-        }
+        self.count_skipped_compactions(script, result);
         let mut state_violation = None;
         if result.ended_early.is_none() {
-            match state::check(script, &self.servers.target, self.lease_base, stop) {
+            let empty_deletes = lock(&shared).empty_deletes;
+            let target = &self.servers.target;
+            match state::check(script, target, self.lease_base, empty_deletes, stop) {
                 Ok(violation) => state_violation = violation,
                 Err(error) => {
                     result.ended_early = Some(format!("checking the final state: {error}"))
@@ -198,6 +197,14 @@ impl Destination {
             event_violation,
             sections,
         })
+    }
+
+    fn count_skipped_compactions(&self, script: &Script, result: &mut RunResult) {
+        let skipped = script.contents.compactions.len() as u64;
+        if !self.compacts && skipped > 0 {
+            let name = "compactions that were skipped because the server is not new";
+            result.counters.insert(name.to_owned(), skipped);
+        }
     }
 
     fn run_phase(

@@ -81,7 +81,7 @@ impl Script {
         }
         let _ = write!(
             text,
-            ".\nThe replay adds {} reads/s and {}; each change goes to {} of them.",
+            ".\nThe replay adds {} reads/s and {}; each change goes to {} of them, at least one per endpoint.",
             number(self.read_rate),
             counted(self.watchers, "watcher"),
             self.active_watchers
@@ -98,6 +98,27 @@ impl Script {
         }
         text
     }
+
+    /// The limits of this recording, and of every trace.
+    pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
+        let notes = self.contents.source.notes.iter();
+        notes
+            .map(|note| escape_controls(note))
+            .chain([LIMITS.to_owned()])
+    }
+}
+
+/// Says how long to record if a replay at full speed was too short. Both times are in seconds.
+fn burst_note(recorded: f64, replayed: f64) -> Option<String> {
+    let minutes = (recorded * MIN_SUSTAINED_SECONDS / replayed / 60.0)
+        .ceil()
+        .max(1.0);
+    (replayed < MIN_SUSTAINED_SECONDS).then(|| {
+        format!(
+            "A replay at full speed took under {MIN_SUSTAINED_SECONDS} s, so it shows a burst. For a sustained rate, record for at least {}.",
+            counted(minutes, "minute")
+        )
+    })
 }
 
 impl Report<'_> {
@@ -243,7 +264,7 @@ impl Report<'_> {
 
     fn notes(&self) -> Vec<String> {
         let trace = &self.trace.contents;
-        let mut notes = Vec::from_iter(trace.source.notes.iter().map(|note| escape_controls(note)));
+        let mut notes = Vec::new();
         if trace.revisions == 0 {
             notes.push("The trace has no writes, so capacity is not measured.".to_owned());
         }
@@ -263,16 +284,15 @@ impl Report<'_> {
                 }
             }
         }
-        let mut fastest = self
+        let fastest = self
             .servers
             .iter()
             .filter_map(|column| self.fastest(column));
-        if fastest.any(|run| run.outcome.result.seconds < MIN_SUSTAINED_SECONDS) {
-            notes.push(format!(
-                "A replay at full speed took under {MIN_SUSTAINED_SECONDS} s, so it shows a burst. For a sustained rate, record for longer."
-            ));
-        }
-        notes.push(LIMITS.to_owned());
+        let shortest = fastest
+            .map(|run| run.outcome.result.seconds)
+            .fold(f64::INFINITY, f64::min);
+        notes.extend(burst_note(trace.seconds, shortest));
+        notes.extend(self.trace.notes());
         notes
     }
 
@@ -372,4 +392,19 @@ fn usage_series(run: &Playback, pick: fn(&Sample, &Sample) -> f64) -> Vec<(f64, 
     pairs
         .map(|(previous, sample)| (sample.second, pick(previous, sample)))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_note_on_a_burst_says_how_long_to_record() {
+        assert!(
+            burst_note(60.0, 0.55)
+                .unwrap()
+                .ends_with("at least 10 minutes.")
+        );
+        assert_eq!(burst_note(600.0, 5.5), None);
+    }
 }

@@ -181,10 +181,12 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    /// Reads the whole trace. With `starts_servers`, the limits are raised to fit it.
+    /// Reads the whole trace. With `starts_servers`, the limits are raised to fit it. Each of the `endpoints` gets an active watcher,
+    /// so that the events of every member are checked.
     pub(crate) fn read(
         options: &ReplayOptions,
         starts_servers: bool,
+        endpoints: usize,
         stop: &AtomicBool,
     ) -> BenchResult<Self> {
         let contents = Contents::read(options, stop)?;
@@ -208,11 +210,13 @@ impl Script {
         let watchers = options
             .watchers
             .unwrap_or(source.watchers)
-            .clamp(1, MAX_WATCHERS);
+            .min(MAX_WATCHERS);
+        let fan_out = (source.fan_out.round() as u32).min(watchers.min(MAX_FAN_OUT));
+        let active_watchers = fan_out.max(endpoints as u32);
         let read_rate = options.read_rate.map_or(source.reads_per_second, f64::from);
         Ok(Self {
-            watchers,
-            active_watchers: (source.fan_out.round() as u32).clamp(1, watchers.min(MAX_FAN_OUT)),
+            watchers: watchers.max(active_watchers),
+            active_watchers,
             read_rate: read_rate.abs().min(MAX_READ_RATE.into()),
             limits: Limits {
                 operations: options
@@ -225,6 +229,11 @@ impl Script {
             options: options.clone(),
             contents,
         })
+    }
+
+    /// Whether a replay sends any write or read after loading the keys.
+    pub(crate) fn has_requests(&self) -> bool {
+        self.contents.revisions > 0 || self.read_rate * self.contents.seconds > 1.0
     }
 
     /// The flags that make a temporary server accept the trace, even if nothing is compacted.

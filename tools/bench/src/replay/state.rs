@@ -24,19 +24,26 @@ const QUOTED_KEY_BYTES: usize = 200;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Describes the differences at the first endpoint that has any. Each member applies the writes to its own store.
+///
+/// A lost key leaves no difference if the trace deletes it, but adds to `empty_deletes`, the deletes for which the server had no key.
 pub(super) fn check(
     script: &Script,
     target: &Target,
     lease_base: i64,
+    empty_deletes: u64,
     stop: &AtomicBool,
 ) -> BenchResult<Option<String>> {
+    let mut lost_keys = 0;
     for endpoint in &target.endpoints {
         let connect = || Client::connect(target, endpoint, PAGE_TIMEOUT);
-        if let Some(differences) = check_member(script, connect, lease_base, stop)? {
+        let (differences, unknown_keys) = check_member(script, connect, lease_base, stop)?;
+        if let Some(differences) = differences {
             return Ok(Some(format!("{differences} on {}", endpoint.authority)));
         }
+        lost_keys = empty_deletes.saturating_sub(unknown_keys);
     }
-    Ok(None)
+    let keys = counted(lost_keys, "key");
+    Ok((lost_keys > 0).then(|| format!("the server lost {keys} before the recorded delete")))
 }
 
 /// Deletes the trace's keys by name. A range would include keys that another client has written since the check.
@@ -67,14 +74,16 @@ pub(super) fn delete_keys(script: &Script, mut client: Client) -> BenchResult<()
     }
 }
 
+/// Also counts the deletes of keys that the trace does not hold, which an incomplete listing or watch causes.
 fn check_member(
     script: &Script,
     connect: impl Fn() -> BenchResult<Client>,
     lease_base: i64,
     stop: &AtomicBool,
-) -> BenchResult<Option<String>> {
+) -> BenchResult<(Option<String>, u64)> {
     let passes = (script.contents.keys + script.contents.changes).div_ceil(RECORDS_PER_PASS);
     let hash = |value: &[u8], lease: i64| XxHash3_64::oneshot(value) ^ lease.cast_unsigned();
+    let mut unknown_keys = 0;
     let mut differences = 0;
     let mut example = None;
     let mut report = |key: &[u8], problem: &str| {
@@ -89,10 +98,11 @@ fn check_member(
             let Some(id) = select(&record.key) else {
                 return;
             };
-            match record.kind() {
-                Kind::Delete => expected.remove(&id),
-                _ => expected.insert(id, hash(&record.value, lease_id(lease_base, record.lease))),
-            };
+            if record.kind() == Kind::Delete {
+                unknown_keys += u64::from(expected.remove(&id).is_none());
+            } else {
+                expected.insert(id, hash(&record.value, lease_id(lease_base, record.lease)));
+            }
         })?;
         scan_store(connect()?, stop, |found| {
             let Some(id) = select(found.key) else { return };
@@ -110,12 +120,13 @@ fn check_member(
             })?;
         }
     }
-    Ok(example.map(|example| {
+    let description = example.map(|example| {
         format!(
             "the final state differs in {}: {example}",
             counted(differences, "key")
         )
-    }))
+    });
+    Ok((description, unknown_keys))
 }
 
 fn scan_trace(

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::charts::{Axes, Line, lines};
-use super::html::{PERCENTILES, escape, page, percentile_curve};
+use super::html::{PERCENTILES, escape, page, paragraph, percentile_curve};
 use super::number::{number, spread};
 use crate::result::{Comparison, RunResult, counted_rounds};
 
@@ -26,7 +26,11 @@ const RATE_BY_ROUND: Axes<'_> = Axes {
 /// The page of a comparison.
 #[must_use]
 pub fn comparison(comparison: &Comparison) -> String {
-    let mut body = String::new();
+    with_notes(comparison, &[])
+}
+
+pub(crate) fn with_notes(comparison: &Comparison, notes: &[String]) -> String {
+    let mut body = String::from_iter(notes.iter().map(|note| paragraph("note", note)));
     for failure in comparison.failed_rounds(["A", "B"]) {
         let _ = write!(body, "<p class=bad>Not counted: {}</p>", escape(&failure));
     }

@@ -125,7 +125,7 @@ fn read_trace(options: &VersusOptions, stop: &AtomicBool) -> BenchResult<Option<
         let text = "--rounds, --max-requests and --flame-graph do not apply to replay; see compare and profile";
         return Err(BenchError::Options(text.into()));
     }
-    Script::read(replay, true, stop).map(Some)
+    Script::read(replay, true, options.members.into(), stop).map(Some)
 }
 
 fn write_flame_graph(

@@ -318,7 +318,9 @@ fn a_lost_key_is_reported_even_if_the_trace_deletes_it() {
     let source = Launch::under_test().start();
     let mut store = Store::of(&source);
     (0..60).for_each(|number| store.put(&format!("key{number}"), "", 0));
-    workspace.record_during(&source.endpoint(), "", || {
+    workspace.record_during(&source.endpoint(), "--prefix=key", || {
+        // This revision is a gap in the trace.
+        store.put("other", "", 0);
         store.call(Method::DeleteRange, |out| {
             requests::delete(out, b"\0", b"\0")
         });
@@ -342,23 +344,113 @@ fn servers_with_one_cluster_id(workspace: &Workspace) -> [Server; 2] {
     })
 }
 
-/// Writes a trace that ends at its start. It has one initial key, and a compaction after 10 s.
-fn write_incomplete_trace(workspace: &Workspace) {
-    const KEY: i64 = 0;
-    const COMPACTION: i64 = 4;
+const KEY: i64 = 0;
+const PUT: i64 = 2;
+const COMPACTION: i64 = 4;
+
+/// Writes a trace that ends at its start. Each record has a kind, a time in microseconds and a key.
+fn write_trace(workspace: &Workspace, records: &[(i64, i64, &str)], summary: &[u8]) {
     const END: i64 = 5;
-    let mut records = Vec::new();
-    for (kind, micros, key) in [(KEY, 0, "key"), (COMPACTION, 10_000_000, ""), (END, 0, "")] {
+    let mut plain = Vec::new();
+    for &(kind, micros, key) in records.iter().chain(&[(END, 0, "")]) {
         let mut record = Vec::new();
         messages::integer(&mut record, 1, kind);
         messages::integer(&mut record, 2, micros);
+        messages::integer(&mut record, 3, i64::from(kind == PUT));
         messages::bytes(&mut record, 4, key.as_bytes());
-        records.extend((record.len() as u32).to_le_bytes());
-        records.extend(record);
+        messages::bytes(&mut record, 5, if kind == END { summary } else { b"" });
+        plain.extend((record.len() as u32).to_le_bytes());
+        plain.extend(record);
     }
     let mut trace = b"\x50\x2a\x4d\x18\x0c\0\0\0reeve trace\x01".to_vec();
-    trace.extend(zstd::encode_all(&records[..], 1).unwrap());
+    trace.extend(zstd::encode_all(&plain[..], 1).unwrap());
     fs::write(workspace.path("trace"), trace).unwrap();
+}
+
+/// The trace has one initial key, and a compaction after its end.
+fn write_incomplete_trace(workspace: &Workspace) {
+    write_trace(
+        workspace,
+        &[(KEY, 0, "key"), (COMPACTION, 10_000_000, "")],
+        &[],
+    );
+}
+
+#[test]
+fn the_events_are_checked_at_every_endpoint() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    write_trace(&workspace, &[(PUT, 0, "key")], &[]);
+    let server = workspace.empty_server();
+    let silent = Fake::in_front_of(&server.endpoint(), Fault::SilentWatch);
+    let [a, b] = [server.endpoint(), silent.endpoint()];
+    let line = format!("replay trace --timeout=5s --endpoints={a},{b}");
+    workspace.run(&line, 4, &["goes to 2 of them", "0 events instead of 1"]);
+}
+
+#[test]
+fn active_watchers_share_streams() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    // The tag of field 4, the fan-out, as a double.
+    let summary = [&[0x21][..], &600_f64.to_le_bytes()].concat();
+    write_trace(&workspace, &[(PUT, 0, "key")], &summary);
+    let server = Launch::program(workspace.reeve.clone())
+        .argument("--max-concurrent-streams=8")
+        .start();
+    let line = format!(
+        "replay trace --watchers=700 --endpoints={}",
+        server.endpoint()
+    );
+    workspace.run(&line, 0, &["goes to 600 of them"]);
+}
+
+#[test]
+fn compare_repeats_the_notes_of_a_trace_and_refuses_an_idle_one() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    let servers = [workspace.empty_server(), workspace.empty_server()];
+    let [a, b] = servers.each_ref().map(Server::endpoint);
+    let line = format!("compare --rounds=1 --json=json --html=html {a} {b} replay trace");
+    write_incomplete_trace(&workspace);
+    workspace.run(&line, 128, &["nothing to compare"]);
+    assert_eq!(Store::of(&servers[0]).revision(), 1);
+
+    let note = "The recording ended early.";
+    let mut summary = Vec::new();
+    messages::bytes(&mut summary, 7, note.as_bytes());
+    write_trace(&workspace, &[(PUT, 0, "key")], &summary);
+    workspace.run(&line, 0, &[note]);
+    assert!(workspace.read("json").contains(note) && workspace.read("html").contains(note));
+}
+
+#[test]
+fn a_silent_watch_is_reopened_or_reported() {
+    for (fault, code, text) in [
+        (Fault::Isolated, 0, "0 keys and 1 changes"),
+        (Fault::SilentWatch, 3, "the watch lagged"),
+    ] {
+        let Some(workspace) = Workspace::new() else {
+            return;
+        };
+        let source = Launch::under_test().start();
+        let proxy = Fake::in_front_of(&source.endpoint(), fault);
+        let mut recorder = workspace.record(&proxy.endpoint(), "--duration=1h");
+        wait_until!(
+            TIMEOUT,
+            workspace.read("log").contains("listed"),
+            "no keys were listed"
+        );
+        Store::of(&source).put("key", "", 0);
+        if fault == Fault::Isolated {
+            wait_until!(TIMEOUT, proxy.watches() > 1, "the watch was not reopened");
+        }
+        recorder.signal(Signal::INT);
+        workspace.finish(recorder, code, &[text]);
+    }
 }
 
 #[test]
@@ -378,7 +470,7 @@ fn the_cleanup_keeps_a_key_that_was_written_after_the_check() {
     let Some(workspace) = Workspace::new() else {
         return;
     };
-    write_incomplete_trace(&workspace);
+    write_trace(&workspace, &[(PUT, 0, "key")], &[]);
     let servers = [workspace.empty_server(), workspace.empty_server()];
     let proxy = Fake::in_front_of(&servers[0].endpoint(), Fault::ForeignWrite);
     let [a, b] = [proxy.endpoint(), servers[1].endpoint()];
@@ -474,8 +566,8 @@ fn a_failure_at_full_speed_qualifies_the_verdict() {
 }
 
 #[test]
-fn revisions_without_an_event_are_reported() {
-    let oracle = Oracle::find("revisions_without_an_event_are_reported");
+fn skipped_revisions_and_compactions_are_noticed_behind_a_proxy() {
+    let oracle = Oracle::find("skipped_revisions_and_compactions_are_noticed_behind_a_proxy");
     let Some((oracle, workspace)) = oracle.zip(Workspace::new()) else {
         return;
     };
@@ -504,8 +596,10 @@ fn revisions_without_an_event_are_reported() {
         for key in ["out/key", "in/key"] {
             Store::of(&source).put(key, "", 0);
         }
+        Store::of(&source).compact(3);
     });
     assert!(workspace.read("log").contains("skipped revisions"));
+    workspace.replay(&workspace.empty_server().endpoint(), 0, &["1 compaction "]);
 }
 
 #[test]

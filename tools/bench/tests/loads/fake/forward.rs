@@ -41,13 +41,14 @@ impl Upstream {
     }
 }
 
-const METHODS: [Method; 7] = [
+const METHODS: [Method; 8] = [
     Method::Put,
     Method::Range,
     Method::DeleteRange,
     Method::Txn,
     Method::Compact,
     Method::Status,
+    Method::MemberList,
     Method::Watch,
 ];
 
@@ -66,6 +67,10 @@ pub(super) fn forward(
     let body = request.body.get(5..).unwrap_or_default();
     if method == Method::Watch {
         watch(stream, body.to_vec(), Arc::clone(out), Arc::clone(shared));
+        return;
+    }
+    if method == Method::Range && shared.fails_next_read.swap(false, Ordering::Relaxed) {
+        reply(out, stream, Err((14, "etcdserver: request timed out")));
         return;
     }
     let dropped = method == Method::Put
@@ -116,6 +121,9 @@ fn maybe_stale_response(body: &[u8], response: Vec<u8>, shared: &Shared) -> Vec<
 }
 
 fn watch(stream: u32, create: Vec<u8>, out: SharedWriter, shared: Arc<Shared>) {
+    let is_isolated =
+        shared.fault == Fault::Isolated && shared.watches.fetch_add(1, Ordering::Relaxed) == 0;
+    let is_silent = is_isolated || shared.fault == Fault::SilentWatch;
     std::thread::spawn(move || {
         let upstream = shared.upstream.as_ref().unwrap();
         let mut client = upstream.connect(Duration::from_millis(100));
@@ -126,6 +134,10 @@ fn watch(stream: u32, create: Vec<u8>, out: SharedWriter, shared: Arc<Shared>) {
         let _ = client.watch(
             |message| message.extend_from_slice(&create),
             |message| {
+                if is_silent && !messages::responses::watch_head(message).created {
+                    shared.fails_next_read.store(is_isolated, Ordering::Relaxed);
+                    return 0;
+                }
                 let mut bytes = Vec::new();
                 write_message(&mut bytes, stream, message);
                 let _ = out.lock().unwrap().write_all(&bytes);

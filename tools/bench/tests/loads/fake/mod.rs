@@ -34,6 +34,10 @@ pub(crate) enum Fault {
     DroppedWrite,
     /// In proxy mode, another client puts the key `foreign` just before each transaction or delete.
     ForeignWrite,
+    /// In proxy mode, watchers get no events.
+    SilentWatch,
+    /// In proxy mode, the first watcher gets no events. After the first lost event one read times out, as on a member without a leader.
+    Isolated,
     /// The server stops after 500 requests.
     Dies,
     /// Every write is rejected.
@@ -78,6 +82,8 @@ struct Shared {
     requests: AtomicU64,
     reads: AtomicU64,
     puts: AtomicU64,
+    watches: AtomicU64,
+    fails_next_read: AtomicBool,
     /// The number of logins.
     logins: AtomicU64,
     sockets: Mutex<Vec<TcpStream>>,
@@ -101,6 +107,11 @@ impl Fake {
     pub(crate) fn leases(&self) -> (i64, usize) {
         let store = self.shared.store.lock().unwrap();
         (store.granted, store.leases.len())
+    }
+
+    /// The number of watches that were opened with [`Fault::Isolated`].
+    pub(crate) fn watches(&self) -> u64 {
+        self.shared.watches.load(Ordering::Relaxed)
     }
 
     /// The revision of the latest write.
@@ -136,6 +147,8 @@ impl Fake {
             requests: AtomicU64::new(0),
             reads: AtomicU64::new(0),
             puts: AtomicU64::new(0),
+            watches: AtomicU64::new(0),
+            fails_next_read: AtomicBool::new(false),
             logins: AtomicU64::new(0),
             sockets: Mutex::new(Vec::new()),
             stopped: AtomicBool::new(false),
