@@ -302,7 +302,7 @@ const FEATURES: &[Flag] = &[
 
 #[rustfmt::skip]
 const REEVE: &[Flag] = &[
-    Flag::new("reactors", "0", number!(reactors), "Number of reactor (event loop) threads. 0 means min(cores, max(2, memory / 64 MiB))."),
+    Flag::new("reactors", "0", number!(reactors), "Number of reactor (event loop) threads. 0 means one per core, plus one on two or three cores, but at most max(2, memory / 64 MiB)."),
     Flag::new("io", "auto", text!(io, str::parse), "Disk I/O backend: 'uring' (io_uring), 'threads' (a thread pool; 'epoll' is an alias), or 'auto' (io_uring if available, otherwise the thread pool)."),
     Flag::new("self-repair", "false", Kind::Bool(|config, value| config.settings_mut().self_repair = value), "If this member's data is corrupt or diverged, rebuild it from the other members, as 'reeve rebuild' does. The old files are kept. A member repairs itself at most once an hour."),
     Flag::new("import-etcd", "true", switch!(import_etcd), "If the data directory contains etcd's data, import it. If false, refuse to start on such a directory."),

@@ -2,6 +2,7 @@
 
 use crate::replica::storage::memory_limit;
 use crate::runtime::budget::budget;
+use crate::runtime::reactor::DEDICATED_FROM;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capabilities};
@@ -30,9 +31,13 @@ pub fn fit_into_memory(_reactors: usize) {
 }
 
 /// The default number of reactors: one per core, but fewer if memory is short. The memory limit never reduces it below two.
+///
+/// A small host cannot spare a core for the sequencer, so it gets one more reactor. The kernel then gives that core to the sequencer
+/// under writes, and to clients under reads.
 pub(super) fn default_reactors(cores: usize, memory: Option<u64>) -> usize {
+    let wanted = cores + usize::from((2..DEDICATED_FROM).contains(&cores));
     let max_for_memory = memory.and_then(|bytes| usize::try_from(bytes / BYTES_PER_REACTOR).ok());
-    cores.min(max_for_memory.unwrap_or(usize::MAX).max(2))
+    wanted.min(max_for_memory.unwrap_or(usize::MAX).max(2))
 }
 
 /// Locks all current and future memory, for `--memory-mlock`. The page file is unlocked again when it is mapped, because it may be
@@ -68,5 +73,12 @@ mod tests {
         assert_eq!(default_reactors(1, Some(64 << 20)), 1);
         assert_eq!(default_reactors(64, Some(64 << 30)), 64);
         assert_eq!(default_reactors(64, None), 64);
+    }
+
+    #[test]
+    fn a_small_host_gets_a_reactor_for_the_sequencer() {
+        let reactors = [1, 2, 3, 4].map(|cores| default_reactors(cores, None));
+        assert_eq!(reactors, [1, 3, 4, 4]);
+        assert_eq!(default_reactors(2, Some(128 << 20)), 2);
     }
 }

@@ -58,7 +58,11 @@ impl ListenerSet {
             part.arrivals = Some(receiver);
             senders.push(sender);
         }
-        let placement = Placement::new(senders, max_connections(descriptors, reactors));
+        let mut placement = Placement::new(senders, max_connections(descriptors, reactors));
+        // A lone client's write is fastest on the sequencer's reactor. Further clients would take time from all writes.
+        if serving.contains(&reactor::SEQUENCER) && serving.len() > 2 {
+            placement.spare_first();
+        }
         let first = &mut parts[serving.start];
         first.listeners = listeners
             .into_iter()

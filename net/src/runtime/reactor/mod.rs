@@ -1,7 +1,7 @@
 //! The reactors (one executor thread per core) and the mailboxes between them.
 //!
 //! Reactor 0 runs the sequencer, the task that drives Raft, writes the WAL and applies entries. With [`DEDICATED_FROM`] or more
-//! reactors, reactor 0 does nothing else; with fewer, it also serves client connections.
+//! reactors, reactor 0 does nothing else. With three it also serves one client connection, and with fewer its share of all.
 
 mod cores;
 mod executor;

@@ -49,6 +49,8 @@ impl Drop for ConnectionSlot {
 pub struct Placement {
     targets: Vec<(MailboxSender<Arrival>, Arc<AtomicUsize>)>,
     max_connections: usize,
+    /// The first reactor takes only one connection at a time.
+    spares_first: bool,
 }
 
 impl Placement {
@@ -61,7 +63,13 @@ impl Placement {
         Placement {
             targets,
             max_connections,
+            spares_first: false,
         }
+    }
+
+    /// Limits the first reactor to one connection. There must be other reactors.
+    pub(crate) fn spare_first(&mut self) {
+        self.spares_first = true;
     }
 
     /// The number of open connections on all reactors.
@@ -76,13 +84,16 @@ impl Placement {
         self.connections() >= self.max_connections
     }
 
-    /// Sends a connection to the reactor with the fewest connections. If its mailbox is full, the connection is closed.
+    /// The index of the reactor with the fewest connections, among those that may take another.
+    fn least_loaded(&self) -> Option<usize> {
+        let load = |index: &usize| self.targets[*index].1.load(Ordering::Relaxed);
+        let first = usize::from(self.spares_first && load(&0) > 0);
+        (first..self.targets.len()).min_by_key(load)
+    }
+
+    /// Sends a connection to a reactor. If its mailbox is full, the connection is closed.
     fn assign_to_reactor(&self, stream: Stream, remote: RemoteAddress, acceptor: &Acceptor) {
-        let target = self
-            .targets
-            .iter()
-            .min_by_key(|(_, load)| load.load(Ordering::Relaxed));
-        if let Some((mailbox, load)) = target {
+        if let Some((mailbox, load)) = self.least_loaded().map(|index| &self.targets[index]) {
             let arrival = Arrival {
                 stream,
                 remote,
@@ -249,6 +260,25 @@ mod tests {
     use super::*;
     use rustix::net::sockopt::{tcp_keepidle, tcp_keepintvl, tcp_user_timeout};
     use std::net::TcpListener;
+
+    #[test]
+    fn a_spared_reactor_takes_one_connection_at_a_time() {
+        let capacity = reactor::Capacity {
+            system: 1,
+            client: 1,
+        };
+        let mailboxes = (0..3).map(|_| reactor::mailbox(capacity).0).collect();
+        let mut placement = Placement::new(mailboxes, usize::MAX);
+        placement.spare_first();
+        let connect = || {
+            let index = placement.least_loaded().unwrap();
+            (index, ConnectionSlot::take(&placement.targets[index].1))
+        };
+        let (indexes, mut slots): (Vec<_>, Vec<_>) = (0..7).map(|_| connect()).unzip();
+        assert_eq!(indexes, [0, 1, 2, 1, 2, 1, 2]);
+        slots.remove(0);
+        assert_eq!(connect().0, 0);
+    }
 
     /// The values are those that strace shows for etcd 3.7.
     #[test]
