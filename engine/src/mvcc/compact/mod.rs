@@ -134,7 +134,7 @@ impl CompactTask {
                 self.sweep = Sweep::default();
             }
             if !self.superseded.find(store, progress.target, budget)?
-                || !self.superseded.discard(store, budget)?
+                || !self.superseded.discard(store, progress.target, budget)?
             {
                 return Ok(Step::Yield);
             }

@@ -8,10 +8,12 @@
 //! invariant: if a change is listed as dead (compacted but still stored) or has been removed, the same is true of its predecessor.
 //! A scan that restarts after a crash, or on a snapshot (which omits dead rows), therefore still finds every remaining obsolete
 //! change.
+//!
+//! The predecessors are scattered across the history. They are measured in revision order too, which reads each leaf once.
 
 use super::Budget;
 use super::dead_rows::{DeadRows, Stretch, can_be_listed, row_bytes};
-use crate::btree::{Record, TreeId, View};
+use crate::btree::{BATCH_KEYS, Record, TreeId, View, get_batch};
 use crate::mvcc::history::{changed_key, decode_revision_row, stored_key_row};
 use crate::mvcc::pieces::{next_change, remove_change, seek_change};
 use crate::mvcc::prefetch::{add_prefetch_faults, collect_faults};
@@ -51,10 +53,50 @@ struct Change {
 /// A change to be discarded.
 #[derive(Clone, Copy, Debug)]
 struct ObsoleteChange {
-    /// Approximate size of its row.
-    bytes: u64,
-    /// Whether to remove it immediately instead of waiting for the sweep.
-    remove_now: bool,
+    revision: Revision,
+    /// Approximate size of its row, or `None` if it has already been removed. Until it is measured, this is an estimate.
+    bytes: Option<u64>,
+}
+
+/// The obsolete changes of the stretch (1,024 revisions) that is being discarded, in revision order.
+#[derive(Debug, Default)]
+struct ObsoleteStretch {
+    changes: Vec<ObsoleteChange>,
+    measured: usize,
+    /// The number of changes that are listed as dead or removed.
+    recorded: usize,
+}
+
+impl ObsoleteStretch {
+    fn new(mut changes: Vec<ObsoleteChange>) -> Self {
+        changes.sort_unstable_by_key(|change| change.revision);
+        changes.dedup_by_key(|change| change.revision);
+        Self {
+            changes,
+            ..Self::default()
+        }
+    }
+
+    /// Measures the next batch of changes, for half a unit each. Returns whether all are measured.
+    fn measure(&mut self, view: &impl View, budget: &mut Budget) -> Outcome<bool> {
+        let end = self.changes.len().min(self.measured + BATCH_KEYS);
+        let batch = &mut self.changes[self.measured..end];
+        let mut sizes = Vec::with_capacity(batch.len());
+        let key_of = |change: &ObsoleteChange| change.revision.key();
+        get_batch(view, TreeId::Revisions, batch, key_of, |change, found| {
+            sizes.push(match found {
+                // The exact size is not worth a disk read.
+                Err(PageAccessError::NeedPages(_)) => Ok(change.bytes),
+                found => found.map(|row| row.map(|row| change_bytes(change.revision, row))),
+            });
+        });
+        for (change, bytes) in batch.iter_mut().zip(sizes) {
+            change.bytes = bytes?;
+        }
+        budget.take_up_to((batch.len() / 2).saturating_sub(1) as u32);
+        self.measured = end;
+        Ok(end == self.changes.len())
+    }
 }
 
 #[derive(Debug, Default)]
@@ -69,7 +111,10 @@ pub(super) struct SupersededScan {
     /// Whether collecting has ended, so that `obsolete` can be recorded.
     is_full: bool,
     /// Obsolete changes that are neither listed nor removed yet.
-    obsolete: BTreeMap<Revision, ObsoleteChange>,
+    obsolete: BTreeMap<Stretch, Vec<ObsoleteChange>>,
+    /// The number of changes that were added to `obsolete`.
+    collected: usize,
+    current: ObsoleteStretch,
     /// Listed changes that must also be removed immediately.
     removals: Vec<Revision>,
     /// The number of obsolete changes found.
@@ -115,7 +160,7 @@ impl SupersededScan {
                 return Ok(false);
             }
             self.gather(store, target)?;
-            self.is_full = self.reached_target || self.obsolete.len() >= MAX_PENDING_ROWS;
+            self.is_full = self.reached_target || self.collected >= MAX_PENDING_ROWS;
         }
         Ok(true)
     }
@@ -171,24 +216,17 @@ impl SupersededScan {
         budget: &mut Budget,
     ) -> Outcome<bool> {
         while let Some(change) = self.changes.get(self.changes_done) {
-            if !budget.take() {
+            // A put costs half a unit here, and the other half when its predecessor is measured.
+            let is_paid = change.is_put && self.changes_done % 2 == 1;
+            if !is_paid && !budget.take() {
                 return Ok(false);
             }
             let revision = change.revision;
             assert!(revision.main <= target, "the walk is past its target");
             let previous = match change.previous {
-                Some(previous) => {
-                    bytes_before(store, previous, change)?.map(|bytes| (previous, bytes))
-                }
+                Some(previous) => Some((previous, estimate_previous(store, previous, change)?)),
                 None => None,
             };
-            if let (Some(removed), None) = (change.previous, previous)
-                && !can_be_listed(removed)
-            {
-                // A crash may have interrupted the removal of the previous change. That change is not listed as dead, so no sweep
-                // would find the remaining pieces of its value.
-                remove_change(store, removed)?;
-            }
             if let Some(key) = &change.dropped_key {
                 let row = stored_key_row(store, key)?;
                 let row = row.filter(|row| row.modified == revision);
@@ -200,15 +238,11 @@ impl SupersededScan {
                 }
             }
             let dropped = change.dropped_key.as_ref();
-            let dropped = dropped.map(|_| (revision, change.bytes));
-            for (obsolete, bytes) in previous.into_iter().chain(dropped) {
-                // Remove changes at the compacted revision immediately. A watch may start exactly there, and must not see changes
-                // that were superseded within that revision.
-                let remove_now = obsolete.main == target || bytes > LARGE_ROW;
-                let known = self
-                    .obsolete
-                    .insert(obsolete, ObsoleteChange { bytes, remove_now });
-                self.count += u64::from(known.is_none());
+            let dropped = dropped.map(|_| (revision, Some(change.bytes)));
+            for (revision, bytes) in previous.into_iter().chain(dropped) {
+                let stretch = self.obsolete.entry(Stretch::of(revision)).or_default();
+                stretch.push(ObsoleteChange { revision, bytes });
+                self.collected += 1;
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
             self.changes_done += 1;
@@ -221,17 +255,31 @@ impl SupersededScan {
     pub(super) fn discard<W: Writer>(
         &mut self,
         store: &mut W,
+        target: i64,
         budget: &mut Budget,
     ) -> Outcome<bool> {
-        while let Some((&first, _)) = self.obsolete.first_key_value() {
+        loop {
+            if self.current.recorded == self.current.changes.len() {
+                let Some((_, changes)) = self.obsolete.pop_first() else {
+                    break;
+                };
+                self.current = ObsoleteStretch::new(changes);
+            }
             if !budget.take() {
                 return Ok(false);
             }
-            if can_be_listed(first) {
-                self.list_as_dead(store, Stretch::of(first), budget)?;
+            if !self.current.measure(store, budget)? {
+                continue;
+            }
+            let first = self.current.changes[self.current.recorded];
+            if can_be_listed(first.revision) {
+                self.list_as_dead(store, target, budget)?;
             } else {
-                remove_change(store, first)?;
-                self.obsolete.pop_first();
+                // If the change is gone, a crash may have interrupted its removal. It is not listed as dead, so no sweep would find
+                // the remaining pieces of its value.
+                remove_change(store, first.revision)?;
+                self.current.recorded += 1;
+                self.count += u64::from(first.bytes.is_some());
             }
         }
         while let Some(revision) = self.removals.last() {
@@ -244,33 +292,33 @@ impl SupersededScan {
         Ok(true)
     }
 
-    /// Lists the first obsolete changes as dead. It stops at the end of their stretch (1,024 revisions), or at the first change
-    /// that cannot be listed.
+    /// Lists the next changes of the current stretch as dead, up to the first one that cannot be listed.
     fn list_as_dead<W: Writer>(
         &mut self,
         store: &mut W,
-        stretch: Stretch,
+        target: i64,
         budget: &mut Budget,
     ) -> Outcome<()> {
-        let is_in_same_list =
-            |revision: Revision| Stretch::of(revision) == stretch && can_be_listed(revision);
-        let first = || {
-            let obsolete = self.obsolete.iter();
-            obsolete.take_while(|(revision, _)| is_in_same_list(**revision))
-        };
-        let mut dead = DeadRows::load(store, stretch)?;
-        let bytes = first().map(|(_, obsolete)| obsolete.bytes).sum();
-        dead.add(first().map(|(revision, _)| *revision), bytes);
-        dead.save(store)?;
-        budget.take_up_to((dead.count() / DEAD_ROWS_PER_UNIT) as u32);
-        while let Some(entry) = self.obsolete.first_entry()
-            && is_in_same_list(*entry.key())
-        {
-            let (revision, obsolete) = entry.remove_entry();
-            if obsolete.remove_now {
+        let rest = self.current.changes[self.current.recorded..].iter();
+        let listable = rest.take_while(|change| can_be_listed(change.revision));
+        let stored = listable.clone();
+        let stored = stored.filter_map(|change| Some((change.revision, change.bytes?)));
+        if let Some((first, _)) = stored.clone().next() {
+            let mut dead = DeadRows::load(store, Stretch::of(first))?;
+            let bytes = stored.clone().map(|(_, bytes)| bytes).sum();
+            dead.add(stored.clone().map(|(revision, _)| revision), bytes);
+            dead.save(store)?;
+            budget.take_up_to((dead.count() / DEAD_ROWS_PER_UNIT) as u32);
+        }
+        for (revision, bytes) in stored {
+            // Remove changes at the compacted revision immediately. A watch may start exactly there, and must not see changes that
+            // were superseded within that revision.
+            if revision.main == target || bytes > LARGE_ROW {
                 self.removals.push(revision);
             }
+            self.count += 1;
         }
+        self.current.recorded += listable.count();
         Ok(())
     }
 
@@ -289,13 +337,18 @@ impl SupersededScan {
     }
 }
 
-/// Approximate size of the previous change's row, or `None` if it has already been removed.
-fn bytes_before(view: &impl View, previous: Revision, change: &Change) -> Outcome<Option<u64>> {
-    match view.get(TreeId::Revisions, &previous.key()) {
-        // The exact size is not worth a disk read. Assume that the previous change is as large as the one that superseded it.
-        Err(PageAccessError::NeedPages(_)) if change.is_put => Ok(Some(change.bytes)),
-        record => Ok(record?.map(|record| change_bytes(previous, record))),
+/// The probable size of the previous change's row, or `None` if it has already been removed. A put is assumed to be as large as the
+/// change that it superseded.
+fn estimate_previous(
+    view: &impl View,
+    previous: Revision,
+    change: &Change,
+) -> Outcome<Option<u64>> {
+    if change.is_put {
+        return Ok(Some(change.bytes));
     }
+    let row = view.get(TreeId::Revisions, &previous.key())?;
+    Ok(row.map(|row| change_bytes(previous, row)))
 }
 
 /// Approximate bytes of a change's row and of the pieces of its value.
