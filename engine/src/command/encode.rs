@@ -1,6 +1,6 @@
 //! Encodes commands as flatbuffers.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use flatbuffers::{
     FlatBufferBuilder, ForwardsUOffset, TableFinishedWIPOffset, UnionWIPOffset, Vector, WIPOffset,
 };
@@ -23,16 +23,26 @@ const KEPT_BUFFER_BYTES: usize = 4 << 10;
 /// new buffer.
 const MIN_ZERO_COPY_BYTES: usize = 16 << 10;
 
+/// Small commands share chunks of memory. The thread that applies them then reads adjacent bytes, and frees one allocation for many
+/// commands. Chunks grow to this size, so that an encoder that is used once allocates little.
+const CHUNK_BYTES: usize = 16 << 10;
+
+/// A larger command gets its own allocation, because it could leave much of a chunk unused.
+const MAX_SHARING_BYTES: usize = CHUNK_BYTES / 8;
+
 /// The maximum overhead of a command other than a transaction, excluding its keys and values.
 const FRAME_BYTES: usize = 192;
 
 type Table = WIPOffset<TableFinishedWIPOffset>;
 type Tables = WIPOffset<Vector<'static, ForwardsUOffset<TableFinishedWIPOffset>>>;
 
-/// Encodes commands in a reusable buffer, so that each command needs only one allocation. Each thread that serves clients has one
+/// Encodes commands in a reusable buffer, so that a command needs at most one allocation. Each thread that serves clients has one
 /// encoder.
 pub struct Encoder {
     builder: FlatBufferBuilder<'static>,
+    /// The unused part of the current chunk, and the size of that chunk.
+    chunk: BytesMut,
+    chunk_bytes: usize,
     packer: Packer,
     /// `Some` while a command with packed values (see [`crate::value`]) is being written. It holds the number of bytes that the
     /// command may still compress.
@@ -57,6 +67,8 @@ impl Encoder {
     pub fn new() -> Self {
         Self {
             builder: FlatBufferBuilder::with_capacity(KEPT_BUFFER_BYTES),
+            chunk: BytesMut::new(),
+            chunk_bytes: 0,
             packer: Packer::default(),
             allowance: None,
         }
@@ -118,6 +130,15 @@ impl Encoder {
     /// Returns the finished command and resets the encoder.
     fn take(&mut self) -> Bytes {
         let finished = self.builder.finished_data();
+        if finished.len() <= MAX_SHARING_BYTES {
+            if self.chunk.capacity() < finished.len() {
+                self.chunk_bytes = (2 * self.chunk_bytes).clamp(finished.len(), CHUNK_BYTES);
+                self.chunk = BytesMut::with_capacity(self.chunk_bytes);
+            }
+            self.chunk.extend_from_slice(finished);
+            self.builder.reset();
+            return self.chunk.split().freeze();
+        }
         if finished.len() < MIN_ZERO_COPY_BYTES {
             let bytes = Bytes::copy_from_slice(finished);
             self.builder.reset();
