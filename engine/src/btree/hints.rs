@@ -80,11 +80,7 @@ impl Hint {
 /// `None` if the cell has a long key, or if `key` lacks the leaf's key prefix.
 #[inline]
 fn compare_with_cell(key: &[u8], leaf: &Node<'_>, index: usize) -> Option<Ordering> {
-    let suffix = match leaf.key_prefix() {
-        [] => key,
-        key_prefix => key.strip_prefix(key_prefix)?,
-    };
-    Some(suffix.cmp(leaf.short_key(index)?))
+    Some(leaf.strip_key_prefix(key)?.cmp(leaf.short_key(index)?))
 }
 
 /// The hints of recent keys, in a direct-mapped cache.

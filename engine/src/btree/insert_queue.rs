@@ -131,7 +131,7 @@ pub(super) fn encode_short<'r>(
     if key > KEY_INLINE_LIMIT || inline > RECORD_INLINE_LIMIT || bytes > CELL_LIMIT {
         return None;
     }
-    let stored = record.key.strip_prefix(leaf.key_prefix())?;
+    let stored = leaf.strip_key_prefix(record.key)?;
     let new = LeafCell {
         key: CellKey { stored, run: None },
         inline: record.inline,

@@ -56,15 +56,10 @@ pub(crate) fn find(
     let Some(slots) = node.slots().get(first..) else {
         return Ok(Err(0));
     };
-    let key_prefix = node.key_prefix();
-    let key = if key_prefix.is_empty() {
-        key
-    } else {
-        match key.strip_prefix(key_prefix) {
-            Some(rest) => rest,
-            None if key < key_prefix => return Ok(Err(0)),
-            None => return Ok(Err(node.count())),
-        }
+    let key = match node.strip_key_prefix(key) {
+        Some(rest) => rest,
+        None if key < node.key_prefix() => return Ok(Err(0)),
+        None => return Ok(Err(node.count())),
     };
     let head = head_of(key, prefix);
     let mut low = first + heads_below(slots, head);

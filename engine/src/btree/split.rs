@@ -35,7 +35,7 @@ impl<'a> VirtualLeaf<'a> {
 
     /// Whether the new key starts with the page's key prefix. If not, it sorts before or after all other keys.
     pub(crate) fn keeps_key_prefix(&self) -> bool {
-        self.node.key_prefix().is_empty() || self.key.starts_with(self.node.key_prefix())
+        self.node.strip_key_prefix(self.key).is_some()
     }
 
     /// Whether the page's key prefix is too long for the new cell, which stores only the start of its key.

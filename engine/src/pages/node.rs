@@ -125,6 +125,19 @@ impl<'a> Node<'a> {
         &self.page[PAGE_BYTES - usize::from(header::key_prefix(self.page))..]
     }
 
+    /// The rest of `key`, if it starts with the key prefix.
+    ///
+    /// The prefix ends the page, and `memcmp` may load a whole vector that reaches into the next page of memory. That costs a TLB
+    /// miss for every search.
+    #[inline]
+    pub(crate) fn strip_key_prefix<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+        let key_prefix = self.key_prefix();
+        let (start, rest) = key.split_at_checked(key_prefix.len())?;
+        let (own_words, own_tail) = key_prefix.as_chunks::<8>();
+        let (words, tail) = start.as_chunks::<8>();
+        (own_words.iter().eq(words) && own_tail.iter().eq(tail)).then_some(rest)
+    }
+
     /// The number of bytes that all keys share after the key prefix. The four key bytes in each slot (its head) start at this
     /// offset.
     #[inline]
