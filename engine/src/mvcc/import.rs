@@ -45,11 +45,23 @@ pub struct ImportedState {
     pub applied: (u64, u64),
 }
 
+/// Packs values for [`HistoryImport::add_packed`], so that other threads can do that work.
+#[derive(Debug, Default)]
+pub struct ImportPacker(Packer);
+
+impl ImportPacker {
+    /// The packed form of `value`, unless it is stored as it is.
+    pub fn pack(&mut self, value: &[u8]) -> Option<&[u8]> {
+        let mut allowance = usize::MAX;
+        (value.len() >= MIN_PACKED_BYTES).then(|| self.0.pack(value, &mut allowance))
+    }
+}
+
 /// Imports changes, in revision order, into a store without history.
 #[derive(Debug)]
 pub struct HistoryImport {
     scratch: Scratch,
-    packer: Packer,
+    packer: ImportPacker,
     compacted: i64,
 }
 
@@ -59,7 +71,7 @@ impl HistoryImport {
     pub fn new(compacted: i64) -> Self {
         Self {
             scratch: Scratch::default(),
-            packer: Packer::default(),
+            packer: ImportPacker::default(),
             compacted,
         }
     }
@@ -95,6 +107,23 @@ impl HistoryImport {
     /// [`PageAccessError`](crate::pages::PageAccessError), after which the call can be retried. A change that is out of order is
     /// reported as a bad record.
     pub fn add(&mut self, store: &mut impl Writer, record: &EtcdRecord<'_>) -> Outcome<()> {
+        let mut packer = std::mem::take(&mut self.packer);
+        let outcome = self.add_packed(store, record, packer.pack(record.pair.value));
+        self.packer = packer;
+        outcome
+    }
+
+    /// Like [`add`](Self::add). `packed` is the result of [`ImportPacker::pack`] for the record's value.
+    ///
+    /// # Errors
+    /// As for [`add`](Self::add).
+    #[doc(hidden)]
+    pub fn add_packed(
+        &mut self,
+        store: &mut impl Writer,
+        record: &EtcdRecord<'_>,
+        packed: Option<&[u8]>,
+    ) -> Outcome<()> {
         // The store is new, so no member needs to roll back to a release that cannot read it.
         store.allow_format(COMMAND_FORMAT);
         let mut events = Events::new();
@@ -105,11 +134,9 @@ impl HistoryImport {
             events: &mut events,
             compacted: self.compacted,
         };
-        let (value, mut allowance) = (record.pair.value, usize::MAX);
-        let packed =
-            (value.len() >= MIN_PACKED_BYTES).then(|| self.packer.pack(value, &mut allowance));
+        let plain = StoredValue::Plain(record.pair.value);
         let packed = packed.and_then(StoredValue::from_packed);
-        change.import(record, packed.unwrap_or(StoredValue::Plain(value)))
+        change.import(record, packed.unwrap_or(plain))
     }
 
     /// Records the source's new current revision and compacted revision. All changes up to that current revision must have been

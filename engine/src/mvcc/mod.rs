@@ -67,6 +67,8 @@ pub use events::{
     Event, Events, LazyEvent, append_previous, append_previous_pair, with_previous_pair,
 };
 pub use hash::{HashKvTask, HashTask, KvHash};
+#[doc(hidden)]
+pub use import::ImportPacker;
 pub use import::{HistoryImport, ImportedState, load_bump, save_bump};
 pub use key_value::KeyValue;
 pub use key_values::KeyValues;

@@ -1,8 +1,9 @@
 //! Imports the history, leases, users and roles of an etcd database. Its members and alarms are not imported.
 
 use crate::failure::Failure;
-use crate::history::{Compactions, each_change};
+use crate::history::Compactions;
 use crate::new_store::NewStore;
+use crate::packed_history::each_packed_change;
 use crate::snapshot_file::SnapshotFile;
 use prost::Message;
 use reeve_api::{authpb, leasepb};
@@ -41,21 +42,22 @@ pub fn import_database(
     };
     let mut last_record = 0;
     let mut history = HistoryImport::new(compactions.finished);
-    each_change(file, |revision, value, pair| {
+    each_packed_change(file, |change| {
+        let revision = change.revision;
         summary.revision = summary.revision.max(revision.main);
         last_record = revision.main;
-        if value.is_empty() {
+        if change.bytes == 0 {
             let bump_revision = Revision::new(revision.main, revision.sub);
             return store.change(|store| save_bump(store, bump_revision));
         }
-        progress(value.len() as u64);
+        progress(change.bytes as u64);
         summary.changes += 1;
         let record = EtcdRecord {
             revision: Revision::new(revision.main, revision.sub),
             is_tombstone: revision.is_tombstone,
-            pair,
+            pair: change.pair,
         };
-        store.change(|store| history.add(store, &record))
+        store.change(|store| history.add_packed(store, &record, change.packed))
     })?;
     import_leases(file, store)?;
     import_auth(file, store)?;

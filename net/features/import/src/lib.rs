@@ -21,6 +21,7 @@ pub mod lineage;
 pub mod member_files;
 pub mod new_store;
 pub mod origin;
+mod packed_history;
 pub mod restore_marker;
 pub mod rollback;
 pub mod snapshot_file;

@@ -1,0 +1,172 @@
+//! Reads the history of an etcd database and compresses its values on several threads, which is most of an import's work.
+
+use crate::failure::Failure;
+use crate::history::each_change;
+use crate::snapshot_file::SnapshotFile;
+use reeve_bbolt::schema::RevisionKey;
+use reeve_engine::mvcc::{ImportPacker, KeyValue};
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+/// The records that one thread packs. Their number does not depend on the host, so that all members store the same bytes.
+const BATCH_BYTES: usize = if cfg!(test) { 4 << 10 } else { 1 << 20 };
+
+/// The thread that fills the store cannot keep up with more.
+const MAX_THREADS: usize = 8;
+
+/// A record of the `key` bucket.
+pub(crate) struct PackedChange<'a> {
+    pub(crate) revision: RevisionKey,
+    /// The size of the record.
+    pub(crate) bytes: usize,
+    pub(crate) pair: KeyValue<'a>,
+    /// The result of [`ImportPacker::pack`].
+    pub(crate) packed: Option<&'a [u8]>,
+}
+
+/// Consecutive records, as they are in the file.
+#[derive(Default)]
+struct Batch {
+    bytes: Vec<u8>,
+    records: Vec<(RevisionKey, Range<usize>)>,
+}
+
+type PackedValues = Vec<Option<Vec<u8>>>;
+
+impl Batch {
+    fn pairs(&self) -> impl Iterator<Item = KeyValue<'_>> {
+        self.records.iter().map(|(_, range)| {
+            let pair = KeyValue::decode(&self.bytes[range.clone()]);
+            pair.unwrap_or_else(|| unreachable!("a record must be decoded before it joins a batch"))
+        })
+    }
+
+    fn pack(&self) -> PackedValues {
+        let mut packer = ImportPacker::default();
+        let pack = |pair: KeyValue<'_>| packer.pack(pair.value).map(<[u8]>::to_vec);
+        self.pairs().map(pack).collect()
+    }
+}
+
+/// The batches that are being packed, oldest first.
+struct Pipeline<F> {
+    /// A batch has no thread if none could be started.
+    running: VecDeque<(Arc<Batch>, Option<JoinHandle<PackedValues>>)>,
+    threads: usize,
+    open: Batch,
+    visit: F,
+}
+
+impl<F: FnMut(PackedChange<'_>) -> Result<(), Failure>> Pipeline<F> {
+    fn new(threads: usize, visit: F) -> Self {
+        Pipeline {
+            running: VecDeque::new(),
+            threads,
+            open: Batch::default(),
+            visit,
+        }
+    }
+
+    fn push(&mut self, revision: RevisionKey, record: &[u8]) -> Result<(), Failure> {
+        let Batch { bytes, records } = &mut self.open;
+        records.push((revision, bytes.len()..bytes.len() + record.len()));
+        bytes.extend_from_slice(record);
+        if bytes.len() + size_of_val(&records[..]) >= BATCH_BYTES {
+            self.start_batch();
+        }
+        self.visit_until(self.threads)
+    }
+
+    fn start_batch(&mut self) {
+        let batch = Arc::new(std::mem::take(&mut self.open));
+        let shared = Arc::clone(&batch);
+        let builder = thread::Builder::new().name("import".to_owned());
+        let thread = builder.spawn(move || shared.pack()).ok();
+        self.running.push_back((batch, thread));
+    }
+
+    /// Visits the oldest batches until at most `limit` are left.
+    fn visit_until(&mut self, limit: usize) -> Result<(), Failure> {
+        while self.running.len() > limit
+            && let Some((batch, thread)) = self.running.pop_front()
+        {
+            let values = match thread.map(JoinHandle::join) {
+                Some(Ok(values)) => values,
+                Some(Err(panic)) => std::panic::resume_unwind(panic),
+                None => batch.pack(),
+            };
+            let changes = batch.records.iter().zip(batch.pairs()).zip(&values);
+            for (((revision, range), pair), packed) in changes {
+                (self.visit)(PackedChange {
+                    revision: *revision,
+                    bytes: range.len(),
+                    pair,
+                    packed: packed.as_deref(),
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<(), Failure> {
+        self.start_batch();
+        self.visit_until(0)
+    }
+}
+
+/// Calls `visit` for each revision in order, on the calling thread.
+pub(crate) fn each_packed_change(
+    file: &SnapshotFile,
+    visit: impl FnMut(PackedChange<'_>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let mut pipeline = Pipeline::new(cores.min(MAX_THREADS), visit);
+    each_change(file, |revision, record, _| pipeline.push(revision, record))?;
+    pipeline.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prost::Message as _;
+    use reeve_engine::value::{MIN_PACKED_BYTES, unpack};
+
+    fn value_of(main: i64) -> Vec<u8> {
+        main.to_string().repeat(main as usize * 7 % 900).into()
+    }
+
+    #[test]
+    fn any_number_of_threads_gives_the_same_changes_in_order() {
+        let run = |threads| {
+            let mut visited = Vec::new();
+            let mut pipeline = Pipeline::new(threads, |change: PackedChange<'_>| {
+                let value = value_of(change.revision.main);
+                assert_eq!(change.pair.value, value);
+                let unpacked = change.packed.map(|packed| unpack(packed).unwrap());
+                let expected = (value.len() >= MIN_PACKED_BYTES).then_some(&value[..]);
+                assert_eq!(unpacked.as_deref(), expected);
+                visited.push((change.revision.main, change.packed.map(<[u8]>::to_vec)));
+                Ok(())
+            });
+            for main in 0..300 {
+                let revision = RevisionKey {
+                    main,
+                    sub: 0,
+                    is_tombstone: false,
+                };
+                let record = reeve_api::mvccpb::KeyValue {
+                    value: value_of(main).into(),
+                    ..Default::default()
+                };
+                pipeline.push(revision, &record.encode_to_vec()).unwrap();
+            }
+            pipeline.finish().unwrap();
+            visited
+        };
+        let visited = run(1);
+        assert!(visited.iter().map(|(main, _)| *main).eq(0..300));
+        assert_eq!(run(MAX_THREADS), visited);
+    }
+}
