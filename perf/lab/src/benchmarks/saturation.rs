@@ -92,6 +92,7 @@ fn sustained(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
         higher(name("puts/s"), puts.rate),
         lower(name("CPU per put, µs"), server_cpu(&result)?),
         lower(name("put p99, ms"), puts.latency_us.p99 / 1e3),
+        lower(name("put p99.9, ms"), puts.latency_us.p999 / 1e3),
         lower(name("database size after 45 s, MB"), halfway),
         lower(name("database size after 90 s, MB"), server.database_mb()?),
     ])
@@ -116,6 +117,7 @@ fn puts(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
         lower("1,000 clients: put p99, ms", many.latency_us.p99 / 1e3),
         lower("One client: put p50, µs", put.p50),
         lower("One client: put p99, µs", put.p99),
+        lower("One client: put p99.9, µs", put.p999),
         lower("One client: get p50, µs", get.p50),
     ];
     let name = "One client: put p50 minus a get and a synced write, µs";
@@ -136,6 +138,7 @@ fn gets(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
         higher("1,000 clients: linearizable gets/s", gets.rate),
         lower("1,000 clients: CPU per get, µs", server_cpu(&result)?),
         lower("1,000 clients: get p99, ms", gets.latency_us.p99 / 1e3),
+        lower("1,000 clients: get p99.9, ms", gets.latency_us.p999 / 1e3),
     ])
 }
 
