@@ -251,7 +251,8 @@ impl<D: Disk> Node<D> {
         }
         let is_file_idle = self.checkpoints.file.is_idle() && !self.incoming.is_installing();
         let (raft, storage) = (&mut self.raft, &mut self.storage);
-        (self.retention).adapt_to_load(raft, storage, &self.outgoing, is_file_idle, now_ms)
+        let (outgoing, files) = (&self.outgoing, self.incoming.page_files());
+        (self.retention).adapt_to_load(raft, storage, outgoing, files, is_file_idle, now_ms)
     }
 
     /// Starts or continues a write-out, and resizes the page file.

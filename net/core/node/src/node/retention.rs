@@ -5,7 +5,7 @@
 
 use super::CheckpointOptions;
 use super::members::is_alone;
-use super::snapshots::Outgoing;
+use super::snapshots::{Outgoing, PageFiles};
 use super::storage::Storage;
 use crate::NodeError;
 use reeve_engine::disk::BLOCK_BYTES;
@@ -69,6 +69,8 @@ pub(super) struct Retention {
     load: Option<Load>,
     /// The last checkpoint has not truncated the WAL, because that would have freed no segment.
     is_truncation_deferred: bool,
+    /// The disk's free space at the last release of memory. A WAL that exceeds it retains nothing for lagging peers.
+    free_bytes: u64,
 }
 
 impl Retention {
@@ -77,6 +79,7 @@ impl Retention {
             options,
             load: None,
             is_truncation_deferred: false,
+            free_bytes: u64::MAX,
         }
     }
 
@@ -134,7 +137,7 @@ impl Retention {
     pub(super) fn truncate_log(&self, raft: &mut Raft, storage: &mut Storage, outgoing: &Outgoing) {
         let (checkpoint, wal_bytes) =
             (storage.wal.snapshot_point().index, storage.wal.file_bytes());
-        let keep_bytes = self.options.keep_bytes;
+        let keep_bytes = self.options.keep_bytes.min(self.free_bytes);
         let floor = if storage.is_disk_full() || wal_bytes > keep_bytes {
             checkpoint
         } else if is_alone(raft) {
@@ -157,6 +160,7 @@ impl Retention {
         raft: &mut Raft,
         storage: &mut Storage,
         outgoing: &Outgoing,
+        files: &dyn PageFiles,
         is_page_file_idle: bool,
         now_ms: u64,
     ) -> Result<(), NodeError> {
@@ -180,6 +184,9 @@ impl Retention {
             storage.wal.release_buffers();
             storage.store.release_buffers();
         }
+        let retains_for_peers = storage.has_old_segments() && !is_alone(raft);
+        let free_bytes = retains_for_peers.then(|| files.free_bytes());
+        self.free_bytes = free_bytes.flatten().unwrap_or(u64::MAX);
         // A peer may have caught up, or the WAL may have left an oversized segment.
         if storage.has_old_segments() && is_page_file_idle {
             if self.is_truncation_deferred {

@@ -245,6 +245,41 @@ fn a_transfer_that_takes_half_of_the_free_space_backs_off_until_writes_stop() {
 }
 
 #[test]
+fn retried_writes_do_not_abort_a_transfer_that_the_quorum_needs() {
+    let mut race = Race::with_free_space(3 << 20);
+    let other = 1 + 2 + 3 - race.leader - race.follower;
+    race.cluster.partitioned.insert(other);
+    let appended = Cell::new(0);
+    race.run_until("has the snapshot", |race| {
+        let put = Put {
+            key: b"retried",
+            value: &VALUE,
+            ..Put::default()
+        };
+        let (_, command) = race.cluster.command(race.leader, &Body::Put(put));
+        if race.cluster.node(race.leader).propose(command).is_ok() {
+            appended.set(appended.get() + VALUE.len());
+        }
+    });
+    assert!(appended.get() > 2 << 20, "the log never exceeded its space");
+    assert_eq!(race.lines("sending a snapshot").len(), 1);
+}
+
+#[test]
+fn a_lagging_peer_gets_the_log_only_while_it_fits_in_the_free_space() {
+    for (free_bytes, snapshots) in [(16 << 20, 0), (1 << 20, 1)] {
+        let mut race = Race::new(100, |cluster| {
+            cluster.shortest_segment = Some(64 << 10);
+            cluster.keep_entries = 1 << 20;
+            cluster.free_bytes = Some(free_bytes);
+        });
+        race.cluster
+            .wait_for_agreement(&[race.leader, race.follower]);
+        assert_eq!(race.lines("sending a snapshot").len(), snapshots);
+    }
+}
+
+#[test]
 fn a_leader_whose_disk_fills_up_releases_the_log() {
     let mut race = Race::with_free_space(1 << 30);
     race.run_until("is receiving the snapshot", Race::write);

@@ -99,11 +99,14 @@ impl Outgoing {
     /// Whether a member is in its backoff period.
     fn is_in_backoff(&self, peer: MemberId) -> bool {
         let backoff = self.backoffs.get(&peer);
-        // Writes may have stopped because the quorum needs this member now.
-        let has_writes = self.tick - self.commit_tick < self.options.pause_ticks;
         backoff.is_some_and(|backoff| {
-            backoff.retry_tick > self.tick && (has_writes || !backoff.is_due_to_writes)
+            backoff.retry_tick > self.tick && (self.is_committing() || !backoff.is_due_to_writes)
         })
+    }
+
+    /// Whether entries were committed recently. If not, the quorum may need a member that is catching up.
+    fn is_committing(&self) -> bool {
+        self.tick - self.commit_tick < self.options.pause_ticks
     }
 
     /// Whether a member's transfer has yet to begin, or waits to be retried.
@@ -265,8 +268,12 @@ impl Outgoing {
             ));
         }
         catch_up.check_progress(&self.options, self.tick)?;
-        catch_up.check_space(storage, now_ms)?;
-        Ok(true)
+        let awaits_quorum = !self.is_committing() && self.commit < raft.last_point().index;
+        match catch_up.check_space(storage, now_ms) {
+            // An abort cannot free uncommitted entries, and would prolong the outage.
+            Err(AbortReason::TooSlow { .. }) if awaits_quorum => Ok(true),
+            outcome => outcome.map(|()| true),
+        }
     }
 
     /// Starts a transfer to the next waiting member. Returns whether there was one.
