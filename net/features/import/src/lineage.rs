@@ -13,6 +13,10 @@ use reeve_engine::members::{MemberTable, save_member};
 use reeve_engine::mvcc::State;
 use reeve_engine::pages::Outcome;
 
+/// In the bucket `meta`: the revision at which Reeve took the snapshot. etcd preserves it with the lineage, so it shows which
+/// revisions etcd has added since.
+pub(crate) const SNAPSHOT_REVISION: &[u8] = b"reeveRevision";
+
 /// The lineage of a store, as snapshots and responses hold it.
 pub fn describe(view: &impl View) -> Outcome<ClusterLineage> {
     let lineage = Lineage::load(view)?;
@@ -24,7 +28,8 @@ pub fn describe(view: &impl View) -> Outcome<ClusterLineage> {
     })
 }
 
-/// The lineage in a snapshot. It is empty in those of etcd and of releases up to 0.3.0.
+/// The lineage in a snapshot, for [`inherit`]. It is empty in those of etcd and of releases up to 0.3.0. Its `revision` is the last
+/// one that a successor inherits, or 0 if the snapshot does not record that, as in release 0.4.0.
 pub fn read(file: &SnapshotFile) -> Result<Lineage, Failure> {
     let row = file.value(schema::META, schema::LINEAGE)?;
     let stored = ClusterLineage::decode(&row.unwrap_or_default()[..]);
@@ -32,14 +37,18 @@ pub fn read(file: &SnapshotFile) -> Result<Lineage, Failure> {
     Ok(Lineage {
         identity: stored.identity,
         predecessors: stored.predecessors,
-        revision: stored.revision,
+        revision: file.meta_number(SNAPSHOT_REVISION)?.cast_signed(),
         is_drill: stored.is_drill,
     })
 }
 
-/// Makes a newly imported store the successor of `source`.
+/// Makes a newly imported store the successor of `source`, from `source.revision` at the latest unless that is 0.
 pub fn inherit(store: &mut NewStore<'_>, source: Lineage) -> Result<(), Failure> {
-    let lineage = source.successor(store.read(State::load)?.revision);
+    let mut revision = store.read(State::load)?.revision;
+    if source.revision > 0 {
+        revision = revision.min(source.revision);
+    }
+    let lineage = source.successor(revision);
     if lineage.predecessors.is_empty() && !lineage.is_drill {
         return Ok(());
     }

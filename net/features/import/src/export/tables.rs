@@ -1,5 +1,6 @@
 //! Encodes data in etcd's formats: small buckets as a whole, and large buckets one record at a time.
 
+use crate::lineage::SNAPSHOT_REVISION;
 use crate::version::Version;
 use prost::Message;
 use reeve_api::authpb::{self, permission::Type};
@@ -110,6 +111,8 @@ pub(super) fn meta(view: &impl View, version: Version) -> Outcome<Rows> {
     let lineage = crate::lineage::describe(view)?.encode_to_vec();
     if !lineage.is_empty() {
         rows.push((schema::LINEAGE.to_vec(), lineage));
+        let revision = state.revision.to_be_bytes().to_vec();
+        rows.push((SNAPSHOT_REVISION.to_vec(), revision));
     }
     if state.compacted > 0 {
         let compacted = RevisionKey {
