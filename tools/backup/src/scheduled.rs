@@ -1,6 +1,6 @@
 //! Takes snapshot backups, once or on a schedule, and deletes old ones.
 
-use crate::archive::{Catalog, Cluster, Job};
+use crate::archive::{Catalog, Job};
 use crate::check;
 use crate::name::{ClusterLabel, Name};
 use crate::retention::expired;
@@ -177,13 +177,11 @@ impl Destination {
         let catalog = Catalog::new(self.storage.list().await?);
         let inventory = &catalog.inventory;
         catalog.warn_of_foreign_files(cluster.0, self.storage.location());
-        // A snapshot does not show which of the copies that archivers have detected it is from.
-        let is_archived = |copy: &&Cluster| copy.identity != cluster.0 && copy.cluster_id.is_some();
-        let copies = catalog.copies_of(cluster.0);
-        if copies.len() > 1 && (may_be_copy || copies.iter().any(is_archived)) {
+        let has_copies = catalog.copies_of(cluster.0).len() > 1;
+        if (may_be_copy && has_copies) || catalog.has_archived_copy(cluster.0) {
             print_stderr(
-                "Warning: a disk of this cluster was cloned or rolled back, so --keep deletes nothing. Adopt the other copies if \
-                 they are gone for good, or else give each its own destination",
+                "Warning: a disk of this cluster was cloned or rolled back, so --keep deletes nothing until the other copies are \
+                 adopted and their archives have expired. If they are still in service, give each its own destination",
             );
             return Ok(());
         }

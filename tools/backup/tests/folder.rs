@@ -239,6 +239,33 @@ fn keep_deletes_nothing_next_to_the_archive_of_a_clone() {
 }
 
 #[test]
+fn keep_deletes_nothing_until_the_archive_of_an_adopted_original_has_expired() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = Options {
+        keep: Some(1),
+        ..options(directory.path())
+    };
+    let (original, clone) = (7_u64 << 32, (7_u64 << 32) + 1);
+    let file = "000000000000-000000000005_r2_t1_0000000000000000_00000000.snapshot";
+    let names = [
+        format!("19700101T000000.000Z-7-{original:016x}_{file}"),
+        format!("19700101T000000.001Z-7-{clone:016x}_{file}"),
+        format!("{clone:016x}_{original:016x}_1_t1.replaces"),
+    ];
+    for name in &names {
+        std::fs::write(directory.path().join(name), "x").unwrap();
+    }
+    // Both copies report the original's identity, so the second backup may be of the original, which has returned.
+    for revision in [3, 9] {
+        block_on(back_up(options.clone(), original, revision)).unwrap();
+    }
+    assert_eq!(revisions(directory.path()), [3, 9]);
+    std::fs::remove_file(directory.path().join(&names[0])).unwrap();
+    block_on(back_up(options, original, 10)).unwrap();
+    assert_eq!(revisions(directory.path()), [10]);
+}
+
+#[test]
 fn clusters_behind_proxies_with_one_address_keep_their_backups_and_schedule() {
     let directory = tempfile::tempdir().unwrap();
     let label = ClusterLabel::of_endpoints(7, &["proxy".to_owned()]);

@@ -31,6 +31,12 @@ impl Catalog {
         self.clusters_where(|own| is_copy(&own.identity) && !own.replaced_by.iter().any(is_copy))
     }
 
+    /// Whether another copy of this cluster has an archive, even an adopted one. A snapshot does not show which copy it is from.
+    pub(crate) fn has_archived_copy(&self, identity: u64) -> bool {
+        let mut keys = self.histories.iter().map(History::cluster_key);
+        keys.any(|key| key != identity && is_same_or_clone(key, identity))
+    }
+
     pub(super) fn continues(&self, later: &Cluster, earlier: &Cluster) -> bool {
         later.is_drill == earlier.is_drill
             && !(later.succession.is_drill && earlier.is_kept_drill())
@@ -76,11 +82,17 @@ impl Catalog {
     }
 
     pub(crate) fn warn_of_foreign_files(&self, identity: u64, location: &str) {
+        // An adoption can make a drill the production cluster, so a drill gets no such advice.
+        let is_drill = self.succession_of(identity).is_some_and(|own| own.is_drill);
         for other in self.foreign_to(identity) {
-            crate::print_stderr(&format!(
-                "Warning: this backup never deletes the files of {other}. If that cluster is gone for good, run `reevectl backup \
-                 adopt {location} --cluster={identity:016x} --replaces={:016x}`",
+            let advice = format!(
+                ". If that cluster is gone for good, run `reevectl backup adopt {location} --cluster={identity:016x} \
+                 --replaces={:016x}`",
                 other.identity
+            );
+            let advice = if is_drill { "" } else { &advice };
+            crate::print_stderr(&format!(
+                "Warning: this backup never deletes the files of {other}{advice}"
             ));
         }
     }
@@ -121,6 +133,22 @@ impl Catalog {
         consent.to_string()
     }
 
+    /// Whether a cluster may have been restored as a drill, and becomes the production cluster by adopting `other`.
+    pub fn promotes(&self, identity: u64, other: &Cluster) -> bool {
+        let own = self.cluster(identity);
+        own.is_none_or(|own| own.succession.is_drill) && self.is_production_for(own, other)
+    }
+
+    /// A drill does not become production by replacing a predecessor of the cluster that it was made from.
+    fn is_production_for(&self, own: Option<&Cluster>, other: &Cluster) -> bool {
+        let has_successor = self.clusters.iter().any(|later| {
+            !later.is_drill
+                && own.is_some_and(|own| own.descends_from(later.identity))
+                && self.follows(later, other)
+        });
+        other.is_known() && !other.is_drill && !has_successor
+    }
+
     /// The names of the files that record that a cluster is in service, and that it replaces these others.
     pub(super) fn claims(&self, identity: u64, replaced: &[&Cluster]) -> Vec<String> {
         let mut names = Vec::new();
@@ -132,14 +160,7 @@ impl Catalog {
             }
         }
         for other in replaced {
-            // A drill does not become production by replacing a predecessor of the cluster that it was made from.
-            let has_successor = self.clusters.iter().any(|later| {
-                let own = self.cluster(identity);
-                !later.is_drill
-                    && own.is_some_and(|own| own.descends_from(later.identity))
-                    && self.follows(later, other)
-            });
-            let decision = if other.is_known() && !other.is_drill && !has_successor {
+            let decision = if self.is_production_for(self.cluster(identity), other) {
                 Decision::Replaces
             } else {
                 Decision::ReplacesDrill
@@ -192,12 +213,10 @@ impl Catalog {
         let unrecorded = || self.succession_without_identity(self.histories_of(identity).next()?);
         let succession = self.succession_of(identity).or_else(unrecorded);
         cluster.succession = succession.unwrap_or_default();
-        // The members of an adopted drill still report a drill after a move. A new drill can have their cluster ID too, so both
-        // clusters are current until the older one is backed up again or adopted.
+        // The members of an adopted drill still report a drill after a move, as do those of a new drill of it. So both clusters
+        // are current until the older one is backed up again or adopted.
         let mut is_kept = self.clusters.iter().any(|old| {
-            let has_same_id = old.cluster_id.is_some() && old.cluster_id == cluster.cluster_id;
-            has_same_id
-                && old.is_kept_drill()
+            old.is_kept_drill()
                 && !old.is_replaced()
                 && old.last_ms < cluster.succession.since_ms
                 && cluster.descends_from(old.identity)

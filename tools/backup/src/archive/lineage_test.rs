@@ -421,6 +421,37 @@ fn an_adopted_drill_is_production_and_the_next_drill_is_not() {
 }
 
 #[test]
+fn a_moved_adopted_drill_is_current_with_only_snapshot_backups() {
+    let mut place = Destination::new();
+    let first = place.start(None, 1, false);
+    let drill = place.start(Some(&first), 5, true);
+    place.adopt(&drill, &[&first]);
+    let moved = place.start(Some(&drill), drill.tail.position.revision, true);
+    let prefix = moved.tail.history.to_string();
+    place.names.retain(|name| !name.starts_with(&prefix));
+    let identity = moved.lineage.identity;
+    place.names.extend([
+        format!(".cluster-{identity:016x}_20300101T000000Z_99"),
+        "backup-20300101T000000Z-r99.db".to_owned(),
+    ]);
+    place.assert_needs_choice(Target::Latest);
+}
+
+#[test]
+fn an_adopted_cluster_yields_a_time_to_a_successor_that_was_adopted_in_turn() {
+    let mut place = Destination::new();
+    let mut first = place.start(None, 1, false);
+    let staging = place.moved(&first);
+    let target = Target::Time(place.now_ms);
+    place.write(&mut first, 1);
+    place.adopt(&first, &[&staging]);
+    let second = place.moved(&first);
+    place.assert_selects(target, &first);
+    place.adopt(&second, &[&first, &staging]);
+    place.assert_selects(target, &first);
+}
+
+#[test]
 fn an_inherited_revision_is_not_taken_from_a_clone_of_the_predecessor() {
     let mut place = Destination::new();
     let first = place.start(None, 1, false);

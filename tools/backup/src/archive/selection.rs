@@ -137,6 +137,8 @@ impl Catalog {
         if !matches!(target, Target::Time(_)) || !found.iter().all(|own| own.is_replaced()) {
             found.retain(|cluster| !cluster.is_replaced());
         }
+        let holders = Vec::from_iter(found.iter().map(|cluster| cluster.identity));
+        found.retain(|cluster| !cluster.replaced_by.iter().any(|key| holders.contains(key)));
         match (target, &current[..], found.first().copied()) {
             (Target::Revision(revision), [only], _) => found.push(self.writer_of(only, revision)),
             (Target::Time(time_ms), _, Some(own)) => found.extend(self.rivals_at(own, time_ms)),

@@ -83,6 +83,12 @@ async fn adopt(context: &Context, options: &Adopt) -> Result<(), Failure> {
         "The backups of cluster {identity:016x} will replace, and in time delete, those of:"
     ));
     replaced.iter().for_each(|old| print(format!("  {old}")));
+    if replaced.iter().any(|old| catalog.promotes(identity, old)) {
+        let kind = catalog.cluster(identity).map_or("cluster", |_| "drill");
+        print(format!(
+            "The {kind} {identity:016x} will become the production cluster, whose backups restores and checks use."
+        ));
+    }
     if !options.yes {
         undo::confirm()?;
     }

@@ -7,7 +7,9 @@ use crate::tools::{
     Archive, Archiver, assert_contains, directory, fails, has_programs, reevectl, succeeds,
     wait_until,
 };
-use reeve_testing::server::Server;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::{Launch, Server};
+use std::process::Command;
 
 #[test]
 fn a_moved_volume_continues_the_backup_and_a_pinned_history_gives_no_old_data() {
@@ -196,6 +198,65 @@ fn audit_prints_a_change_once_if_two_archivers_each_began_a_history() {
         ["in-both", "in-one"].map(|key| printed.matches(key).count()),
         [1, 1]
     );
+}
+
+#[test]
+fn revisions_that_etcd_added_to_a_snapshot_are_not_inherited() {
+    let (true, Some(oracle)) = (has_programs(), Oracle::find("a round trip through etcd")) else {
+        return;
+    };
+    let (place, files) = (directory(), directory());
+    let save = |server: &Server, name: &str| {
+        let file = Archive::at(&files.path().join(name));
+        succeeds(reevectl([server], &["snapshot", "save", &file.place]));
+        file
+    };
+    let with_etcdutl = |file: &Archive, launch: Launch| {
+        let mut etcdutl = Command::new(oracle.etcdutl());
+        etcdutl.args(file.restore_command(&launch, &[]).get_args());
+        succeeds(etcdutl);
+        launch.start()
+    };
+    let archive = Archive::at(place.path());
+    let (server, store, archiver) = archived_server(&archive, &[]);
+    store.put("key", "common");
+    let etcd = with_etcdutl(&save(&server, "reeve.db"), Launch::program(oracle.etcd()));
+    store.put("key", "abandoned");
+    archiver.stop();
+    (0..2).for_each(|_| _ = Store::new(&etcd).put("key", "etcd"));
+    let file = save(&etcd, "etcd.db");
+
+    for restored in [file.restore(&[]).0, with_etcdutl(&file, launch())] {
+        archive_once(&restored, &archive);
+        archive.refusal(&["--to-revision=3"]);
+        let adopt = ["backup", "adopt", "--yes", &archive.place];
+        succeeds(reevectl([&restored], &adopt));
+        archive.refusal(&["--to-revision=3"]);
+        let (common, _) = archive.restore(&["--to-revision=2"]);
+        assert_eq!(Store::new(&common).contents(), ["key=common"]);
+    }
+}
+
+#[test]
+fn a_drill_is_not_advised_to_adopt_and_the_command_announces_its_promotion() {
+    if !has_programs() {
+        return;
+    }
+    let (place, server) = (directory(), launch().start());
+    let archive = Archive::at(place.path());
+    let back_up =
+        |server: &Server| succeeds(reevectl([server], &["backup", "--keep=2", &archive.place]));
+    back_up(&server);
+    let file = Archive::at(&archive.files("db")[0]);
+    let (drill, staging) = (file.restore(&["--drill"]).0, file.restore(&[]).0);
+    for (server, is_drill) in [(&drill, true), (&staging, false)] {
+        let printed = back_up(server);
+        assert_contains(&printed, &["never deletes the files of cluster"]);
+        assert_eq!(printed.contains("backup adopt"), !is_drill, "{printed}");
+        let printed = fails(reevectl([server], &["backup", "adopt", &archive.place]));
+        let is_announced = printed.contains("will become the production cluster");
+        assert_eq!(is_announced, is_drill, "{printed}");
+    }
 }
 
 #[test]

@@ -373,21 +373,22 @@ impl Fleet {
         self.servers.retain(|other, _| *other == number);
         self.adopt(number);
         succeeds(self.archive.ctl(&["backup", "verify"], &["--max-age=1h"]));
-        if self.has_snapshots {
-            self.write(number, 1);
-            self.take_snapshot(number);
-            assert_eq!(self.archive.files("db").len(), KEEP);
-        }
         self.is_retention_short = true;
         let _archiver = self.has_archivers.then(|| {
             sleep(GRACE);
             self.start_archiver(number)
         });
-        wait_until("the adopted files to expire", || {
-            self.files()
-                .values()
-                .all(|identity| self.owners[identity] == number)
+        wait_until("the adopted archives to expire", || {
+            let mut files = self.files().into_iter();
+            files.all(|(file, identity)| file.ends_with(".db") || self.owners[&identity] == number)
         });
+        if self.has_snapshots {
+            self.write(number, 1);
+            self.take_snapshot(number);
+            assert_eq!(self.archive.files("db").len(), KEEP);
+        }
+        let mut identities = self.files().into_values();
+        assert!(identities.all(|identity| self.owners[&identity] == number));
     }
 }
 
