@@ -62,7 +62,7 @@ pub(super) fn register(router: &mut Router, queues: &Rc<LockElectionContext>) {
     });
     let for_observe = Rc::clone(queues);
     let leaders = Rc::<SharedLeaders>::default();
-    router.streaming(election_methods::OBSERVE, move |context, requests, sink| {
+    router.endless(election_methods::OBSERVE, move |context, requests, sink| {
         let (queues, leaders) = (Rc::clone(&for_observe), Rc::clone(&leaders));
         async move {
             let (guard_queues, guard_context) = (Rc::clone(&queues), context.clone());

@@ -29,15 +29,13 @@ pub(super) async fn end_of_events(handle: &SequencerHandle) -> Status {
     future::or(shutdown, left_behind).await
 }
 
-/// Serves a stream that has no end of its own, until shortly after the shutdown has begun.
+/// Serves a stream that has no end of its own, until a shutdown ends it.
 pub(super) async fn until_shutdown(
     handle: &SequencerHandle,
     stream: impl Future<Output = Result<(), Status>>,
 ) -> Result<(), Status> {
     let shutdown = async {
         handle.until_shutdown().await;
-        // The client may still be waiting for its first response.
-        allow_round_trips(handle).await;
         Err(errors::stopped())
     };
     future::or(stream, shutdown).await
@@ -52,7 +50,8 @@ pub(super) async fn unless_left_behind<T>(
     let left_behind = async {
         loop {
             handle.until_left_behind(true).await;
-            allow_round_trips(handle).await;
+            // This is longer than two round trips to the leader.
+            reactor::sleep(handle.settings.election / 4).await;
             // The member's own checkpoints often free the space of a full disk soon.
             if handle.published.stall.is_left_behind() && !handle.published.is_out_of_space() {
                 return Err(errors::stalled());
@@ -60,9 +59,4 @@ pub(super) async fn unless_left_behind<T>(
         }
     };
     future::or(step, left_behind).await
-}
-
-/// Waits for longer than two round trips to the leader.
-async fn allow_round_trips(handle: &SequencerHandle) {
-    reactor::sleep(handle.settings.election / 4).await;
 }

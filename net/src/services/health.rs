@@ -49,7 +49,7 @@ pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
         },
     );
     let watch_handle = Rc::clone(handle);
-    router.streaming(health_methods::WATCH, move |_, requests, sink| {
+    router.endless(health_methods::WATCH, move |_, requests, sink| {
         let handle = Rc::clone(&watch_handle);
         async move { until_shutdown(&handle, watch(&handle, requests, sink)).await }
     });

@@ -1,5 +1,6 @@
 //! The Lease service.
 
+use super::failover::until_shutdown;
 use super::keep_alive::{header, keep_alive, leader_error, query_leader};
 use super::kv::unexpected;
 use super::require_leader::{check_leader, with_leader};
@@ -38,9 +39,8 @@ pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>, ids: &
     router.unary(lease_methods::LEASE_REVOKE, move |context, message| {
         revoke(Rc::clone(&revoke_handle), context, message)
     });
-    // Leases expire during the grace period of a shutdown, so these streams stay open until its end, as in etcd.
     let keep_alive_handle = Rc::clone(handle);
-    router.streaming(
+    router.endless(
         lease_methods::LEASE_KEEP_ALIVE,
         move |context, requests, sink| {
             let handle = Rc::clone(&keep_alive_handle);
@@ -49,7 +49,7 @@ pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>, ids: &
                 with_leader(
                     &guard_handle,
                     &guard_context,
-                    keep_alive(handle, context, requests, sink),
+                    until_shutdown(&guard_handle, keep_alive(handle, context, requests, sink)),
                 )
                 .await
             }

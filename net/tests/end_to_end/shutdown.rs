@@ -89,10 +89,44 @@ fn finite_streams_are_completed() {
     stopped.join().expect("the server did not stop");
 }
 
+/// Opens a watch of the key `a`.
+fn open_watch(server: &Server, options: &str) -> Http {
+    let mut watch = Http::connect(&server.endpoint());
+    let body = format!(r#"{{"create_request":{{"key":"YQ==",{options}}}}}"#);
+    let head = "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length";
+    watch.send(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes());
+    assert_eq!(watch.head().status, 200);
+    watch.chunk().expect("the watch must be created");
+    watch
+}
+
+fn assert_ends_after_progress(mut watch: Http) {
+    let rest: Vec<u8> = std::iter::from_fn(|| watch.chunk()).flatten().collect();
+    let rest = String::from_utf8_lossy(&rest);
+    assert!(rest.starts_with(r#"{"result":"#), "{rest}");
+    assert!(rest.contains(r#"{"error":{"code":14,"#), "{rest}");
+}
+
+/// Starts a put that stays open until the client sends a body of 14 bytes.
+fn begin_put(server: &Server) -> Http {
+    let mut put = Http::connect(&server.endpoint());
+    put.send(b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 14\r\n");
+    put.send(b"Expect: 100-continue\r\n\r\n");
+    assert_eq!(put.head().status, 100);
+    put
+}
+
+/// Each of the connections has a reactor of its own.
 #[test]
-fn a_keepalive_stream_is_served_during_the_grace_period() {
+fn endless_streams_are_served_until_the_last_finite_call_ends() {
     let _permit = scheduler::shared();
-    let server = start_with_data();
+    if !only_for_reeve("endless_streams_are_served_until_the_last_finite_call_ends") {
+        return;
+    }
+    let launch = Launch::under_test().arguments(&["--election-timeout=10000", "--reactors=5"]);
+    let server = launch.start();
+    let puts = [begin_put(&server), begin_put(&server)];
+    let mut watch = open_watch(&server, r#""progress_notify":true"#);
     let mut connection = Connection::open(&server.endpoint());
     let headers = http2::call_headers(lease_methods::LEASE_KEEP_ALIVE);
     connection.send(&frame(http2::HEADERS, http2::END_HEADERS, 1, &headers));
@@ -103,10 +137,32 @@ fn a_keepalive_stream_is_served_during_the_grace_period() {
     };
     renew();
     let stopped = begin_shutdown(server);
-    // Other endless streams end within a quarter of the election timeout.
-    std::thread::sleep(Duration::from_secs(4));
+    std::thread::sleep(Duration::from_secs(1));
+    let [mut put, abandoned] = puts;
+    put.send(br#"{"key":"YQ=="}"#);
+    assert_eq!(put.head().status, 200);
+    let event = watch.chunk().expect("the watch has ended");
+    assert!(String::from_utf8_lossy(&event).contains("events"));
     renew();
+    drop(abandoned);
+    // The trailers arrive long before the grace period of 25 s ends.
+    while connection.frame(Duration::from_secs(15)).0 != http2::HEADERS {}
+    assert_ends_after_progress(watch);
     drop(connection);
+    stopped.join().expect("the server did not stop");
+}
+
+#[test]
+fn endless_streams_end_with_the_grace_period() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("endless_streams_end_with_the_grace_period") {
+        return;
+    }
+    let server = Launch::under_test().start();
+    let _put = begin_put(&server);
+    let watch = open_watch(&server, r#""progress_notify":true"#);
+    let stopped = begin_shutdown(server);
+    assert_ends_after_progress(watch);
     stopped.join().expect("the server did not stop");
 }
 
@@ -147,15 +203,7 @@ fn a_quiet_watcher_learns_where_to_resume() {
         r#""start_revision":99,"progress_notify":true"#,
         r#""progress_notify":false"#,
     ];
-    let others = others.map(|options| {
-        let mut watch = Http::connect(&server.endpoint());
-        let body = format!(r#"{{"create_request":{{"key":"YQ==",{options}}}}}"#);
-        let head = "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length";
-        watch.send(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes());
-        assert_eq!(watch.head().status, 200);
-        watch.chunk().expect("the watch must be created");
-        watch
-    });
+    let others = others.map(|options| open_watch(&server, options));
     let stopped = run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         let create = pb::WatchCreateRequest {

@@ -198,7 +198,8 @@ struct Shared {
     /// How long requests in progress may run after shutdown begins.
     grace: Duration,
     count: usize,
-    /// The number of reactors whose setup has not finished.
+    /// The number of reactors that serve no requests: at startup, those whose setup has not finished, and at shutdown, those that
+    /// have no finite call left.
     unready: AtomicUsize,
     /// The number of reactors that are still serving.
     serving: AtomicUsize,
@@ -293,10 +294,14 @@ where
     until_zero(&shared.unready, &shared.stop).await;
     let part = shared.listeners.take(index);
     let finish = match (service, part) {
+        (Some(service), Some(part)) if shared.stop.reason().is_none() => {
+            Some(serve(index, &shared, service, part).await)
+        }
         // The setup may have been interrupted, so the clients that wait in the listen queue must not be served.
-        (Some(service), _) if shared.stop.reason().is_some() => Some(service.finish),
-        (Some(service), Some(part)) => Some(serve(index, &shared, service, part).await),
-        _ => None,
+        (service, _) => {
+            shared.unready.fetch_add(1, Ordering::AcqRel);
+            service.map(|service| service.finish)
+        }
     };
     shared.serving.fetch_sub(1, Ordering::AcqRel);
     while shared.serving.load(Ordering::Acquire) > 0 {
@@ -346,10 +351,14 @@ async fn serve(
             None => notify::ready(),
         }
     }
-    shared.stop.raised(index).await;
+    let reason = shared.stop.raised(index).await;
     listener_tasks.close().await;
+    // Such a member applies no more entries, so its clients must move to another one.
+    if matches!(reason, STOP_FAILED | STOP_CORRUPT | STOP_REMOVED) {
+        server.end_endless_streams();
+    }
     futures_lite::future::or(
-        server.stop(shared.grace),
+        server.stop_together(shared.grace, &shared.unready, shared.count),
         log_if_slow(&server, shared.grace),
     )
     .await;

@@ -10,10 +10,24 @@ use crate::runtime::tls::Credentials;
 use crate::runtime::transport::{Arrival, Connections};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 /// The number of new connections that are started before the task may yield.
 const CONNECTIONS_PER_TURN: usize = 64;
+
+/// How often a shutdown checks its progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Endless streams are served for at least this long after a shutdown begins. A client can start calls until the second GOAWAY, and
+/// many clients open a keepalive stream for a single renewal.
+const MIN_DRAIN_TIME: Duration = Duration::from_millis(300);
+
+/// How long endless streams get to send their last messages.
+const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long their clients then get to close the connections.
+const LINGER: Duration = Duration::from_secs(1);
 
 /// The configuration of a [`Server`].
 #[derive(Debug)]
@@ -86,10 +100,49 @@ impl Server {
 
     /// Drains all connections, waits up to `grace` for requests in flight, then closes the remaining connections.
     pub async fn stop(&self, grace: Duration) {
+        self.stop_together(grace, &AtomicUsize::new(0), 1).await;
+    }
+
+    /// Like [`stop`](Self::stop), for one of several `servers`. `drained` counts those that have no finite call left.
+    ///
+    /// Endless streams are served as long as any finite call delays the exit. The listeners are closed, so a client with one
+    /// endpoint could not reopen its stream, and would miss events or lose its leases.
+    pub(crate) async fn stop_together(
+        &self,
+        grace: Duration,
+        drained: &AtomicUsize,
+        servers: usize,
+    ) {
         self.stopping.raise();
+        self.connections.drain();
+        let end = Instant::now() + grace;
+        let endless = || self.router.endless_streams();
+        if endless() > 0 {
+            reactor::sleep(MIN_DRAIN_TIME).await;
+        }
+        poll_until(end, || self.connections.open_calls() <= endless()).await;
+        drained.fetch_add(1, Ordering::AcqRel);
+        poll_until(end, || drained.load(Ordering::Acquire) >= servers).await;
+        self.end_endless_streams();
+        poll_until(Instant::now() + LAST_MESSAGE_TIMEOUT, || endless() == 0).await;
+        let now = Instant::now();
+        let end = end.clamp(now + POLL_INTERVAL, now + LINGER);
+        poll_until(end, || self.connections.count() == 0).await;
+        self.connections.close();
+        // Give the connections' tasks time to notice and close their sockets.
+        reactor::sleep(POLL_INTERVAL).await;
+    }
+
+    /// Ends the watch, keepalive and other endless streams, including those that start later.
+    pub(crate) fn end_endless_streams(&self) {
         if let Some(on_shutdown) = &self.router.on_shutdown {
             on_shutdown();
         }
-        self.connections.stop(grace).await;
+    }
+}
+
+async fn poll_until(deadline: Instant, is_done: impl Fn() -> bool) {
+    while !is_done() && Instant::now() < deadline {
+        reactor::sleep(POLL_INTERVAL).await;
     }
 }

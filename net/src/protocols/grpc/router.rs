@@ -47,7 +47,9 @@ pub struct Router {
     unknown: Option<Status>,
     guard: Option<Guard>,
     slow: Option<Rc<SlowCalls>>,
-    /// Runs when the server begins to shut down, so that handlers can end the streams that have no end of their own.
+    /// Each running handler of an [endless](Self::endless) method holds a clone.
+    endless: Rc<()>,
+    /// Makes the handlers of the endless methods return. It may run more than once.
     pub(crate) on_shutdown: Option<Box<dyn Fn()>>,
 }
 
@@ -148,6 +150,30 @@ impl Router {
             }
         };
         self.add(path, Method::Streaming(Box::new(boxed)));
+    }
+
+    /// Like [`streaming`](Self::streaming), for a stream that has no end of its own. It does not delay a shutdown, and its handler
+    /// must return after [`on_shutdown`](Self::on_shutdown) has run.
+    pub(crate) fn endless<H, F>(&mut self, path: &'static str, handler: H)
+    where
+        H: Fn(RequestContext, RequestStream, ResponseSink) -> F + 'static,
+        F: Future<Output = Result<(), Status>> + 'static,
+    {
+        let endless = Rc::downgrade(&self.endless);
+        self.streaming(path, move |context, requests, responses| {
+            let counted = endless.upgrade();
+            // Without the box, the future would take twice its size.
+            let stream = Box::pin(handler(context, requests, responses));
+            async move {
+                let _counted = counted;
+                stream.await
+            }
+        });
+    }
+
+    /// The number of open streams of [endless](Self::endless) methods.
+    pub(crate) fn endless_streams(&self) -> usize {
+        Rc::strong_count(&self.endless) - 1
     }
 
     /// Responds to all unregistered methods with `status` instead of `Unimplemented`.

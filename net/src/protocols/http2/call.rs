@@ -284,6 +284,11 @@ impl CallTable {
         call
     }
 
+    /// The number of open calls.
+    pub(super) fn count(&self) -> usize {
+        self.open
+    }
+
     /// All open calls.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Call> {
         self.slots.iter().flatten()

@@ -444,6 +444,11 @@ impl Supervised for Connection {
             || !self.awaiting_slot.borrow().is_empty()
     }
 
+    fn open_calls(&self) -> usize {
+        // Unwritten output may belong to a call that has ended.
+        self.calls.borrow().table.count().max(1) + usize::from(self.is_write_blocked.get())
+    }
+
     fn drain(&self) {
         self.change().drain(Instant::now());
         self.end_reader_if_finished();

@@ -394,7 +394,7 @@ impl SequencerHandle {
         self.stall_waiters.wake_all();
     }
 
-    /// Waits until this reactor has begun to drain its client connections.
+    /// Waits until a shutdown ends the endless streams.
     pub(crate) async fn until_shutdown(&self) {
         while !self.is_shutting_down.get() {
             self.stall_waiters.wait().await;

@@ -24,6 +24,10 @@ pub(crate) trait Supervised {
     fn needs_ticks(&self) -> bool {
         false
     }
+    /// The number of calls that keep a draining connection open. It is at least 1.
+    fn open_calls(&self) -> usize {
+        1
+    }
     /// Stops accepting requests, and closes the connection when the requests in flight have finished.
     fn drain(&self);
     /// Closes immediately.
@@ -170,17 +174,22 @@ impl Connections {
         self.is_draining.get()
     }
 
-    /// Drains all connections, waits up to `grace` for requests in flight, then closes the remaining connections.
-    pub(crate) async fn stop(&self, grace: Duration) {
+    /// The total of [`Supervised::open_calls`].
+    pub(crate) fn open_calls(&self) -> usize {
+        let all = self.supervised.borrow();
+        let open = all.iter().filter_map(Weak::upgrade);
+        open.map(|connection| connection.open_calls()).sum()
+    }
+
+    /// Makes each connection close after its requests in flight.
+    pub(crate) fn drain(&self) {
         self.is_draining.set(true);
         self.note_activity();
         self.for_all(|connection| connection.drain());
-        let end = Instant::now() + grace;
-        while self.count() > 0 && Instant::now() < end {
-            reactor::sleep(Duration::from_millis(10)).await;
-        }
+    }
+
+    /// Closes all connections immediately.
+    pub(crate) fn close(&self) {
         self.for_all(|connection| connection.close());
-        // Give the connections' tasks time to notice and close their sockets.
-        reactor::sleep(Duration::from_millis(10)).await;
     }
 }

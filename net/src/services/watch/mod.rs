@@ -46,7 +46,7 @@ const TIME_SLICE: Duration = Duration::from_millis(3);
 /// Registers the service.
 pub(crate) fn register(router: &mut Router, hub: &Rc<Hub>) {
     let hub = Rc::clone(hub);
-    router.streaming(watch_methods::WATCH, move |context, requests, sink| {
+    router.endless(watch_methods::WATCH, move |context, requests, sink| {
         let hub = Rc::clone(&hub);
         async move {
             let (guard_hub, guard_context) = (Rc::clone(&hub), context.clone());
