@@ -62,8 +62,6 @@ pub(super) enum Refusal {
     RootPassword(&'static str),
 }
 
-const DATA_DIR: &str = "data-dir";
-
 /// The letters of each guarded setting's name, and its flags for the client port and the peer port.
 #[rustfmt::skip]
 const GUARDED: &[(&str, [&str; 2])] = &[
@@ -78,7 +76,11 @@ const GUARDED: &[(&str, [&str; 2])] = &[
     ("tlsminversion", ["tls-min-version"; 2]),
     ("enablegrpcgateway", ["enable-grpc-gateway"; 2]),
     ("console", ["console"; 2]),
-    ("datadir", [DATA_DIR; 2]),
+    ("listenclienturls", ["listen-client-urls"; 2]),
+    ("listenclienthttpurls", ["listen-client-http-urls"; 2]),
+    ("listenpeerurls", ["listen-peer-urls"; 2]),
+    ("datadir", ["data-dir"; 2]),
+    ("name", ["name"; 2]),
 ];
 
 /// What can precede those letters in the name of a flag or key.
@@ -97,24 +99,23 @@ pub(super) fn check(
 ) -> Result<(), Refusal> {
     let intended = with_ignored_listeners(config, &ignored);
     for Ignored { name, value, cause } in ignored {
-        if let Some(flag) = lost_tls_listener(config, &name, &value) {
-            return Err(Refusal::Restriction { name, cause, flag });
-        }
-        let Some(flag) = guarded_flag(&name).filter(|_| !value.is_empty()) else {
+        let Some(flag) = guarded_flag(&name) else {
             continue;
         };
-        if flag.name == DATA_DIR {
-            let used = config.data_directory();
-            let has_data = |path: &Path| path.join("member").exists();
-            if has_data(Path::new(&value)) && !has_data(&used) {
-                return Err(Refusal::Data {
-                    name,
-                    cause,
-                    ignored: value,
-                    used: used.display().to_string(),
-                });
-            }
-        } else if is_stricter(&with_setting(&intended, flag, &value), config) {
+        let value = intended_value(flag.name, &value);
+        if value.is_empty() {
+            continue;
+        }
+        let wanted = with_setting(&intended, flag, value);
+        let directory = wanted.data_directory();
+        if has_data(&directory) && !has_data(&config.data_directory()) {
+            return Err(Refusal::Data {
+                name,
+                cause,
+                ignored: directory.display().to_string(),
+                used: config.data_directory().display().to_string(),
+            });
+        } else if is_stricter(&wanted, config) {
             let flag = flag.name;
             return Err(Refusal::Restriction { name, cause, flag });
         } else if matches!(cause, Cause::ConfigFile) {
@@ -129,21 +130,16 @@ pub(super) fn check(
     check_root_password(environment)
 }
 
-/// The flag of an ignored TLS listen URL without which a port's certificate checks have no effect.
-fn lost_tls_listener(config: &Config, name: &str, value: &str) -> Option<&'static str> {
-    let name = name.to_ascii_lowercase().replace('_', "-");
-    let (flag, security, used) = if name.contains("peer") {
-        let security = &config.peer_transport_security;
-        ("listen-peer-urls", security, &config.listen_peer_urls)
-    } else {
-        let security = &config.client_transport_security;
-        ("listen-client-urls", security, &config.listen_client_urls)
-    };
-    let is_lost = name.ends_with(flag)
-        && security.verifies_certificates()
-        && !used.iter().any(Url::is_secure)
-        && Url::parse_list(value).is_ok_and(|urls| urls.iter().any(Url::is_secure));
-    is_lost.then_some(flag)
+fn has_data(directory: &Path) -> bool {
+    directory.join("member").exists()
+}
+
+/// Removes quotes and a trailing comment, which is part of the value in an environment file of systemd.
+fn intended_value<'a>(flag: &str, value: &'a str) -> &'a str {
+    let is_path = flag.ends_with("-file") || flag.ends_with("-dir");
+    let comment = if is_path { " #" } else { "#" };
+    let value = value.split(comment).next().unwrap_or(value);
+    value.trim().trim_matches(['"', '\'']).trim()
 }
 
 /// Adds the ignored listen URLs. A plaintext port makes TLS settings irrelevant only if it was meant to be plaintext.
@@ -151,8 +147,9 @@ fn with_ignored_listeners(config: &Config, ignored: &[Ignored]) -> Config {
     let mut intended = config.clone();
     for Ignored { name, value, .. } in ignored {
         let name = name.to_ascii_lowercase();
+        let name = guarded_flag(&name).map_or(&*name, |flag| flag.name);
         if name.contains("listen")
-            && let Ok(urls) = Url::parse_list(value)
+            && let Ok(urls) = Url::parse_list(intended_value(name, value))
         {
             if name.contains("peer") {
                 intended.listen_peer_urls.extend(urls);
@@ -165,9 +162,6 @@ fn with_ignored_listeners(config: &Config, ignored: &[Ignored]) -> Config {
 }
 
 fn with_setting(config: &Config, flag: &Flag, value: &str) -> Config {
-    // In an environment file of systemd, a trailing comment is part of the value.
-    let comment = if flag.kind.is_bool() { "#" } else { " #" };
-    let value = value.split(comment).next().unwrap_or(value).trim();
     let value = match &*value.to_ascii_lowercase() {
         "yes" | "on" if flag.kind.is_bool() => "true",
         "no" | "off" if flag.kind.is_bool() => "false",
@@ -188,9 +182,9 @@ fn guarded_flag(name: &str) -> Option<&'static Flag> {
         None => (None, name.strip_prefix("etcd_").unwrap_or(&name)),
     };
     let mut letters: String = last.matches(char::is_alphanumeric).collect();
-    // etcd 3.3 had this key. As a variable, the name usually belongs to a client.
-    if section.is_some() && letters == "cafile" {
-        letters.insert_str(0, "trusted");
+    // etcd 3.3 had these names. ETCD_CA_FILE usually belongs to a client.
+    if letters == "peercafile" || (section.is_some() && letters == "cafile") {
+        letters = letters.replace("cafile", "trustedcafile");
     }
     let (_, flags) = GUARDED.iter().find(|(known, _)| {
         let mut spellings = PREFIXES.iter().map(|prefix| format!("{prefix}{known}"));

@@ -128,7 +128,7 @@ fn ignored_settings(
         .filter(|(_, _, is_known)| is_from_file || !is_known);
     let ignored = ignored.map(|(name, value, is_known)| Ignored {
         name,
-        value: value.trim().trim_matches(['"', '\'']).to_owned(),
+        value: value.clone(),
         cause: if is_known {
             Cause::ConfigFile
         } else {

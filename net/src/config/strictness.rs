@@ -21,11 +21,75 @@ pub(super) fn is_stricter(wanted: &Config, used: &Config) -> bool {
     );
     // The cipher suites of TLS 1.3 are not configurable.
     let needs_tls13 = |config: &Config| config.tls_min_version.ends_with('3');
-    let protocol = !needs_tls13(used)
-        && (needs_tls13(wanted) || allows_fewer(&wanted.cipher_suites, &used.cipher_suites));
+    let protocol = !needs_tls13(used) && (needs_tls13(wanted) || has_fewer_suites(wanted, used));
     (wanted.has_client_tls() && (clients || protocol))
         || (wanted.has_peer_tls() && (peers || protocol))
         || serves_less_http(wanted, used)
+        || listens_less(wanted, used)
+}
+
+/// Only the supported suites count, and an empty list enables all of them.
+fn has_fewer_suites(wanted: &Config, used: &Config) -> bool {
+    let enables = |config: &Config, suite: &str| {
+        // Go also accepts the names of the ChaCha20 suites without this suffix.
+        let short = suite.trim_end_matches("_SHA256");
+        let is_named = |name: &String| name == suite || name == short;
+        config.cipher_suites.is_empty() || config.cipher_suites.iter().any(is_named)
+    };
+    let provider = reeve_tls::provider();
+    let suites = provider.cipher_suites.iter();
+    suites
+        .filter(|suite| suite.tls13().is_none())
+        .filter_map(|suite| suite.suite().as_str())
+        .any(|suite| enables(used, suite) && !enables(wanted, suite))
+}
+
+/// From where a listener can be reached.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reach {
+    Nowhere,
+    ThisHost,
+    OneAddress,
+    AllAddresses,
+}
+
+impl Reach {
+    fn of(url: &Url) -> Reach {
+        match url.bind_address() {
+            _ if url.is_unix() => Reach::ThisHost,
+            Some(address) if address.is_loopback() => Reach::ThisHost,
+            Some(address) if address.is_unspecified() => Reach::AllAddresses,
+            None if url.host.is_empty() => Reach::AllAddresses,
+            _ => Reach::OneAddress,
+        }
+    }
+}
+
+/// Whether `used` accepts plaintext connections, or connections without a certificate, from further away than `wanted`.
+fn listens_less(wanted: &Config, used: &Config) -> bool {
+    let is_narrower = |wanted: &[Url], used: &[Url], security: &TransportSecurity| {
+        let plaintext = |urls: &[Url]| {
+            let urls = urls.iter().filter(|url| !url.is_secure());
+            urls.map(Reach::of).fold(Reach::Nowhere, Reach::max)
+        };
+        if security.verifies_certificates() {
+            return plaintext(wanted) < plaintext(used);
+        }
+        // A local listener does harm only if it bypasses certificate checks.
+        let any = |urls: &[Url]| urls.iter().map(Reach::of).fold(Reach::ThisHost, Reach::max);
+        plaintext(wanted).max(Reach::ThisHost) < plaintext(used) || any(wanted) < any(used)
+    };
+    let clients = &used.client_transport_security;
+    let peers = &used.peer_transport_security;
+    is_narrower(
+        &wanted.listen_client_urls,
+        &used.listen_client_urls,
+        clients,
+    ) || is_narrower(
+        &wanted.listen_client_http_urls,
+        &used.listen_client_http_urls,
+        clients,
+    ) || is_narrower(&wanted.listen_peer_urls, &used.listen_peer_urls, peers)
 }
 
 fn checks_more(wanted: &TransportSecurity, used: &TransportSecurity) -> bool {

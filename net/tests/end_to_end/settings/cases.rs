@@ -46,7 +46,7 @@ pub fn all() -> Vec<Case> {
         arguments: &["--name=a", "--max-txn-ops=5"],
         environment: &[("ETCD_NAME", "b"), ("ETCD_SNAPSHOT_COUNT", "7")],
         file: b"heartbeat-interval: 50\n".to_vec(),
-        warning: "",
+        warning: "ignoring --name",
     });
     all
 }

@@ -57,7 +57,8 @@ fn an_ignored_restriction_is_refused() {
         ("name: a", "ETCD_CLIENT_CERT_AUTH=yes", "client-cert-auth"),
         ("name: a", "ETCD_CLIENT_CERT_AUTH=true#comment", "client-cert-auth"),
         ("name: a", "--enable-grpc-gateway=false", "enable-grpc-gateway"),
-        ("cipher-suites: [A, B]", "--cipher-suites=A", "cipher-suites"),
+        ("name: a", "ETCD_TLS_MIN_VERSION=TLS1.3#comment", "tls-min-version"),
+        ("name: a", "ETCD_CLIENT_CERT_AUTH=\"true\"#comment", "client-cert-auth"),
         ("client-transport-security: {client-cert-auth: true}", "--trusted-ca-file=ca", "trusted-ca-file"),
         ("client-transport-security: {trusted-ca-file: ca}", "--client-crl-file=crl", "client-crl-file"),
         ("peer-transport-security: {trusted-ca-file: ca, allowed-cn: [a, b]}", "--peer-cert-allowed-cn=a", "peer-cert-allowed-cn"),
@@ -74,6 +75,7 @@ fn an_ignored_restriction_is_refused() {
         ("", "ETCD_PEER_CERT_AUTH=true", "peer-client-cert-auth"),
         ("", "ETCD_TRUSTED_CA_FLE=ca", "trusted-ca-file"),
         ("", "ETCD_CFG_CLIENT_CERT_AUTH=true", "client-cert-auth"),
+        ("", "ETCD_PEER_CA_FILE=ca", "peer-trusted-ca-file"),
         ("", "ETCD_PEER_ALLOWED_CN=a", "peer-cert-allowed-cn"),
     ];
     for (file, settings, flag) in cases {
@@ -100,7 +102,8 @@ fn an_ignored_setting_that_changes_no_restriction_is_accepted() {
         ("peer-transport-security: {trusted-ca-file: ca, allowed-cn: [a, b]}", "--peer-cert-allowed-cn=c,b,a"),
         ("peer-transport-security: {trusted-ca-file: ca, peer-client-cert-auth: true}", ""),
         ("client-transport-security: {trusted-ca-file: ca, ca-file: deleted}", "--client-cert-auth"),
-        ("cipher-suites: [A, B]", "--cipher-suites=B,C,A"),
+        ("", "ETCD_PEER_CA_FILE=ca ETCD_PEER_TRUSTED_CA_FILE=ca"),
+        ("client-transport-security: {trusted-ca-file: 'c#a'}\nclient-crl-file: 'c#rl'", "ETCD_CLIENT_CRL_FILE=c#rl"),
         ("tls-min-version: TLS1.3", "--cipher-suites=A --tls-min-version=TLS1.2"),
         ("host-whitelist: a\nenable-grpc-gateway: false", "--host-whitelist=a,b --console=off"),
         ("client-transport-security: {ca-file: '', unknown: 1}", "--console=write --cors=* --name=a"),
@@ -132,13 +135,78 @@ fn ignored_tls_settings_are_accepted_on_a_port_that_is_meant_to_be_plaintext() {
 }
 
 #[test]
-fn an_ignored_tls_url_is_refused_if_certificate_checks_depend_on_it() {
-    for port in ["client", "peer"] {
-        let file = format!("{port}-transport-security: {{trusted-ca-file: ca}}");
-        let flag = |scheme: &str| format!("--listen-{port}-urls={scheme}://127.0.0.1:1");
-        assert!(refusal(&file, &flag("https")).is_some(), "{port}");
-        assert_eq!(refusal(&file, &flag("http")), None);
-        assert_eq!(refusal_with_tls(&file, &flag("https")), None);
+fn an_ignored_listen_url_is_refused_if_the_port_would_be_more_open() {
+    #[rustfmt::skip]
+    let cases = [
+        // Whether the port has a CA, the used URLs, the ignored URLs, and whether the start is refused.
+        (true, "http://localhost:1", "https://127.0.0.1:1", true),
+        (true, "http://localhost:1", "http://127.0.0.1:2", false),
+        (true, "https://0.0.0.0:1,http://0.0.0.0:2", "https://0.0.0.0:1", true),
+        (true, "https://0.0.0.0:1,http://127.0.0.1:2", "https://0.0.0.0:1", true),
+        (true, "https://0.0.0.0:1", "https://127.0.0.1:1", false),
+        (true, "https://0.0.0.0:1", "http://localhost:1", false),
+        (false, "http://localhost:1", "https://0.0.0.0:1", false),
+        (false, "unix://socket", "https://127.0.0.1:1", false),
+        (false, "http://0.0.0.0:1", "https://0.0.0.0:1", true),
+        (false, "http://0.0.0.0:1", "http://127.0.0.1:1", true),
+        (false, "http://0.0.0.0:1", "'http://192.0.2.1:1'#comment", true),
+        (false, "https://0.0.0.0:1", "https://127.0.0.1:1", true),
+        (false, "http://0.0.0.0:1", "http://[::]:2", false),
+        (false, "http://0.0.0.0:1", "invalid", false),
+        (false, "http://192.0.2.1:1", "http://192.0.2.2:1", false),
+        (false, "http://192.0.2.1:1", "http://0.0.0.0:1", false),
+    ];
+    for (has_ca, used, ignored, is_refused) in cases {
+        for (port, section) in [
+            ("client", "client"),
+            ("client-http", "client"),
+            ("peer", "peer"),
+        ] {
+            let ca = if has_ca { "ca" } else { "''" };
+            let file = format!(
+                "advertise-client-urls: http://127.0.0.1:1\nlisten-{port}-urls: {used}\n\
+                 {section}-transport-security: {{trusted-ca-file: {ca}}}"
+            );
+            let variable = port.to_uppercase().replace('-', "_");
+            for error in [
+                refusal(&file, &format!("ETCD_LISTEN_{variable}_URLS={ignored}")),
+                refusal(&file, &format!("ETCD_LISTEN_{variable}_URL={ignored}")),
+                refusal(&format!("{file}\nlsten_{port}_urls: \"{ignored}\""), ""),
+            ] {
+                let remedy = format!("Set listen-{port}-urls in");
+                assert_eq!(
+                    error.as_ref().map(|error| error.contains(&remedy)),
+                    is_refused.then_some(true),
+                    "{file}, {ignored}: {error:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn ignored_cipher_suites_are_compared_by_effect() {
+    let one = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
+    let all = ["ECDSA", "RSA"].map(|key| {
+        [
+            "AES_128_GCM_SHA256",
+            "AES_256_GCM_SHA384",
+            "CHACHA20_POLY1305",
+        ]
+        .map(|cipher| format!("TLS_ECDHE_{key}_WITH_{cipher}"))
+    });
+    let all = all.concat().join(",");
+    for (used, ignored, is_refused) in [
+        ("", one, true),
+        (&all, one, true),
+        ("", &all, false),
+        (one, &all, false),
+        (one, &format!("{one}#comment"), false),
+        (&format!("{one},TLS_RSA_WITH_RC4_128_SHA"), one, false),
+    ] {
+        let file = format!("cipher-suites: [{used}]");
+        let error = refusal_with_tls(&file, &format!("ETCD_CIPHER_SUITES={ignored}"));
+        assert_eq!(error.is_some(), is_refused, "{file}, {ignored}: {error:?}");
     }
 }
 
@@ -177,6 +245,19 @@ fn an_ignored_data_directory_is_refused_if_only_it_has_data() {
     }
     std::fs::create_dir_all(format!("{new}/member")).expect("mkdir failed");
     assert_eq!(refusal(&file, &variable), None);
+}
+
+#[test]
+fn an_ignored_name_is_refused_if_it_selects_the_directory_with_data() {
+    // The default directory is NAME.etcd, so an absolute name keeps the test out of the working directory.
+    let folder = tempfile::tempdir().expect("failed to create a temp dir");
+    let name = folder.path().join("m1").display().to_string();
+    let flag = format!("--name={name}");
+    assert_eq!(refusal("name: a", &flag), None);
+    std::fs::create_dir_all(format!("{name}.etcd/member")).expect("mkdir failed");
+    let error = refusal("name: a", &flag).unwrap_or_default();
+    assert!(error.contains("m1.etcd holds a member's data"), "{error}");
+    assert_eq!(refusal("data-dir: elsewhere", &flag), None);
 }
 
 #[test]
