@@ -191,7 +191,7 @@ fn fill(
             warn("the backup is of a drill, but without --drill the restored cluster is not one");
         }
         source.is_drill = is_drill;
-        lineage::inherit(&mut store, source)?;
+        lineage::inherit_from(&mut store, file, source)?;
     }
     let mut replayed = String::new();
     if let PostImport::ReplayWal(member) = post_import {

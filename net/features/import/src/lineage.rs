@@ -28,8 +28,7 @@ pub fn describe(view: &impl View) -> Outcome<ClusterLineage> {
     })
 }
 
-/// The lineage in a snapshot, for [`inherit`]. It is empty in those of etcd and of releases up to 0.3.0. Its `revision` is the last
-/// one that a successor inherits, or 0 if the snapshot does not record that, as in release 0.4.0.
+/// The lineage in a snapshot. It is empty in those of etcd and of releases up to 0.3.0.
 pub fn read(file: &SnapshotFile) -> Result<Lineage, Failure> {
     let row = file.value(schema::META, schema::LINEAGE)?;
     let stored = ClusterLineage::decode(&row.unwrap_or_default()[..]);
@@ -37,17 +36,31 @@ pub fn read(file: &SnapshotFile) -> Result<Lineage, Failure> {
     Ok(Lineage {
         identity: stored.identity,
         predecessors: stored.predecessors,
-        revision: file.meta_number(SNAPSHOT_REVISION)?.cast_signed(),
+        revision: stored.revision,
         is_drill: stored.is_drill,
     })
 }
 
-/// Makes a newly imported store the successor of `source`, from `source.revision` at the latest unless that is 0.
+/// Makes a newly imported store the successor of `source`.
 pub fn inherit(store: &mut NewStore<'_>, source: Lineage) -> Result<(), Failure> {
-    let mut revision = store.read(State::load)?.revision;
-    if source.revision > 0 {
-        revision = revision.min(source.revision);
+    inherit_up_to(store, source, i64::MAX)
+}
+
+/// Like [`inherit`], but only up to the revision at which Reeve took the snapshot `file`. Release 0.4.0 does not record that.
+#[doc(hidden)]
+pub fn inherit_from(
+    store: &mut NewStore<'_>,
+    file: &SnapshotFile,
+    source: Lineage,
+) -> Result<(), Failure> {
+    match file.meta_number(SNAPSHOT_REVISION)?.cast_signed() {
+        revision @ 1.. => inherit_up_to(store, source, revision),
+        _ => inherit(store, source),
     }
+}
+
+fn inherit_up_to(store: &mut NewStore<'_>, source: Lineage, limit: i64) -> Result<(), Failure> {
+    let revision = store.read(State::load)?.revision.min(limit);
     let lineage = source.successor(revision);
     if lineage.predecessors.is_empty() && !lineage.is_drill {
         return Ok(());

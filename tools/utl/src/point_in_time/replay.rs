@@ -48,7 +48,7 @@ impl<'a> Replay<'a> {
             identity,
             ..lineage::read(snapshot)?
         };
-        lineage::inherit(&mut store, source)?;
+        lineage::inherit_from(&mut store, snapshot, source)?;
         let state = store.read(State::load)?;
         Ok(Replay {
             history: HistoryImport::from_state(&state),

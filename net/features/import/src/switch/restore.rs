@@ -44,7 +44,7 @@ impl Switch {
         let summary = import_database(&source.file, &mut store, &members, 0, progress)?;
         let mut inherited = lineage::read(&source.file)?;
         inherited.is_drill = false;
-        lineage::inherit(&mut store, inherited)?;
+        lineage::inherit_from(&mut store, &source.file, inherited)?;
         store.finish(members.applied())?;
         self.set_imported(Imported::Complete)?;
         self.advance(Stage::Seed)?;
