@@ -155,6 +155,7 @@ where
         grace: request_timeout(config),
         count,
         unready: AtomicUsize::new(count),
+        drained: AtomicUsize::new(0),
         serving: AtomicUsize::new(count),
         failure: Mutex::new(None),
     });
@@ -198,9 +199,10 @@ struct Shared {
     /// How long requests in progress may run after shutdown begins.
     grace: Duration,
     count: usize,
-    /// The number of reactors that serve no requests: at startup, those whose setup has not finished, and at shutdown, those that
-    /// have no finite call left.
+    /// The number of reactors whose setup has not finished.
     unready: AtomicUsize,
+    /// During a shutdown, the number of reactors that have no finite call left.
+    drained: AtomicUsize,
     /// The number of reactors that are still serving.
     serving: AtomicUsize,
     failure: Mutex<Option<String>>,
@@ -299,7 +301,7 @@ where
         }
         // The setup may have been interrupted, so the clients that wait in the listen queue must not be served.
         (service, _) => {
-            shared.unready.fetch_add(1, Ordering::AcqRel);
+            shared.drained.fetch_add(1, Ordering::AcqRel);
             service.map(|service| service.finish)
         }
     };
@@ -358,7 +360,7 @@ async fn serve(
         server.end_endless_streams();
     }
     futures_lite::future::or(
-        server.stop_together(shared.grace, &shared.unready, shared.count),
+        server.stop_together(shared.grace, &shared.drained, shared.count),
         log_if_slow(&server, shared.grace),
     )
     .await;

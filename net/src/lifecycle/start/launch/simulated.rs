@@ -77,6 +77,7 @@ impl SimulatedProcess {
                 grace: super::request_timeout(config),
                 count,
                 unready: AtomicUsize::new(count),
+                drained: AtomicUsize::new(0),
                 serving: AtomicUsize::new(count),
                 failure: Mutex::new(None),
             });
