@@ -107,6 +107,7 @@ pub(super) fn check(
             continue;
         }
         let wanted = with_setting(&intended, flag, value);
+        let is_unknown_variable = matches!(cause, Cause::Unknown) && name.starts_with("ETCD_");
         let directory = wanted.data_directory();
         if has_data(&directory) && !has_data(&config.data_directory()) {
             return Err(Refusal::Data {
@@ -115,7 +116,9 @@ pub(super) fn check(
                 ignored: directory.display().to_string(),
                 used: config.data_directory().display().to_string(),
             });
-        } else if is_stricter(&wanted, config) {
+        } else if is_stricter(&wanted, config)
+            && !is_incidental_listener(config, flag, value, is_unknown_variable)
+        {
             let flag = flag.name;
             return Err(Refusal::Restriction { name, cause, flag });
         } else if matches!(cause, Cause::ConfigFile) {
@@ -132,6 +135,28 @@ pub(super) fn check(
 
 fn has_data(directory: &Path) -> bool {
     directory.join("member").exists()
+}
+
+/// Whether listen URLs were not meant as a restriction. Packages ship an environment file with the default URLs, and scripts build
+/// the list that is in use from variables of their own.
+fn is_incidental_listener(
+    config: &Config,
+    flag: &Flag,
+    value: &str,
+    is_unknown_variable: bool,
+) -> bool {
+    let defaults = Config::default();
+    let [default, used] = match flag.name {
+        "listen-client-urls" => [&defaults, config].map(|config| &config.listen_client_urls),
+        "listen-client-http-urls" => {
+            [&defaults, config].map(|config| &config.listen_client_http_urls)
+        }
+        "listen-peer-urls" => [&defaults, config].map(|config| &config.listen_peer_urls),
+        _ => return false,
+    };
+    Url::parse_list(value).is_ok_and(|urls| {
+        urls == *default || (is_unknown_variable && urls.iter().all(|url| used.contains(url)))
+    })
 }
 
 /// Removes quotes and a trailing comment, which is part of the value in an environment file of systemd.

@@ -72,12 +72,16 @@ fn listens_less(wanted: &Config, used: &Config) -> bool {
             let urls = urls.iter().filter(|url| !url.is_secure());
             urls.map(Reach::of).fold(Reach::Nowhere, Reach::max)
         };
+        if plaintext(wanted) < Reach::AllAddresses && adds_plaintext_address(wanted, used) {
+            return true;
+        }
         if security.verifies_certificates() {
             return plaintext(wanted) < plaintext(used);
         }
-        // A local listener does harm only if it bypasses certificate checks.
         let any = |urls: &[Url]| urls.iter().map(Reach::of).fold(Reach::ThisHost, Reach::max);
-        plaintext(wanted).max(Reach::ThisHost) < plaintext(used) || any(wanted) < any(used)
+        // A local listener does harm only if it bypasses certificate checks. A list without TLS is not stricter than a TLS listener.
+        plaintext(wanted).max(Reach::ThisHost) < plaintext(used)
+            || (wanted.iter().any(Url::is_secure) && any(wanted) < any(used))
     };
     let clients = &used.client_transport_security;
     let peers = &used.peer_transport_security;
@@ -90,6 +94,19 @@ fn listens_less(wanted: &Config, used: &Config) -> bool {
         &used.listen_client_http_urls,
         clients,
     ) || is_narrower(&wanted.listen_peer_urls, &used.listen_peer_urls, peers)
+}
+
+/// Whether `used` accepts plaintext on a network address on which `wanted` does not. If the lists share no network address, `wanted`
+/// is probably left over from another host.
+fn adds_plaintext_address(wanted: &[Url], used: &[Url]) -> bool {
+    let addresses = |urls: &[Url], with_tls: bool| -> BTreeSet<_> {
+        urls.iter()
+            .filter(|url| Reach::of(url) == Reach::OneAddress && (with_tls || !url.is_secure()))
+            .map(Url::bind_address)
+            .collect()
+    };
+    !addresses(used, true).is_disjoint(&addresses(wanted, true))
+        && !addresses(used, false).is_subset(&addresses(wanted, false))
 }
 
 fn checks_more(wanted: &TransportSecurity, used: &TransportSecurity) -> bool {

@@ -155,8 +155,19 @@ fn an_ignored_listen_url_is_refused_if_the_port_would_be_more_open() {
         (false, "http://0.0.0.0:1", "invalid", false),
         (false, "http://192.0.2.1:1", "http://192.0.2.2:1", false),
         (false, "http://192.0.2.1:1", "http://0.0.0.0:1", false),
+        (false, "https://0.0.0.0:1", "http://192.0.2.1:1", false),
+        (false, "https://0.0.0.0:1,http://127.0.0.1:2", "http://192.0.2.1:1", false),
+        (false, "https://0.0.0.0:1,http://192.0.2.1:2", "http://127.0.0.1:1", true),
+        (false, "http://192.0.2.1:1,http://192.0.2.2:1", "http://192.0.2.1:1", true),
+        (true, "http://192.0.2.1:1,http://192.0.2.2:1", "http://192.0.2.1:1,https://192.0.2.2:1", true),
+        (false, "http://192.0.2.1:1,http://192.0.2.2:1", "http://192.0.2.1:1,http://0.0.0.0:2", false),
+        (false, "http://192.0.2.1:1,http://192.0.2.1:2", "http://192.0.2.1:1", false),
+        (false, "http://192.0.2.1:1,http://127.0.0.1:1", "http://192.0.2.1:1", false),
+        (false, "http://192.0.2.1:1,http://127.0.0.1:1", "http://192.0.2.2:1,http://127.0.0.1:1", false),
     ];
     for (has_ca, used, ignored, is_refused) in cases {
+        // An unknown variable with a part of the used list is not a typo.
+        let is_helper = used.contains(ignored);
         for (port, section) in [
             ("client", "client"),
             ("client-http", "client"),
@@ -167,12 +178,15 @@ fn an_ignored_listen_url_is_refused_if_the_port_would_be_more_open() {
                 "advertise-client-urls: http://127.0.0.1:1\nlisten-{port}-urls: {used}\n\
                  {section}-transport-security: {{trusted-ca-file: {ca}}}"
             );
-            let variable = port.to_uppercase().replace('-', "_");
-            for error in [
-                refusal(&file, &format!("ETCD_LISTEN_{variable}_URLS={ignored}")),
-                refusal(&file, &format!("ETCD_LISTEN_{variable}_URL={ignored}")),
-                refusal(&format!("{file}\nlsten_{port}_urls: \"{ignored}\""), ""),
-            ] {
+            let variable = format!("ETCD_LISTEN_{}", port.to_uppercase().replace('-', "_"));
+            let with_typo = format!("{file}\nlsten_{port}_urls: \"{ignored}\"");
+            #[rustfmt::skip]
+            let results = [
+                (refusal(&file, &format!("{variable}_URLS={ignored}")), is_refused),
+                (refusal(&file, &format!("{variable}_URL={ignored}")), is_refused && !is_helper),
+                (refusal(&with_typo, ""), is_refused),
+            ];
+            for (error, is_refused) in results {
                 let remedy = format!("Set listen-{port}-urls in");
                 assert_eq!(
                     error.as_ref().map(|error| error.contains(&remedy)),
@@ -181,6 +195,21 @@ fn an_ignored_listen_url_is_refused_if_the_port_would_be_more_open() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn an_ignored_default_listen_url_is_accepted() {
+    let file = "listen-client-urls: http://192.0.2.1:1\nadvertise-client-urls: http://192.0.2.1:1\n\
+                listen-peer-urls: http://192.0.2.1:2";
+    for (settings, is_refused) in [
+        ("ETCD_LISTEN_CLIENT_URLS=http://localhost:2379", false),
+        ("ETCD_LISTEN_PEER_URLS=\"http://localhost:2380\"", false),
+        // The unit file of RHEL passes the variable as a flag.
+        ("--listen-client-urls=http://localhost:2379", false),
+        ("ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:2379", true),
+    ] {
+        assert_eq!(refusal(file, settings).is_some(), is_refused, "{settings}");
     }
 }
 
