@@ -20,8 +20,31 @@ pub(super) struct Levels {
     pub(super) cores: f64,
     /// During the whole recording.
     pub(super) events: f64,
-    /// The longest time for which a member was reachable.
+    /// The time that the means cover.
     pub(super) seconds: f64,
+    pub(super) has_failed_scrape: bool,
+}
+
+impl Levels {
+    /// Adds one scrape interval. Its members are summed before the mean is taken, so that clients that move count once.
+    fn add(&mut self, members: &[Option<Self>], seconds: f64) {
+        let sum = |level: fn(&Self) -> f64| members.iter().flatten().map(level).sum::<f64>();
+        self.events += sum(|member| member.events);
+        self.has_failed_scrape |= members.iter().any(Option::is_none);
+        // An outage must not lower the means, so one member must have responded at both ends of the interval.
+        if members
+            .iter()
+            .flatten()
+            .all(|member| member.has_failed_scrape)
+        {
+            return;
+        }
+        self.seconds += seconds;
+        let weight = seconds / self.seconds;
+        self.watchers += (sum(|member| member.watchers) - self.watchers) * weight;
+        self.reads += (sum(|member| member.reads) - self.reads) * weight;
+        self.cores += (sum(|member| member.cores) - self.cores) * weight;
+    }
 }
 
 #[derive(Clone, Copy, Default)]
@@ -45,22 +68,24 @@ impl Scrape {
     }
 }
 
-/// One member's load. The means cover only the intervals between two successful scrapes, so that an outage does not lower them.
+/// One member's last successful scrape.
 #[derive(Default)]
 pub(super) struct History {
     latest: Scrape,
-    has_failed: bool,
-    /// The increase of the counters, and the watchers multiplied by the time.
-    total: Scrape,
-    seconds: f64,
+    /// The length of the intervals since then.
+    failed_seconds: f64,
 }
 
 impl History {
-    /// `seconds` have passed since the previous attempt.
-    fn add(&mut self, scrape: Option<Scrape>, seconds: f64) {
-        let follows_failure = std::mem::replace(&mut self.has_failed, scrape.is_none());
-        let Some(after) = scrape else { return };
+    /// Returns the member's load since its last successful scrape. `seconds` have passed since the previous attempt.
+    fn advance(&mut self, scrape: Option<Scrape>, seconds: f64) -> Option<Levels> {
+        let Some(after) = scrape else {
+            self.failed_seconds += seconds;
+            return None;
+        };
         let before = std::mem::replace(&mut self.latest, after);
+        let failed_seconds = std::mem::take(&mut self.failed_seconds);
+        let seconds = seconds + failed_seconds;
         let increase = |before, after| {
             if after < before {
                 after
@@ -68,23 +93,14 @@ impl History {
                 after - before
             }
         };
-        self.total.events += increase(before.events, after.events);
-        if !follows_failure {
-            self.total.reads += increase(before.reads, after.reads);
-            self.total.cpu_seconds += increase(before.cpu_seconds, after.cpu_seconds);
-            self.total.watchers += after.watchers * seconds;
-            self.seconds += seconds;
-        }
-    }
-
-    fn add_to(&self, levels: &mut Levels) {
-        levels.events += self.total.events;
-        if self.seconds > 0.0 {
-            levels.watchers += self.total.watchers / self.seconds;
-            levels.reads += self.total.reads / self.seconds;
-            levels.cores += self.total.cpu_seconds / self.seconds;
-            levels.seconds = levels.seconds.max(self.seconds);
-        }
+        Some(Levels {
+            watchers: after.watchers,
+            reads: increase(before.reads, after.reads) / seconds,
+            cores: increase(before.cpu_seconds, after.cpu_seconds) / seconds,
+            events: increase(before.events, after.events),
+            seconds,
+            has_failed_scrape: failed_seconds > 0.0,
+        })
     }
 }
 
@@ -139,19 +155,18 @@ impl Scraper {
 
     /// Scrapes from the recording's start until the sender of `end` is dropped.
     pub(super) fn run(mut self, mut since: Instant, end: &Receiver<()>) -> Levels {
+        let mut levels = Levels::default();
         let mut is_last = false;
         while !is_last {
             is_last = end.recv_timeout(SCRAPE_INTERVAL) != Err(RecvTimeoutError::Timeout);
             let interval = since.elapsed();
             since += interval;
-            for (endpoint, history) in &mut self.members {
+            let seconds = interval.as_secs_f64();
+            let members = self.members.iter_mut().map(|(endpoint, history)| {
                 let scrape = metrics::text(&self.target, endpoint).map(|text| Scrape::parse(&text));
-                history.add(scrape, interval.as_secs_f64());
-            }
-        }
-        let mut levels = Levels::default();
-        for (_, history) in &self.members {
-            history.add_to(&mut levels);
+                history.advance(scrape, seconds)
+            });
+            levels.add(&Vec::from_iter(members), seconds);
         }
         levels
     }
@@ -173,38 +188,56 @@ mod tests {
             latest: scrape(100),
             ..History::default()
         };
-        history.add(Some(scrape(130)), 10.0);
-        history.add(Some(scrape(5)), 10.0);
-        assert_eq!(history.total.reads, 35.0);
+        let rates = [130, 5].map(|reads| history.advance(Some(scrape(reads)), 10.0).unwrap().reads);
+        assert_eq!(rates, [3.0, 0.5]);
+    }
+
+    /// Each row is a scrape of two members, with their watchers and the value of their counters.
+    fn levels_of(rows: &[[Option<(f64, f64)>; 2]]) -> Levels {
+        let mut levels = Levels::default();
+        let mut histories = [History::default(), History::default()];
+        for row in rows {
+            let members = histories.iter_mut().zip(row).map(|(history, member)| {
+                let scrape = member.map(|(watchers, count)| Scrape {
+                    watchers,
+                    reads: count,
+                    events: count,
+                    cpu_seconds: count,
+                });
+                history.advance(scrape, 10.0)
+            });
+            levels.add(&Vec::from_iter(members), 10.0);
+        }
+        levels
     }
 
     #[test]
     fn an_outage_does_not_lower_the_load() {
-        let up = |count| {
-            Some(Scrape {
-                watchers: 9.0,
-                reads: count,
-                events: count,
-                cpu_seconds: count,
-            })
-        };
-        let mut levels = Levels::default();
-        let members = [
-            [up(200.0), None, None, None],
-            [up(200.0), None, up(50.0), up(250.0)],
-            [None; 4],
-        ];
-        for scrapes in members {
-            let mut history = History::default();
-            for scrape in scrapes {
-                history.add(scrape, 10.0);
-            }
-            history.add_to(&mut levels);
-        }
+        let levels = levels_of(&[
+            [Some((9.0, 200.0)), None],
+            [None, None],
+            [Some((0.0, 50.0)), None],
+            [Some((9.0, 250.0)), None],
+        ]);
         assert_eq!(
             [levels.watchers, levels.reads, levels.cores],
-            [18.0, 40.0, 40.0]
+            [9.0, 20.0, 20.0]
         );
-        assert_eq!([levels.events, levels.seconds], [650.0, 20.0]);
+        assert_eq!([levels.events, levels.seconds], [450.0, 20.0]);
+    }
+
+    #[test]
+    fn clients_that_move_to_another_member_count_once() {
+        let rows = [
+            [Some((40.0, 200.0)), Some((0.0, 0.0))],
+            [None, Some((40.0, 200.0))],
+            [None, Some((40.0, 400.0))],
+        ];
+        let levels = levels_of(&rows);
+        assert_eq!(
+            [levels.watchers, levels.reads, levels.cores],
+            [40.0, 20.0, 20.0]
+        );
+        assert!(levels.has_failed_scrape && !levels_of(&rows[..1]).has_failed_scrape);
     }
 }

@@ -42,6 +42,8 @@ const VALID_USER: &str =
     "set a valid ETCDCTL_USER and ETCDCTL_PASSWORD, or pass --user NAME:PASSWORD";
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Limits the wait for the last revision. A request to a frozen member must time out first, and then go to another member.
+const LAST_REVISION_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_add(Duration::from_secs(10));
 /// Limits the wait for the last changes, and for the cluster's size.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval of progress lines if stderr is not a terminal.
@@ -156,7 +158,8 @@ async fn record(
     let scraper = Scraper::new(target, &cluster.members);
     let mut notes = scope_notes(options, scraper.members.len(), cluster.members.len());
     let output = Output::create(&options.trace, options.anonymize)?;
-    let source = unless_stopped(stop, Source::new(client.clone(), prefix, output)).await?;
+    let list_rate = f64::from(options.list_rate) * 1e6;
+    let source = unless_stopped(stop, Source::new(client, prefix, list_rate, output)).await?;
     // The watch comes before the listing, because etcd loads the backlog of a late watch under its lock.
     let mut watch = unless_stopped(stop, source.open_watch()).await?;
     let contents = if options.anonymize {
@@ -177,14 +180,17 @@ async fn record(
     };
     let micros = source.micros();
     drop(is_recording);
-    let mut summary = summarize(&source, last_revision, levels.await.unwrap_or_default());
+    drop(watch);
+    let levels = levels.await.unwrap_or_default();
+    let mut summary = summarize(&source, last_revision, levels);
+    let client = &source.client;
     let status = client.call_decoded::<StatusResponse>(maintenance_methods::STATUS, &());
     if let Ok(Ok(status)) = timeout(FINISH_TIMEOUT, status).await {
         summary.version = status.version;
         summary.bytes_in_use = status.db_size_in_use.unsigned_abs();
     }
-    let is_behind = prefix.is_empty() && source.revision.get() < last_revision;
-    notes.extend(gap_notes(&source, problem.is_some(), is_behind));
+    let is_behind = problem.is_none() && lacks_last_changes(&source, last_revision).await;
+    notes.extend(gap_notes(&source, levels, problem.is_some(), is_behind));
     summary.notes = notes;
     let problem = problem.or(is_behind.then(|| "the watch lagged".to_owned()));
     let output = source.output.into_inner();
@@ -204,8 +210,26 @@ async fn record(
     Ok(problem)
 }
 
+/// A revision without an event does not prove a lag, because a prefix or a proxy's namespace hides other keys.
+async fn lacks_last_changes(source: &Source, last_revision: i64) -> bool {
+    // Nearly every recording of a prefix ends with such revisions, so only an interruption justifies a second listing.
+    let is_suspect = source.prefix.is_empty() || source.was_interrupted.get();
+    if !is_suspect || source.revision.get() >= last_revision {
+        return false;
+    }
+    printer::line("listing the keys again to check for missed changes");
+    let is_unchanged = source.is_unchanged_at(last_revision).await.unwrap_or(false);
+    source.has_gaps.update(|has_gaps| has_gaps || is_unchanged);
+    !is_unchanged
+}
+
 /// An error's text can hold an address, so it stays out of the trace.
-fn gap_notes(source: &Source, has_failed: bool, is_behind: bool) -> impl Iterator<Item = String> {
+fn gap_notes(
+    source: &Source,
+    levels: Levels,
+    has_failed: bool,
+    is_behind: bool,
+) -> impl Iterator<Item = String> {
     let notes = [
         (has_failed, "The recording ended early."),
         (
@@ -221,8 +245,16 @@ fn gap_notes(source: &Source, has_failed: bool, is_behind: bool) -> impl Iterato
             "Only some of the existing keys were listed.",
         ),
         (
-            source.has_reconnected.get(),
-            "The watch was interrupted; the changes of that time appear as a burst.",
+            source.was_interrupted.get(),
+            "The watch was interrupted; any changes recorded for that time appear as a burst.",
+        ),
+        (
+            source.has_skipped_compacted.get(),
+            "The watch resumed after a compaction. A key that was both created and deleted during the interruption may be missing.",
+        ),
+        (
+            levels.has_failed_scrape,
+            "A member's metrics were unreachable at times, so the recorded watchers, reads and CPU may be too low.",
         ),
     ];
     notes
@@ -262,16 +294,14 @@ async fn follow(
 ) -> Result<(), SourceError> {
     let until_end = async {
         tokio::select! {
-            Err(error) = source.list_keys(f64::from(options.list_rate) * 1e6) => return Err(error),
+            Err(error) = source.list_keys() => return Err(error),
             () = show_progress(source, options.duration, stop) => {}
         }
         printer::line("finishing the trace");
-        let caught_up = timeout(FINISH_TIMEOUT, source.catch_up(last_revision)).await;
-        match caught_up {
-            Ok(outcome) => outcome,
-            Err(_) if *last_revision == 0 => Err(SourceError::Unavailable),
-            Err(_) => Ok(()),
-        }
+        let header = timeout(LAST_REVISION_TIMEOUT, source.header()).await;
+        *last_revision = header.map_err(|_| SourceError::Unavailable)??.revision;
+        let caught_up = timeout(FINISH_TIMEOUT, source.catch_up(*last_revision)).await;
+        caught_up.unwrap_or(Ok(()))
     };
     tokio::select! {
         Err(error) = source.follow_changes(watch) => Err(error),

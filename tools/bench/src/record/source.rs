@@ -11,6 +11,7 @@ use reeve_api::etcdserverpb::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader,
     WatchResponse, kv_methods, lease_methods, watch_methods,
 };
+use reeve_api::mvccpb::KeyValue;
 use reeve_api::mvccpb::event::EventType;
 use reeve_client::{Client, describe_status};
 use tokio::sync::Notify;
@@ -50,16 +51,21 @@ pub(super) enum SourceError {
 }
 
 pub(super) struct Source {
-    client: Client,
+    pub(super) client: Client,
     pub(super) prefix: Vec<u8>,
+    list_bytes_per_second: f64,
     /// The cluster's ID and revision at the start.
     pub(super) first: ResponseHeader,
     pub(super) started: Instant,
     pub(super) output: RefCell<Output>,
     /// All changes up to this revision have been recorded.
     pub(super) revision: Cell<i64>,
+    /// The number of keys at `revision`.
+    key_count: Cell<i64>,
     pub(super) own_reads: Cell<u64>,
-    pub(super) has_reconnected: Cell<bool>,
+    pub(super) was_interrupted: Cell<bool>,
+    /// The watch continued after compacted revisions that left the keys unchanged.
+    pub(super) has_skipped_compacted: Cell<bool>,
     /// Some revisions had no event. They changed other keys, or an old etcd dropped them when it compacted past a slow watch.
     pub(super) has_gaps: Cell<bool>,
     pub(super) has_all_keys: Cell<bool>,
@@ -117,20 +123,26 @@ impl Source {
     pub(super) async fn new(
         client: Client,
         prefix: &[u8],
+        list_bytes_per_second: f64,
         output: Output,
     ) -> Result<Self, SourceError> {
-        let response: RangeResponse = client
-            .call_decoded(kv_methods::RANGE, &probe(prefix, 0))
-            .await?;
+        let count = RangeRequest {
+            range_end: Page::first(prefix).end().into(),
+            ..probe(prefix, 0)
+        };
+        let response: RangeResponse = client.call_decoded(kv_methods::RANGE, &count).await?;
         let first = response.header.unwrap_or_default();
         Ok(Self {
             client,
             prefix: prefix.to_vec(),
+            list_bytes_per_second,
             started: Instant::now(),
             output: RefCell::new(output),
             revision: Cell::new(first.revision),
+            key_count: Cell::new(response.count),
             own_reads: Cell::new(1),
-            has_reconnected: Cell::new(false),
+            was_interrupted: Cell::new(false),
+            has_skipped_compacted: Cell::new(false),
             has_gaps: Cell::new(false),
             has_all_keys: Cell::new(false),
             member_failed: Notify::new(),
@@ -155,7 +167,7 @@ impl Source {
         .await
     }
 
-    async fn header(&self) -> Result<ResponseHeader, Status> {
+    pub(super) async fn header(&self) -> Result<ResponseHeader, Status> {
         Ok(self
             .range(&probe(&self.prefix, 0))
             .await?
@@ -204,17 +216,25 @@ impl Source {
                 // The client has moved to the next endpoint, and the watch follows it.
                 () = self.member_failed.notified() => None,
             };
-            match response {
-                Some(response) if response.compact_revision != 0 => {
+            let compacted = match response {
+                Some(response) if response.compact_revision != 0 => Some(response.compact_revision),
+                Some(response) if !response.canceled => {
+                    self.add_events(response)?;
+                    continue;
+                }
+                _ => None,
+            };
+            self.was_interrupted.set(true);
+            // The last event of a quiet prefix can be older than a compaction, although the watch has missed nothing.
+            if let Some(compacted) = compacted {
+                if !self.is_unchanged_at(compacted).await? {
                     return Err(SourceError::Compacted);
                 }
-                Some(response) if !response.canceled => self.add_events(response)?,
-                _ => {
-                    sleep(RETRY_DELAY).await;
-                    *stream = self.open_watch().await?;
-                    self.has_reconnected.set(true);
-                }
+                self.revision.update(|revision| revision.max(compacted));
+                self.has_skipped_compacted.set(true);
             }
+            sleep(RETRY_DELAY).await;
+            *stream = self.open_watch().await?;
         }
     }
 
@@ -230,6 +250,11 @@ impl Source {
                 EventType::Delete => Kind::Delete,
             };
             let change = event.kv.unwrap_or_default();
+            if kind == Kind::Delete {
+                self.key_count.update(|count| count - 1);
+            } else if change.version == 1 {
+                self.key_count.update(|count| count + 1);
+            }
             if self.revision.replace(change.mod_revision) < change.mod_revision.saturating_sub(1) {
                 self.has_gaps.set(true);
             }
@@ -240,12 +265,41 @@ impl Source {
         Ok(())
     }
 
-    /// After a compaction, the remaining keys come from a newer revision. Replaying all changes still leads to the same final state.
-    pub(super) async fn list_keys(&self, bytes_per_second: f64) -> Result<(), SourceError> {
+    /// Whether the keys at `revision` are still the recorded ones. This cannot see a key that was both created and deleted in between.
+    ///
+    /// A progress request would be cheaper, but etcd's gRPC proxy does not support it, and older etcd releases can respond to it ahead
+    /// of pending events. A `min_mod_revision` filter would make etcd load all values at once.
+    pub(super) async fn is_unchanged_at(&self, revision: i64) -> Result<bool, SourceError> {
+        let mut count = 0;
+        let is_recorded = |found: KeyValue| {
+            count += 1;
+            Ok(found.mod_revision <= self.revision.get())
+        };
+        Ok(self.all_keys(revision, is_recorded).await? && count == self.key_count.get())
+    }
+
+    /// If a compaction makes some keys come from a newer revision, replaying all changes still leads to the same final state.
+    pub(super) async fn list_keys(&self) -> Result<(), SourceError> {
+        let add = |found| {
+            let mut output = self.output.borrow_mut();
+            output.add_key_value(Kind::Key, 0, found).map(|()| true)
+        };
+        self.all_keys(self.first.revision, add).await?;
+        self.has_all_keys.set(true);
+        Ok(())
+    }
+
+    /// Lists the keys at `revision`, and returns false as soon as `visit` does. After a compaction, the remaining keys come from a newer
+    /// revision.
+    async fn all_keys(
+        &self,
+        mut revision: i64,
+        mut visit: impl FnMut(KeyValue) -> io::Result<bool>,
+    ) -> Result<bool, SourceError> {
         let mut page = Page::first(&self.prefix);
-        let mut revision = self.first.revision;
         let mut due = Instant::now();
-        while !self.has_all_keys.get() {
+        let mut has_more = true;
+        while has_more {
             // The timer would round every short pause up to a millisecond.
             if due > Instant::now() + POLL_INTERVAL {
                 tokio::time::sleep_until(due.into()).await;
@@ -268,18 +322,16 @@ impl Source {
                 other => other?,
             };
             let bytes = response.encoded_len();
-            due += Duration::from_secs_f64(bytes as f64 / bytes_per_second);
+            due += Duration::from_secs_f64(bytes as f64 / self.list_bytes_per_second);
             let keys = Vec::from_iter(response.kvs.iter().map(|found| &found.key[..]));
-            if !page.advance(&keys, bytes, response.count) {
-                self.has_all_keys.set(true);
-            }
+            has_more = page.advance(&keys, bytes, response.count);
             for found in response.kvs {
-                self.output
-                    .borrow_mut()
-                    .add_key_value(Kind::Key, 0, found)?;
+                if !visit(found)? {
+                    return Ok(false);
+                }
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     pub(super) async fn follow_leases(&self) -> Result<Infallible, SourceError> {
@@ -341,12 +393,10 @@ impl Source {
         Ok(())
     }
 
-    /// Stores the cluster's revision in `last`, and waits until everything up to it is recorded. That never happens if the last change
-    /// is outside the prefix.
-    pub(super) async fn catch_up(&self, last: &mut i64) -> Result<(), SourceError> {
-        *last = self.header().await?.revision;
+    /// Waits until everything up to revision `last` is recorded. That never happens if the last change is outside the prefix.
+    pub(super) async fn catch_up(&self, last: i64) -> Result<(), SourceError> {
         self.check_compaction().await?;
-        while self.revision.get() < *last || !self.output.borrow().new_leases.is_empty() {
+        while self.revision.get() < last || !self.output.borrow().new_leases.is_empty() {
             sleep(POLL_INTERVAL).await;
         }
         Ok(())

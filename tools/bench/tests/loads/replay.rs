@@ -12,6 +12,7 @@ use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
 use reeve_launch::{Process, Signal};
 use reeve_testing::certificates::{CertificateAuthority, Subject};
+use reeve_testing::process::signal;
 use reeve_testing::programs::{Oracle, built_program};
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::wait_until;
@@ -593,7 +594,7 @@ fn skipped_revisions_and_compactions_are_noticed_behind_a_proxy() {
         "the proxy did not start"
     );
     workspace.record_during(&endpoint, "", || {
-        for key in ["out/key", "in/key"] {
+        for key in ["out/key", "in/key", "out/key"] {
             Store::of(&source).put(key, "", 0);
         }
         Store::of(&source).compact(3);
@@ -668,6 +669,84 @@ fn a_recording_survives_a_restart_unless_it_falls_behind_a_compaction() {
         };
         workspace.replay(&workspace.empty_server().endpoint(), 0, &[text]);
     }
+}
+
+#[test]
+fn a_quiet_prefix_resumes_after_a_compaction_unless_a_change_is_lost() {
+    for lost in [None, Some(Method::Put), Some(Method::DeleteRange)] {
+        let Some(workspace) = Workspace::new() else {
+            return;
+        };
+        let wait_for = |text: &str| {
+            wait_until!(
+                TIMEOUT,
+                workspace.read("log").contains(text),
+                "{}",
+                workspace.read("log")
+            );
+        };
+        let mut source = Launch::under_test().start();
+        let mut store = Store::of(&source);
+        store.put("in/listed", "", 0);
+        let mut recorder = workspace.record(&source.endpoint(), "--duration=1h --prefix=in/");
+        wait_for("listed");
+        if lost.is_none() {
+            // These changes must keep the recorder's key count correct.
+            for key in ["in/a", "in/a", "in/b"] {
+                store.put(key, "", 0);
+            }
+            store.call(Method::DeleteRange, |out| {
+                requests::delete(out, b"in/b", b"")
+            });
+            wait_for("and 4 changes");
+        }
+        recorder.signal(Signal::STOP);
+        source.kill();
+        source.restart();
+        let mut store = Store::of(&source);
+        if let Some(method) = lost {
+            // The key is field 1 of both requests.
+            store.call(method, |out| messages::bytes(out, 1, b"in/listed"));
+        }
+        (0..3).for_each(|_| store.put("out", "", 0));
+        let revision = store.revision();
+        store.compact(revision);
+        store.put("in/after", "", 0);
+        recorder.signal(Signal::CONT);
+        if lost.is_some() {
+            workspace.finish(recorder, 3, &["behind a compaction"]);
+        } else {
+            wait_for("and 5 changes");
+            recorder.signal(Signal::INT);
+            workspace.finish(recorder, 0, &["resumed after a compaction"]);
+        }
+    }
+}
+
+#[test]
+fn the_end_of_a_recording_waits_for_a_frozen_member() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    let source = Launch::under_test().start();
+    let mut recorder = workspace.record(&source.endpoint(), "--duration=1h");
+    wait_until!(
+        TIMEOUT,
+        workspace.read("log").contains("listed"),
+        "no keys were listed"
+    );
+    Store::of(&source).put("key", "", 0);
+    signal(source.pid(), Signal::STOP);
+    recorder.signal(Signal::INT);
+    wait_until!(
+        TIMEOUT,
+        workspace.read("log").contains("finishing"),
+        "the signal was ignored"
+    );
+    // This is longer than the wait for the last changes.
+    std::thread::sleep(Duration::from_secs(7));
+    signal(source.pid(), Signal::CONT);
+    workspace.finish(recorder, 0, &["0 keys and 1 changes"]);
 }
 
 #[test]
