@@ -241,10 +241,6 @@ impl Cluster {
         !self.replaced_by.is_empty()
     }
 
-    pub(super) fn is_kept_drill(&self) -> bool {
-        self.succession.is_drill && !self.is_drill
-    }
-
     pub(super) fn descends_from(&self, identity: u64) -> bool {
         let mut predecessors = self.succession.predecessors.iter();
         predecessors.any(|key| is_same_or_clone(*key, identity))

@@ -1,9 +1,9 @@
 //! The clusters that have files in a destination, and how they are related.
 //!
-//! A cluster *continues* a predecessor that has not been backed up since. That is an inference, which only selects what to restore.
+//! A cluster *continues* a predecessor that has not been backed up since. That inference only selects what to restore, and never a drill.
 //! A cluster *replaces* another one if an operator has said so, and only that lets it delete the other one's files.
 
-use super::catalog::{Catalog, Cluster, History};
+use super::catalog::{Catalog, Cluster, History, Target};
 use super::consent::{Adoption, Consent, Decision};
 use super::name::{FORK_BITS, is_same_or_clone};
 use super::succession::Succession;
@@ -38,8 +38,7 @@ impl Catalog {
     }
 
     pub(super) fn continues(&self, later: &Cluster, earlier: &Cluster) -> bool {
-        later.is_drill == earlier.is_drill
-            && !(later.succession.is_drill && earlier.is_kept_drill())
+        !(later.succession.is_drill || earlier.is_drill)
             && !later.is_replaced()
             && later.descends_from(earlier.identity)
             && earlier.last_ms < later.succession.since_ms
@@ -49,6 +48,20 @@ impl Catalog {
 
     pub(super) fn follows(&self, later: &Cluster, earlier: &Cluster) -> bool {
         earlier.replaced_by.contains(&later.identity) || self.continues(later, earlier)
+    }
+
+    /// Whether a kept drill may have moved before the target. It then looks like a new drill, so this may only cause a refusal.
+    pub(super) fn may_have_moved(&self, target: Target) -> bool {
+        let drills = self.clusters_where(|own| own.is_drill && !own.is_replaced());
+        drills.iter().map(|own| &own.succession).any(|drill| {
+            let mut sources = drill.predecessors.iter().map(|key| self.copies_of(*key));
+            let nearest = sources.find(|copies| copies.iter().any(|old| !old.is_drill));
+            nearest.iter().flatten().any(|old| {
+                let covers = matches!(target, Target::Time(time_ms) if time_ms <= old.last_ms);
+                let has_ended = old.last_ms < drill.since_ms && !covers;
+                old.succession.is_drill && !old.is_replaced() && has_ended
+            })
+        })
     }
 
     /// The clusters that commands consider without `--history`. Drills count only in a destination of their own.
@@ -82,18 +95,16 @@ impl Catalog {
     }
 
     pub(crate) fn warn_of_foreign_files(&self, identity: u64, location: &str) {
-        // An adoption can make a drill the production cluster, so a drill gets no such advice.
-        let is_drill = self.succession_of(identity).is_some_and(|own| own.is_drill);
+        // An adoption can make a drill the production cluster, so only a kept drill gets such advice.
+        let is_kept = self.copies_of(identity).iter().any(|own| !own.is_drill);
+        let is_drill = !is_kept && self.succession_of(identity).is_some_and(|own| own.is_drill);
         for other in self.foreign_to(identity) {
-            let advice = format!(
-                ". If that cluster is gone for good, run `reevectl backup adopt {location} --cluster={identity:016x} \
-                 --replaces={:016x}`",
+            let warning = format!("Warning: this backup never deletes the files of {other}");
+            let with_advice = format!(
+                "{warning}. If that cluster is gone for good, run `reevectl backup adopt {location} --cluster={identity:016x} --replaces={:016x}`",
                 other.identity
             );
-            let advice = if is_drill { "" } else { &advice };
-            crate::print_stderr(&format!(
-                "Warning: this backup never deletes the files of {other}{advice}"
-            ));
+            crate::print_stderr(if is_drill { &warning } else { &with_advice });
         }
     }
 
@@ -133,10 +144,10 @@ impl Catalog {
         consent.to_string()
     }
 
-    /// Whether a cluster may have been restored as a drill, and becomes the production cluster by adopting `other`.
+    /// Whether a cluster may be a drill, and becomes the production cluster by adopting `other`.
     pub fn promotes(&self, identity: u64, other: &Cluster) -> bool {
         let own = self.cluster(identity);
-        own.is_none_or(|own| own.succession.is_drill) && self.is_production_for(own, other)
+        own.is_none_or(|own| own.is_drill) && self.is_production_for(own, other)
     }
 
     /// A drill does not become production by replacing a predecessor of the cluster that it was made from.
@@ -207,20 +218,13 @@ impl Catalog {
         names
     }
 
-    /// Fills in what the records say about a cluster. Its predecessors must be in the catalog already.
+    /// Fills in what the records say about a cluster.
     pub(super) fn relate(&self, cluster: &mut Cluster) {
         let identity = cluster.identity;
         let unrecorded = || self.succession_without_identity(self.histories_of(identity).next()?);
         let succession = self.succession_of(identity).or_else(unrecorded);
         cluster.succession = succession.unwrap_or_default();
-        // The members of an adopted drill still report a drill after a move, as do those of a new drill of it. So both clusters
-        // are current until the older one is backed up again or adopted.
-        let mut is_kept = self.clusters.iter().any(|old| {
-            old.is_kept_drill()
-                && !old.is_replaced()
-                && old.last_ms < cluster.succession.since_ms
-                && cluster.descends_from(old.identity)
-        });
+        let mut is_kept = false;
         for consent in &self.consents {
             is_kept |= consent.decision == Decision::Replaces
                 && is_same_or_clone(consent.successor, identity);

@@ -1,5 +1,7 @@
 //! Tests of the succession of clusters, on listings alone.
 
+mod drills;
+
 use super::name::{ArchiveFile, Kind};
 use super::retention::{Now, Retention, own_histories};
 use super::*;
@@ -53,6 +55,10 @@ impl Destination {
             revision,
             is_drill,
         };
+        self.launch(lineage, revision)
+    }
+
+    fn launch(&mut self, lineage: ClusterLineage, revision: i64) -> Running {
         let catalog = self.catalog();
         self.names.extend(catalog.missing_records(
             lineage.identity,
@@ -408,7 +414,7 @@ fn an_adopted_drill_is_production_and_the_next_drill_is_not() {
     place.assert_selects(Target::Latest, &drill);
     place.write(&mut drill, 60);
     assert!(!place.has(&first));
-    // A new drill with the same cluster ID looks like a move, until production is backed up again.
+    // A new drill looks like a move, until production is backed up again.
     place.start(Some(&drill), drill.tail.position.revision, true);
     place.assert_needs_choice(Target::Latest);
     place.write(&mut drill, 1);
@@ -421,7 +427,7 @@ fn an_adopted_drill_is_production_and_the_next_drill_is_not() {
 }
 
 #[test]
-fn a_moved_adopted_drill_is_current_with_only_snapshot_backups() {
+fn a_moved_adopted_drill_needs_a_choice_with_only_snapshot_backups() {
     let mut place = Destination::new();
     let first = place.start(None, 1, false);
     let drill = place.start(Some(&first), 5, true);

@@ -146,12 +146,12 @@ impl Catalog {
             _ => found.extend(&current),
         }
         found.dedup_by_key(|cluster| cluster.identity);
-        match found[..] {
-            [] => Ok(Vec::new()),
-            [only] if only.cluster_id.is_some() => Ok(self.histories_of(only.identity).collect()),
-            [_] => Err(ArchiveError::OnlySnapshots {
+        match (!self.may_have_moved(target)).then_some(&found[..]) {
+            Some([]) => Ok(Vec::new()),
+            Some([only]) if only.cluster_id.is_none() => Err(ArchiveError::OnlySnapshots {
                 available: self.available(),
             }),
+            Some([only]) => Ok(self.histories_of(only.identity).collect()),
             _ => Err(ArchiveError::Ambiguous {
                 target: target.to_string(),
                 clusters: Vec::from_iter(self.clusters.iter().map(Cluster::to_string)).join(", "),

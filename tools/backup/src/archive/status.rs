@@ -120,18 +120,17 @@ impl Archive {
             if label == ClusterLabel::UNKNOWN || current.iter().any(is_own) {
                 times.push(name.time_ms);
             }
-            if label != ClusterLabel::UNKNOWN && !considered.iter().any(is_own) {
-                continue;
+            if label == ClusterLabel::UNKNOWN || considered.iter().any(is_own) {
+                status.backups.push(SnapshotBackup {
+                    file,
+                    identity: label.0,
+                    revision: name.revision,
+                    time_ms: name.time_ms,
+                });
             }
-            status.backups.push(SnapshotBackup {
-                file,
-                identity: label.0,
-                revision: name.revision,
-                time_ms: name.time_ms,
-            });
         }
         let unadopted = match current[..] {
-            [only] => catalog.foreign_to(only.identity),
+            [only] if !catalog.may_have_moved(Target::Latest) => catalog.foreign_to(only.identity),
             _ => catalog.clusters_where(|cluster| !cluster.is_replaced()),
         };
         for cluster in unadopted {
@@ -148,16 +147,17 @@ impl Archive {
             return Ok(status);
         }
         let past = times.iter().rfind(|time_ms| **time_ms <= now_ms);
+        let end_ms = past.or(times.last());
         // Snapshot backups belong to no history.
-        let end_ms = past
-            .or(times.last())
-            .filter(|_| self.wanted_history.is_none());
+        let end_ms = end_ms.filter(|_| self.wanted_history.is_none());
         let end_ms =
             end_ms.ok_or_else(|| ArchiveError::Empty(self.storage.location().to_owned()))?;
         if let Some(limit) = max_age {
             status.errors.extend(age_defect(*end_ms, now_ms, limit));
-            if current.len() > 1 {
-                status.warnings.push(Defect::SeveralClusters(current.len()));
+            let several = (current.len() > 1).then_some(Defect::SeveralClusters(current.len()));
+            match current.first() {
+                Some(own) if own.is_drill => status.errors.extend(several),
+                _ => status.warnings.extend(several),
             }
         }
         Ok(status)
