@@ -68,7 +68,16 @@ impl Catalog {
     pub(super) fn by_default(&self) -> Vec<&Cluster> {
         let mut all = self.clusters.iter();
         let has_original = all.any(|own| own.is_known() && !own.is_drill);
-        self.clusters_where(|own| own.is_known() && own.is_drill != has_original)
+        // A kept drill has no record of its adoption in a new destination, so a copy of it must not displace it.
+        let outlives_copy = |own: &Cluster| {
+            let mut copies = self.clusters.iter().filter(|copy| !copy.is_drill);
+            copies.any(|copy| {
+                copy.descends_from(own.identity) && own.last_ms >= copy.succession.since_ms
+            })
+        };
+        self.clusters_where(|own| {
+            own.is_known() && (own.is_drill != has_original || outlives_copy(own))
+        })
     }
 
     /// Those of them that may still be running.

@@ -43,6 +43,8 @@ const CASES: &[(&str, Option<char>, bool)] = &[
     ("D from K, C clones D", None, false),
     ("D from K, C clones D, C adopts DK", Some('C'), true),
     ("K relocates", Some('K'), true),
+    ("K relocates, R restores K", Some('R'), true),
+    ("K relocates, R restores K, K writes", None, false),
     ("K relocates, D from K", None, false),
     ("K relocates, D from K, D adopts K", Some('D'), true),
 ];
