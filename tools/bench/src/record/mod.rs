@@ -128,14 +128,15 @@ async fn unless_stopped<T>(
     stop: &AtomicBool,
     work: impl Future<Output = Result<T, SourceError>>,
 ) -> Result<T, SourceError> {
-    let stopped = async {
-        while !stop.load(Ordering::Relaxed) {
-            sleep(POLL_INTERVAL).await;
-        }
-    };
     tokio::select! {
         outcome = work => outcome,
-        () = stopped => Err(SourceError::Interrupted),
+        () = until_stopped(stop) => Err(SourceError::Interrupted),
+    }
+}
+
+async fn until_stopped(stop: &AtomicBool) {
+    while !stop.load(Ordering::Relaxed) {
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -189,7 +190,7 @@ async fn record(
         summary.version = status.version;
         summary.bytes_in_use = status.db_size_in_use.unsigned_abs();
     }
-    let is_behind = problem.is_none() && lacks_last_changes(&source, last_revision).await;
+    let is_behind = problem.is_none() && lacks_last_changes(&source, last_revision, stop).await;
     notes.extend(gap_notes(&source, levels, problem.is_some(), is_behind));
     summary.notes = notes;
     let problem = problem.or(is_behind.then(|| "the watch lagged".to_owned()));
@@ -211,14 +212,22 @@ async fn record(
 }
 
 /// A revision without an event does not prove a lag, because a prefix or a proxy's namespace hides other keys.
-async fn lacks_last_changes(source: &Source, last_revision: i64) -> bool {
+async fn lacks_last_changes(source: &Source, last_revision: i64, stop: &AtomicBool) -> bool {
     // Nearly every recording of a prefix ends with such revisions, so only an interruption justifies a second listing.
     let is_suspect = source.prefix.is_empty() || source.was_interrupted.get();
     if !is_suspect || source.revision.get() >= last_revision {
         return false;
     }
     printer::line("listing the keys again to check for missed changes");
-    let is_unchanged = source.is_unchanged_at(last_revision).await.unwrap_or(false);
+    // The listing can outlast the grace period after a signal, and the trace is not complete yet.
+    let deadline = async {
+        until_stopped(stop).await;
+        sleep(FINISH_TIMEOUT).await;
+    };
+    let is_unchanged = tokio::select! {
+        outcome = source.is_unchanged_at(last_revision) => outcome.unwrap_or(false),
+        () = deadline => false,
+    };
     source.has_gaps.update(|has_gaps| has_gaps || is_unchanged);
     !is_unchanged
 }
@@ -238,7 +247,7 @@ fn gap_notes(
         ),
         (
             is_behind,
-            "The watch lagged, so the last changes are missing.",
+            "The watch lagged or could not be checked, so the last changes may be missing.",
         ),
         (
             !source.has_all_keys.get(),

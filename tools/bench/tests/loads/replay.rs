@@ -455,6 +455,32 @@ fn a_silent_watch_is_reopened_or_reported() {
 }
 
 #[test]
+fn a_signal_limits_the_second_listing() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    let source = Launch::under_test().start();
+    let mut store = Store::of(&source);
+    for number in 0..120 {
+        store.put(&format!("key/{number}"), &"x".repeat(100_000), 0);
+    }
+    let proxy = Fake::in_front_of(&source.endpoint(), Fault::SilentWatch);
+    let mut recorder = workspace.record(&proxy.endpoint(), "--duration=1h --list-rate=1");
+    wait_until!(
+        TIMEOUT,
+        workspace.read("log").contains("listed"),
+        "no keys were listed"
+    );
+    // The keys end as they were, so a complete listing of 12 s would find no missed change.
+    store.put("short-lived", "", 0);
+    store.call(Method::DeleteRange, |out| {
+        requests::delete(out, b"short-lived", b"")
+    });
+    recorder.signal(Signal::TERM);
+    workspace.finish(recorder, 3, &["could not be checked"]);
+}
+
+#[test]
 fn the_final_state_is_checked_at_every_endpoint() {
     let Some(workspace) = Workspace::new() else {
         return;
