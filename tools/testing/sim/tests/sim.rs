@@ -282,7 +282,7 @@ fn finds_a_vote_that_is_not_synced() {
 
 #[test]
 fn finds_a_commit_of_an_old_term() {
-    check_rare("commit-of-old-term", 27);
+    check_rare("commit-of-old-term", 86);
 }
 
 #[test]
