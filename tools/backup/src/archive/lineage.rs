@@ -38,8 +38,7 @@ impl Catalog {
     }
 
     pub(super) fn continues(&self, later: &Cluster, earlier: &Cluster) -> bool {
-        !(later.succession.is_drill || earlier.is_drill)
-            && !later.is_replaced()
+        !(later.succession.is_drill || earlier.is_drill || later.is_replaced())
             && later.descends_from(earlier.identity)
             && earlier.last_ms < later.succession.since_ms
             && self.copies_of(earlier.identity).len() == 1
