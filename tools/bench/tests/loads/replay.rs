@@ -462,7 +462,7 @@ fn a_signal_limits_the_second_listing() {
     let source = Launch::under_test().start();
     let mut store = Store::of(&source);
     for number in 0..120 {
-        store.put(&format!("key/{number}"), &"x".repeat(100_000), 0);
+        store.put(&format!("key/{number}"), "x".repeat(100_000), 0);
     }
     let proxy = Fake::in_front_of(&source.endpoint(), Fault::SilentWatch);
     let mut recorder = workspace.record(&proxy.endpoint(), "--duration=1h --list-rate=1");
