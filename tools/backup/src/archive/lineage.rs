@@ -67,12 +67,19 @@ impl Catalog {
     pub(super) fn by_default(&self) -> Vec<&Cluster> {
         let mut all = self.clusters.iter();
         let has_original = all.any(|own| own.is_known() && !own.is_drill);
-        // A kept drill has no record of its adoption in a new destination, so a copy of it must not displace it.
+        // A kept drill has no record of its adoption in a new destination, so a related copy must not displace it.
         let outlives_copy = |own: &Cluster| {
             let mut copies = self.clusters.iter().filter(|copy| !copy.is_drill);
-            copies.any(|copy| {
-                copy.descends_from(own.identity) && own.last_ms >= copy.succession.since_ms
-            })
+            let replaced = self.consents.iter().map(|consent| consent.replaced);
+            let stored = self.clusters.iter().map(|other| other.identity);
+            let has_source = stored.chain(replaced).any(|key| own.descends_from(key));
+            !has_source
+                && copies.any(|copy| {
+                    let mut sources = copy.succession.predecessors.iter();
+                    let is_sibling = sources.any(|key| own.descends_from(*key));
+                    (is_sibling || copy.descends_from(own.identity))
+                        && own.last_ms >= copy.succession.since_ms
+                })
         };
         self.clusters_where(|own| {
             own.is_known() && (own.is_drill != has_original || outlives_copy(own))

@@ -155,9 +155,10 @@ impl Archive {
         if let Some(limit) = max_age {
             status.errors.extend(age_defect(*end_ms, now_ms, limit));
             let several = (current.len() > 1).then_some(Defect::SeveralClusters(current.len()));
-            match current.first() {
-                Some(own) if own.is_drill => status.errors.extend(several),
-                _ => status.warnings.extend(several),
+            if current.iter().any(|own| own.is_drill) {
+                status.errors.extend(several);
+            } else {
+                status.warnings.extend(several);
             }
         }
         Ok(status)

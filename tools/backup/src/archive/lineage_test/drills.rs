@@ -31,6 +31,16 @@ const CASES: &[(&str, Option<char>, bool)] = &[
     ("R restores K, D from K, R adopts K", Some('R'), false),
     ("D from K, R restores D", None, true),
     ("D from K, R restores D, R adopts DK", Some('R'), true),
+    (
+        "D from K, R restores D, R adopts K, D writes",
+        Some('R'),
+        false,
+    ),
+    (
+        "D from K, R restores D, K adopts DR, K writes, D writes",
+        Some('K'),
+        false,
+    ),
     ("C clones K", None, true),
     ("C clones K, C adopts K", Some('C'), true),
     ("C clones K, D from C", None, false),
@@ -45,6 +55,7 @@ const CASES: &[(&str, Option<char>, bool)] = &[
     ("K relocates", Some('K'), true),
     ("K relocates, R restores K", Some('R'), true),
     ("K relocates, R restores K, K writes", None, false),
+    ("R restores A, K relocates, R joins, K writes", None, false),
     ("K relocates, D from K", None, false),
     ("K relocates, D from K, D adopts K", Some('D'), true),
 ];
@@ -62,8 +73,10 @@ fn play(events: &str) -> (Destination, BTreeMap<char, Running>) {
             "adopts" => place.adopt(&clusters[&name], &others),
             "writes" => place.write(clusters.get_mut(&name).unwrap(), 1),
             // The cluster's backups go to a new destination, which has no record of its adoptions.
-            "relocates" => {
-                place.names.clear();
+            verb @ ("relocates" | "joins") => {
+                if verb == "relocates" {
+                    place.names.clear();
+                }
                 let cluster = place.launch(clusters[&name].lineage.clone(), 50);
                 clusters.insert(name, cluster);
             }
