@@ -64,7 +64,8 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
     let mut plain = None;
     if !needs_conversion && !layout::is_page_file(path) {
         let file = plain.insert(database_file::open(path)?);
-        if !options.skip_hash_check {
+        // A missing hash is reported at once. The others are verified during the import.
+        if !options.skip_hash_check && !file.database.has_hash() {
             file.check_hash()?;
         }
     } else if !needs_conversion && !options.skip_hash_check {
@@ -89,14 +90,16 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
         None => NewDirectory::new(&data, wal, RESTORING)?,
     };
     let filled = complete(&directory, &unfinished, || {
-        let file = match plain {
-            Some(file) => file,
+        let fill = |file: &SnapshotFile| fill(&directory, file, &initial_cluster, post_import);
+        match &plain {
+            Some(file) if options.skip_hash_check => fill(file),
+            Some(file) => while_checking_hash(file, || fill(file)),
             None if needs_conversion => {
-                point_in_time::convert(path, &options.backup, directory.staging())?
+                let staging = directory.staging();
+                fill(&point_in_time::convert(path, &options.backup, staging)?)
             }
-            None => convert(path, &directory)?,
-        };
-        fill(&directory, &file, &initial_cluster, post_import)
+            None => fill(&convert(path, &directory)?),
+        }
     })?;
     Ok(match rehearsal {
         Some(_) => format!(
@@ -106,6 +109,24 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
             data.display()
         ),
         None => filled.report,
+    })
+}
+
+/// Verifies the hash of `file` on another thread, because that can take as long as `import`. A wrong hash is the error that is
+/// reported, as it explains any failure of `import`.
+fn while_checking_hash<T>(
+    file: &SnapshotFile,
+    import: impl FnOnce() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    std::thread::scope(|scope| {
+        let Ok(check) = std::thread::Builder::new().spawn_scoped(scope, || file.check_hash())
+        else {
+            return file.check_hash().and_then(|()| import());
+        };
+        let imported = import();
+        let checked = check.join();
+        checked.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        imported
     })
 }
 
@@ -148,6 +169,7 @@ fn complete(
     fill: impl FnOnce() -> Result<Filled, Failure>,
 ) -> Result<Filled, Failure> {
     directory.remove()?;
+    let new_data_dir = directory.member().parent().filter(|data| !data.exists());
     let created = unfinished.uninterrupted(|paths| {
         paths.extend(directory.staging_directories());
         directory.create()
@@ -161,6 +183,8 @@ fn complete(
     if outcome.is_err() {
         // The next attempt removes what is left.
         let _ = directory.remove();
+        // A script may take the existence of the data directory for a finished restore.
+        let _ = new_data_dir.map(std::fs::remove_dir);
     }
     outcome
 }

@@ -306,6 +306,29 @@ fn messages_contain_etcdutls_phrases() {
     }
 }
 
+/// The import runs while the hash is verified. It succeeds for the first file, and fails for the second.
+#[test]
+fn a_wrong_hash_is_reported_and_leaves_nothing() {
+    let mut writer = FileWriter::measuring();
+    writer.bucket(schema::META).unwrap();
+    let mut writer = FileWriter::writing(writer.finish().unwrap());
+    writer.bucket(schema::META).unwrap();
+    writer.finish().unwrap();
+    for database in [empty_snapshot(), writer.take()] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name).display().to_string();
+        let (file, data) = (path("snapshot"), path("data"));
+        std::fs::write(&file, [database, vec![0; 32]].concat()).unwrap();
+        let refused = reeveutl(&["snapshot", "restore", &file, "--data-dir", &data]);
+        assert_eq!(refused.code, Some(1));
+        let error = refused.stderr;
+        assert!(error.starts_with("Error: expected sha256 0000"), "{error}");
+        let entries = std::fs::read_dir(directory.path()).unwrap();
+        let names = Vec::from_iter(entries.map(|entry| entry.unwrap().file_name()));
+        assert_eq!(names, ["snapshot"]);
+    }
+}
+
 #[test]
 fn corrupt_snapshots_are_rejected_and_leave_nothing() {
     let directory = tempfile::tempdir().unwrap();
