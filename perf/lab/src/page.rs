@@ -44,6 +44,11 @@ pub(crate) fn benchmarks() -> LabResult<Vec<&'static Benchmark>> {
     published(&files::read(Path::new(TEMPLATE))?)
 }
 
+/// Whether the README repeats a figure of this benchmark.
+pub(crate) fn is_headline(benchmark: &str) -> bool {
+    HEADLINES.iter().any(|(name, ..)| *name == benchmark)
+}
+
 fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
     let lines = template
         .lines()
@@ -145,8 +150,10 @@ fn versioned(run: &Run, product: Product) -> String {
     format!("{product} {}", binary.map_or("", |binary| &binary.version))
 }
 
-fn rounds(run: &Run) -> String {
+/// The number of rounds of the selected benchmarks, in words.
+fn rounds(run: &Run, is_selected: fn(&str) -> bool) -> String {
     let good = run.measurements.iter().filter(|one| one.error.is_none());
+    let good = good.filter(|one| is_selected(&one.benchmark));
     let counts = good.clone().map(|one| {
         let same = good
             .clone()
@@ -162,7 +169,8 @@ fn rounds(run: &Run) -> String {
 }
 
 fn host(run: &Run) -> String {
-    let (host, date, rounds) = (&run.environment, &run.date, rounds(run));
+    let (host, date) = (&run.environment, &run.date);
+    let rounds = rounds(run, |_| true);
     let commit = run
         .binaries
         .get(&Product::Reeve)
@@ -194,7 +202,8 @@ fn host(run: &Run) -> String {
         );
     }
     text += if run.measurements.iter().any(|one| one.round > 1) {
-        "\nFigures are medians. A ratio is the median of the rounds' ratios, with their range in parentheses."
+        "\nFigures are medians. A ratio is the median of the rounds' ratios, with their range in parentheses. A ratio without a range \
+         comes from one round, so a small difference may be noise."
     } else {
         "\nOne round cannot show how much the figures vary, so small differences may be noise."
     };
@@ -261,7 +270,7 @@ fn headlines(run: &Run, ranking: &Ranking) -> String {
          {} [Performance]({PAGE}) has [the causes]({PAGE}#where-etcd-wins), the other figures, the host\n\
          and the method.\n",
         versioned(run, Product::Etcd),
-        rounds(run),
+        rounds(run, is_headline),
         run.environment.processors,
         headline_table(run),
         ranking.summary(),

@@ -16,7 +16,7 @@ const OTHER_RESULTS: &str = "perf/out/results";
 
 #[derive(Debug, clap::Args)]
 struct RoundArguments {
-    /// Number of rounds; each measures every server
+    /// Number of rounds; each measures every server. `publish` repeats only the benchmarks of the README's figures
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Start no benchmark that is expected to end more than this many minutes after the first began
@@ -71,7 +71,7 @@ pub(crate) fn measure(
     let lab = arguments.rounds.lab(&plan)?;
     let mut run = Run::open(&arguments.results, &lab)?;
     forget(&mut run, benchmarks);
-    arguments.rounds.measure(&plan, &lab, &mut run)?;
+    arguments.rounds.measure(&plan, |_| true, &lab, &mut run)?;
     let table = print_table(&run, benchmarks);
     if let Some(path) = &arguments.output {
         files::write(path, &table)?;
@@ -99,7 +99,8 @@ pub(crate) fn publish(arguments: &PublishArguments) -> LabResult<()> {
     };
     let mut run = Run::open(Path::new(parent), &lab)?;
     forget(&mut run, &again);
-    arguments.rounds.measure(&plan, &lab, &mut run)?;
+    let rounds = &arguments.rounds;
+    rounds.measure(&plan, page::is_headline, &lab, &mut run)?;
     print_table(&run, &benchmarks);
     page::render(&run)?;
     check_failures(&run, &plan)
@@ -143,13 +144,23 @@ impl RoundArguments {
         })
     }
 
-    /// Makes the measurements that `run` lacks. A failed one is recorded, and does not end the run.
-    fn measure(&self, plan: &Plan, lab: &Lab, run: &mut Run) -> LabResult<()> {
+    /// Makes the measurements that `run` lacks. A failed one is recorded, and does not end the run. Rounds after the first include
+    /// only the benchmarks that `is_repeated` selects.
+    fn measure(
+        &self,
+        plan: &Plan,
+        is_repeated: fn(&str) -> bool,
+        lab: &Lab,
+        run: &mut Run,
+    ) -> LabResult<()> {
         let start = Instant::now();
         print_line(format!("saving results in {}", run.directory.display()));
         for round in 1..=self.rounds {
             for (benchmark, products) in plan {
                 let (name, mut products) = (benchmark.name, products.clone());
+                if round > 1 && !is_repeated(name) {
+                    continue;
+                }
                 // A server inherits the state of the host's memory and disk from the one before it, so the order alternates.
                 if round % 2 == 0 {
                     products.reverse();

@@ -60,7 +60,7 @@ pub(super) const SEQUENCER: Benchmark = Benchmark {
     name: "sequencer",
     title: "the CPU time of the thread that applies all writes",
     method: "The sequencer is the thread that applies all writes, so its CPU time limits the write rate on any number of cores. It is \
-        measured for 8 s on the leader of three members with TLS and 1,000 puts in flight. With four reactors, it serves no clients.",
+        measured for 8 s on three members with TLS, with 1,000 puts in flight to the leader. With four reactors, it serves no clients.",
     products: &[Product::Reeve],
     guards_regressions: true,
     seconds: 18,
@@ -170,21 +170,23 @@ fn sequencer(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
         flags: vec!["--reactors=4".into()],
         ..Setup::members(3).with_tls()
     })?;
-    let [leader, ..] = server.leader_and_followers()?;
-    let pid = server.pids()[leader];
+    let [leader, follower, _] = server.leader_and_followers()?;
+    let used = |member: usize| sequencer_seconds(server.pids()[member]);
     let load = (
         &server.endpoint_of(leader)[..],
         "put --conns=10 --clients=1000",
     );
     let (seconds, puts) = bench.during_load(&server, load, (bench.count(100_000), 3), || {
-        let before = sequencer_seconds(pid)?;
+        let before = [used(leader)?, used(follower)?];
         bench.sleep(8);
-        Ok(sequencer_seconds(pid)? - before)
+        Ok([used(leader)? - before[0], used(follower)? - before[1]])
     })?;
-    Ok(vec![lower(
-        "Three members, saturated: sequencer CPU per put, µs",
-        seconds * 1e6 / puts,
-    )])
+    let roles = ["the leader", "a follower"].into_iter().zip(seconds);
+    let figures = roles.map(|(role, seconds)| {
+        let name = format!("Three members, saturated: sequencer CPU per put on {role}, µs");
+        lower(name, seconds * 1e6 / puts)
+    });
+    Ok(figures.collect())
 }
 
 fn fan_out(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
