@@ -43,6 +43,11 @@ impl Batch {
         })
     }
 
+    /// A batch with a large value counts as several, so that the memory in use does not grow with the size of the values.
+    fn weight(&self) -> usize {
+        (self.bytes.len() / BATCH_BYTES).max(1)
+    }
+
     fn pack(&self) -> PackedValues {
         let mut packer = ImportPacker::default();
         let pack = |pair: KeyValue<'_>| packer.pack(pair.value).map(<[u8]>::to_vec);
@@ -87,9 +92,13 @@ impl<F: FnMut(PackedChange<'_>) -> Result<(), Failure>> Pipeline<F> {
         self.running.push_back((batch, thread));
     }
 
-    /// Visits the oldest batches until at most `limit` are left.
+    fn running_weight(&self) -> usize {
+        self.running.iter().map(|(batch, _)| batch.weight()).sum()
+    }
+
+    /// Visits the oldest batches until the others weigh at most `limit`.
     fn visit_until(&mut self, limit: usize) -> Result<(), Failure> {
-        while self.running.len() > limit
+        while self.running_weight() > limit
             && let Some((batch, thread)) = self.running.pop_front()
         {
             let values = match thread.map(JoinHandle::join) {
@@ -137,6 +146,34 @@ mod tests {
         main.to_string().repeat(main as usize * 7 % 900).into()
     }
 
+    fn push<F>(pipeline: &mut Pipeline<F>, main: i64, value: Vec<u8>)
+    where
+        F: FnMut(PackedChange<'_>) -> Result<(), Failure>,
+    {
+        let revision = RevisionKey {
+            main,
+            sub: 0,
+            is_tombstone: false,
+        };
+        let record = reeve_api::mvccpb::KeyValue {
+            value: value.into(),
+            ..Default::default()
+        };
+        pipeline.push(revision, &record.encode_to_vec()).unwrap();
+    }
+
+    #[test]
+    fn large_values_do_not_raise_the_bytes_in_flight() {
+        for value_bytes in [BATCH_BYTES, 3 * BATCH_BYTES, 10 * BATCH_BYTES] {
+            let mut pipeline = Pipeline::new(MAX_THREADS, |_: PackedChange<'_>| Ok(()));
+            for main in 0..20 {
+                push(&mut pipeline, main, vec![1; value_bytes]);
+                let in_flight = pipeline.running.len() * value_bytes;
+                assert!(in_flight <= MAX_THREADS * BATCH_BYTES, "{in_flight}");
+            }
+        }
+    }
+
     #[test]
     fn any_number_of_threads_gives_the_same_changes_in_order() {
         let run = |threads| {
@@ -151,16 +188,7 @@ mod tests {
                 Ok(())
             });
             for main in 0..300 {
-                let revision = RevisionKey {
-                    main,
-                    sub: 0,
-                    is_tombstone: false,
-                };
-                let record = reeve_api::mvccpb::KeyValue {
-                    value: value_of(main).into(),
-                    ..Default::default()
-                };
-                pipeline.push(revision, &record.encode_to_vec()).unwrap();
+                push(&mut pipeline, main, value_of(main));
             }
             pipeline.finish().unwrap();
             visited
