@@ -104,8 +104,18 @@ impl Launch {
     /// The effective value of `--io`: the one set on this `Launch`, or else `REEVE_IO`. `None` for servers that lack the flag.
     fn io_backend(&self) -> Option<String> {
         let io_backend = self.io.clone().or_else(programs::io_backend);
-        io_backend
-            .filter(|_| self.program == programs::under_test() && programs::under_test_is_reeve())
+        io_backend.filter(|_| self.is_reeve_under_test())
+    }
+
+    /// The flag that `REEVE_REACTORS` asks for. A test's own `--reactors` follows it, and so takes precedence.
+    fn reactors_flag(&self) -> Option<String> {
+        let count = std::env::var("REEVE_REACTORS").ok()?;
+        self.is_reeve_under_test()
+            .then(|| format!("--reactors={count}"))
+    }
+
+    fn is_reeve_under_test(&self) -> bool {
+        self.program == programs::under_test() && programs::under_test_is_reeve()
     }
 
     /// Whether the server is configured to use the thread pool instead of io_uring.
@@ -252,6 +262,7 @@ impl Launch {
                 self.io_backend()
                     .map(|io_backend| format!("--io={io_backend}")),
             )
+            .args(self.reactors_flag())
             .args(&self.arguments);
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         if let Some(id) = self.user {

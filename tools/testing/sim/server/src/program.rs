@@ -30,6 +30,9 @@ struct Arguments {
     /// Heal a majority, give the other members permanent faults, and check that the majority serves.
     #[arg(long)]
     liveness: bool,
+    /// The number of reactors of each member [default: 1 to 4, depending on the seed].
+    #[arg(long)]
+    reactors: Option<NonZero<u8>>,
     /// Write the servers' logs and the injected faults to stderr. The hour of a log line is the number of its machine.
     #[arg(long)]
     log: bool,
@@ -58,6 +61,7 @@ pub fn main() -> ExitCode {
         seed: 0,
         planted: arguments.plant,
         checks_liveness: arguments.liveness,
+        reactors: arguments.reactors,
         is_logged: arguments.log,
     };
     let seeds = arguments.seed..arguments.seed.saturating_add(arguments.seeds);
@@ -99,6 +103,11 @@ fn run_in_child_processes(arguments: &Arguments) -> std::io::Result<ExitCode> {
             .args(arguments.threads.map(|count| format!("--threads={count}")))
             .args(arguments.plant.iter().map(|name| format!("--plant={name}")))
             .args(arguments.liveness.then_some("--liveness"))
+            .args(
+                arguments
+                    .reactors
+                    .map(|count| format!("--reactors={count}")),
+            )
             .args(arguments.log.then_some("--log"))
             .args(arguments.keep_going.then_some("--keep-going"))
             .status()?;

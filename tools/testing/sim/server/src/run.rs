@@ -24,6 +24,8 @@ pub struct Run {
     pub planted: Option<String>,
     /// Whether the run has a phase in which a minority of the members has permanent faults.
     pub checks_liveness: bool,
+    /// Replaces the seed's number of reactors per member.
+    pub reactors: Option<std::num::NonZero<u8>>,
     /// Whether to write the options and the injected faults to stderr. This does not change the run.
     pub is_logged: bool,
 }
@@ -75,7 +77,10 @@ impl Run {
     }
 
     fn draw_options(&self, planted: Planted) -> Options {
-        let options = Options::draw(planted);
+        let mut options = Options::draw(planted);
+        if let Some(reactors) = self.reactors {
+            options.hardware.reactors = reactors.get().into();
+        }
         if self.checks_liveness {
             options.for_liveness(self.seed)
         } else {
@@ -93,8 +98,10 @@ impl Run {
         } else {
             ""
         };
+        let reactors = self.reactors.map(|count| format!(" --reactors {count}"));
+        let reactors = reactors.unwrap_or_default();
         format!(
-            "cargo run --features simulation --bin reeve-server-sim -- --seed {seed}{mode}{plant} --log"
+            "cargo run --features simulation --bin reeve-server-sim -- --seed {seed}{mode}{plant}{reactors} --log"
         )
     }
 
