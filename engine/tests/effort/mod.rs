@@ -1,4 +1,4 @@
-//! Scales the long tests. They run a sample of their cases by default, and all cases if `REEVE_THOROUGH` is set, as in CI.
+//! Scales the long tests. They run a sample of their cases by default, and all cases if `REEVE_THOROUGH` is set, as before a release.
 #![allow(dead_code, unreachable_pub)]
 
 use std::ops::Range;

@@ -52,7 +52,7 @@ pub fn env_number(name: &str, default: u64) -> u64 {
     }
 }
 
-/// The iteration count of a randomized test: the variable `name` if it is set, `many` if `REEVE_THOROUGH` is set (as in CI), and
+/// The iteration count of a randomized test: the variable `name` if it is set, `many` if `REEVE_THOROUGH` is set (as before a release), and
 /// otherwise `few`.
 pub fn rounds(name: &str, few: u64, many: u64) -> u64 {
     let thorough = std::env::var_os("REEVE_THOROUGH").is_some();

@@ -25,7 +25,7 @@ use reeve_raft::PlantedBug;
 use summary::Summary;
 use world::World;
 
-/// The number of seeds in a normal run. `SEEDS` applies with `REEVE_THOROUGH`, as in CI.
+/// The number of seeds in a normal run. `SEEDS` applies with `REEVE_THOROUGH`, as before a release.
 const FEW_SEEDS: u64 = 60;
 /// A planted bug must be found within the same seeds, so that the thorough run would also find the real bug.
 const SEEDS: u64 = 300;

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Number of seeds in an ordinary run, and in a thorough one (`REEVE_THOROUGH`, as in CI).
+/// Number of seeds in an ordinary run, and in a thorough one (`REEVE_THOROUGH`, as before a release).
 const FEW_SEEDS: u64 = 15;
 const SEEDS: u64 = 60;
 /// A planted bug must be found within this many seeds.

@@ -16,7 +16,7 @@ use reeve_server_sim::{
 };
 use std::ops::{ControlFlow, Range};
 
-/// The number of fixed seeds in an ordinary run, and in a thorough one (`REEVE_THOROUGH`, as in CI).
+/// The number of fixed seeds in an ordinary run, and in a thorough one (`REEVE_THOROUGH`, as before a release).
 const FEW_SEEDS: u64 = 8;
 const SEEDS: u64 = 80;
 /// The same for the liveness mode.
