@@ -181,9 +181,11 @@ fn survive(test: &str, fault: Fault, waits_for: Option<&str>) -> Option<Setup> {
     let pause = writes.longest_pause();
     notice(&format!("{test}: writes paused for {pause:?}"));
     if let Some(waits_for) = waits_for {
-        setup.await_log(LEADER, "this member is stalled");
+        // The writes go on, because a member that can apply every entry without its hung volume is not stalled.
         let says_why = || setup.probe("/readyz").1.contains(waits_for);
-        wait_until!(RECOVERY_TIMEOUT, says_why(), "the member stays ready");
+        setup.write(RECOVERY_TIMEOUT, |_| says_why());
+        assert!(says_why(), "{:?}", setup.probe("/readyz"));
+        setup.await_log(LEADER, "this member is stalled");
         for path in ["/readyz", "/health"] {
             let (status, body) = setup.probe(path);
             assert!(status == 503, "{path}: {body}");
