@@ -145,6 +145,8 @@ fn a_dispute_ends_when_the_voter_is_repaired_or_removed() {
         let intact = stop(&mut cluster.members[1]);
         change_values(&mut cluster.members[1]);
         cluster.restart(1);
+        // Before the replacement: a member that forwards its clients reports the status of another member as its own.
+        cluster.make_leader(2);
         cluster.members[0].terminate();
         start_reeve(&mut cluster.members[0]);
         await_log(&cluster.members[0], DIFFERENT);
@@ -156,7 +158,6 @@ fn a_dispute_ends_when_the_voter_is_repaired_or_removed() {
             assert!(!has_logged(&cluster.members[0], "repaired or removed"));
             cluster.restart(1);
         } else {
-            cluster.make_leader(2);
             ctl(
                 &oracle,
                 &cluster.members[2],
