@@ -5,6 +5,7 @@ Each pod gets a network namespace of its own on a private bridge. Run it as root
 `unshare --net --mount deploy/helm/test_chart.py target/debug`.
 """
 
+import contextlib
 import json
 import os
 import re
@@ -16,6 +17,7 @@ import sys
 import tempfile
 import time
 import uuid
+from collections.abc import Iterator
 from pathlib import Path
 
 import yaml
@@ -224,12 +226,40 @@ def live_through(cluster):
     assert list((cluster.root / "backups").glob("backup-*.db"))
 
 
+@contextlib.contextmanager
+def hung_volume(cluster: Cluster, pod: int) -> Iterator[None]:
+    """Moves a pod's data to a file system of its own, and freezes that."""
+    volume, image = cluster.root / f"db-{pod}", cluster.root / "volume.img"
+    cluster.kill(pod)
+    run(f"mkfs.ext4 -q -d {volume} {image} 2G")
+    run(f"mount -o loop {image} {volume}")
+    cluster.start(pod)
+    wait_until("the pod serves from its new volume", lambda: is_ready(pod))
+    run(f"fsfreeze --freeze {volume}")
+    try:
+        yield
+    finally:
+        run(f"fsfreeze --unfreeze {volume}")
+        cluster.kill(pod)
+        run(f"cp --archive {volume} {volume}.copy")
+        run(f"umount --lazy {volume}")
+        shutil.rmtree(volume)
+        Path(f"{volume}.copy").rename(volume)
+        cluster.start(pod)
+
+
+def is_ready(pod: int) -> bool:
+    probe = f"ip netns exec pod{pod} wget -qO /dev/null --tries=1 http://127.0.0.1:2381/readyz"
+    return subprocess.run(probe.split(), check=False).returncode == 0
+
+
 def upgrade_while_degraded(cluster: Cluster) -> None:
     """The hook refuses only an upgrade that would restart a member that the quorum needs."""
     restart = ",resources.limits.memory=2Gi"
 
-    def is_allowed(values: str) -> bool:
+    def is_allowed(values: str, password: str = PASSWORD) -> bool:
         command, env = cluster.container(render(3, upgrade=True, values=values)["Job"]["spec"]["template"])
+        env["ETCDCTL_PASSWORD"] = password
         result = subprocess.run(command, env=env, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
         assert result.returncode == 0 or "restarting db-2 would end the quorum" in result.stderr, result.stderr
         return result.returncode == 0
@@ -237,9 +267,14 @@ def upgrade_while_degraded(cluster: Cluster) -> None:
     # A deleted pod has no DNS record. With one, the hook would assume a scale-down.
     cluster.hosts.write_text(cluster.hosts.read_text().replace("db-3.", "deleted."))
     wait_until("a healthy cluster may restart", lambda: is_allowed(restart))
+    assert is_allowed(restart, password="outdated")
+    with hung_volume(cluster, 0):
+        wait_until("a member whose volume hangs counts as down", lambda: cluster.ctl("put load 1") and not is_allowed(restart))
+    wait_until("it counts again once its volume works", lambda: is_allowed(restart))
     cluster.kill(0)
     wait_until("two members have a leader", lambda: cluster.ctl("member list"))
     assert not is_allowed(restart)
+    assert not is_allowed(restart, password="outdated"), "a failed login does not mean that the quorum is lost"
     assert is_allowed(restart + ",allowQuorumLoss=true")
     assert is_allowed(",backup.keep=3"), "this restarts no pod"
     cluster.kill(2)
@@ -261,11 +296,10 @@ def restart_with_stale_names(cluster: Cluster) -> None:
         with cluster.hosts.open("a") as hosts:
             hosts.write(f"10.9.0.2{pod} new-{pod}.{DOMAIN}\n")
         cluster.start(pod)
-    ready = ["wget", "-qO", "/dev/null", "--tries=1", "http://127.0.0.1:2381/readyz"]
 
     def serving() -> list[int]:
         """If one of the two leads, the other cannot serve."""
-        return [pod for pod in (1, 2) if subprocess.run(["ip", "netns", "exec", f"pod{pod}", *ready], check=False).returncode == 0]
+        return [pod for pod in (1, 2) if is_ready(pod)]
 
     wait_until("a pod that reaches one peer serves", lambda: bool(serving()))
     pod = serving()[0]

@@ -139,6 +139,22 @@ def check_release(root: Path, release: str, values: str) -> None:
     # An upgrade fails if it changes an immutable field.
     run("helm", "upgrade", release, CHART, *flags, "--reuse-values", "--set", "replicas=5")
     print(f"ok: {release} is installed and upgraded, with {', '.join(sorted(kinds))}", flush=True)
+    check_retry_of_failed_upgrade(release, flags)
+
+
+def check_retry_of_failed_upgrade(release: str, flags: list[str]) -> None:
+    """The hook must not take the checksum that a failed upgrade has recorded for that of the running pods."""
+    upgrade = ["helm", "upgrade", release, CHART, *flags, "--reuse-values", "--set", "resources.limits.memory=2Gi"]
+
+    def trusts_checksum() -> bool:
+        run(*upgrade)
+        return "key: POD_CHECKSUM" in run("helm", "get", "hooks", release, *flags[:-1])
+
+    immutable = subprocess.run([*upgrade, "--set", "persistence.size=99Gi"], check=False, capture_output=True, text=True)
+    assert "Forbidden" in immutable.stderr, immutable.stderr
+    assert not trusts_checksum()
+    assert trusts_checksum()
+    print(f"ok: {release} checks the quorum when a failed upgrade is repeated", flush=True)
 
 
 def main() -> None:

@@ -1,5 +1,9 @@
 {{- /* Argo CD runs this hook before the first sync too, when the Secrets may not exist. The script then finds nothing to remove. */ -}}
 {{- $hook := merge (dict "optionalSecrets" true) (pick . "Values" "Release") -}}
+{{- /* A failed upgrade may have changed the ConfigMap but not the StatefulSet. Its checksum is then not that of the pods. */ -}}
+{{- $name := include "reeve.name" . -}}
+{{- $recorded := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-cluster") | dig "data" "POD_CHECKSUM" "" -}}
+{{- $applied := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" "pod-checksum" "" -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -27,7 +31,9 @@ spec:
             - { name: ETCDCTL_ENDPOINTS, value: {{ include "reeve.endpoints" . | quote }} }
             - { name: ALLOW_QUORUM_LOSS, value: {{ .Values.allowQuorumLoss | default false | quote }} }
             - { name: NEW_POD_CHECKSUM, value: {{ include "reeve.memberPod" . | sha256sum | quote }} }
+            {{- if eq $recorded $applied }}
             - name: POD_CHECKSUM
               valueFrom: { configMapKeyRef: { name: {{ include "reeve.name" . }}-cluster, key: POD_CHECKSUM, optional: true } }
+            {{- end }}
           volumeMounts: {{- include "reeve.tlsMount" . | nindent 12 }}
       volumes: {{- include "reeve.tlsVolume" $hook | nindent 8 }}

@@ -33,6 +33,8 @@ kind: StatefulSet
 metadata:
   name: {{ include "reeve.name" . }}
   labels: {{- include "reeve.labels" . | nindent 4 }}
+  annotations:
+    pod-checksum: {{ include "reeve.memberPod" . | sha256sum | quote }}
 spec:
   serviceName: {{ include "reeve.name" . }}-headless
   replicas: {{ int .Values.replicas }}
