@@ -257,11 +257,11 @@ def upgrade_while_degraded(cluster: Cluster) -> None:
     """The hook refuses only an upgrade that would restart a member that the quorum needs."""
     restart = ",resources.limits.memory=2Gi"
 
-    def is_allowed(values: str, password: str = PASSWORD) -> bool:
-        command, env = cluster.container(render(3, upgrade=True, values=values)["Job"]["spec"]["template"])
+    def is_allowed(values: str, password: str = PASSWORD, replicas: int = 3) -> bool:
+        command, env = cluster.container(render(replicas, upgrade=True, values=values)["Job"]["spec"]["template"])
         env["ETCDCTL_PASSWORD"] = password
         result = subprocess.run(command, env=env, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
-        assert result.returncode == 0 or "restarting db-2 would end the quorum" in result.stderr, result.stderr
+        assert result.returncode == 0 or re.search("(restarting db-2|removing members) would end", result.stderr), result.stderr
         return result.returncode == 0
 
     # A deleted pod has no DNS record. With one, the hook would assume a scale-down.
@@ -269,8 +269,15 @@ def upgrade_while_degraded(cluster: Cluster) -> None:
     wait_until("a healthy cluster may restart", lambda: is_allowed(restart))
     assert is_allowed(restart, password="outdated")
     with hung_volume(cluster, 0):
-        wait_until("a member whose volume hangs counts as down", lambda: cluster.ctl("put load 1") and not is_allowed(restart))
+        wait_until("a member whose volume hangs counts as down", lambda: not is_allowed(restart))
+        assert not is_allowed("", replicas=2)
     wait_until("it counts again once its volume works", lambda: is_allowed(restart))
+    routes = [f"ip -n pod{pod} route {{}} unreachable 10.9.0.1{1 - pod}" for pod in (0, 1)]
+    for route in routes:
+        run(route.format("add"))
+    wait_until("members that do not reach each other are no quorum", lambda: not is_allowed(restart))
+    for route in routes:
+        run(route.format("delete"))
     cluster.kill(0)
     wait_until("two members have a leader", lambda: cluster.ctl("member list"))
     assert not is_allowed(restart)

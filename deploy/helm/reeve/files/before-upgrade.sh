@@ -1,6 +1,6 @@
 #!/bin/sh
-# Keeps the quorum through an upgrade or a rollback. It refuses a rolling restart that would end the quorum. Before a scale-down, it
-# removes the members whose pods are about to go, one at a time.
+# Keeps the quorum through an upgrade or a rollback. It refuses a rolling restart or a scale-down that would end the quorum. Before a
+# scale-down, it removes the members whose pods are about to go, one at a time.
 set -eu
 unset http_proxy
 
@@ -28,42 +28,57 @@ probe() { # ordinal, path
 }
 
 # Whether a member can acknowledge writes. Alarms do not count, because the upgrade may be meant to clear them.
-is_healthy() { # ordinal, client URLs
-    # A member whose disk hangs can still serve reads.
-    if probe "$1" metrics | grep -q '^reeve_server_stalled 1'; then return 1; fi
+is_healthy() { # ordinal, client URLs, a pattern for the IDs of peers that it must reach
+    # A member can serve reads although its disk hangs, or although it reaches only the leader.
+    if probe "$1" metrics | grep -Eq "^(reeve_server_stalled 1|etcd_network_active_peers.*Remote=.($3).[}] 0)"; then return 1; fi
     # Both requests are linearizable. A network policy may block the first.
-    probe "$1" readyz/linearizable_read >/dev/null || { [ -n "$2" ] && ETCDCTL_ENDPOINTS=$2 reevectl member list >/dev/null 2>&1; }
+    probe "$1" 'readyz?exclude=data_corruption' >/dev/null || { [ -n "$2" ] && ETCDCTL_ENDPOINTS=$2 reevectl member list >/dev/null 2>&1; }
 }
 
-# The StatefulSet controller restarts a pod once all higher ones are ready, even if lower ones are down. So the restart of the highest
-# healthy pod is the critical one.
-check_rolling_restart() {
-    voters=0 down=0 critical=''
-    while read -r ordinal _ is_learner urls; do
+# Counts the voters that remain after the upgrade. The StatefulSet controller restarts a pod once all higher ones are ready, even if
+# lower ones are down. So the restart of the highest healthy pod is the critical one, and `down` counts the unhealthy voters after it.
+count_voters() {
+    # A hung disk shows only a few seconds after a write.
+    if reevectl lease grant 1 </dev/null >/dev/null 2>&1; then sleep 5; fi
+    voters=0 healthy=0 down=0 critical='' others=none
+    while read -r ordinal id is_learner urls; do
         if [ "$ordinal" -ge "$REPLICAS" ] || [ "$is_learner" = true ]; then continue; fi
         voters=$((voters + 1))
-        if is_healthy "$ordinal" "$urls" </dev/null; then
-            [ "$ordinal" -lt 0 ] || critical=${critical:-$ordinal}
-        elif [ -n "$critical" ]; then
-            down=$((down + 1))
+        if is_healthy "$ordinal" "$urls" "$others" </dev/null; then
+            healthy=$((healthy + 1))
+            if [ -z "$critical" ] && [ "$ordinal" -ge 0 ]; then critical=$ordinal; else others="$others|$id"; fi
+        else
+            [ -z "$critical" ] || down=$((down + 1))
             echo "unhealthy member: $urls" >&2
         fi
     done
-    # Without a healthy pod, there is no quorum to lose.
-    [ -n "$critical" ] || return 0
-    # A cluster of one or two pods never survives a restart. Two voters are too few only if a third pod is still rejoining.
-    if [ "$down" = 0 ] && [ "$critical" -lt 2 ]; then return 0; fi
-    [ $((voters - down - 1)) -le $((voters / 2)) ] || return 0
-    echo "restarting $STATEFUL_SET-$critical would end the quorum. Repair the other members first, or accept the outage:" \
-        "helm upgrade --set allowQuorumLoss=true, or helm rollback --no-hooks" >&2
-    return 1
 }
 
-if [ "$ALLOW_QUORUM_LOSS" != true ] && [ "${POD_CHECKSUM:-}" != "$NEW_POD_CHECKSUM" ]; then
-    echo "$by_ordinal" | check_rolling_restart
+refuse() {
+    echo "$1 would end the quorum. Repair the other members first, or accept the outage with allowQuorumLoss=true." >&2
+    echo "A refused rollback stays pending. Run 'helm rollback $STATEFUL_SET REVISION --no-hooks' with the wanted revision to accept" \
+        "the outage, or with the deployed revision to cancel." >&2
+    exit 1
+}
+
+check_quorum() {
+    count_voters
+    [ -z "$surplus" ] || [ "$healthy" -gt $((voters / 2)) ] || refuse "removing members"
+    # Without a healthy pod, there is no quorum to lose.
+    if [ -z "$critical" ] || [ "$restarts" = false ]; then return 0; fi
+    # A cluster of one or two pods never survives a restart. Two voters are too few only if a third pod is still rejoining.
+    if [ "$down" = 0 ] && [ "$critical" -lt 2 ]; then return 0; fi
+    [ $((voters - down - 1)) -gt $((voters / 2)) ] || refuse "restarting $STATEFUL_SET-$critical"
+}
+
+surplus=$(echo "$by_ordinal" | awk -v replicas="$REPLICAS" '$1 >= replicas + 0 { print $2 }')
+restarts=true
+[ "${POD_CHECKSUM:-}" != "$NEW_POD_CHECKSUM" ] || restarts=false
+if [ "$ALLOW_QUORUM_LOSS" != true ] && { [ "$restarts" = true ] || [ -n "$surplus" ]; }; then
+    echo "$by_ordinal" | check_quorum
 fi
 
-for id in $(echo "$by_ordinal" | awk -v replicas="$REPLICAS" '$1 >= replicas + 0 { print $2 }'); do
+for id in $surplus; do
     # The cluster refuses a change until its members have been connected for some seconds.
     until members=$(reevectl member list) && ! echo "$members" | grep -q "^$id,"; do
         reevectl member remove "$id" || sleep 2

@@ -17,6 +17,8 @@ spec:
   activeDeadlineSeconds: 240
   backoffLimit: 3
   template:
+    metadata:
+      labels: {{- include "reeve.labels" . | nindent 8 }}
     spec:
       {{- include "reeve.pod" . | nindent 6 }}
       # With OnFailure, the pod and its log would be deleted when the Job fails.
