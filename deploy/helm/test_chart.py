@@ -158,9 +158,10 @@ class Cluster:
         return {row[2]: row[0] for row in rows} if all(r[4] and r[5] == "false" for r in rows) else {}
 
     def scale(self, replicas):
+        """Returns the IDs of the removed members, in the order of their removal."""
         self.objects = render(replicas, upgrade=True)
         command, env = self.container(self.objects["Job"]["spec"]["template"])
-        subprocess.run(command, env=env, check=True, timeout=TIMEOUT_SECONDS)
+        hook = subprocess.run(command, env=env, check=True, stdout=subprocess.PIPE, text=True, timeout=TIMEOUT_SECONDS)
         if replicas < len(self.pods):
             # The kubelet restarts the containers of removed members until their pods are deleted.
             for _ in range(POD_DELETION_DELAY_SECONDS):
@@ -173,6 +174,7 @@ class Cluster:
             elif pod < replicas and pod not in self.pods:
                 self.start(pod)
         wait_until(f"the cluster has {replicas} voters", lambda: len(self.voters()) == replicas)
+        return re.findall(r"Member +(\w+) removed", hook.stdout)
 
 
 def run_hook_before_install(cluster: Cluster) -> None:
@@ -209,7 +211,9 @@ def live_through(cluster):
     assert cluster.ctl(f"member remove {foreign.split(',')[0]}")
 
     cluster.scale(4)
-    cluster.scale(2)
+    voters = cluster.voters()
+    os.killpg(cluster.pods[2].pid, signal.SIGSTOP)
+    assert cluster.scale(2) == [voters["db-2"], voters["db-3"]], "an unhealthy member is removed first"
     # The volume of the removed member is still there.
     cluster.scale(3)
     voters = cluster.voters()

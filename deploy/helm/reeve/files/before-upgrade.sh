@@ -27,60 +27,79 @@ probe() { # ordinal, path
     [ "$1" -ge 0 ] && timeout 5 wget -qO - "http://$STATEFUL_SET-$1.$DOMAIN:2381/$2" 2>/dev/null
 }
 
-# Whether a member can acknowledge writes. Alarms do not count, because the upgrade may be meant to clear them.
-is_healthy() { # ordinal, client URLs, a pattern for the IDs of peers that it must reach
-    # A member can serve reads although its disk hangs, or although it reaches only the leader.
-    if probe "$1" metrics | grep -Eq "^(reeve_server_stalled 1|etcd_network_active_peers.*Remote=.($3).[}] 0)"; then return 1; fi
-    # Both requests are linearizable. A network policy may block the first.
+# Both requests are linearizable, and a network policy may block the first. Alarms do not count, because the upgrade may clear them.
+serves_reads() { # ordinal, client URLs
     probe "$1" 'readyz?exclude=data_corruption' >/dev/null || { [ -n "$2" ] && ETCDCTL_ENDPOINTS=$2 reevectl member list >/dev/null 2>&1; }
 }
 
-# Counts the voters that remain after the upgrade. The StatefulSet controller restarts a pod once all higher ones are ready, even if
-# lower ones are down. So the restart of the highest healthy pod is the critical one, and `down` counts the unhealthy voters after it.
-count_voters() {
-    # A hung disk shows only a few seconds after a write.
-    if reevectl lease grant 1 </dev/null >/dev/null 2>&1; then sleep 5; fi
-    voters=0 healthy=0 down=0 critical='' others=none
+# Sets the variables that the checks below use. The StatefulSet controller restarts a pod once all higher ones are ready, even if lower
+# ones are down. So the restart of the highest healthy pod is the critical one, and `down` counts the unhealthy voters after it.
+survey() {
+    # A member whose disk hangs still serves reads, and reports the stall only a few seconds after a write. This one changes nothing, and
+    # is admitted under a space alarm.
+    reevectl del reeve-upgrade-check </dev/null >/dev/null 2>&1 || true
+    sleep 5
+    voters=0 healthy=0 down=0 broken_link=0 critical='' healthy_ids=none
     while read -r ordinal id is_learner urls; do
-        if [ "$ordinal" -ge "$REPLICAS" ] || [ "$is_learner" = true ]; then continue; fi
-        voters=$((voters + 1))
-        if is_healthy "$ordinal" "$urls" "$others" </dev/null; then
-            healthy=$((healthy + 1))
-            if [ -z "$critical" ] && [ "$ordinal" -ge 0 ]; then critical=$ordinal; else others="$others|$id"; fi
-        else
-            [ -z "$critical" ] || down=$((down + 1))
+        metrics=$(probe "$ordinal" metrics </dev/null) || true
+        is_healthy=true
+        if echo "$metrics" | grep -q '^reeve_server_stalled 1' || ! serves_reads "$ordinal" "$urls" </dev/null; then
+            is_healthy=false
             echo "unhealthy member: $urls" >&2
+        fi
+        if [ "$ordinal" -ge "$REPLICAS" ]; then
+            # The unhealthy ones go first, because the quorum may need the others until then.
+            if $is_healthy; then surplus="$surplus $id"; else surplus="$id $surplus"; fi
+        elif [ "$is_learner" != true ]; then
+            count_voter
         fi
     done
 }
 
+count_voter() {
+    voters=$((voters + 1))
+    if ! $is_healthy; then
+        [ -z "$critical" ] || down=$((down + 1))
+        return 0
+    fi
+    # Two members that do not reach each other count as one.
+    if echo "$metrics" | grep -Eq "^etcd_network_active_peers.*Remote=.($healthy_ids).[}] 0"; then
+        broken_link=1
+        echo "not connected to all healthy members: $urls" >&2
+    fi
+    healthy=$((healthy + 1)) healthy_ids="$healthy_ids|$id"
+    [ "$ordinal" -lt 0 ] || critical=${critical:-$ordinal}
+}
+
 refuse() {
-    echo "$1 would end the quorum. Repair the other members first, or accept the outage with allowQuorumLoss=true." >&2
-    echo "A refused rollback stays pending. Run 'helm rollback $STATEFUL_SET REVISION --no-hooks' with the wanted revision to accept" \
-        "the outage, or with the deployed revision to cancel." >&2
+    echo "$1 would end the quorum. Repair the other members first." >&2
+    [ -n "$surplus" ] || echo "To accept the outage, set allowQuorumLoss=true and set it back afterwards, or roll back with --no-hooks." >&2
+    echo "A refused rollback blocks upgrades. Cancel it with: helm rollback $STATEFUL_SET DEPLOYED_REVISION --no-hooks" >&2
     exit 1
 }
 
 check_quorum() {
-    count_voters
-    [ -z "$surplus" ] || [ "$healthy" -gt $((voters / 2)) ] || refuse "removing members"
+    [ -z "$surplus" ] || [ $((healthy - broken_link)) -gt $((voters / 2)) ] || refuse "removing members"
     # Without a healthy pod, there is no quorum to lose.
-    if [ -z "$critical" ] || [ "$restarts" = false ]; then return 0; fi
+    if [ -z "$critical" ] || ! $restarts; then return 0; fi
     # A cluster of one or two pods never survives a restart. Two voters are too few only if a third pod is still rejoining.
     if [ "$down" = 0 ] && [ "$critical" -lt 2 ]; then return 0; fi
-    [ $((voters - down - 1)) -gt $((voters / 2)) ] || refuse "restarting $STATEFUL_SET-$critical"
+    [ $((voters - down - broken_link - 1)) -gt $((voters / 2)) ] || refuse "restarting $STATEFUL_SET-$critical"
 }
 
-surplus=$(echo "$by_ordinal" | awk -v replicas="$REPLICAS" '$1 >= replicas + 0 { print $2 }')
-restarts=true
+restarts=true surplus=''
 [ "${POD_CHECKSUM:-}" != "$NEW_POD_CHECKSUM" ] || restarts=false
-if [ "$ALLOW_QUORUM_LOSS" != true ] && { [ "$restarts" = true ] || [ -n "$surplus" ]; }; then
-    echo "$by_ordinal" | check_quorum
-fi
+highest_ordinal=${by_ordinal%% *}
+$restarts || [ "$highest_ordinal" -ge "$REPLICAS" ] || exit 0
 
-for id in $surplus; do
-    # The cluster refuses a change until its members have been connected for some seconds.
-    until members=$(reevectl member list) && ! echo "$members" | grep -q "^$id,"; do
-        reevectl member remove "$id" || sleep 2
+# In a pipeline, because a here-document needs a writable file system.
+echo "$by_ordinal" | {
+    survey
+    [ "$ALLOW_QUORUM_LOSS" = true ] || check_quorum
+    for id in $surplus; do
+        # The cluster refuses a change until its members have been connected for some seconds.
+        until members=$(reevectl member list) && ! echo "$members" | grep -q "^$id,"; do
+            reevectl member remove "$id" || sleep 2
+        done
     done
-done
+}

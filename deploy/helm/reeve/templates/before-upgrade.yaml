@@ -17,8 +17,7 @@ spec:
   activeDeadlineSeconds: 240
   backoffLimit: 3
   template:
-    metadata:
-      labels: {{- include "reeve.labels" . | nindent 8 }}
+    # The pod lacks the release's labels, because the members' anti-affinity could select those.
     spec:
       {{- include "reeve.pod" . | nindent 6 }}
       # With OnFailure, the pod and its log would be deleted when the Job fails.
