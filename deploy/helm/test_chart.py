@@ -270,7 +270,9 @@ def upgrade_while_degraded(cluster: Cluster) -> None:
 
     # A deleted pod has no DNS record. With one, the hook would assume a scale-down.
     cluster.hosts.write_text(cluster.hosts.read_text().replace("db-3.", "deleted."))
+    assert cluster.ctl("put x kept")
     wait_until("a healthy cluster may restart", lambda: is_allowed(restart))
+    assert cluster.ctl("get x --print-value-only") == "kept\n", "the hook's write changes no key"
     assert is_allowed(restart, password="outdated")
     with hung_volume(cluster, 0):
         wait_until("a member whose volume hangs counts as down", lambda: not is_allowed(restart))

@@ -35,9 +35,9 @@ serves_reads() { # ordinal, client URLs
 # Sets the variables that the checks below use. The StatefulSet controller restarts a pod once all higher ones are ready, even if lower
 # ones are down. So the restart of the highest healthy pod is the critical one, and `down` counts the unhealthy voters after it.
 survey() {
-    # A member whose disk hangs still serves reads, and reports the stall only a few seconds after a write. This one changes nothing, and
-    # is admitted under a space alarm.
-    reevectl del reeve-upgrade-check </dev/null >/dev/null 2>&1 || true
+    # A member whose disk hangs still serves reads, and reports the stall only a few seconds after a write. This one deletes the empty
+    # range [x, x), so it changes no key, and it is admitted under a space alarm.
+    reevectl del x x </dev/null >/dev/null 2>&1 || true
     sleep 5
     voters=0 healthy=0 down=0 broken_link=0 critical='' healthy_ids=none
     while read -r ordinal id is_learner urls; do
