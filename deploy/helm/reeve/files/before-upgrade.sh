@@ -35,11 +35,13 @@ serves_reads() { # ordinal, client URLs
 # Sets the variables that the checks below use. The StatefulSet controller restarts a pod once all higher ones are ready, even if lower
 # ones are down. So the restart of the highest healthy pod is the critical one, and `down` counts the unhealthy voters after it.
 survey() {
-    # A member whose disk hangs still serves reads, and reports the stall only a few seconds after a write. This one deletes the empty
-    # range [x, x), so it changes no key, and it is admitted under a space alarm.
-    reevectl del x x </dev/null >/dev/null 2>&1 || true
-    sleep 5
-    voters=0 healthy=0 down=0 broken_link=0 critical='' healthy_ids=none
+    # A member whose disk hangs still serves reads, and reports the stall only three election timeouts after a write. This one deletes
+    # the empty range [x, x), so it changes no key, and it is admitted under a space alarm.
+    for url in $(echo "$ETCDCTL_ENDPOINTS" | tr , ' '); do
+        if ETCDCTL_ENDPOINTS=$url reevectl del x x </dev/null >/dev/null 2>&1; then break; fi
+    done
+    sleep $((4 * ELECTION_TIMEOUT_MS / 1000 + 1))
+    voters=0 healthy=0 down=0 broken_links=0 critical='' unpaired_ids=none
     while read -r ordinal id is_learner urls; do
         metrics=$(probe "$ordinal" metrics </dev/null) || true
         is_healthy=true
@@ -62,12 +64,15 @@ count_voter() {
         [ -z "$critical" ] || down=$((down + 1))
         return 0
     fi
-    # Two members that do not reach each other count as one.
-    if echo "$metrics" | grep -Eq "^etcd_network_active_peers.*Remote=.($healthy_ids).[}] 0"; then
-        broken_link=1
+    # Two healthy members that do not reach each other count as one. Each member is in at most one such pair.
+    peer=$(echo "$metrics" | sed -En "s/^etcd_network_active_peers.*Remote=.($unpaired_ids).[}] 0.*/\\1/p" | head -n 1)
+    if [ -n "$peer" ]; then
+        broken_links=$((broken_links + 1)) unpaired_ids=$(echo "$unpaired_ids" | sed "s/|$peer//")
         echo "not connected to all healthy members: $urls" >&2
+    else
+        unpaired_ids="$unpaired_ids|$id"
     fi
-    healthy=$((healthy + 1)) healthy_ids="$healthy_ids|$id"
+    healthy=$((healthy + 1))
     [ "$ordinal" -lt 0 ] || critical=${critical:-$ordinal}
 }
 
@@ -79,12 +84,12 @@ refuse() {
 }
 
 check_quorum() {
-    [ -z "$surplus" ] || [ $((healthy - broken_link)) -gt $((voters / 2)) ] || refuse "removing members"
+    [ -z "$surplus" ] || [ $((healthy - broken_links)) -gt $((voters / 2)) ] || refuse "removing members"
     # Without a healthy pod, there is no quorum to lose.
     if [ -z "$critical" ] || ! $restarts; then return 0; fi
     # A cluster of one or two pods never survives a restart. Two voters are too few only if a third pod is still rejoining.
     if [ "$down" = 0 ] && [ "$critical" -lt 2 ]; then return 0; fi
-    [ $((voters - down - broken_link - 1)) -gt $((voters / 2)) ] || refuse "restarting $STATEFUL_SET-$critical"
+    [ $((voters - down - broken_links - 1)) -gt $((voters / 2)) ] || refuse "restarting $STATEFUL_SET-$critical"
 }
 
 restarts=true surplus=''

@@ -1,0 +1,67 @@
+#!/usr/bin/env python3
+"""Run the chart's upgrade hook against a mock of five idle members. test_chart.py runs it against three real ones."""
+
+import os
+import subprocess
+import tempfile
+from pathlib import Path
+
+from test_chart import DOMAIN, render
+
+MEMBERS = range(5)
+# reevectl uses its first endpoint. A hung member reports its stall three election timeouts after a write.
+MOCKS = {
+    "reevectl": """
+        pod=${ETCDCTL_ENDPOINTS#*//}
+        case $* in *--consistency=s) ;; *) [ ! -e "${pod%%.*}.partitioned" ] || exit 1 ;; esac
+        if [ "$1" = del ]; then touch written; else cat members; fi
+    """,
+    "sleep": '[ ! -e written ] || [ "$1" -le "$STALL_DELAY" ] || touch stalled',
+    "wget": """
+        pod=${3#*//} pod=${pod%%.*}
+        case $3 in */readyz*) [ ! -e "$pod.partitioned" ]; exit ;; esac
+        cat "$pod.metrics"
+        [ ! -e stalled ] || [ ! -e "$pod.hung" ] || echo 'reeve_server_stalled 1'
+    """,
+}
+
+
+def may_restart(*, hung=None, partitioned=None, broken_links=(), election_timeout_ms=1000):
+    values = f",env.ETCD_ELECTION_TIMEOUT={election_timeout_ms}" * (election_timeout_ms != 1000)
+    [container] = render(len(MEMBERS), upgrade=True, values=values)["Job"]["spec"]["template"]["spec"]["containers"]
+    with tempfile.TemporaryDirectory() as name:
+        root = Path(name)
+        for program, script in MOCKS.items():
+            (root / program).write_text(f"#!/bin/sh\n{script}")
+            (root / program).chmod(0o755)
+        (root / f"db-{hung}.hung").touch()
+        (root / f"db-{partitioned}.partitioned").touch()
+        members = ""
+        for pod in MEMBERS:
+            url = f"https://db-{pod}.{DOMAIN}"
+            members += f"a{pod}, started, db-{pod}, {url}:2380, {url}:2379, false\n"
+            peers = {peer: int({pod, peer} not in broken_links) for peer in MEMBERS if peer != pod}
+            lines = [f'etcd_network_active_peers{{Local="a{pod}",Remote="a{peer}"}} {active}\n' for peer, active in peers.items()]
+            (root / f"db-{pod}.metrics").write_text("".join(lines))
+        (root / "members").write_text(members)
+        env = {variable["name"]: variable["value"] for variable in container["env"] if "value" in variable}
+        env |= {"PATH": f"{root}:{os.environ['PATH']}", "STALL_DELAY": str(3 * election_timeout_ms // 1000)}
+        command = [word.replace("$$", "$") for word in container["command"]]
+        result = subprocess.run(command, env=env, cwd=root, check=False, capture_output=True, text=True)
+    assert result.returncode == 0 or "restarting db-4 would end the quorum" in result.stderr, result.stderr
+    return result.returncode == 0
+
+
+def main():
+    assert may_restart(hung=0) and may_restart(partitioned=0), "five members tolerate one fault and a restart"
+    assert not may_restart(hung=0, partitioned=1)
+    assert not may_restart(hung=1, partitioned=0), "the write goes to another member if the first is partitioned"
+    assert may_restart(hung=0, election_timeout_ms=5000)
+    assert not may_restart(hung=0, partitioned=1, election_timeout_ms=5000), "the hook waits until a stall is reported"
+    assert may_restart(broken_links=[{3, 0}, {3, 1}, {3, 2}]), "one member's broken links are one fault"
+    assert not may_restart(broken_links=[{0, 1}, {0, 4}, {3, 1}, {3, 4}]), "only db-2 connects two zones"
+    print("ok: the hook's decisions for five members")
+
+
+if __name__ == "__main__":
+    main()
