@@ -6,10 +6,10 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from test_chart import DOMAIN, render
+from test_chart import DOMAIN, TIMEOUT_SECONDS, render
 
 MEMBERS = range(5)
-# reevectl uses its first endpoint. A hung member reports its stall three election timeouts after a write.
+# This reevectl always picks the first endpoint. A hung member reports its stall three election timeouts after a write.
 MOCKS = {
     "reevectl": """
         pod=${ETCDCTL_ENDPOINTS#*//}
@@ -26,9 +26,10 @@ MOCKS = {
 }
 
 
-def may_restart(*, hung=None, partitioned=None, broken_links=(), election_timeout_ms=1000):
-    values = f",env.ETCD_ELECTION_TIMEOUT={election_timeout_ms}" * (election_timeout_ms != 1000)
-    [container] = render(len(MEMBERS), upgrade=True, values=values)["Job"]["spec"]["template"]["spec"]["containers"]
+def is_allowed(*, hung=None, partitioned=None, broken_links=(), election_timeout_ms=1000, replicas=5, values=""):
+    """`partitioned` does not reach the leader."""
+    values += f",env.ETCD_ELECTION_TIMEOUT={election_timeout_ms}" * (election_timeout_ms != 1000)
+    [container] = render(replicas, upgrade=True, values=values)["Job"]["spec"]["template"]["spec"]["containers"]
     with tempfile.TemporaryDirectory() as name:
         root = Path(name)
         for program, script in MOCKS.items():
@@ -47,19 +48,24 @@ def may_restart(*, hung=None, partitioned=None, broken_links=(), election_timeou
         env = {variable["name"]: variable["value"] for variable in container["env"] if "value" in variable}
         env |= {"PATH": f"{root}:{os.environ['PATH']}", "STALL_DELAY": str(3 * election_timeout_ms // 1000)}
         command = [word.replace("$$", "$") for word in container["command"]]
-        result = subprocess.run(command, env=env, cwd=root, check=False, capture_output=True, text=True)
-    assert result.returncode == 0 or "restarting db-4 would end the quorum" in result.stderr, result.stderr
+        result = subprocess.run(command, env=env, cwd=root, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+    assert result.returncode == 0 or "would end the quorum" in result.stderr, result.stderr
     return result.returncode == 0
 
 
 def main():
-    assert may_restart(hung=0) and may_restart(partitioned=0), "five members tolerate one fault and a restart"
-    assert not may_restart(hung=0, partitioned=1)
-    assert not may_restart(hung=1, partitioned=0), "the write goes to another member if the first is partitioned"
-    assert may_restart(hung=0, election_timeout_ms=5000)
-    assert not may_restart(hung=0, partitioned=1, election_timeout_ms=5000), "the hook waits until a stall is reported"
-    assert may_restart(broken_links=[{3, 0}, {3, 1}, {3, 2}]), "one member's broken links are one fault"
-    assert not may_restart(broken_links=[{0, 1}, {0, 4}, {3, 1}, {3, 4}]), "only db-2 connects two zones"
+    assert is_allowed(hung=0) and is_allowed(partitioned=0), "five members tolerate one fault and a restart"
+    assert not is_allowed(hung=0, partitioned=1)
+    assert not is_allowed(hung=1, partitioned=0), "the write goes to another member if the first is partitioned"
+    assert is_allowed(hung=0, election_timeout_ms=5000)
+    assert not is_allowed(hung=0, partitioned=1, election_timeout_ms=5000), "the hook waits until a stall is reported"
+    assert is_allowed(broken_links=[{3, 0}, {3, 1}, {3, 2}]), "one member's broken links are one fault"
+    assert not is_allowed(broken_links=[{0, 1}, {0, 4}, {3, 1}, {3, 4}]), "only db-2 connects two zones"
+    assert is_allowed(partitioned=4, broken_links=[{4, 1}])
+    assert not is_allowed(partitioned=4, broken_links=[{4, 1}], hung=0), "another leader would make db-4 ready without a repair"
+    assert is_allowed(hung=4, partitioned=0, broken_links=[{0, 4}]), "the rollout waits until db-4 is repaired"
+    assert is_allowed(hung=0, partitioned=1, values=",allowQuorumLoss=true")
+    assert not is_allowed(hung=0, replicas=2, values=",allowQuorumLoss=true"), "the setting permits only restarts"
     print("ok: the hook's decisions for five members")
 
 

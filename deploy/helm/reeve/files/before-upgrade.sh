@@ -32,20 +32,29 @@ serves_reads() { # ordinal, client URLs
     probe "$1" 'readyz?exclude=data_corruption' >/dev/null || { [ -n "$2" ] && ETCDCTL_ENDPOINTS=$2 reevectl member list >/dev/null 2>&1; }
 }
 
+has_metric() { # pattern
+    echo "$metrics" | grep -q "^$1"
+}
+
+# Such a member may become ready without a repair, when the leader changes.
+is_partly_connected() {
+    has_metric 'etcd_network_active_peers.* 0' && has_metric 'etcd_network_active_peers.* 1' && ! has_metric 'reeve_server_stalled 1'
+}
+
 # Sets the variables that the checks below use. The StatefulSet controller restarts a pod once all higher ones are ready, even if lower
 # ones are down. So the restart of the highest healthy pod is the critical one, and `down` counts the unhealthy voters after it.
 survey() {
     # A member whose disk hangs still serves reads, and reports the stall only three election timeouts after a write. This one deletes
     # the empty range [x, x), so it changes no key, and it is admitted under a space alarm.
     for url in $(echo "$ETCDCTL_ENDPOINTS" | tr , ' '); do
-        if ETCDCTL_ENDPOINTS=$url reevectl del x x </dev/null >/dev/null 2>&1; then break; fi
+        if ETCDCTL_ENDPOINTS=$url reevectl del x x --range </dev/null >/dev/null 2>&1; then break; fi
     done
     sleep $((4 * ELECTION_TIMEOUT_MS / 1000 + 1))
     voters=0 healthy=0 down=0 broken_links=0 critical='' unpaired_ids=none
     while read -r ordinal id is_learner urls; do
         metrics=$(probe "$ordinal" metrics </dev/null) || true
         is_healthy=true
-        if echo "$metrics" | grep -q '^reeve_server_stalled 1' || ! serves_reads "$ordinal" "$urls" </dev/null; then
+        if has_metric 'reeve_server_stalled 1' || ! serves_reads "$ordinal" "$urls" </dev/null; then
             is_healthy=false
             echo "unhealthy member: $urls" >&2
         fi
@@ -61,7 +70,7 @@ survey() {
 count_voter() {
     voters=$((voters + 1))
     if ! $is_healthy; then
-        [ -z "$critical" ] || down=$((down + 1))
+        if [ -n "$critical" ] || is_partly_connected; then down=$((down + 1)); fi
         return 0
     fi
     # Two healthy members that do not reach each other count as one. Each member is in at most one such pair.
@@ -86,7 +95,7 @@ refuse() {
 check_quorum() {
     [ -z "$surplus" ] || [ $((healthy - broken_links)) -gt $((voters / 2)) ] || refuse "removing members"
     # Without a healthy pod, there is no quorum to lose.
-    if [ -z "$critical" ] || ! $restarts; then return 0; fi
+    if [ -z "$critical" ] || ! $restarts || [ "$ALLOW_QUORUM_LOSS" = true ]; then return 0; fi
     # A cluster of one or two pods never survives a restart. Two voters are too few only if a third pod is still rejoining.
     if [ "$down" = 0 ] && [ "$critical" -lt 2 ]; then return 0; fi
     [ $((voters - down - broken_links - 1)) -gt $((voters / 2)) ] || refuse "restarting $STATEFUL_SET-$critical"
@@ -100,7 +109,7 @@ $restarts || [ "$highest_ordinal" -ge "$REPLICAS" ] || exit 0
 # In a pipeline, because a here-document needs a writable file system.
 echo "$by_ordinal" | {
     survey
-    [ "$ALLOW_QUORUM_LOSS" = true ] || check_quorum
+    check_quorum
     for id in $surplus; do
         # The cluster refuses a change until its members have been connected for some seconds.
         until members=$(reevectl member list) && ! echo "$members" | grep -q "^$id,"; do
