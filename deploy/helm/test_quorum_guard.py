@@ -14,7 +14,7 @@ MOCKS = {
     "reevectl": """
         pod=${ETCDCTL_ENDPOINTS#*//}
         case $* in *--consistency=s) ;; *) [ ! -e "${pod%%.*}.partitioned" ] || exit 1 ;; esac
-        if [ "$1" = del ]; then touch written; else cat members; fi
+        case "$1 $2" in del*) touch written ;; "member remove") sed -i "/^$3,/d" members ;; *) cat members ;; esac
     """,
     "sleep": '[ ! -e written ] || [ "$1" -le "$STALL_DELAY" ] || touch stalled',
     "wget": """
