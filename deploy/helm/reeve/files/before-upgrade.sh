@@ -36,13 +36,14 @@ has_metric() { # pattern
     echo "$metrics" | grep -q "^$1"
 }
 
-# Such a member may become ready without a repair, when the leader changes.
+# A member that reaches only some peers may become ready without a repair, when the leader changes.
 is_partly_connected() {
     has_metric 'etcd_network_active_peers.* 0' && has_metric 'etcd_network_active_peers.* 1' && ! has_metric 'reeve_server_stalled 1'
 }
 
 # Sets the variables that the checks below use. The StatefulSet controller restarts a pod once all higher ones are ready, even if lower
-# ones are down. So the restart of the highest healthy pod is the critical one, and `down` counts the unhealthy voters after it.
+# ones are down. So the restart of the highest healthy pod is the critical one, and `down` counts the unhealthy voters after it,
+# and those before it that are partly connected.
 survey() {
     # A member whose disk hangs still serves reads, and reports the stall only three election timeouts after a write. This one deletes
     # the empty range [x, x), so it changes no key, and it is admitted under a space alarm.
