@@ -242,7 +242,7 @@ impl Findings {
             self.add(
                 Severity::Note,
                 text,
-                "Its disk latency, clock, history growth, peer certificates and CAs were not checked.",
+                "Its disk latency, clock, history growth, peer certificates and CAs were not checked, and a stall may be missed.",
             );
         }
     }
