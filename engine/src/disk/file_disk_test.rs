@@ -559,5 +559,10 @@ fn held_files_stay_open_until_the_disk_is_dropped(access: Access) {
     let other = fs::File::open(&path).unwrap();
     assert!(other.try_lock().is_err());
     drop(disk);
-    other.try_lock().unwrap();
+    // Another test's child holds a copy of the descriptor until it executes its program.
+    let is_released = (0..6000).any(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        other.try_lock().is_ok()
+    });
+    assert!(is_released);
 }

@@ -149,12 +149,13 @@ mod tests {
     #[test]
     fn binding_succeeds_once_the_address_is_free() {
         let (holder, address) = occupied_address();
-        let mut holder = Some(holder);
         let mut pauses = 0;
         let bound = bind_with_retries(&address, false, || {
             pauses += 1;
             if pauses == 3 {
-                holder = None;
+                // Closing it would not suffice, because another test's child may hold a copy.
+                let holder = socket2::SockRef::from(&holder);
+                holder.shutdown(std::net::Shutdown::Both).unwrap();
             }
         });
         assert!(bound.is_ok(), "{:?}", bound.err());

@@ -8,6 +8,7 @@ use crate::protocols::http2::Limits;
 use crate::runtime::reactor::{self, Reactors, StopSignal, client_reactors};
 use crate::runtime::transport::{BindError, ListenAddress, Listener, Traffic, UrlListener};
 use bytes::Bytes;
+use socket2::{Domain, SockAddr, Socket, Type};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
@@ -229,7 +230,10 @@ fn a_unix_socket_is_served_and_removed_on_shutdown() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("client.sock");
     // A stale socket of a killed server is replaced, but that of a running server is not.
-    drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
+    // This one never listens, because another test's child could inherit it and keep it alive.
+    let stale = Socket::new(Domain::UNIX, Type::STREAM, None).unwrap();
+    stale.bind(&SockAddr::unix(&path).unwrap()).unwrap();
+    drop(stale);
     let address = ListenAddress::Unix(path.clone());
     let server = serve(
         Listener::bind(&address, false).unwrap(),

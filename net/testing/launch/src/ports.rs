@@ -1,8 +1,10 @@
 //! Free TCP ports for servers.
 
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 use std::collections::VecDeque;
 use std::io;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::fd::OwnedFd;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -29,11 +31,21 @@ pub fn free_port() -> io::Result<u16> {
     for _ in 0..PORT_COUNT {
         let step = NEXT_OFFSET.fetch_add(1, Ordering::Relaxed);
         let port = (FIRST_PORT + start.wrapping_add(step) % PORT_COUNT) as u16;
-        if claim_block(port / BLOCK_PORTS) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        if claim_block(port / BLOCK_PORTS) && probe(port).is_ok() {
             return Ok(port);
         }
     }
     Err(io::Error::new(io::ErrorKind::AddrInUse, "no free port"))
+}
+
+/// Binds a port without listening. Another thread's child holds a copy of the socket until it executes its program, and a copy
+/// that listened would accept connections and keep the server from binding the port.
+fn probe(port: u16) -> io::Result<OwnedFd> {
+    let flags = SocketFlags::CLOEXEC;
+    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
+    sockopt::set_socket_reuseaddr(&socket, true)?;
+    bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, port))?;
+    Ok(socket)
 }
 
 /// Claims a block of ports against other test processes. A port is unbound before its server starts and while that server is
@@ -53,4 +65,19 @@ fn claim_block(block: u16) -> bool {
     }
     claims.push_back((block, socket));
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::{TcpListener, TcpStream};
+
+    #[test]
+    fn an_inherited_probe_does_not_occupy_its_port() {
+        let port = free_port().unwrap();
+        let _inherited = probe(port).unwrap();
+        assert!(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err());
+        let _server = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
+        assert!(probe(port).is_err());
+    }
 }

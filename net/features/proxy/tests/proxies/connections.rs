@@ -3,6 +3,7 @@
 use super::support::{TIMEOUT, proxy};
 use reeve_testing::command::{Running, Signal};
 use reeve_testing::ports;
+use socket2::SockRef;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixDatagram;
@@ -96,7 +97,8 @@ fn clients_are_unaffected_by_a_dead_member() {
     gateway.wait_for_log("failed to activate endpoint");
     let listener = TcpListener::bind(("127.0.0.1", dead)).unwrap();
     gateway.wait_for_log("\"activated\"");
-    drop(listener);
+    // Closing it would not suffice, because another test's child may hold a copy until it executes its program.
+    SockRef::from(&listener).shutdown(Shutdown::Both).unwrap();
     // An idle connection does not delay shutdown, and an active one may finish.
     let _silent = TcpStream::connect(&address).unwrap();
     let stream = TcpStream::connect(&address).unwrap();
