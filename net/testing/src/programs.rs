@@ -1,6 +1,6 @@
 //! Locates the server under test and the oracle, which is the etcd build that tests compare with.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
@@ -13,6 +13,15 @@ pub fn under_test() -> PathBuf {
         return PathBuf::from(path);
     }
     target::profile_dir().join("reeve")
+}
+
+/// Writes an executable shell script, in a child process. If this process wrote it, another test's child could inherit the
+/// descriptor, and running the script would fail with `ETXTBSY`.
+pub fn write_script(path: &Path, commands: &str) {
+    let write = r#"printf '#!/bin/sh\n%s\n' "$1" >"$0" && chmod 755 "$0""#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", write]).arg(path).arg(commands);
+    assert!(shell.status().expect("failed to run sh").success());
 }
 
 /// The value of `--io` for servers under test, if `REEVE_IO` sets one.

@@ -1,13 +1,11 @@
 //! Hosts with little disk or address space, `--unsafe-no-fsync`, and exit codes.
 
 use reeve_testing::random::incompressible;
-use std::os::unix::fs::PermissionsExt as _;
-use std::process::Command;
 
 use reeve_api::etcdserverpb::{CompactionRequest, CompactionResponse, kv_methods};
 
 use reeve_testing::grpc::Client;
-use reeve_testing::programs::{only_for_reeve, under_test};
+use reeve_testing::programs::{only_for_reeve, under_test, write_script};
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::small_disk::SmallDisk;
 use reeve_testing::{run, scheduler};
@@ -87,15 +85,7 @@ fn a_limited_address_space_is_enough() {
             tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
         let script = format!("ulimit -v {} && exec \"$SERVER\" \"$@\"", gibibytes << 20);
         let wrapper = folder.path().join("limited");
-        // If this process opened the file for writing, a concurrent fork could inherit it and make exec fail with ETXTBSY.
-        let written = Command::new("sh")
-            .args(["-c", r#"printf '#!/bin/sh\n%s\n' "$1" > "$0""#])
-            .arg(&wrapper)
-            .arg(script)
-            .status();
-        assert!(written.expect("failed to run sh").success());
-        std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755))
-            .expect("chmod failed");
+        write_script(&wrapper, &script);
         let launch =
             Launch::program(wrapper).environment("SERVER", &under_test().to_string_lossy());
         let mut server = launch.argument("--reactors=2").start();

@@ -1,10 +1,10 @@
 //! An in-process DNS server, and a wrapper that makes a program use it instead of the system's.
 
+use reeve_testing::programs::write_script;
 use simple_dns::rdata::{A, RData, SRV};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use std::fs;
 use std::net::{Ipv4Addr, UdpSocket};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -69,15 +69,15 @@ impl NameServer {
         let name = program.file_name().expect("no file name").to_string_lossy();
         let inner = folder.join(format!("{name}-inside"));
         let outer = folder.join(name.as_ref());
-        script(
+        write_script(
             &inner,
             &format!(
-                "mount --bind {} /etc/resolv.conf\nexec {} \"$@\"",
+                "mount --bind {} /etc/resolv.conf && exec {} \"$@\"",
                 resolv.display(),
                 program.display()
             ),
         );
-        script(
+        write_script(
             &outer,
             &format!("exec unshare --mount {} \"$@\"", inner.display()),
         );
@@ -93,17 +93,6 @@ impl Drop for NameServer {
             assert!(join_result.is_ok() || std::thread::panicking());
         }
     }
-}
-
-fn script(path: &Path, text: &str) {
-    // If this process opened the file for writing, a concurrent fork could inherit it and make exec fail with ETXTBSY.
-    let written = Command::new("sh")
-        .args(["-c", r#"printf '#!/bin/sh\nset -e\n%s\n' "$1" > "$0""#])
-        .arg(path)
-        .arg(text)
-        .status();
-    assert!(written.expect("failed to run sh").success());
-    fs::set_permissions(path, fs::Permissions::from_mode(0o700)).expect("chmod failed");
 }
 
 fn response(query: &[u8], records: &[(String, String, u16)]) -> Vec<u8> {

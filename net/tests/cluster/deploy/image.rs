@@ -1,8 +1,6 @@
 //! Tests `deploy/Dockerfile`: runs its default command in a network namespace, under a container engine's default seccomp
 //! restrictions.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -79,8 +77,7 @@ fn start_script(folder: &Path, variables: &[(&str, &str)]) -> Launch {
         &format!("set -eu --\ncd '{}'", folder.display()),
         1,
     );
-    std::fs::write(&wrapper, text).expect("failed to write the file");
-    std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).expect("chmod failed");
+    programs::write_script(&wrapper, &text);
     let server = programs::under_test();
     let path = path_with(server.parent().expect("no parent directory"));
     let peer_url = format!("http://127.0.0.1:{}", ports::free());

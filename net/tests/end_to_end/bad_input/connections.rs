@@ -1,6 +1,5 @@
 //! Thousands of active and idle connections.
 
-use std::fs;
 use std::time::Duration;
 
 use reeve_testing::background_client::BackgroundClient;
@@ -92,13 +91,9 @@ fn leaked_connections_leave_descriptors_for_the_wal_with_many_reactors() {
     }
     raise_open_file_limit();
     let folder = tempfile::tempdir().expect("failed to create a temp dir");
-    let [source, limited] = ["limited.sh", "limited"].map(|name| folder.path().join(name));
-    let script = format!(
-        "#!/bin/sh\nulimit -n 400\nexec '{}' \"$@\"\n",
-        under_test().display()
-    );
-    fs::write(&source, script).expect("failed to write the file");
-    super::startup::install_program(&source, &limited);
+    let limited = folder.path().join("limited");
+    let script = format!("ulimit -n 400\nexec '{}' \"$@\"", under_test().display());
+    reeve_testing::programs::write_script(&limited, &script);
     let launch = Launch::program(limited).argument("--reactors=96");
     let server = launch.start_serving();
     run(async {

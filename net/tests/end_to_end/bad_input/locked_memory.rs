@@ -25,13 +25,8 @@ fn a_server_needs_no_locked_memory() {
     let program = temp_dir.path().join("server");
     install_program(&programs::under_test(), &program);
     let limited = temp_dir.path().join("limited");
-    let script = format!(
-        "#!/bin/sh\nulimit -l 0\nexec {} \"$@\"\n",
-        program.display()
-    );
-    let source = temp_dir.path().join("limited.sh");
-    fs::write(&source, script).expect("failed to write the file");
-    install_program(&source, &limited);
+    let script = format!("ulimit -l 0\nexec {} \"$@\"", program.display());
+    programs::write_script(&limited, &script);
     // The limit does not apply to root.
     let launch = Launch::program(limited)
         .data_dir(temp_dir.path().join("data"))

@@ -1,13 +1,12 @@
 //! Tests of `profile`, and of the variables that `reeve local` prints, with real servers.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
 use reeve_launch::Process;
-use reeve_testing::programs::built_program;
+use reeve_testing::programs::{built_program, write_script};
 use reeve_testing::{assert_success, wait};
 
 use crate::fake::{Fake, Fault};
@@ -31,11 +30,10 @@ fn succeed(directory: &Path, line: &str) -> String {
 /// Writes a script that runs `reeve` with `line` as the only message below the error level, whichever way `reeve` was built.
 pub(crate) fn write_logging_wrapper(path: &Path, reeve: &Path, line: &str) {
     let script = format!(
-        "#!/bin/sh\ncase \"$*\" in *--log-level=info) echo '{line}' >&2; esac\nexec '{}' \"$@\" --log-level=error\n",
+        "case \"$*\" in *--log-level=info) echo '{line}' >&2; esac\nexec '{}' \"$@\" --log-level=error",
         reeve.display()
     );
-    fs::write(path, script).unwrap();
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(path, &script);
 }
 
 #[test]

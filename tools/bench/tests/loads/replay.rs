@@ -582,12 +582,8 @@ fn a_failure_at_full_speed_qualifies_the_verdict() {
     record_mixed_changes(&workspace);
     // In its second replay, etcd rejects the largest revision.
     let limit = r#"case "$*" in *txn-ops*) mkdir "$0.used" || set -- "$@" --max-txn-ops=128; esac"#;
-    let script = format!(
-        "#!/bin/sh\n{limit}\nexec '{}' \"$@\"\n",
-        oracle.etcd().display()
-    );
-    fs::write(workspace.path("etcd"), script).unwrap();
-    fs::set_permissions(workspace.path("etcd"), fs::Permissions::from_mode(0o700)).unwrap();
+    let script = format!("{limit}\nexec '{}' \"$@\"", oracle.etcd().display());
+    reeve_testing::programs::write_script(&workspace.path("etcd"), &script);
     let line = "versus --etcd=./etcd replay trace --members=1 --speed=100";
     workspace.run(line, 3, &["not checked at full speed"]);
 }

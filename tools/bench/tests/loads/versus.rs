@@ -3,14 +3,14 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use reeve_bench::result::RunResult;
-use reeve_testing::programs::{Oracle, built_program};
+use reeve_testing::programs::{Oracle, built_program, write_script};
 use reeve_testing::server::Launch;
 use reeve_testing::{assert_success, ports};
 use tempfile::TempDir;
@@ -109,9 +109,9 @@ fn bad_input_is_reported_and_leaves_nothing_behind() {
     let busy = TcpListener::bind(("127.0.0.1", ports::free())).unwrap();
     let port = busy.local_addr().unwrap().port();
     // It fails after etcd has started.
-    let script = "#!/bin/sh\n[ $1 = --version ] && echo 'Reeve Version: 9' && exit\necho 'disk on fire'; seq 9; exit 1\n";
-    fs::write(host.path("broken"), script).unwrap();
-    fs::set_permissions(host.path("broken"), fs::Permissions::from_mode(0o755)).unwrap();
+    let script =
+        "[ $1 = --version ] && echo 'Reeve Version: 9' && exit\necho 'disk on fire'; seq 9; exit 1";
+    write_script(&host.path("broken"), script);
     let assert_fails = |flags: &str, code, text: &str| {
         let output = host
             .versus(&format!("--members=1 --html=v.html {flags}"))
