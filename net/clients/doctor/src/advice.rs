@@ -242,19 +242,15 @@ impl Findings {
             self.add(
                 Severity::Note,
                 text,
-                "Its disk latency, clock, history growth, peer certificates and CAs were not checked, and a stall may be missed.",
+                "All checks that need them were skipped, including those of stalls, continuous backups, disk latency, history growth, \
+                 peer certificates and the size of etcd's file. Rely on the alerts for these.",
             );
         }
     }
 
     fn check_space(&mut self, member: &Member, status: &pb::StatusResponse) {
-        let (name, is_reeve) = (member.display_name(), member.is_reeve());
-        // etcd's quota applies to the file size, which only defragmentation reduces.
-        let quota_usage = if is_reeve {
-            status.db_size_in_use
-        } else {
-            status.db_size
-        };
+        let name = member.display_name();
+        let quota_usage = member.quota_usage(status);
         let percent = quota_usage.saturating_mul(100) / status.db_size_quota.max(1);
         if status.db_size_quota > 0 && percent >= 80 {
             let quota = human_bytes(status.db_size_quota.unsigned_abs());
@@ -268,7 +264,7 @@ impl Findings {
             self.add(severity, text, advice);
         }
         let free = status.db_size - status.db_size_in_use;
-        if !is_reeve && free > 100_000_000 && free > status.db_size / 2 {
+        if member.is_etcd() && free > 100_000_000 && free > status.db_size / 2 {
             let free = human_bytes(free.unsigned_abs());
             let text = format!("the database file of {name} has {free} of free space");
             let advice = "`reevectl defrag` reclaims the space. It blocks an etcd member, so defragment one member at a time.";
@@ -391,10 +387,12 @@ impl Findings {
     }
 
     fn check_versions(&mut self, cluster: &ClusterState) {
+        let has_reeve = cluster.members.iter().any(Member::is_reeve);
         let mut versions = BTreeMap::new();
         for member in &cluster.members {
             if let Ok(status) = &member.status {
-                let member_names = versions.entry((&status.version, member.is_reeve()));
+                let member_names =
+                    versions.entry((&status.version, has_reeve && !member.is_etcd()));
                 member_names
                     .or_insert_with(Vec::new)
                     .push(member.display_name());
@@ -481,6 +479,25 @@ mod tests {
     #[test]
     fn a_healthy_cluster_has_no_findings() {
         assert_eq!(findings_after(|_| ()), []);
+    }
+
+    #[test]
+    fn a_member_without_metrics_is_not_assumed_to_run_etcd() {
+        let with_large_file = |metrics: Result<&str, &str>| {
+            findings_after(|cluster| {
+                let member = &mut cluster.members[1];
+                let metrics = metrics.map(str::to_owned).map_err(str::to_owned);
+                member.http_responses = vec![("metrics", metrics)];
+                let status = member.status.as_mut().unwrap();
+                (status.db_size, status.db_size_quota) = (190_000_000, 200_000_000);
+            })
+        };
+        let note = "cannot read the metrics of m2: refused".to_owned();
+        assert_eq!(with_large_file(Err("refused")), [(Severity::Note, note)]);
+        let on_etcd = format!("{:?}", with_large_file(Ok("etcd_server_version 1")));
+        for text in ["95 % of its quota", "different versions", "of free space"] {
+            assert!(on_etcd.contains(text), "{on_etcd}");
+        }
     }
 
     #[test]

@@ -90,6 +90,22 @@ impl Member {
         self.metrics()
             .is_some_and(|text| metrics::has(text, "reeve_version"))
     }
+
+    /// Whether the member is known to run etcd. Without metrics, the product is unknown.
+    pub(crate) fn is_etcd(&self) -> bool {
+        self.metrics().is_some() && !self.is_reeve()
+    }
+
+    /// The bytes that count against the quota: the whole file on etcd, and otherwise the pages in use.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn quota_usage(&self, status: &pb::StatusResponse) -> i64 {
+        if self.is_etcd() {
+            status.db_size
+        } else {
+            status.db_size_in_use
+        }
+    }
 }
 
 impl ClusterState {

@@ -34,8 +34,7 @@ fn member(cluster: &ClusterState, member: &Member) -> Value {
             "term": status.raft_term,
             "revision": status.header.map_or(0, |header| header.revision),
             "lag": cluster.apply_lag(status),
-            // etcd counts the whole file against the quota, Reeve only the pages in use.
-            "size": if member.is_reeve() { status.db_size_in_use } else { status.db_size },
+            "size": member.quota_usage(status),
             "quota": status.db_size_quota,
             "keys": member.metrics().and_then(|text| metrics::value(text, KEYS)),
         })
