@@ -181,12 +181,13 @@ def run_hook_before_install(cluster: Cluster) -> None:
     """Argo CD runs the upgrade hook before the first sync, when no Secret and no DNS record exists."""
     template = cluster.objects["Job"]["spec"]["template"]
     [volume] = template["spec"]["volumes"]
-    [password, checksum] = [variable for variable in template["spec"]["containers"][0]["env"] if "valueFrom" in variable]
+    [password, *recorded] = [variable for variable in template["spec"]["containers"][0]["env"] if "valueFrom" in variable]
     assert volume["secret"]["optional"] and password["valueFrom"]["secretKeyRef"]["optional"]
-    assert checksum["valueFrom"]["configMapKeyRef"]["optional"]
+    assert all(variable["valueFrom"]["configMapKeyRef"]["optional"] for variable in recorded)
     assert "optional" not in json.dumps(cluster.objects["StatefulSet"])
     command, env = cluster.container(template)
-    del env[password["name"]], env[checksum["name"]]
+    for variable in (password, *recorded):
+        del env[variable["name"]]
     env = {name: text.replace("/tls/", "/missing/").replace(DOMAIN, "absent.invalid") for name, text in env.items()}
     subprocess.run(command, env=env, stdin=subprocess.DEVNULL, check=True, timeout=TIMEOUT_SECONDS)
 
@@ -260,20 +261,20 @@ def is_ready(pod: int) -> bool:
 def upgrade_while_degraded(cluster: Cluster) -> None:
     """The hook refuses only an upgrade that would restart a member that the quorum needs."""
     restart = ",resources.limits.memory=2Gi"
+    refusal = "(restarting db-2|removing members) would end|cannot scale down"
 
     def is_allowed(values: str, password: str = PASSWORD, replicas: int = 3) -> bool:
         command, env = cluster.container(render(replicas, upgrade=True, values=values)["Job"]["spec"]["template"])
         env["ETCDCTL_PASSWORD"] = password
         result = subprocess.run(command, env=env, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
-        assert result.returncode == 0 or re.search("(restarting db-2|removing members) would end", result.stderr), result.stderr
+        assert result.returncode == 0 or re.search(refusal, result.stderr), result.stderr
         return result.returncode == 0
 
-    # A deleted pod has no DNS record. With one, the hook would assume a scale-down.
-    cluster.hosts.write_text(cluster.hosts.read_text().replace("db-3.", "deleted."))
     assert cluster.ctl("put x kept")
     wait_until("a healthy cluster may restart", lambda: is_allowed(restart))
     assert cluster.ctl("get x --print-value-only") == "kept\n", "the hook's write changes no key"
     assert is_allowed(restart, password="outdated")
+    assert not is_allowed("", password="outdated", replicas=2), "no member can be removed without a login"
     with hung_volume(cluster, 0):
         wait_until("a member whose volume hangs counts as down", lambda: not is_allowed(restart))
         assert not is_allowed("", replicas=2)

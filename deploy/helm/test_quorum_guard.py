@@ -26,10 +26,13 @@ MOCKS = {
 }
 
 
-def is_allowed(*, hung=None, partitioned=None, broken_links=(), election_timeout_ms=1000, replicas=5, values=""):
-    """`partitioned` does not reach the leader."""
+def is_allowed(*, hung=None, partitioned=None, broken_links=(), election_timeout_ms=1000, replicas=5, values="", voters=MEMBERS):
+    """`partitioned` does not reach the leader. A refusal must fail the Job without a retry."""
     values += f",env.ETCD_ELECTION_TIMEOUT={election_timeout_ms}" * (election_timeout_ms != 1000)
-    [container] = render(replicas, upgrade=True, values=values)["Job"]["spec"]["template"]["spec"]["containers"]
+    job = render(replicas, upgrade=True, values=values)["Job"]["spec"]
+    [container] = job["template"]["spec"]["containers"]
+    [rule] = job["podFailurePolicy"]["rules"]
+    assert rule["action"] == "FailJob"
     with tempfile.TemporaryDirectory() as name:
         root = Path(name)
         for program, script in MOCKS.items():
@@ -38,10 +41,10 @@ def is_allowed(*, hung=None, partitioned=None, broken_links=(), election_timeout
         (root / f"db-{hung}.hung").touch()
         (root / f"db-{partitioned}.partitioned").touch()
         members = ""
-        for pod in MEMBERS:
+        for pod in voters:
             url = f"https://db-{pod}.{DOMAIN}"
             members += f"a{pod}, started, db-{pod}, {url}:2380, {url}:2379, false\n"
-            peers = {peer: int({pod, peer} not in broken_links) for peer in MEMBERS if peer != pod}
+            peers = {peer: int({pod, peer} not in broken_links) for peer in voters if peer != pod}
             lines = [f'etcd_network_active_peers{{Local="a{pod}",Remote="a{peer}"}} {active}\n' for peer, active in peers.items()]
             (root / f"db-{pod}.metrics").write_text("".join(lines))
         (root / "members").write_text(members)
@@ -49,7 +52,8 @@ def is_allowed(*, hung=None, partitioned=None, broken_links=(), election_timeout
         env |= {"PATH": f"{root}:{os.environ['PATH']}", "STALL_DELAY": str(3 * election_timeout_ms // 1000)}
         command = [word.replace("$$", "$") for word in container["command"]]
         result = subprocess.run(command, env=env, cwd=root, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
-    assert result.returncode == 0 or "would end the quorum" in result.stderr, result.stderr
+    is_final_refusal = "would end the quorum" in result.stderr and result.returncode in rule["onExitCodes"]["values"]
+    assert result.returncode == 0 or is_final_refusal, result.stderr
     return result.returncode == 0
 
 
@@ -63,7 +67,10 @@ def main():
     assert not is_allowed(broken_links=[{0, 1}, {0, 4}, {3, 1}, {3, 4}]), "only db-2 connects two zones"
     assert is_allowed(partitioned=4, broken_links=[{4, 1}])
     assert not is_allowed(partitioned=4, broken_links=[{4, 1}], hung=0), "another leader would make db-4 ready without a repair"
-    assert is_allowed(hung=4, partitioned=0, broken_links=[{0, 4}]), "the rollout waits until db-4 is repaired"
+    assert not is_allowed(hung=4, partitioned=0), "db-4 becomes ready whenever its volume works for a moment"
+    assert is_allowed(partitioned=4, broken_links=[{4, pod} for pod in range(4)], hung=0), "the rollout waits until db-4 is repaired"
+    assert is_allowed(voters=[0], replicas=3) and is_allowed(voters=[0, 1], replicas=3), "higher pods join before the restart"
+    assert not is_allowed(voters=[1], replicas=3), "the rollout does not wait for db-0 to rejoin a forced new cluster"
     assert is_allowed(hung=0, partitioned=1, values=",allowQuorumLoss=true")
     assert not is_allowed(hung=0, replicas=2, values=",allowQuorumLoss=true"), "the setting permits only restarts"
     print("ok: the hook's decisions for five members")

@@ -14,8 +14,9 @@ if members=$(reevectl member list --consistency=s); then
         sub("[^0-9].*", "", ordinal)
         print (url == set "-" ordinal "." domain ":2380" ? ordinal : -1), $1, $6, $5
     }' | sort -rn)
-elif getent hosts "$STATEFUL_SET-$REPLICAS.$DOMAIN" >/dev/null; then
+elif [ "${OLD_REPLICAS:-0}" -gt "$REPLICAS" ]; then
     # An upgrade may be what repairs the cluster, so only a scale-down has to wait for the list.
+    echo "cannot scale down without the member list" >&2
     exit 1
 else
     # There may still be a quorum: a login fails on a partitioned member, and with an outdated password. Assume that each pod votes.
@@ -36,14 +37,14 @@ has_metric() { # pattern
     echo "$metrics" | grep -q "^$1"
 }
 
-# A member that reaches only some peers may become ready without a repair, when the leader changes.
-is_partly_connected() {
-    has_metric 'etcd_network_active_peers.* 0' && has_metric 'etcd_network_active_peers.* 1' && ! has_metric 'reeve_server_stalled 1'
+# An unhealthy member that reaches a peer may become ready without a repair, when the leader changes or a stall pauses.
+reaches_a_peer() {
+    has_metric 'etcd_network_active_peers.* 1'
 }
 
 # Sets the variables that the checks below use. The StatefulSet controller restarts a pod once all higher ones are ready, even if lower
 # ones are down. So the restart of the highest healthy pod is the critical one, and `down` counts the unhealthy voters after it,
-# and those before it that are partly connected.
+# and those before it that reach a peer.
 survey() {
     # A member whose disk hangs still serves reads, and reports the stall only three election timeouts after a write. This one deletes
     # the empty range [x, x), so it changes no key, and it is admitted under a space alarm.
@@ -71,7 +72,7 @@ survey() {
 count_voter() {
     voters=$((voters + 1))
     if ! $is_healthy; then
-        if [ -n "$critical" ] || is_partly_connected; then down=$((down + 1)); fi
+        if [ -n "$critical" ] || reaches_a_peer; then down=$((down + 1)); fi
         return 0
     fi
     # Two healthy members that do not reach each other count as one. Each member is in at most one such pair.
@@ -88,17 +89,18 @@ count_voter() {
 
 refuse() {
     echo "$1 would end the quorum. Repair the other members first." >&2
-    [ -n "$surplus" ] || echo "To accept the outage, set allowQuorumLoss=true and set it back afterwards, or roll back with --no-hooks." >&2
+    [ "$1" = "removing members" ] || echo "To accept the outage, set allowQuorumLoss=true and set it back afterwards, or roll back with --no-hooks." >&2
     echo "A refused rollback blocks upgrades. Cancel it with: helm rollback $STATEFUL_SET DEPLOYED_REVISION --no-hooks" >&2
-    exit 1
+    # The Job does not retry after this exit code.
+    exit 10
 }
 
 check_quorum() {
     [ -z "$surplus" ] || [ $((healthy - broken_links)) -gt $((voters / 2)) ] || refuse "removing members"
     # Without a healthy pod, there is no quorum to lose.
     if [ -z "$critical" ] || ! $restarts || [ "$ALLOW_QUORUM_LOSS" = true ]; then return 0; fi
-    # A cluster of one or two pods never survives a restart. Two voters are too few only if a third pod is still rejoining.
-    if [ "$down" = 0 ] && [ "$critical" -lt 2 ]; then return 0; fi
+    # A cluster of one or two pods never survives a restart. The rollout waits for higher pods that are still joining, but not for lower ones.
+    if [ "$down" = 0 ] && [ "$critical" -lt 2 ] && [ "$critical" -lt "$voters" ]; then return 0; fi
     [ $((voters - down - broken_links - 1)) -gt $((voters / 2)) ] || refuse "restarting $STATEFUL_SET-$critical"
 }
 

@@ -16,6 +16,9 @@ metadata:
 spec:
   activeDeadlineSeconds: 240
   backoffLimit: 3
+  # A refusal is final. A retry could pass while a crash-looping member happens to be up.
+  podFailurePolicy:
+    rules: [{ action: FailJob, onExitCodes: { operator: In, values: [10] } }]
   template:
     # The pod lacks the release's labels, because the members' anti-affinity could select those.
     spec:
@@ -33,6 +36,8 @@ spec:
             - { name: ALLOW_QUORUM_LOSS, value: {{ .Values.allowQuorumLoss | default false | quote }} }
             - { name: ELECTION_TIMEOUT_MS, value: {{ .Values.env | default dict | dig "ETCD_ELECTION_TIMEOUT" 0 | int | max 1000 | quote }} }
             - { name: NEW_POD_CHECKSUM, value: {{ include "reeve.memberPod" . | sha256sum | quote }} }
+            - name: OLD_REPLICAS
+              valueFrom: { configMapKeyRef: { name: {{ $name }}-cluster, key: REPLICAS, optional: true } }
             {{- if eq $recorded $applied }}
             - name: POD_CHECKSUM
               valueFrom: { configMapKeyRef: { name: {{ include "reeve.name" . }}-cluster, key: POD_CHECKSUM, optional: true } }
