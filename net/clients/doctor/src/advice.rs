@@ -242,8 +242,8 @@ impl Findings {
             self.add(
                 Severity::Note,
                 text,
-                "All checks that need them were skipped, including those of stalls, continuous backups, disk latency, history growth, \
-                 peer certificates and the size of etcd's file. Rely on the alerts for these.",
+                "All checks that need them were skipped, including those of stalls, continuous backups, disk latency, history growth \
+                 and peer certificates. Rely on the alerts for these.",
             );
         }
     }
@@ -251,7 +251,14 @@ impl Findings {
     fn check_space(&mut self, member: &Member, status: &pb::StatusResponse) {
         let name = member.display_name();
         let quota_usage = member.quota_usage(status);
-        let percent = quota_usage.saturating_mul(100) / status.db_size_quota.max(1);
+        let [percent, file_percent] = [quota_usage, status.db_size]
+            .map(|bytes| bytes.saturating_mul(100) / status.db_size_quota.max(1));
+        if status.db_size_quota > 0 && member.metrics().is_none() && file_percent >= 80 {
+            let text = format!("if {name} runs etcd, its file uses {file_percent} % of its quota");
+            let advice =
+                "On etcd, compact and run `reevectl defrag`. Reeve counts only the pages in use.";
+            self.add(Severity::Note, text, advice);
+        }
         if status.db_size_quota > 0 && percent >= 80 {
             let quota = human_bytes(status.db_size_quota.unsigned_abs());
             let text = format!("{name} uses {percent} % of its quota of {quota}");
@@ -492,8 +499,12 @@ mod tests {
                 (status.db_size, status.db_size_quota) = (190_000_000, 200_000_000);
             })
         };
-        let note = "cannot read the metrics of m2: refused".to_owned();
-        assert_eq!(with_large_file(Err("refused")), [(Severity::Note, note)]);
+        let notes = [
+            "if m2 runs etcd, its file uses 95 % of its quota",
+            "cannot read the metrics of m2: refused",
+        ];
+        let notes = notes.map(|text| (Severity::Note, text.to_owned()));
+        assert_eq!(with_large_file(Err("refused")), notes);
         let on_etcd = format!("{:?}", with_large_file(Ok("etcd_server_version 1")));
         for text in ["95 % of its quota", "different versions", "of free space"] {
             assert!(on_etcd.contains(text), "{on_etcd}");
