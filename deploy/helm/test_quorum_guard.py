@@ -9,11 +9,13 @@ from pathlib import Path
 from test_chart import DOMAIN, TIMEOUT_SECONDS, render
 
 MEMBERS = range(5)
-# This reevectl always picks the first endpoint. A hung member reports its stall three election timeouts after a write.
+# This reevectl always picks the first endpoint. A hung member reports its stall three election timeouts after a write, and
+# a partitioned one has missed the last scale-up.
 MOCKS = {
     "reevectl": """
         pod=${ETCDCTL_ENDPOINTS#*//}
         case $* in *--consistency=s) ;; *) [ ! -e "${pod%%.*}.partitioned" ] || exit 1 ;; esac
+        [ ! -e "${pod%%.*}.partitioned" ] || [ "$REPLICAS" = 5 ] || exec head -n "$REPLICAS" members
         case "$1 $2" in del*) touch written ;; "member remove") sed -i "/^$3,/d" members ;; *) cat members ;; esac
     """,
     "sleep": '[ ! -e written ] || [ "$1" -le "$STALL_DELAY" ] || touch stalled',
@@ -50,10 +52,12 @@ def is_allowed(*, hung=None, partitioned=None, broken_links=(), election_timeout
         (root / "members").write_text(members)
         env = {variable["name"]: variable["value"] for variable in container["env"] if "value" in variable}
         env |= {"PATH": f"{root}:{os.environ['PATH']}", "STALL_DELAY": str(3 * election_timeout_ms // 1000)}
+        env["OLD_REPLICAS"] = str(len(voters))
         command = [word.replace("$$", "$") for word in container["command"]]
         result = subprocess.run(command, env=env, cwd=root, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
     is_final_refusal = "would end the quorum" in result.stderr and result.returncode in rule["onExitCodes"]["values"]
-    assert result.returncode == 0 or is_final_refusal, result.stderr
+    assert result.returncode == 0 or is_final_refusal or "cannot scale down" in result.stderr, result.stderr
+    assert replicas >= len(voters) or "roll back with --no-hooks" not in result.stderr, "that would not remove the surplus members"
     return result.returncode == 0
 
 
@@ -73,6 +77,8 @@ def main():
     assert not is_allowed(voters=[1], replicas=3), "the rollout does not wait for db-0 to rejoin a forced new cluster"
     assert is_allowed(hung=0, partitioned=1, values=",allowQuorumLoss=true")
     assert not is_allowed(hung=0, replicas=2, values=",allowQuorumLoss=true"), "the setting permits only restarts"
+    assert not is_allowed(partitioned=0, replicas=3), "a stale member list must not hide the surplus members"
+    assert not is_allowed(hung=0, replicas=3) and is_allowed(hung=0, replicas=3, values=",allowQuorumLoss=true")
     print("ok: the hook's decisions for five members")
 
 

@@ -4,9 +4,13 @@
 set -eu
 unset http_proxy
 
+# A restart may be what restores the quorum, so only a scale-down needs a linearizable member list.
+consistency=s
+[ "${OLD_REPLICAS:-0}" -le "$REPLICAS" ] || consistency=l
+
 # Each member's ordinal, ID, whether it is a learner, and client URLs, in the order in which pods restart. A member that is not one of
 # this StatefulSet's pods has the ordinal -1. It may have been added by hand, for example during a move.
-if members=$(reevectl member list --consistency=s); then
+if members=$(reevectl member list --consistency=$consistency); then
     by_ordinal=$(echo "$members" | awk -F ', ' -v set="$STATEFUL_SET" -v domain="$DOMAIN" '{
         url = $4
         sub("^https?://", "", url)
@@ -14,8 +18,7 @@ if members=$(reevectl member list --consistency=s); then
         sub("[^0-9].*", "", ordinal)
         print (url == set "-" ordinal "." domain ":2380" ? ordinal : -1), $1, $6, $5
     }' | sort -rn)
-elif [ "${OLD_REPLICAS:-0}" -gt "$REPLICAS" ]; then
-    # An upgrade may be what repairs the cluster, so only a scale-down has to wait for the list.
+elif [ $consistency = l ]; then
     echo "cannot scale down without the member list" >&2
     exit 1
 else
@@ -89,7 +92,8 @@ count_voter() {
 
 refuse() {
     echo "$1 would end the quorum. Repair the other members first." >&2
-    [ "$1" = "removing members" ] || echo "To accept the outage, set allowQuorumLoss=true and set it back afterwards, or roll back with --no-hooks." >&2
+    [ "$1" = "removing members" ] || echo "To accept the outage, set allowQuorumLoss=true and set it back afterwards." >&2
+    [ -n "$surplus" ] || echo "To accept it in a rollback, roll back with --no-hooks." >&2
     echo "A refused rollback blocks upgrades. Cancel it with: helm rollback $STATEFUL_SET DEPLOYED_REVISION --no-hooks" >&2
     # The Job does not retry after this exit code.
     exit 10
