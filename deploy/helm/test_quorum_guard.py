@@ -28,7 +28,9 @@ MOCKS = {
 }
 
 
-def is_allowed(*, hung=None, partitioned=None, broken_links=(), election_timeout_ms=1000, replicas=5, values="", voters=MEMBERS):
+def is_allowed(
+    *, hung=None, partitioned=None, broken_links=(), election_timeout_ms=1000, replicas=5, values="", voters=MEMBERS, restarts=True
+):
     """`partitioned` does not reach the leader. A refusal must fail the Job without a retry."""
     values += f",env.ETCD_ELECTION_TIMEOUT={election_timeout_ms}" * (election_timeout_ms != 1000)
     job = render(replicas, upgrade=True, values=values)["Job"]["spec"]
@@ -52,7 +54,7 @@ def is_allowed(*, hung=None, partitioned=None, broken_links=(), election_timeout
         (root / "members").write_text(members)
         env = {variable["name"]: variable["value"] for variable in container["env"] if "value" in variable}
         env |= {"PATH": f"{root}:{os.environ['PATH']}", "STALL_DELAY": str(3 * election_timeout_ms // 1000)}
-        env["OLD_REPLICAS"] = str(len(voters))
+        env |= {"OLD_REPLICAS": str(len(voters)), "POD_CHECKSUM": "other" if restarts else env["NEW_POD_CHECKSUM"]}
         command = [word.replace("$$", "$") for word in container["command"]]
         result = subprocess.run(command, env=env, cwd=root, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
     is_final_refusal = "would end the quorum" in result.stderr and result.returncode in rule["onExitCodes"]["values"]
@@ -79,6 +81,8 @@ def main():
     assert not is_allowed(hung=0, replicas=2, values=",allowQuorumLoss=true"), "the setting permits only restarts"
     assert not is_allowed(partitioned=0, replicas=3), "a stale member list must not hide the surplus members"
     assert not is_allowed(hung=0, replicas=3) and is_allowed(hung=0, replicas=3, values=",allowQuorumLoss=true")
+    assert is_allowed(hung=0, replicas=3, restarts=False) and is_allowed(partitioned=4, replicas=3, restarts=False)
+    assert not is_allowed(hung=0, partitioned=4, replicas=3, restarts=False), "a rollout may be waiting for db-4"
     print("ok: the hook's decisions for five members")
 
 

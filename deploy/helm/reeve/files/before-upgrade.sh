@@ -19,7 +19,7 @@ if members=$(reevectl member list --consistency=$consistency); then
         print (url == set "-" ordinal "." domain ":2380" ? ordinal : -1), $1, $6, $5
     }' | sort -rn)
 elif [ $consistency = l ]; then
-    echo "cannot scale down without the member list" >&2
+    echo "cannot scale down without a quorum and a login: keep replicas=$OLD_REPLICAS until both work" >&2
     exit 1
 else
     # There may still be a quorum: a login fails on a partitioned member, and with an outdated password. Assume that each pod votes.
@@ -64,8 +64,9 @@ survey() {
             echo "unhealthy member: $urls" >&2
         fi
         if [ "$ordinal" -ge "$REPLICAS" ]; then
-            # The unhealthy ones go first, because the quorum may need the others until then.
-            if $is_healthy; then surplus="$surplus $id"; else surplus="$id $surplus"; fi
+            # The unhealthy ones go first, because the quorum may need the others until then. An earlier rollout may be waiting for
+            # such a pod, and would resume without it.
+            if $is_healthy; then surplus="$surplus $id"; else surplus="$id $surplus" restarts=true; fi
         elif [ "$is_learner" != true ]; then
             count_voter
         fi
