@@ -19,6 +19,8 @@ use crate::wal::WalEnd;
 /// Histories mostly wait for elections and disks.
 const THREADS: usize = 4;
 const MAX_RUNNING_MEMBERS: usize = 3;
+/// Histories in a row in which etcd may fail before the test does.
+const MAX_ATTEMPTS: usize = 8;
 
 struct History {
     random: Random,
@@ -230,6 +232,32 @@ fn flags(random: &mut Random, release: Release, max_learners: Option<i64>) -> Ve
     flags
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Equal(Equal),
+    Different,
+    EtcdAlwaysFailed,
+}
+
+/// A history in which etcd itself fails checks nothing, so the next of `seeds` takes its place.
+fn first_outcome(seeds: impl Iterator<Item = u64>, release: Release) -> Outcome {
+    for seed in seeds.take(MAX_ATTEMPTS) {
+        match catch_unwind(|| History::run(seed, release)) {
+            Ok(Ok(equal)) => return Outcome::Equal(equal),
+            Ok(Err(EtcdFailed(reason))) => {
+                notice(&format!("etcd failed in history {seed}: {reason}"));
+            }
+            Err(_) => {
+                notice(&format!(
+                    "repeat with REEVE_IMPORT_HISTORY={seed} REEVE_IMPORT_HISTORIES=1"
+                ));
+                return Outcome::Different;
+            }
+        }
+    }
+    Outcome::EtcdAlwaysFailed
+}
+
 #[test]
 fn random_histories_are_imported_without_a_difference() {
     let _permit = scheduler::shared();
@@ -239,46 +267,22 @@ fn random_histories_are_imported_without_a_difference() {
     let count = rounds("REEVE_IMPORT_HISTORIES", 4, 8);
     let first_seed = Random::with_logged_seed("random_histories").next() >> 32;
     let first_seed = env_number("REEVE_IMPORT_HISTORY", first_seed);
-    let (next, outcomes) = (AtomicU64::new(0), Mutex::new(BTreeMap::new()));
-    // A history in which etcd itself fails checks nothing, so another one takes its place.
-    let replacements = AtomicU64::new(0);
+    let (next, outcomes) = (AtomicU64::new(first_seed), Mutex::new(BTreeMap::new()));
+    // The seed selects the release, so replacements end with the same one.
+    let stride = (count as usize).next_multiple_of(release::ALL.len());
     let run_histories = || {
-        while let offset = next.fetch_add(1, Ordering::Relaxed)
-            && offset < count + replacements.load(Ordering::Relaxed).min(count)
+        while let seed = next.fetch_add(1, Ordering::Relaxed)
+            && seed < first_seed + count
         {
-            let seed = first_seed + offset;
             let release = release::ALL[seed as usize % release::ALL.len()];
-            let outcome = match catch_unwind(|| History::run(seed, release)) {
-                Ok(Ok(Equal::AtOnce)) => "equal",
-                Ok(Ok(Equal::AfterRemedy)) => "equal after the remedy for a refusal",
-                Ok(Err(EtcdFailed(reason))) => {
-                    notice(&format!("etcd failed in history {seed}: {reason}"));
-                    replacements.fetch_add(1, Ordering::Relaxed);
-                    "etcd failed"
-                }
-                Err(_) => {
-                    notice(&format!(
-                        "repeat with REEVE_IMPORT_HISTORY={seed} REEVE_IMPORT_HISTORIES=1"
-                    ));
-                    "different"
-                }
-            };
-            *outcomes
-                .lock()
-                .unwrap()
-                .entry((outcome, release))
-                .or_insert(0) += 1;
+            let outcome = first_outcome((seed..).step_by(stride), release);
+            let mut outcomes = outcomes.lock().unwrap();
+            *outcomes.entry((outcome, release)).or_insert(0) += 1;
         }
     };
     std::thread::scope(|scope| (0..THREADS).for_each(|_| drop(scope.spawn(run_histories))));
     let outcomes = outcomes.into_inner().unwrap();
     notice(&format!("{outcomes:?}"));
-    let total = |prefix| -> u64 {
-        let matching = outcomes
-            .iter()
-            .filter(|((outcome, _), _)| outcome.starts_with(prefix));
-        matching.map(|(_, count)| count).sum()
-    };
-    assert_eq!(total("different"), 0);
-    assert_eq!(total("equal"), count, "etcd failed in most histories");
+    let equal = (outcomes.iter()).filter(|((outcome, _), _)| matches!(outcome, Outcome::Equal(_)));
+    assert_eq!(equal.map(|(_, n)| n).sum::<u64>(), count, "{outcomes:?}");
 }
