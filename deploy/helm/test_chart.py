@@ -392,6 +392,8 @@ def check_values() -> None:
     archiver = "continuousBackup.enabled=true,continuousBackup.existingClaim=backups"
     objects = render(1, upgrade=False, values=f",{archiver},adoptBackups={{{pair}}}")
     assert all(f"'--adopt={pair}'" in str(objects[kind]) for kind in ("CronJob", "Deployment"))
+    objects = render(3, upgrade=True, values=",jobResources.limits.memory=99Mi")
+    assert all("'resources': {'limits': {'memory': '99Mi'}}" in str(objects[kind]) for kind in ("Job", "CronJob"))
     # null removes the default, as --reuse-values does in an upgrade from a chart without the value.
     for values in ("", ",minReadySeconds=null"):
         assert render(3, upgrade=True, values=values)["StatefulSet"]["spec"]["minReadySeconds"] > 30

@@ -61,6 +61,9 @@ resources:
   requests: { cpu: 250m, memory: 1Gi }
   limits: { memory: 1Gi }
 
+# For the pods of the upgrade hook and of scheduled backups. A namespace with a ResourceQuota may require it.
+jobResources: {}
+
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 1001

@@ -35,6 +35,7 @@ spec:
               env:
                 {{- include "reeve.clientEnv" . | nindent 16 }}
                 - { name: ETCDCTL_ENDPOINTS, value: {{ include "reeve.endpoints" . | quote }} }
+              resources: {{ .Values.jobResources | default dict | toJson }}
               volumeMounts:
                 - { name: backups, mountPath: /var/backups/reeve }
                 {{- include "reeve.tlsMount" . | nindent 16 }}

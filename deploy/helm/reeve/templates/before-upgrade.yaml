@@ -42,5 +42,6 @@ spec:
             - name: POD_CHECKSUM
               valueFrom: { configMapKeyRef: { name: {{ include "reeve.name" . }}-cluster, key: POD_CHECKSUM, optional: true } }
             {{- end }}
+          resources: {{ .Values.jobResources | default dict | toJson }}
           volumeMounts: {{- include "reeve.tlsMount" . | nindent 12 }}
       volumes: {{- include "reeve.tlsVolume" $hook | nindent 8 }}
