@@ -4,23 +4,36 @@
 set -eu
 unset http_proxy
 
-# A restart may be what restores the quorum, so only a scale-down needs a linearizable member list.
-consistency=s
-[ "${OLD_REPLICAS:-0}" -le "$REPLICAS" ] || consistency=l
+# Given all endpoints, reevectl may pick a partitioned member.
+on_any_pod() { # arguments of reevectl
+    for url in $(echo "$ETCDCTL_ENDPOINTS" | tr , ' '); do
+        if ETCDCTL_ENDPOINTS=$url reevectl "$@" </dev/null; then return 0; fi
+    done
+    return 1
+}
 
 # Each member's ordinal, ID, whether it is a learner, and client URLs, in the order in which pods restart. A member that is not one of
 # this StatefulSet's pods has the ordinal -1. It may have been added by hand, for example during a move.
-if members=$(reevectl member list --consistency=$consistency); then
-    by_ordinal=$(echo "$members" | awk -F ', ' -v set="$STATEFUL_SET" -v domain="$DOMAIN" '{
+members_by_ordinal() {
+    echo "$members" | awk -F ', ' -v set="$STATEFUL_SET" -v domain="$DOMAIN" '{
         url = $4
         sub("^https?://", "", url)
         ordinal = substr(url, length(set) + 2)
         sub("[^0-9].*", "", ordinal)
         print (url == set "-" ordinal "." domain ":2380" ? ordinal : -1), $1, $6, $5
-    }' | sort -rn)
-elif [ $consistency = l ]; then
-    echo "cannot scale down without a quorum and a login: keep replicas=$OLD_REPLICAS until both work" >&2
-    exit 1
+    }' | sort -rn
+}
+
+# A restart may be what restores the quorum, so only a scale-down needs a linearizable member list.
+if [ "${OLD_REPLICAS:-0}" -gt "$REPLICAS" ]; then
+    if ! members=$(on_any_pod member list); then
+        echo "cannot scale down: no remaining pod has a quorum and accepts the login" >&2
+        echo "Keep replicas=$OLD_REPLICAS until one does." >&2
+        exit 1
+    fi
+    by_ordinal=$(members_by_ordinal)
+elif members=$(reevectl member list --consistency=s); then
+    by_ordinal=$(members_by_ordinal)
 else
     # There may still be a quorum: a login fails on a partitioned member, and with an outdated password. Assume that each pod votes.
     by_ordinal=$(echo "$ETCDCTL_ENDPOINTS" | tr , '\n' | awk '{ print NR - 1, "unknown", "false", $0 }' | sort -rn)
@@ -51,9 +64,7 @@ reaches_a_peer() {
 survey() {
     # A member whose disk hangs still serves reads, and reports the stall only three election timeouts after a write. This one deletes
     # the empty range [x, x), so it changes no key, and it is admitted under a space alarm.
-    for url in $(echo "$ETCDCTL_ENDPOINTS" | tr , ' '); do
-        if ETCDCTL_ENDPOINTS=$url reevectl del x x --range </dev/null >/dev/null 2>&1; then break; fi
-    done
+    on_any_pod del x x --range >/dev/null 2>&1 || true
     sleep $((4 * ELECTION_TIMEOUT_MS / 1000 + 1))
     voters=0 healthy=0 down=0 broken_links=0 critical='' unpaired_ids=none
     while read -r ordinal id is_learner urls; do
@@ -64,9 +75,8 @@ survey() {
             echo "unhealthy member: $urls" >&2
         fi
         if [ "$ordinal" -ge "$REPLICAS" ]; then
-            # The unhealthy ones go first, because the quorum may need the others until then. An earlier rollout may be waiting for
-            # such a pod, and would resume without it.
-            if $is_healthy; then surplus="$surplus $id"; else surplus="$id $surplus" restarts=true; fi
+            # The unhealthy ones go first, because the quorum may need the others until then.
+            if $is_healthy; then surplus="$surplus $id"; else surplus="$id $surplus"; fi
         elif [ "$is_learner" != true ]; then
             count_voter
         fi
@@ -109,8 +119,29 @@ check_quorum() {
     [ $((voters - down - broken_links - 1)) -gt $((voters / 2)) ] || refuse "restarting $STATEFUL_SET-$critical"
 }
 
-restarts=true surplus=''
-[ "${POD_CHECKSUM:-}" != "$NEW_POD_CHECKSUM" ] || restarts=false
+remove_surplus() {
+    while [ -n "$surplus" ]; do
+        for id in $surplus; do
+            # The cluster refuses a change until its members have been connected for some seconds.
+            until members=$(on_any_pod member list) && ! echo "$members" | grep -q "^$id,"; do
+                on_any_pod member remove "$id" || sleep 2
+            done
+        done
+        $deletes_unready_pod || return 0
+        # Once a learner is gone, the next pod of an unfinished scale-up joins. It tries every 2 s, and stays out after its removal.
+        sleep 10
+        until members=$(on_any_pod member list); do sleep 2; done
+        surplus=$(members_by_ordinal | awk -v replicas="$REPLICAS" '$1 >= replicas { print $2 }')
+    done
+}
+
+deletes_unready_pod=false
+for ordinal in $(seq "$REPLICAS" $((${OLD_REPLICAS:-0} - 1))); do
+    $deletes_unready_pod || probe "$ordinal" readyz >/dev/null || deletes_unready_pod=true
+done
+# An earlier rollout may be waiting for such a pod, and would resume without it.
+restarts=$deletes_unready_pod surplus=''
+[ "${POD_CHECKSUM:-}" = "$NEW_POD_CHECKSUM" ] || restarts=true
 highest_ordinal=${by_ordinal%% *}
 $restarts || [ "$highest_ordinal" -ge "$REPLICAS" ] || exit 0
 
@@ -118,10 +149,5 @@ $restarts || [ "$highest_ordinal" -ge "$REPLICAS" ] || exit 0
 echo "$by_ordinal" | {
     survey
     check_quorum
-    for id in $surplus; do
-        # The cluster refuses a change until its members have been connected for some seconds.
-        until members=$(reevectl member list) && ! echo "$members" | grep -q "^$id,"; do
-            reevectl member remove "$id" || sleep 2
-        done
-    done
+    remove_surplus
 }
