@@ -10,17 +10,17 @@ from test_chart import DOMAIN, TIMEOUT_SECONDS, render
 
 MEMBERS = range(5)
 # This reevectl always picks the first endpoint. A hung member reports its stall three election timeouts after a write, and
-# a partitioned one has missed the last scale-up. After a removal, one waiting pod joins.
+# a partitioned one has missed the last scale-up. Waiting pods join one at a time, each when no surplus member is left.
 MOCKS = {
     "reevectl": """
         pod=${ETCDCTL_ENDPOINTS#*//}
         case $* in *--consistency=s) ;; *) [ ! -e "${pod%%.*}.partitioned" ] || exit 1 ;; esac
         [ ! -e "${pod%%.*}.partitioned" ] || [ "$REPLICAS" = 5 ] || exec head -n "$REPLICAS" members
-        case "$1 $2" in del*) touch written ;; "member remove") sed -i "/^$3,/d" members; touch removed ;; *) cat members ;; esac
+        case "$1 $2" in del*) touch written ;; "member remove") sed -i "/^$3,/d" members ;; *) cat members ;; esac
     """,
     "sleep": """
         [ ! -e written ] || [ "$1" -le "$STALL_DELAY" ] || touch stalled
-        [ ! -e removed ] || { head -n 1 waiting >>members; sed -i 1d waiting; rm removed; }
+        grep -q "^a[$REPLICAS-9]" members || { head -n 1 waiting >>members; sed -i 1d waiting; }
     """,
     "wget": """
         pod=${3#*//} pod=${pod%%.*}
@@ -48,6 +48,7 @@ def is_allowed(
     voters=MEMBERS,
     waiting=(),
     restarts=True,
+    removes=True,
 ):
     """`partitioned` does not reach the leader, and `waiting` pods try to join. A refusal must fail the Job without a retry."""
     old_replicas = old_replicas or len(voters)
@@ -76,7 +77,7 @@ def is_allowed(
         result = subprocess.run(command, env=env, cwd=root, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
         # Some time passes before the pods are deleted.
         subprocess.run([root / "sleep", "1"], env=env, cwd=root, check=True)
-        remaining = [pod for pod in voters if pod < replicas or result.returncode != 0]
+        remaining = [pod for pod in voters if pod < replicas or result.returncode != 0 or not removes]
         assert (root / "members").read_text() == "".join(map(member_line, remaining))
     is_final_refusal = "would end the quorum" in result.stderr and result.returncode in rule["onExitCodes"]["values"]
     assert result.returncode == 0 or is_final_refusal or "cannot scale down" in result.stderr, result.stderr
@@ -107,10 +108,12 @@ def main():
     assert not is_allowed(hung=0, partitioned=4, replicas=3, restarts=False), "a rollout may be waiting for db-4"
     undo = {"replicas": 3, "old_replicas": 6, "restarts": False}
     assert is_allowed(voters=range(4), waiting=[4, 5], **undo), "pods that join during the hook are removed too"
-    assert is_allowed(voters=range(3), **undo)
+    assert is_allowed(voters=range(3), waiting=[3], **undo) and is_allowed(voters=range(3), **undo)
     assert not is_allowed(voters=range(3), hung=0, **undo), "a rollout may be waiting for a pod that has never joined"
     leftover = {"voters": [0, 1, 2, 4], "partitioned": 4, "replicas": 3, "old_replicas": 3}
     assert is_allowed(hung=0, restarts=False, **leftover), "no rollout waits for a member without a pod"
+    assert is_allowed(voters=[0, 1], hung=0, replicas=1, old_replicas=1, removes=False), "a leftover member must not block a recovery"
+    assert not is_allowed(voters=[0, 1], hung=0, replicas=1)
     print("ok: the hook's decisions for five members")
 
 

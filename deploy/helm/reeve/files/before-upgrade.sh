@@ -24,8 +24,12 @@ members_by_ordinal() {
     }' | sort -rn
 }
 
+scales_down() {
+    [ "${OLD_REPLICAS:-0}" -gt "$REPLICAS" ]
+}
+
 # A restart may be what restores the quorum, so only a scale-down needs a linearizable member list.
-if [ "${OLD_REPLICAS:-0}" -gt "$REPLICAS" ]; then
+if scales_down; then
     if ! members=$(on_any_pod member list); then
         echo "cannot scale down: no remaining pod has a quorum and accepts the login" >&2
         echo "Keep replicas=$OLD_REPLICAS until one does." >&2
@@ -111,6 +115,8 @@ refuse() {
 }
 
 check_quorum() {
+    # Members whose pods are already gone cannot be removed without a quorum, and must not block its recovery.
+    [ "$healthy" -gt 0 ] || scales_down || surplus=''
     [ -z "$surplus" ] || [ $((healthy - broken_links)) -gt $((voters / 2)) ] || refuse "removing members"
     # Without a healthy pod, there is no quorum to lose.
     if [ -z "$critical" ] || ! $restarts || [ "$ALLOW_QUORUM_LOSS" = true ]; then return 0; fi
@@ -120,7 +126,7 @@ check_quorum() {
 }
 
 remove_surplus() {
-    while [ -n "$surplus" ]; do
+    while :; do
         for id in $surplus; do
             # The cluster refuses a change until its members have been connected for some seconds.
             until members=$(on_any_pod member list) && ! echo "$members" | grep -q "^$id,"; do
@@ -128,10 +134,11 @@ remove_surplus() {
             done
         done
         $deletes_unready_pod || return 0
-        # Once a learner is gone, the next pod of an unfinished scale-up joins. It tries every 2 s, and stays out after its removal.
+        # A pod of an unfinished scale-up may join now. It tries every 2 s, and stays out after its removal.
         sleep 10
         until members=$(on_any_pod member list); do sleep 2; done
         surplus=$(members_by_ordinal | awk -v replicas="$REPLICAS" '$1 >= replicas { print $2 }')
+        [ -n "$surplus" ] || return 0
     done
 }
 
