@@ -16,7 +16,11 @@ MOCKS = {
         pod=${ETCDCTL_ENDPOINTS#*//}
         case $* in *--consistency=s) ;; *) [ ! -e "${pod%%.*}.partitioned" ] || exit 1 ;; esac
         [ ! -e "${pod%%.*}.partitioned" ] || [ "$REPLICAS" = 5 ] || exec head -n "$REPLICAS" members
-        case "$1 $2" in del*) touch written ;; "member remove") sed -i "/^$3,/d" members ;; *) cat members ;; esac
+        case "$1 $2" in
+            del*) touch written && $COMMITS ;;
+            "member remove") $COMMITS && sed -i "/^$3,/d" members ;;
+            *) cat members ;;
+        esac
     """,
     "sleep": """
         [ ! -e written ] || [ "$1" -le "$STALL_DELAY" ] || touch stalled
@@ -72,6 +76,7 @@ def is_allowed(
         (root / "waiting").write_text("".join(map(member_line, waiting)))
         env = {variable["name"]: variable["value"] for variable in container["env"] if "value" in variable}
         env |= {"PATH": f"{root}:{os.environ['PATH']}", "STALL_DELAY": str(3 * election_timeout_ms // 1000)}
+        env["COMMITS"] = "true" if len(set(voters) - {hung, partitioned}) > len(voters) // 2 else "false"
         env |= {"OLD_REPLICAS": str(old_replicas), "POD_CHECKSUM": "other" if restarts else env["NEW_POD_CHECKSUM"]}
         command = [word.replace("$$", "$") for word in container["command"]]
         result = subprocess.run(command, env=env, cwd=root, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
@@ -111,7 +116,8 @@ def main():
     assert is_allowed(voters=range(3), waiting=[3], **undo) and is_allowed(voters=range(3), **undo)
     assert not is_allowed(voters=range(3), hung=0, **undo), "a rollout may be waiting for a pod that has never joined"
     leftover = {"voters": [0, 1, 2, 4], "partitioned": 4, "replicas": 3, "old_replicas": 3}
-    assert is_allowed(hung=0, restarts=False, **leftover), "no rollout waits for a member without a pod"
+    assert is_allowed(restarts=False, **leftover) and not is_allowed(hung=0, **leftover)
+    assert is_allowed(hung=0, restarts=False, removes=False, **leftover), "a cluster that only serves reads must be recoverable"
     assert is_allowed(voters=[0, 1], hung=0, replicas=1, old_replicas=1, removes=False), "a leftover member must not block a recovery"
     assert not is_allowed(voters=[0, 1], hung=0, replicas=1)
     print("ok: the hook's decisions for five members")

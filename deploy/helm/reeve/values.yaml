@@ -61,7 +61,8 @@ resources:
   requests: { cpu: 250m, memory: 1Gi }
   limits: { memory: 1Gi }
 
-# For the pods of the upgrade hook and of scheduled backups. A namespace with a ResourceQuota may require it.
+# For the pods of the upgrade hook and of scheduled backups. A namespace with a ResourceQuota may require it. Leave quota for
+# the hook's pod, or every upgrade and rollback fails.
 jobResources: {}
 
 podSecurityContext:

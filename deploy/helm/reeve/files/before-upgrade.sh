@@ -68,7 +68,8 @@ reaches_a_peer() {
 survey() {
     # A member whose disk hangs still serves reads, and reports the stall only three election timeouts after a write. This one deletes
     # the empty range [x, x), so it changes no key, and it is admitted under a space alarm.
-    on_any_pod del x x --range >/dev/null 2>&1 || true
+    commits=true
+    on_any_pod del x x --range >/dev/null 2>&1 || commits=false
     sleep $((4 * ELECTION_TIMEOUT_MS / 1000 + 1))
     voters=0 healthy=0 down=0 broken_links=0 critical='' unpaired_ids=none
     while read -r ordinal id is_learner urls; do
@@ -115,8 +116,11 @@ refuse() {
 }
 
 check_quorum() {
-    # Members whose pods are already gone cannot be removed without a quorum, and must not block its recovery.
-    [ "$healthy" -gt 0 ] || scales_down || surplus=''
+    # Members whose pods are already gone cannot be removed without a quorum, and must not block its recovery, which restarts no pod.
+    if ! scales_down; then
+        [ "$healthy" -gt 0 ] || surplus=''
+        $commits || $restarts || surplus=''
+    fi
     [ -z "$surplus" ] || [ $((healthy - broken_links)) -gt $((voters / 2)) ] || refuse "removing members"
     # Without a healthy pod, there is no quorum to lose.
     if [ -z "$critical" ] || ! $restarts || [ "$ALLOW_QUORUM_LOSS" = true ]; then return 0; fi
