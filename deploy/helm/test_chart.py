@@ -332,8 +332,24 @@ def lose_volumes(cluster: Cluster, pods: list[int]) -> None:
 
 def recover(cluster: Cluster) -> None:
     """The procedures of docs/operating/kubernetes.md."""
+    lose_volumes(cluster, [])
+    cluster.uids.clear()
+    cluster.objects = forced = render(3, upgrade=True, values=",forceNewCluster=db-1")
+    for pod in (0, 2):
+        cluster.start(pod)
+    logs = [cluster.root / f"db-{pod}.log" for pod in (0, 2)]
+    wait_until("the other pods wait, or serve", lambda: is_ready(0) or all(log.read_text().count("names db-1") > 1 for log in logs))
+    assert not is_ready(0), "the old members have formed a cluster beside the survivor's"
+    cluster.start(1)
+    wait_until("the old members have rejoined", lambda: len(cluster.voters()) == 3)
+    assert all((cluster.root / f"db-{pod}/data/member.removed").is_dir() for pod in (0, 2))
+    cluster.objects = render(3, upgrade=True)
+    cluster.kill(1)
+    cluster.start(1)
+    wait_until("the survivor has restarted without the flag", lambda: is_ready(1))
+
     lose_volumes(cluster, [0, 2])
-    cluster.objects = render(3, upgrade=True, values=",forceNewCluster=db-1")
+    cluster.objects = forced
     for pod in range(3):
         cluster.start(pod)
     wait_until("the survivor's cluster has three voters", lambda: len(cluster.voters()) == 3)

@@ -117,7 +117,9 @@ def main():
     assert not is_allowed(voters=range(3), hung=0, **undo), "a rollout may be waiting for a pod that has never joined"
     leftover = {"voters": [0, 1, 2, 4], "partitioned": 4, "replicas": 3, "old_replicas": 3}
     assert is_allowed(restarts=False, **leftover) and not is_allowed(hung=0, **leftover)
-    assert is_allowed(hung=0, restarts=False, removes=False, **leftover), "a cluster that only serves reads must be recoverable"
+    force = ",forceNewCluster=db-1"
+    assert is_allowed(hung=0, values=force, removes=False, **leftover), "a cluster that only serves reads must be recoverable"
+    assert not is_allowed(hung=0, partitioned=1, values=force), "the value permits no restart while the cluster commits writes"
     assert is_allowed(voters=[0, 1], hung=0, replicas=1, old_replicas=1, removes=False), "a leftover member must not block a recovery"
     assert not is_allowed(voters=[0, 1], hung=0, replicas=1)
     print("ok: the hook's decisions for five members")

@@ -23,7 +23,8 @@ bootstrap: null
 # Whether a pod whose data is corrupt or diverged rebuilds it from the other members.
 selfRepair: true
 
-# After a loss of quorum: the pod, such as db-1, whose data becomes a new cluster. Clear it as soon as that pod is ready.
+# After a loss of quorum: the pod, such as db-1, whose data becomes a new cluster. Other pods that have data wait for that cluster.
+# Follow docs/operating/kubernetes.md, which says when to clear it.
 forceNewCluster: ""
 
 # Creates the cluster from this backup file in this PersistentVolumeClaim. Needs replicas: 1.

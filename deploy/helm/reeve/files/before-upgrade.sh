@@ -116,11 +116,10 @@ refuse() {
 }
 
 check_quorum() {
-    # Members whose pods are already gone cannot be removed without a quorum, and must not block its recovery, which restarts no pod.
-    if ! scales_down; then
-        [ "$healthy" -gt 0 ] || surplus=''
-        $commits || $restarts || surplus=''
-    fi
+    # Members with hung volumes may serve reads without a quorum for writes, and must not block its recovery.
+    if [ -n "$FORCE_NEW_CLUSTER" ] && ! $commits && ! scales_down; then exit 0; fi
+    # Members whose pods are already gone cannot be removed without a quorum.
+    [ "$healthy" -gt 0 ] || scales_down || surplus=''
     [ -z "$surplus" ] || [ $((healthy - broken_links)) -gt $((voters / 2)) ] || refuse "removing members"
     # Without a healthy pod, there is no quorum to lose.
     if [ -z "$critical" ] || ! $restarts || [ "$ALLOW_QUORUM_LOSS" = true ]; then return 0; fi

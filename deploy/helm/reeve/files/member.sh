@@ -69,9 +69,13 @@ if [ -e "$ETCD_DATA_DIR/member/reeve.pages" ] || [ -e "$ETCD_DATA_DIR/member/sna
         start existing "$founders"
     fi
     # Only a quorum can confirm that this member was removed.
-    if ! members=$(ctl member list 2>/dev/null) || [ -n "$(own_field 1)" ]; then
-        start existing "$founders"
-    fi
+    until members=$(ctl member list 2>/dev/null); do
+        # Old members that do not reach the forced cluster would elect a leader of their own, and lose its writes later.
+        [ -n "${FORCE_NEW_CLUSTER:-}" ] || start existing "$founders"
+        log "forceNewCluster names $FORCE_NEW_CLUSTER: waiting for its cluster (to stop waiting, clear the value and delete this pod)"
+        sleep 2
+    done
+    [ -z "$(own_field 1)" ] || start existing "$founders"
     if grep -qsxF "$POD_UID" "$last_pod_file"; then
         # In a scale-down, the kubelet restarts this container before the pod is deleted. Rejoining would leave a member without a pod.
         log "this member was removed; waiting $REJOIN_DELAY_SECONDS s before rejoining (delete the pod to rejoin now)"

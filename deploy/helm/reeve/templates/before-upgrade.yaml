@@ -34,6 +34,7 @@ spec:
             - { name: REPLICAS, value: {{ int .Values.replicas | quote }} }
             - { name: ETCDCTL_ENDPOINTS, value: {{ include "reeve.endpoints" . | quote }} }
             - { name: ALLOW_QUORUM_LOSS, value: {{ .Values.allowQuorumLoss | default false | quote }} }
+            - { name: FORCE_NEW_CLUSTER, value: {{ .Values.forceNewCluster | default "" | quote }} }
             - { name: ELECTION_TIMEOUT_MS, value: {{ .Values.env | default dict | dig "ETCD_ELECTION_TIMEOUT" 0 | int | max 1000 | quote }} }
             - { name: NEW_POD_CHECKSUM, value: {{ include "reeve.memberPod" . | sha256sum | quote }} }
             - name: OLD_REPLICAS
