@@ -330,28 +330,36 @@ def lose_volumes(cluster: Cluster, pods: list[int]) -> None:
         shutil.rmtree(cluster.root / f"db-{pod}")
 
 
+def force_with_late_survivor(cluster: Cluster) -> None:
+    """The other pods start first, and must not form a cluster, with or without their data."""
+    cluster.objects = render(3, upgrade=True, values=",forceNewCluster=db-1,bootstrap=true")
+    logs = [cluster.root / f"db-{pod}.log" for pod in (0, 2)]
+    for pod, log in zip((0, 2), logs):
+        log.unlink()
+        cluster.start(pod)
+    # An empty pod would bootstrap in its third round.
+    wait_until("the other pods wait, or serve", lambda: is_ready(0) or all(log.read_text().count("names db-1") > 2 for log in logs))
+    assert not is_ready(0), "the other pods have formed a cluster beside the survivor's"
+    cluster.start(1)
+
+
 def recover(cluster: Cluster) -> None:
     """The procedures of docs/operating/kubernetes.md."""
     lose_volumes(cluster, [])
     cluster.uids.clear()
-    cluster.objects = forced = render(3, upgrade=True, values=",forceNewCluster=db-1")
-    for pod in (0, 2):
-        cluster.start(pod)
-    logs = [cluster.root / f"db-{pod}.log" for pod in (0, 2)]
-    wait_until("the other pods wait, or serve", lambda: is_ready(0) or all(log.read_text().count("names db-1") > 1 for log in logs))
-    assert not is_ready(0), "the old members have formed a cluster beside the survivor's"
-    cluster.start(1)
+    force_with_late_survivor(cluster)
     wait_until("the old members have rejoined", lambda: len(cluster.voters()) == 3)
     assert all((cluster.root / f"db-{pod}/data/member.removed").is_dir() for pod in (0, 2))
-    cluster.objects = render(3, upgrade=True)
-    cluster.kill(1)
-    cluster.start(1)
-    wait_until("the survivor has restarted without the flag", lambda: is_ready(1))
+    for what, objects in (("while the value is set", cluster.objects), ("without the value", render(3, upgrade=True))):
+        lose_volumes(cluster, [])
+        cluster.objects = objects
+        for pod in range(3):
+            cluster.start(pod)
+        wait_until(f"the forced cluster restarts {what}", lambda: len(cluster.voters()) == 3)
+    assert not list(cluster.root.glob("db-*/data.recovery-id")), "old members would not wait in the next recovery"
 
     lose_volumes(cluster, [0, 2])
-    cluster.objects = forced
-    for pod in range(3):
-        cluster.start(pod)
+    force_with_late_survivor(cluster)
     wait_until("the survivor's cluster has three voters", lambda: len(cluster.voters()) == 3)
     assert cluster.ctl("get key --print-value-only") == "precious\n"
 

@@ -119,7 +119,8 @@ def main():
     assert is_allowed(restarts=False, **leftover) and not is_allowed(hung=0, **leftover)
     force = ",forceNewCluster=db-1"
     assert is_allowed(hung=0, values=force, removes=False, **leftover), "a cluster that only serves reads must be recoverable"
-    assert not is_allowed(hung=0, partitioned=1, values=force), "the value permits no restart while the cluster commits writes"
+    assert not is_allowed(partitioned=1, restarts=False, values=force), "the other members have writes that db-1 lacks"
+    assert is_allowed(partitioned=1, restarts=False, values=force + ",allowQuorumLoss=true")
     assert is_allowed(voters=[0, 1], hung=0, replicas=1, old_replicas=1, removes=False), "a leftover member must not block a recovery"
     assert not is_allowed(voters=[0, 1], hung=0, replicas=1)
     print("ok: the hook's decisions for five members")

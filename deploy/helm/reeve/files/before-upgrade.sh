@@ -62,14 +62,17 @@ reaches_a_peer() {
     has_metric 'etcd_network_active_peers.* 1'
 }
 
+# Deletes the empty range [x, x), so it changes no key, and is admitted under a space alarm.
+commits_a_write() {
+    on_any_pod del x x --range >/dev/null 2>&1
+}
+
 # Sets the variables that the checks below use. The StatefulSet controller restarts a pod once all higher ones are ready, even if lower
 # ones are down. So the restart of the highest healthy pod is the critical one, and `down` counts the unhealthy voters after it,
 # and those before it that reach a peer.
 survey() {
-    # A member whose disk hangs still serves reads, and reports the stall only three election timeouts after a write. This one deletes
-    # the empty range [x, x), so it changes no key, and it is admitted under a space alarm.
-    commits=true
-    on_any_pod del x x --range >/dev/null 2>&1 || commits=false
+    # A member whose disk hangs still serves reads, and reports the stall only three election timeouts after a write.
+    commits_a_write || true
     sleep $((4 * ELECTION_TIMEOUT_MS / 1000 + 1))
     voters=0 healthy=0 down=0 broken_links=0 critical='' unpaired_ids=none
     while read -r ordinal id is_learner urls; do
@@ -116,8 +119,6 @@ refuse() {
 }
 
 check_quorum() {
-    # Members with hung volumes may serve reads without a quorum for writes, and must not block its recovery.
-    if [ -n "$FORCE_NEW_CLUSTER" ] && ! $commits && ! scales_down; then exit 0; fi
     # Members whose pods are already gone cannot be removed without a quorum.
     [ "$healthy" -gt 0 ] || scales_down || surplus=''
     [ -z "$surplus" ] || [ $((healthy - broken_links)) -gt $((voters / 2)) ] || refuse "removing members"
@@ -144,6 +145,17 @@ remove_surplus() {
         [ -n "$surplus" ] || return 0
     done
 }
+
+if [ -n "$FORCE_NEW_CLUSTER" ]; then
+    # Members with hung volumes may serve reads without a quorum for writes, and must not block its recovery.
+    if ! commits_a_write; then
+        scales_down || exit 0
+    elif [ "$ALLOW_QUORUM_LOSS" != true ]; then
+        echo "the cluster commits writes, and forceNewCluster would end the quorum and lose those that $FORCE_NEW_CLUSTER lacks." >&2
+        echo "Clear the value. To accept the loss, set allowQuorumLoss=true and set it back afterwards." >&2
+        exit 10
+    fi
+fi
 
 deletes_unready_pod=false
 for ordinal in $(seq "$REPLICAS" $((${OLD_REPLICAS:-0} - 1))); do

@@ -8,6 +8,8 @@ trap 'exit 143' TERM
 REJOIN_DELAY_SECONDS=300
 # The UID of the pod that last started a member on this volume.
 last_pod_file=$ETCD_DATA_DIR.pod-uid
+# Holds RECOVERY_ID if this volume was empty during that use of forceNewCluster, so that its member belongs to the forced cluster.
+recovery_file=$ETCD_DATA_DIR.recovery-id
 
 peer_url() { echo "$SCHEME://$1.$DOMAIN:2380"; }
 log() { echo "member.sh: $*" >&2; }
@@ -34,7 +36,11 @@ listed_cluster() {
     }'
 }
 
-may_bootstrap() { [ "$MAY_BOOTSTRAP" = true ] && { [ -z "${BOOTSTRAP_UNTIL:-}" ] || [ "$(date +%s)" -lt "$BOOTSTRAP_UNTIL" ]; }; }
+is_recovering() { [ -n "${FORCE_NEW_CLUSTER:-}" ]; }
+
+may_bootstrap() {
+    ! is_recovering && [ "$MAY_BOOTSTRAP" = true ] && { [ -z "${BOOTSTRAP_UNTIL:-}" ] || [ "$(date +%s)" -lt "$BOOTSTRAP_UNTIL" ]; }
+}
 
 promote_when_caught_up() {
     while sleep 2; do
@@ -62,6 +68,8 @@ all_founders_resolve() {
     done
 }
 
+is_recovering || rm -f "$recovery_file" || true
+
 if [ -e "$ETCD_DATA_DIR/member/reeve.pages" ] || [ -e "$ETCD_DATA_DIR/member/snap/db" ]; then
     if [ "${FORCE_NEW_CLUSTER:-}" = "$POD_NAME" ]; then
         log "forceNewCluster names this pod: removing all other members"
@@ -71,7 +79,7 @@ if [ -e "$ETCD_DATA_DIR/member/reeve.pages" ] || [ -e "$ETCD_DATA_DIR/member/sna
     # Only a quorum can confirm that this member was removed.
     until members=$(ctl member list 2>/dev/null); do
         # Old members that do not reach the forced cluster would elect a leader of their own, and lose its writes later.
-        [ -n "${FORCE_NEW_CLUSTER:-}" ] || start existing "$founders"
+        if ! is_recovering || grep -qsxF "${RECOVERY_ID:-none}" "$recovery_file"; then start existing "$founders"; fi
         log "forceNewCluster names $FORCE_NEW_CLUSTER: waiting for its cluster (to stop waiting, clear the value and delete this pod)"
         sleep 2
     done
@@ -87,6 +95,8 @@ if [ -e "$ETCD_DATA_DIR/member/reeve.pages" ] || [ -e "$ETCD_DATA_DIR/member/sna
     mv "$ETCD_DATA_DIR/member" "$ETCD_DATA_DIR/member.removed"
 fi
 
+! is_recovering || echo "${RECOVERY_ID:-}" >"$recovery_file"
+
 silent_rounds=0
 while :; do
     if ! members=$(ctl member list --consistency=s 2>/dev/null); then
@@ -98,6 +108,8 @@ while :; do
         elif may_bootstrap; then
             [ "$silent_rounds" -lt 3 ] || start new "$founders"
             log "waiting for the other members"
+        elif is_recovering; then
+            log "forceNewCluster names $FORCE_NEW_CLUSTER: waiting for its cluster"
         else
             log "waiting for the other members; to create a new cluster instead, set the chart's value bootstrap=true"
         fi
