@@ -261,7 +261,7 @@ def is_ready(pod: int) -> bool:
 def upgrade_while_degraded(cluster: Cluster) -> None:
     """The hook refuses only an upgrade that would restart a member that the quorum needs."""
     restart = ",resources.limits.memory=2Gi"
-    refusal = "(restarting db-2|removing members) would end|cannot scale down"
+    refusal = "(restarting db-2|removing members|forcing a new cluster) would end|cannot scale down"
 
     def is_allowed(values: str, password: str = PASSWORD, replicas: int = 3) -> bool:
         command, env = cluster.container(render(replicas, upgrade=True, values=values)["Job"]["spec"]["template"])
@@ -289,10 +289,12 @@ def upgrade_while_degraded(cluster: Cluster) -> None:
     wait_until("two members have a leader", lambda: cluster.ctl("member list"))
     assert not is_allowed(restart)
     assert not is_allowed(restart, password="outdated"), "a failed login does not mean that the quorum is lost"
+    assert not is_allowed(",forceNewCluster=db-0") and not is_allowed(",forceNewCluster=db-0", password="outdated")
     assert is_allowed(restart + ",allowQuorumLoss=true")
     assert is_allowed(",backup.keep=3"), "this restarts no pod"
     cluster.kill(2)
     assert is_allowed(restart), "the quorum is lost already"
+    assert is_allowed(",forceNewCluster=db-1")
     cluster.start(0)
     wait_until("two members have a leader", lambda: cluster.ctl("member list"))
     assert is_allowed(restart), "the broken pod restarts first, as in a rollback of a bad image"
@@ -356,7 +358,7 @@ def recover(cluster: Cluster) -> None:
         for pod in range(3):
             cluster.start(pod)
         wait_until(f"the forced cluster restarts {what}", lambda: len(cluster.voters()) == 3)
-    assert not list(cluster.root.glob("db-*/data.recovery-id")), "old members would not wait in the next recovery"
+    assert not list(cluster.root.glob("db-*/data.recovery")), "old members would not wait in the next recovery"
 
     lose_volumes(cluster, [0, 2])
     force_with_late_survivor(cluster)

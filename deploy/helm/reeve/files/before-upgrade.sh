@@ -64,7 +64,7 @@ reaches_a_peer() {
 
 # Deletes the empty range [x, x), so it changes no key, and is admitted under a space alarm.
 commits_a_write() {
-    on_any_pod del x x --range >/dev/null 2>&1
+    write_errors=$(on_any_pod del x x --range 2>&1 >/dev/null)
 }
 
 # Sets the variables that the checks below use. The StatefulSet controller restarts a pod once all higher ones are ready, even if lower
@@ -147,12 +147,14 @@ remove_surplus() {
 }
 
 if [ -n "$FORCE_NEW_CLUSTER" ]; then
-    # Members with hung volumes may serve reads without a quorum for writes, and must not block its recovery.
-    if ! commits_a_write; then
+    # Members with hung volumes may serve reads without a quorum for writes, and must not block its recovery. A rejected login
+    # does not show that the quorum is lost.
+    if ! commits_a_write && ! echo "$write_errors" | grep -Eq 'authentication failed|permission denied'; then
         scales_down || exit 0
     elif [ "$ALLOW_QUORUM_LOSS" != true ]; then
-        echo "the cluster commits writes, and forceNewCluster would end the quorum and lose those that $FORCE_NEW_CLUSTER lacks." >&2
-        echo "Clear the value. To accept the loss, set allowQuorumLoss=true and set it back afterwards." >&2
+        echo "the cluster commits writes or rejects the login, so forcing a new cluster would end the quorum and could lose writes." >&2
+        echo "If a recovery is in progress, finish it: see docs/operating/kubernetes.md. Otherwise, clear forceNewCluster." >&2
+        echo "To accept the risk, set allowQuorumLoss=true and set it back afterwards." >&2
         exit 10
     fi
 fi

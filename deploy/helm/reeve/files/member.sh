@@ -8,8 +8,8 @@ trap 'exit 143' TERM
 REJOIN_DELAY_SECONDS=300
 # The UID of the pod that last started a member on this volume.
 last_pod_file=$ETCD_DATA_DIR.pod-uid
-# Holds RECOVERY_ID if this volume was empty during that use of forceNewCluster, so that its member belongs to the forced cluster.
-recovery_file=$ETCD_DATA_DIR.recovery-id
+# Holds the value of forceNewCluster if this volume was empty while it was set, so that its member belongs to the forced cluster.
+recovery_file=$ETCD_DATA_DIR.recovery
 
 peer_url() { echo "$SCHEME://$1.$DOMAIN:2380"; }
 log() { echo "member.sh: $*" >&2; }
@@ -79,8 +79,8 @@ if [ -e "$ETCD_DATA_DIR/member/reeve.pages" ] || [ -e "$ETCD_DATA_DIR/member/sna
     # Only a quorum can confirm that this member was removed.
     until members=$(ctl member list 2>/dev/null); do
         # Old members that do not reach the forced cluster would elect a leader of their own, and lose its writes later.
-        if ! is_recovering || grep -qsxF "${RECOVERY_ID:-none}" "$recovery_file"; then start existing "$founders"; fi
-        log "forceNewCluster names $FORCE_NEW_CLUSTER: waiting for its cluster (to stop waiting, clear the value and delete this pod)"
+        if ! is_recovering || grep -qsxF "$FORCE_NEW_CLUSTER" "$recovery_file"; then start existing "$founders"; fi
+        log "forceNewCluster names $FORCE_NEW_CLUSTER: waiting for its cluster (see docs/operating/kubernetes.md)"
         sleep 2
     done
     [ -z "$(own_field 1)" ] || start existing "$founders"
@@ -95,7 +95,7 @@ if [ -e "$ETCD_DATA_DIR/member/reeve.pages" ] || [ -e "$ETCD_DATA_DIR/member/sna
     mv "$ETCD_DATA_DIR/member" "$ETCD_DATA_DIR/member.removed"
 fi
 
-! is_recovering || echo "${RECOVERY_ID:-}" >"$recovery_file"
+! is_recovering || echo "$FORCE_NEW_CLUSTER" >"$recovery_file"
 
 silent_rounds=0
 while :; do

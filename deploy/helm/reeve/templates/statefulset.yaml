@@ -26,7 +26,6 @@ data:
   {{- end }}
   {{- with .Values.forceNewCluster }}
   FORCE_NEW_CLUSTER: {{ quote . }}
-  RECOVERY_ID: {{ printf "%s-%d" . $.Release.Revision | quote }}
   {{- end }}
 ---
 apiVersion: apps/v1
