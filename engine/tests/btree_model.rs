@@ -7,9 +7,9 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::*;
-use crate::effort;
 use proptest::prelude::*;
 use reeve_engine::btree::{Store, StoreOptions, TreeId};
+use reeve_tier::size;
 
 fn run(seed: u64, shape: Shape, operations: u64) {
     let mut random = Random(seed | 1);
@@ -78,7 +78,7 @@ fn run(seed: u64, shape: Shape, operations: u64) {
 
 #[test]
 fn many_small_keys() {
-    for seed in effort::seeds(1, 1, 4) {
+    for seed in reeve_tier::seeds(1, size(1, 1, 4)) {
         run(
             seed,
             Shape {
@@ -86,7 +86,7 @@ fn many_small_keys() {
                 long_keys: false,
                 big_blobs: false,
             },
-            30_000,
+            size(8_000, 30_000, 30_000),
         );
     }
 }
@@ -106,7 +106,7 @@ fn few_keys_often_replaced() {
 
 #[test]
 fn long_keys_and_big_blobs() {
-    for seed in effort::seeds(1, 1, 3) {
+    for seed in reeve_tier::seeds(1, size(1, 1, 3)) {
         run(
             seed * 1000,
             Shape {
@@ -141,7 +141,11 @@ fn ascending_keys_fill_their_pages() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: size(10, 40, 160),
+        rng_seed: proptest::test_runner::RngSeed::Fixed(reeve_tier::seed(1)),
+        ..ProptestConfig::default()
+    })]
     #[test]
     fn any_seed(seed: u64, keys in 10u64..3000, long_keys: bool) {
         run(seed, Shape { keys, long_keys, big_blobs: false }, 1500);

@@ -1,4 +1,4 @@
-//! Bounds how the work of a physical compaction grows with the store. `REEVE_COMPACTED_KEYS` sets the size of the smaller store.
+//! Bounds how the work of a physical compaction grows with the store.
 #![allow(clippy::unwrap_used)]
 
 use reeve_engine::apply::{Applier, ApplyTask};
@@ -62,7 +62,7 @@ fn work(keys: u64) -> [u64; 2] {
 
 #[test]
 fn ten_times_the_history_takes_at_most_fifteen_times_the_work() {
-    let keys = std::env::var("REEVE_COMPACTED_KEYS").map_or(5000, |keys| keys.parse().unwrap());
+    let keys = reeve_tier::size(5000, 5000, 20_000);
     let [small, large] = [keys, 10 * keys].map(work);
     println!("slices and bytes: {small:?} and {large:?}");
     assert!(large[0] <= 15 * small[0] && large[1] <= 15 * small[1]);

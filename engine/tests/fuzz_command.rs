@@ -3,14 +3,8 @@
 //! Goal: no input makes the parser panic, and every accepted command survives a round trip.
 //!
 //! Method: commands of every kind are encoded and then mutated repeatedly, by flipping bits, writing boundary values, and cutting,
-//! duplicating, moving or splicing ranges. It runs for `REEVE_FUZZ_SECONDS` (default 1) with the seed `REEVE_FUZZ_SEED`.
+//! duplicating, moving or splicing ranges.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
-#![allow(
-    clippy::disallowed_methods,
-    reason = "the fuzzer has a wall-clock time limit"
-)]
-
-use std::time::{Duration, Instant};
 
 use reeve_engine::alarms::{Alarm, AlarmCause, CORRUPT};
 use reeve_engine::auth::{Access, Permission, Secret};
@@ -21,19 +15,7 @@ use reeve_engine::command::{
     Txn, ValueEncoding, check, size,
 };
 use reeve_engine::mvcc::prefetch_keys;
-use reeve_random::SplitMix64;
-
-struct Random(SplitMix64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0.draw()
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound.max(1) as u64) as usize
-    }
-}
+use reeve_tier::Random;
 
 const RANGE: RangeRequest<'static> = RangeRequest {
     key: b"from",
@@ -178,29 +160,29 @@ fn mutate(random: &mut Random, bytes: &mut Vec<u8>, other: &[u8]) {
         bytes.extend_from_slice(other);
         return;
     }
-    let at = random.below(length);
-    match random.below(8) {
-        0 => bytes[at] ^= 1 << random.below(8),
+    let at = random.index(length);
+    match random.index(8) {
+        0 => bytes[at] ^= 1 << random.index(8),
         1 => bytes[at] = random.next() as u8,
         2 | 3 => {
             let at = at / 4 * 4;
-            let word = BOUNDARY_VALUES[random.below(BOUNDARY_VALUES.len())].to_le_bytes();
+            let word = BOUNDARY_VALUES[random.index(BOUNDARY_VALUES.len())].to_le_bytes();
             let end = (at + 4).min(length);
             bytes[at..end].copy_from_slice(&word[..end - at]);
         }
         4 => bytes.truncate(at),
         5 => {
-            let piece = bytes[at..(at + random.below(64)).min(length)].to_vec();
-            let to = random.below(length);
+            let piece = bytes[at..(at + random.index(64)).min(length)].to_vec();
+            let to = random.index(length);
             bytes.splice(to..to, piece);
         }
         6 => {
-            let end = (at + random.below(64)).min(length);
+            let end = (at + random.index(64)).min(length);
             bytes.drain(at..end);
         }
         _ => {
-            let from = random.below(other.len());
-            let piece = &other[from..(from + random.below(64)).min(other.len())];
+            let from = random.index(other.len());
+            let piece = &other[from..(from + random.index(64)).min(other.len())];
             let end = (at + piece.len()).min(length);
             bytes.splice(at..end, piece.iter().copied());
         }
@@ -247,22 +229,16 @@ fn check_parse(encoder: &mut Encoder, bytes: &[u8]) -> bool {
 
 #[test]
 fn mutated_commands() {
-    let number = |name: &str, otherwise: u64| {
-        std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
-    };
-    let seconds = number("REEVE_FUZZ_SECONDS", 1);
-    let seed = number("REEVE_FUZZ_SEED", 1);
-    println!("REEVE_FUZZ_SEED={seed} REEVE_FUZZ_SECONDS={seconds}");
-    let mut random = Random(SplitMix64::new(seed));
+    let seed = reeve_tier::seed(1);
+    println!("REEVE_SEED={seed}");
+    let mut random = Random::new(seed);
     let corpus = corpus();
     let mut encoder = Encoder::new();
     let (mut accepted, mut refused) = (0_u64, 0_u64);
-    let end = Instant::now() + Duration::from_secs(seconds);
-    // The minimum keeps the coverage check independent of the machine's speed.
-    while Instant::now() < end || accepted + refused < 50_000 {
-        let mut bytes = corpus[random.below(corpus.len())].clone();
-        for _ in 0..1 + random.below(6) {
-            let other = &corpus[random.below(corpus.len())];
+    for _ in reeve_fuzz::rounds(15_000) {
+        let mut bytes = corpus[random.index(corpus.len())].clone();
+        for _ in 0..1 + random.index(6) {
+            let other = &corpus[random.index(corpus.len())];
             mutate(&mut random, &mut bytes, other);
             if check_parse(&mut encoder, &bytes) {
                 accepted += 1

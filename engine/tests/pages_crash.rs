@@ -344,7 +344,7 @@ fn a_failure_of_any_operation_leaves_a_checkpoint() {
         let fault = faults[which as usize];
         // Fail each of the first 60 operations, which include growing the new file. Later operations are repetitive, so fail only a
         // sample of them.
-        let skipped = effort::amount(22, 8);
+        let skipped = reeve_tier::size(22, 22, 8);
         let numbers = (0..).map(|number: u64| number + skipped * number.saturating_sub(60));
         numbers
             .take_while(|number| fail_one(*number, fault))

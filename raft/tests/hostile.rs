@@ -9,38 +9,24 @@ use reeve_raft::{
     LogPoint, LogReadPurpose, MAX_PLAUSIBLE, MAX_TERM_LEAP, Message, Output, Raft, ReadContext,
     Recovered, SnapshotPoint,
 };
-use reeve_random::SplitMix64;
+use reeve_tier::Random;
 
-const SEEDS: u64 = 3000;
-
-struct Random(SplitMix64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0.draw()
-    }
-
-    fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    /// Usually a value close to `near`, sometimes a distant one.
-    fn number(&mut self, near: u64) -> u64 {
-        match self.below(20) {
-            0 => self.next(),
-            1 => u64::MAX - self.below(3),
-            2 => MAX_PLAUSIBLE + self.below(3) - 1,
-            3..6 => self.below(4),
-            _ => (near + self.below(5)).saturating_sub(2),
-        }
+/// Usually a value close to `near`, sometimes a distant one.
+fn number(random: &mut Random, near: u64) -> u64 {
+    match random.below(20) {
+        0 => random.next(),
+        1 => u64::MAX - random.below(3),
+        2 => MAX_PLAUSIBLE + random.below(3) - 1,
+        3..6 => random.below(4),
+        _ => (near + random.below(5)).saturating_sub(2),
     }
 }
 
 fn point(random: &mut Random, raft: &Raft) -> LogPoint {
-    let index = random.number(raft.last_point().index);
+    let index = number(random, raft.last_point().index);
     let term = match raft.term_at(index) {
         Some(term) if random.below(2) == 0 => term,
-        _ => random.number(raft.term()),
+        _ => number(random, raft.term()),
     };
     LogPoint { index, term }
 }
@@ -61,7 +47,7 @@ fn change(random: &mut Random) -> ConfigurationChange {
 }
 
 fn entry(random: &mut Random, raft: &Raft, index: u64) -> Entry {
-    let term = random.number(raft.term());
+    let term = number(random, raft.term());
     let (kind, data) = match random.below(6) {
         0 => (EntryKind::Empty, Bytes::new()),
         1 => (EntryKind::Configuration, change(random).to_bytes()),
@@ -92,7 +78,7 @@ fn append(random: &mut Random, raft: &Raft) -> Body {
     Body::Append {
         previous,
         entries: entries.into(),
-        commit: random.number(raft.commit_index()),
+        commit: number(random, raft.commit_index()),
     }
 }
 
@@ -100,7 +86,7 @@ fn body(random: &mut Random, raft: &Raft) -> Body {
     let near = raft.last_point().index;
     let context = ReadContext {
         incarnation: random.below(2),
-        number: random.number(3),
+        number: number(random, 3),
     };
     let granted = random.below(2) == 0;
     match random.below(20) {
@@ -108,7 +94,7 @@ fn body(random: &mut Random, raft: &Raft) -> Body {
             last: point(random, raft),
         },
         1 => Body::PreVoteResponse {
-            campaign_term: random.number(raft.term() + 1),
+            campaign_term: number(random, raft.term() + 1),
             granted,
         },
         2 => Body::Vote {
@@ -117,19 +103,19 @@ fn body(random: &mut Random, raft: &Raft) -> Body {
         },
         3 => Body::VoteResponse { granted },
         4 => Body::AppendResponse {
-            index: random.number(near),
+            index: number(random, near),
         },
         5 => Body::AppendRejected {
-            previous: random.number(near),
+            previous: number(random, near),
             hint: point(random, raft),
         },
         6 => Body::Heartbeat {
-            round: random.number(3),
+            round: number(random, 3),
         },
         7 => Body::HeartbeatResponse {
-            round: random.number(3),
-            commit: random.number(raft.commit_index()),
-            matched: random.number(near),
+            round: number(random, 3),
+            commit: number(random, raft.commit_index()),
+            matched: number(random, near),
         },
         8 => Body::Commit {
             point: point(random, raft),
@@ -148,7 +134,7 @@ fn body(random: &mut Random, raft: &Raft) -> Body {
         11 => Body::ReadIndex { context },
         12 => Body::ReadIndexResponse {
             context,
-            index: random.number(near),
+            index: number(random, near),
         },
         13 => Body::Propose {
             id: random.next(),
@@ -232,7 +218,7 @@ impl Host {
             6 => drop(self.raft.read_index(1)),
             7 => drop(self.raft.transfer_leadership(1 + random.below(4))),
             8 => self.raft.campaign(),
-            9 => drop(self.raft.compact(random.number(self.raft.applied_index()))),
+            9 => drop(self.raft.compact(number(random, self.raft.applied_index()))),
             10 => self.raft.peer_unreachable(1 + random.below(4)),
             11 => self.raft.snapshot_finished(1 + random.below(4)),
             12 => self
@@ -245,7 +231,7 @@ impl Host {
                 // Mostly use the current term. If every message raised the term, the member would always be a follower.
                 let near = self.raft.term() + random.below(2);
                 let term = match random.below(40) {
-                    0 => random.number(near),
+                    0 => number(random, near),
                     1 => near,
                     _ => self.raft.term(),
                 };
@@ -328,7 +314,7 @@ fn initial_state(seed: u64) -> Recovered {
 #[test]
 fn a_message_with_a_term_too_far_ahead_is_rejected() {
     let fresh = || Raft::new(Config::new(1), initial_state(1)).unwrap();
-    let mut random = Random(SplitMix64::new(1));
+    let mut random = Random::new(1);
     for _ in 0..1000 {
         let mut raft = fresh();
         let body = body(&mut random, &raft);
@@ -393,8 +379,9 @@ fn an_out_of_range_read_index_is_rejected() {
 #[test]
 fn no_message_causes_a_panic() {
     let (mut led, mut committed, mut installed, mut removed) = (0, 0, 0, 0);
-    for seed in 0..SEEDS {
-        let mut random = Random(SplitMix64::new(seed));
+    let seeds = reeve_tier::seeds(0, reeve_tier::size(750, 3000, 3000));
+    for &seed in &seeds {
+        let mut random = Random::new(seed);
         let config = Config {
             pre_vote: seed % 2 == 0,
             lease_nanoseconds: (seed % 3 == 0).then_some(100),
@@ -426,7 +413,7 @@ fn no_message_causes_a_panic() {
         removed += u64::from(!host.raft.configuration().is_voter(1));
     }
     // Check that the runs make real progress.
-    let floor = SEEDS;
+    let floor = seeds.len() as u64;
     assert!(
         led > floor && committed > floor && installed > floor && removed > floor / 20,
         "low coverage: led {led}, committed {committed}, installed {installed}, removed {removed}"

@@ -6,34 +6,13 @@ use reeve_engine::command::{
     AuthCommand, Body, Compare, CompareTarget, DeleteRange, LeaseRevoke, Operation, Put,
     RangeRequest, Relation, Txn,
 };
-use reeve_random::SplitMix64;
+use reeve_tier::Random;
 
 /// The number of leases that exist.
 pub(crate) const LEASES: i64 = 3;
 
 pub(crate) const USERS: [&[u8]; 6] = [b"root", b"ann", b"bob", b"cid", b"dan", b"eve"];
 pub(crate) const ROLES: [&[u8]; 5] = [b"root", b"r1", b"r2", b"r3", b"r4"];
-
-/// The random number generator of a test run.
-pub(crate) struct Random(SplitMix64);
-
-impl Random {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(SplitMix64::new(seed))
-    }
-
-    pub(crate) fn below(&mut self, limit: usize) -> usize {
-        (self.0.draw() % limit as u64) as usize
-    }
-
-    pub(crate) fn chance(&mut self, one_in: usize) -> bool {
-        self.below(one_in) == 0
-    }
-
-    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
-        all[self.below(all.len())]
-    }
-}
 
 /// A pool of keys and range ends.
 pub(crate) struct Keys(Vec<Vec<u8>>);
@@ -56,18 +35,18 @@ pub(crate) enum Request<'a> {
 
 impl Keys {
     fn key(&self, random: &mut Random) -> &[u8] {
-        if random.chance(12) {
+        if random.chance(1, 12) {
             b"\0"
         } else {
-            &self.0[random.below(self.0.len())]
+            &self.0[random.index(self.0.len())]
         }
     }
 
     fn end(&self, random: &mut Random) -> &[u8] {
-        match random.below(6) {
+        match random.index(6) {
             0 | 1 => b"",
             2 => b"\0",
-            _ => &self.0[random.below(self.0.len())],
+            _ => &self.0[random.index(self.0.len())],
         }
     }
 
@@ -75,12 +54,12 @@ impl Keys {
         Put {
             key: self.key(random),
             value: b"v",
-            lease: if random.chance(3) {
-                1 + random.below(LEASES as usize) as i64
+            lease: if random.chance(1, 3) {
+                1 + random.index(LEASES as usize) as i64
             } else {
                 0
             },
-            prev_kv: random.chance(3),
+            prev_kv: random.chance(1, 3),
             ..Put::default()
         }
     }
@@ -89,7 +68,7 @@ impl Keys {
         DeleteRange {
             key: self.key(random),
             range_end: self.end(random),
-            prev_kv: random.chance(3),
+            prev_kv: random.chance(1, 3),
         }
     }
 
@@ -101,14 +80,14 @@ impl Keys {
             relation: Relation::Greater,
         };
         Txn {
-            compares: (0..random.below(2)).map(|_| compare(random)).collect(),
+            compares: (0..random.index(2)).map(|_| compare(random)).collect(),
             success: self.operations(random, depth),
             failure: self.operations(random, depth),
         }
     }
 
     fn operations(&self, random: &mut Random, depth: usize) -> Vec<Operation<'_>> {
-        let operation = |random: &mut Random| match random.below(8) {
+        let operation = |random: &mut Random| match random.index(8) {
             0..=2 => Operation::Range(RangeRequest {
                 key: self.key(random),
                 range_end: self.end(random),
@@ -119,12 +98,12 @@ impl Keys {
             _ if depth == 0 => Operation::Put(self.put(random)),
             _ => Operation::Txn(self.txn(random, depth - 1)),
         };
-        (0..random.below(3)).map(|_| operation(random)).collect()
+        (0..random.index(3)).map(|_| operation(random)).collect()
     }
 
     pub(crate) fn request(&self, random: &mut Random) -> Request<'_> {
-        let lease = 1 + random.below(LEASES as usize) as i64;
-        Request::Command(match random.below(16) {
+        let lease = 1 + random.index(LEASES as usize) as i64;
+        Request::Command(match random.index(16) {
             0..=3 => Body::Put(self.put(random)),
             4..=5 => Body::DeleteRange(self.delete(random)),
             6..=8 => Body::Txn(self.txn(random, 3)),
@@ -141,18 +120,18 @@ impl Keys {
 
     /// A random change to users, roles or permissions.
     pub(crate) fn change(&self, random: &mut Random) -> AuthCommand<'_> {
-        let (user, role) = (random.pick(&USERS), random.pick(&ROLES));
-        match random.below(12) {
+        let (user, role) = (*random.pick(&USERS), *random.pick(&ROLES));
+        match random.index(12) {
             0 | 1 => AuthCommand::UserAdd {
                 user,
                 password: Secret(b"hash"),
-                no_password: random.chance(2),
+                no_password: random.chance(1, 2),
             },
             2 => AuthCommand::UserDelete { user },
             3 => AuthCommand::UserRevokeRole { user, role },
             4 | 5 => AuthCommand::UserGrantRole { user, role },
             6 => AuthCommand::RoleAdd { role },
-            7 if random.chance(3) => AuthCommand::RoleDelete { role },
+            7 if random.chance(1, 3) => AuthCommand::RoleDelete { role },
             8 => AuthCommand::RoleRevokePermission {
                 role,
                 key: self.key(random),
@@ -161,7 +140,7 @@ impl Keys {
             _ => AuthCommand::RoleGrantPermission {
                 role,
                 permission: Permission {
-                    access: random.pick(&[Access::Read, Access::Write, Access::ReadWrite]),
+                    access: *random.pick(&[Access::Read, Access::Write, Access::ReadWrite]),
                     key: self.key(random),
                     range_end: self.end(random),
                 },
@@ -173,18 +152,18 @@ impl Keys {
 /// A random caller: an existing user, an unknown user or an anonymous client. Its credentials usually have the current auth
 /// revision.
 pub(crate) fn principal(random: &mut Random, revision: u64) -> Principal {
-    if random.chance(20) {
+    if random.chance(1, 20) {
         return Principal {
             name: Vec::new(),
             revision: 0,
         };
     }
-    let name = if random.chance(20) {
+    let name = if random.chance(1, 20) {
         b"stranger".to_vec()
     } else {
         random.pick(&USERS).to_vec()
     };
-    let age = u64::from(random.chance(20) && revision > 1);
+    let age = u64::from(random.chance(1, 20) && revision > 1);
     Principal {
         name,
         revision: revision - age,

@@ -1,7 +1,5 @@
 //! Compares the engine's authorization decisions for random users, grants and requests with those of an independent reference
-//! implementation, the oracle. A thorough run makes a million decisions.
-//!
-//! `REEVE_SEED` repeats a run, and `REEVE_AUTH_DECISIONS` sets the number of decisions.
+//! implementation, the oracle. The release tier makes a million decisions.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
@@ -9,8 +7,7 @@ mod changes;
 mod generate;
 mod oracle;
 
-use crate::effort;
-use generate::{Keys, LEASES, Random, Request, principal};
+use generate::{Keys, LEASES, Request, principal};
 use oracle::{Oracle, Principal, Reading};
 use reeve_engine::apply::{Applied, Applier, ApplyTask};
 use reeve_engine::auth::{
@@ -21,6 +18,7 @@ use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::command::{AuthCommand, Body, Encoder, Header, Interval, LeaseGrant, Refusal};
 use reeve_engine::lease::LeaseKeysTask;
 use reeve_engine::mvcc::{Budget, Events, ResponseMode, Step};
+use reeve_tier::Random;
 
 /// A store and its applier.
 pub(crate) struct Server {
@@ -167,14 +165,10 @@ impl Server {
     }
 }
 
-fn env_number(variable: &str, otherwise: u64) -> u64 {
-    std::env::var(variable).map_or(otherwise, |text| text.parse().unwrap())
-}
-
 #[test]
 fn decisions_match_the_oracle() {
-    let seed = env_number("REEVE_SEED", 7);
-    let decisions = env_number("REEVE_AUTH_DECISIONS", effort::amount(200_000, 1_000_000));
+    let seed = reeve_tier::seed(7);
+    let decisions = reeve_tier::size(50_000, 200_000, 1_000_000);
     eprintln!("REEVE_SEED={seed}");
     let (mut random, keys) = (Random::new(seed), Keys::default());
     let mut server = Server::new();
@@ -187,7 +181,7 @@ fn decisions_match_the_oracle() {
     let (mut cache, mut oracle) = (PermissionCache::default(), server.oracle());
     let (mut allowed, mut refused) = (0_u64, 0_u64);
     for decision in 0..decisions {
-        if random.chance(200) {
+        if random.chance(1, 200) {
             let root = server.root();
             let _ = server.change(&root, keys.change(&mut random));
             oracle = server.oracle();
@@ -207,7 +201,7 @@ fn decisions_match_the_oracle() {
             Request::Command(body) => {
                 let expected = oracle.authorize(&identity, &body);
                 // Some commands are applied and not only authorized. Applying puts also attaches keys to leases.
-                let actual = if random.chance(8) {
+                let actual = if random.chance(1, 8) {
                     match server.apply(&identity, &body) {
                         Err(Refusal::Auth(AuthRefusal::UserNotFound))
                             if expected != Some(AuthRefusal::UserNotFound) =>

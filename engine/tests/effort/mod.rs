@@ -1,25 +1,17 @@
-//! Scales the long tests. They run a sample of their cases by default, and all cases if `REEVE_THOROUGH` is set, as before a release.
-#![allow(dead_code, unreachable_pub)]
+//! Scales the long tests. They run all of their cases in the release tier, and a sample in the others.
 
 use std::ops::Range;
 
-fn is_thorough() -> bool {
-    std::env::var_os("REEVE_THOROUGH").is_some()
-}
+use reeve_tier::size;
 
 /// The step between tested bytes or lengths. It is coprime with the block and page sizes, so each block is tested at different
 /// offsets.
-pub fn stride() -> usize {
-    if is_thorough() { 1 } else { 13 }
+pub(crate) fn stride() -> usize {
+    size(53, 13, 1)
 }
 
-/// An iteration count: `many` in thorough mode, otherwise `few`.
-pub fn amount(few: u64, many: u64) -> u64 {
-    if is_thorough() { many } else { few }
-}
-
-/// The range of seeds for a test, starting at `first`. A test that asserts a minimum coverage should scale it with the number of
+/// Fixed seeds, for a test that asserts a minimum coverage that not every seed reaches. The minimum should scale with the number of
 /// seeds.
-pub fn seeds(first: u64, few: u64, many: u64) -> Range<u64> {
-    first..first + amount(few, many)
+pub(crate) fn seeds(first: u64, ci: u64, release: u64) -> Range<u64> {
+    first..first + size(ci.div_ceil(4), ci, release)
 }

@@ -366,7 +366,7 @@ fn an_interrupted_recovery_keeps_the_only_group() {
 
 #[test]
 fn a_recovered_wal_survives_further_crashes() {
-    for seed in seeds(100, 10, 40) {
+    for seed in reeve_tier::seeds(100, reeve_tier::size(3, 10, 40)) {
         let mut rng = Rng::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
         for restart in 0..12 {

@@ -156,7 +156,11 @@ fn read(rig: &mut Rig, from: u64, count: u64, max_bytes: usize) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: reeve_tier::size(100, 400, 1600),
+        rng_seed: proptest::test_runner::RngSeed::Fixed(reeve_tier::seed(1)),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn the_wal_matches_the_model(

@@ -8,9 +8,6 @@ use std::time::{Duration, Instant};
 use super::command::{Running, isolated};
 use super::timeouts;
 
-#[allow(deprecated)]
-pub use crate::deprecated::Background;
-
 /// Time limit for one command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -11,8 +11,8 @@
 
 pub mod background_client;
 pub mod certificates;
+pub mod cluster;
 pub mod command;
-mod deprecated;
 pub mod differential;
 pub mod etcdctl;
 pub mod grpc;
@@ -34,6 +34,7 @@ pub mod wait;
 pub mod watch;
 
 pub use reeve_skip::skip;
+pub use reeve_tier as tier;
 
 use std::io::Write as _;
 
@@ -42,7 +43,8 @@ pub fn notice(text: &str) {
     let _ = std::io::stderr().write_all(format!("note: {text}\n").as_bytes());
 }
 
-/// Reads a number from an environment variable, with a default.
+/// Reads a number from an environment variable, with a default. This is for modes and for the parameters of benchmarks; tests
+/// use [`tier::size`].
 pub fn env_number(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text
@@ -50,13 +52,6 @@ pub fn env_number(name: &str, default: u64) -> u64 {
             .unwrap_or_else(|error| panic!("{name}={text}: {error}")),
         Err(_) => default,
     }
-}
-
-/// The iteration count of a randomized test: the variable `name` if it is set, `many` if `REEVE_THOROUGH` is set (as before a release), and
-/// otherwise `few`.
-pub fn rounds(name: &str, few: u64, many: u64) -> u64 {
-    let thorough = std::env::var_os("REEVE_THOROUGH").is_some();
-    env_number(name, if thorough { many } else { few })
 }
 
 /// Runs a future on a single-threaded tokio runtime.

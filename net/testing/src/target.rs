@@ -29,10 +29,3 @@ pub(crate) fn tmp_dir() -> PathBuf {
     std::fs::create_dir_all(&directory).expect("mkdir failed");
     directory
 }
-
-/// The name of the running test target, as passed to `cargo test --test`.
-pub(crate) fn test_name() -> String {
-    let executable = test_executable();
-    let file = executable.file_name().unwrap_or_default().to_string_lossy();
-    file.split('-').next().unwrap_or_default().to_owned()
-}

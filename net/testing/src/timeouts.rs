@@ -1,8 +1,5 @@
 //! Timeouts for command-line clients, and assertions on how they exit.
 
-#[allow(deprecated)]
-pub use crate::deprecated::report_crash;
-
 /// Timeouts for etcdctl and `reevectl` that outlast a stall. The defaults are between 2 s and 6 s.
 pub const CLIENT_FLAGS: [&str; 3] = [
     "--dial-timeout=30s",

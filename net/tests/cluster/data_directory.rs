@@ -8,9 +8,10 @@ use std::process::Command;
 
 use crate::members::{Cluster, Plan, name, url};
 use crate::membership::{add_voter, list};
+use reeve_testing::cluster::membership;
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::{self, Oracle};
-use reeve_testing::server::{EXIT_CORRUPT, Launch, Membership, Server};
+use reeve_testing::server::{EXIT_CORRUPT, Launch, Server};
 use reeve_testing::small_disk::SmallDisk;
 use reeve_testing::{assert_success, run, scheduler};
 
@@ -64,8 +65,7 @@ fn stopped_with_a_key(launch: Launch) -> Server {
 fn three_wiped_members_form_one_empty_cluster() {
     let _permit = scheduler::shared();
     let singles = [(); 3].map(|()| stopped_with_a_key(Launch::under_test()));
-    let listed = |member: usize| format!("{}={}", name(member), url(singles[member].peer_port()));
-    let initial_cluster = [0, 1, 2].map(listed).join(",");
+    let peer_urls = singles.each_ref().map(|single| url(single.peer_port()));
     let wipes = [
         "rm -rf member/snap/* member/wal/*",
         "rm -rf member/snap member/wal",
@@ -74,11 +74,9 @@ fn three_wiped_members_form_one_empty_cluster() {
     let launch = |member: usize| {
         let single = &singles[member];
         shell(single.data_dir(), wipes[member]);
-        single.launch().membership(Membership {
-            name: name(member),
-            peer_url: url(single.peer_port()),
-            initial_cluster: initial_cluster.clone(),
-        })
+        single
+            .launch()
+            .membership(membership(member, &peer_urls, name))
     };
     let mut cluster = Cluster::start(programs::under_test(), [0, 1, 2].map(launch).into(), None);
     for server in &cluster.members {

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use crate::members::{Cluster, Plan};
 use reeve_testing::differential::{self, Members, Setup};
-use reeve_testing::rounds;
 use reeve_testing::server::{Launch, Server};
+use reeve_testing::tier;
 
 /// Members reject membership changes until they have been connected for 5 s. This adds a margin.
 const RECONFIGURATION_DELAY: Duration = Duration::from_secs(8);
@@ -75,7 +75,7 @@ impl Members for ThreeMembers {
 fn setup() -> Setup {
     Setup {
         start,
-        requests: rounds("REEVE_DIFFERENTIAL_REQUESTS", 150, 300),
+        requests: tier::size(150, 150, 300),
         restarts: 1,
         routes: reeve_net::GATEWAY_ROUTES,
     }

@@ -1,6 +1,4 @@
 //! Many leases on one keepalive stream, with latency between the members, and their expiry.
-//!
-//! `REEVE_LEASES` sets the number of leases and `REEVE_LEASE_SECONDS` how long they are kept alive.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -20,7 +18,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::http2::{self, frame};
 use reeve_testing::server::Launch;
-use reeve_testing::{env_number, notice, run, scheduler};
+use reeve_testing::{notice, run, scheduler, tier};
 
 const TTL: Duration = Duration::from_secs(10);
 /// Leases that are granted concurrently.
@@ -148,9 +146,8 @@ enum Route {
     GatewayAtFollower,
 }
 
-fn leases_survive(route: Route, latency_ms: u64, default_count: u64) {
-    let count = env_number("REEVE_LEASES", default_count).cast_signed();
-    let duration = Duration::from_secs(env_number("REEVE_LEASE_SECONDS", TTL.as_secs() + 1));
+fn leases_survive(route: Route, latency_ms: u64, count: i64) {
+    let duration = TTL * tier::size(1, 1, 3) + Duration::from_secs(1);
     let mut cluster = Plan::new(3).latency_ms(latency_ms).start();
     let member = match route {
         Route::Leader => cluster.leader(),
@@ -307,7 +304,7 @@ async fn grant_expiring_together(client: &Client, count: i64) -> Instant {
 #[ignore = "a benchmark: run it with REEVE_BIN set to a release build"]
 fn lease_expiry_benchmark() {
     let _permit = scheduler::exclusive();
-    let count = env_number("REEVE_LEASES", 100_000).cast_signed();
+    let count = 100_000;
     let mut cluster = Plan::new(3).start();
     let leader = cluster.leader();
     let endpoint = cluster.members[leader].endpoint();

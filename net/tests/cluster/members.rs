@@ -11,6 +11,7 @@ use rustix::process::Signal;
 use tonic::{Code, Status};
 
 use crate::network::Network;
+use reeve_testing::cluster::membership;
 use reeve_testing::grpc::Client;
 use reeve_testing::server::{Launch, Membership, Server};
 use reeve_testing::{env_number, ports, process, programs, run, timeouts};
@@ -101,20 +102,13 @@ impl Plan {
             Some(network) => network.port(member),
             None => peer_ports[member],
         };
-        let initial_cluster = (0..self.members)
-            .map(|member| format!("{}={}", name(member), url(advertised_port(member))))
-            .collect::<Vec<_>>()
-            .join(",");
+        let peer_urls = Vec::from_iter((0..self.members).map(advertised_port).map(url));
         let launches = (0..self.members).map(|member| {
             let mut launch = Launch::program(self.program.clone())
                 .io_of_member(member)
                 .client_port(self.ports[member].0)
                 .peer_port(peer_ports[member])
-                .membership(Membership {
-                    name: name(member),
-                    peer_url: url(advertised_port(member)),
-                    initial_cluster: initial_cluster.clone(),
-                });
+                .membership(membership(member, &peer_urls, name));
             if self.has_stable_leader {
                 launch = launch.argument(LONG_ELECTION_TIMEOUT);
             }

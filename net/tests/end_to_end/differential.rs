@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use reeve_testing::differential::{self, Members, Setup};
-use reeve_testing::rounds;
 use reeve_testing::server::{Launch, Server};
+use reeve_testing::tier;
 
 struct SingleMember([Server; 1]);
 
@@ -29,7 +29,7 @@ fn start(program: PathBuf, arguments: &[&str]) -> Box<dyn Members> {
 fn setup() -> Setup {
     Setup {
         start,
-        requests: rounds("REEVE_DIFFERENTIAL_REQUESTS", 1000, 8000),
+        requests: tier::size(1000, 1000, 8000),
         restarts: 4,
         routes: reeve_net::GATEWAY_ROUTES,
     }

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use reeve_testing::grpc::{Client, decode};
 use reeve_testing::server::Launch;
-use reeve_testing::{rounds, run, scheduler};
+use reeve_testing::{run, scheduler, tier};
 
 const WRITERS: u64 = 8;
 /// The number of events checked per watch.
@@ -22,7 +22,7 @@ const EVENTS: i64 = 5;
 #[test]
 fn a_watch_created_during_writes_misses_no_event() {
     let _permit = scheduler::shared();
-    let rounds = rounds("REEVE_FIRST_WATCHES", 60, 300);
+    let rounds = tier::size(15, 60, 300);
     let server = Launch::under_test().start();
     run(async {
         let mut writers = JoinSet::new();

@@ -36,17 +36,16 @@ use watch_filter::{KeyPattern, ReactorSet, Subscriptions};
 /// Instrumented atomics are slow to create, so the watch filter is small here.
 const FILTER_SLOT_BITS: u32 = 5;
 
-/// The number of runs per scheduler.
-const RUNS: usize = 2000;
-
 fn explore(run: fn()) {
     let config = || {
         let mut config = Config::new();
         config.silence_warnings = true;
         config
     };
-    Runner::new(RandomScheduler::new_from_seed(1, RUNS), config()).run(run);
-    Runner::new(PctScheduler::new_from_seed(2, 3, RUNS), config()).run(run);
+    let seed = reeve_testing::tier::seed(1);
+    let runs = reeve_testing::tier::size(500, 2000, 8000);
+    Runner::new(RandomScheduler::new_from_seed(seed, runs), config()).run(run);
+    Runner::new(PctScheduler::new_from_seed(seed + 1, 3, runs), config()).run(run);
 }
 
 /// Two threads send, and the receiver sleeps whenever the mailbox is empty.

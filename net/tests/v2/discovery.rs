@@ -1,12 +1,17 @@
 //! Tests `--discovery`. Reeve and etcd 3.4 each act as the discovery service and as the new members.
 
 use crate::client::{Client, eventually};
-use crate::servers::{self, name_members, reeve, start_all};
+use crate::servers::{self, reeve};
+use reeve_testing::cluster::{form, start_all};
 use reeve_testing::server::{Launch, Server};
 
 fn with_discovery(service: &Server, token: &str, launches: Vec<Launch>) -> Vec<Launch> {
     let flag = format!("--discovery=http://{}/v2/keys/{token}", service.endpoint());
-    let named = name_members(launches, false).into_iter();
+    let named = form(launches).into_iter().map(|launch| {
+        let mut membership = launch.cluster_config();
+        membership.initial_cluster.clear();
+        launch.membership(membership)
+    });
     named.map(|launch| launch.argument(&flag)).collect()
 }
 

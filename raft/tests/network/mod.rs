@@ -2,7 +2,7 @@
 //! and reordered. Links are cut in one or both directions. Members pause, join, leave, and crash with the loss of unsynced writes.
 //! Raft's invariants are checked after each event (`checks`), and the cluster must recover once the faults end.
 //!
-//! To run other seeds: `REEVE_RAFT_SEEDS=1000 REEVE_RAFT_FIRST_SEED=1 cargo test --workspace --test raft network::`.
+//! To run other seeds: `REEVE_TIER=release REEVE_SEED=1000 cargo test --workspace --test raft network::`.
 
 #![allow(
     clippy::unwrap_used,
@@ -25,16 +25,8 @@ use reeve_raft::PlantedBug;
 use summary::Summary;
 use world::World;
 
-/// The number of seeds in a normal run. `SEEDS` applies with `REEVE_THOROUGH`, as before a release.
-const FEW_SEEDS: u64 = 60;
-/// A planted bug must be found within the same seeds, so that the thorough run would also find the real bug.
+/// The number of fixed seeds in the release tier. A planted bug must be found within them, so that the real bug would be found too.
 const SEEDS: u64 = 300;
-
-fn number(variable: &str, default: u64) -> u64 {
-    std::env::var(variable)
-        .ok()
-        .map_or(default, |text| text.parse().unwrap())
-}
 
 /// Runs one seed. A failed assertion in the core is reported like any other violation.
 fn run(options: Options) -> Result<Summary, String> {
@@ -47,29 +39,19 @@ fn run(options: Options) -> Result<Summary, String> {
 
 #[test]
 fn invariants_hold_under_faults() {
-    let first = number("REEVE_RAFT_FIRST_SEED", 1);
-    let usual = match std::env::var_os("REEVE_THOROUGH") {
-        Some(_) => SEEDS,
-        None => FEW_SEEDS,
-    };
-    let seeds = number("REEVE_RAFT_SEEDS", usual);
+    let seeds = reeve_tier::seeds(1, reeve_tier::size(15, 60, SEEDS));
     let mut total = Summary::default();
-    for seed in first..first + seeds {
+    for &seed in &seeds {
         match run(Options::of_seed(seed)) {
-            Ok(summary) => {
-                if seeds < 20 {
-                    println!("seed {seed}: {summary:?}");
-                }
-                total.add(&summary);
-            }
+            Ok(summary) => total.add(&summary),
             Err(finding) => panic!(
-                "seed {seed}: {finding}\nreplay: REEVE_RAFT_FIRST_SEED={seed} REEVE_RAFT_SEEDS=1 \
+                "seed {seed}: {finding}\nreplay: REEVE_SEED={seed} \
                  cargo test --workspace --test raft invariants_hold_under_faults"
             ),
         }
     }
-    println!("{seeds} seeds: {total:?}");
-    if seeds >= SEEDS {
+    println!("{} seeds: {total:?}", seeds.len());
+    if reeve_tier::is_release() {
         total.check_coverage();
     }
 }

@@ -3,10 +3,10 @@
 
 use std::cell::RefCell;
 
-use super::random::Random;
 use crate::btree::{InsertQueue, Record, Rooted, Store, TreeId, TreeRoot, View};
 use crate::pages::{Outcome, PageAccessError, Pages};
 use crate::rows::Writer;
+use reeve_tier::Random;
 
 /// Decides which operations get an injected page fault.
 pub(super) struct Faults {
@@ -24,7 +24,7 @@ impl Faults {
     }
 
     fn maybe_fault(&self) -> Outcome<()> {
-        if self.one_in > 0 && self.random.borrow_mut().one_in(self.one_in) {
+        if self.one_in > 0 && self.random.borrow_mut().chance(1, self.one_in) {
             Err(PageAccessError::NeedPages(Vec::new()))
         } else {
             Ok(())

@@ -1,11 +1,11 @@
 //! Random requests. Keys and values come from fixed pools, so that requests overlap.
 
 use super::model::Model;
-use super::random::Random;
 use crate::command::{
     Body, Compact, Compare, CompareTarget, DeleteRange, LeaseGrant, LeaseRevoke, Operation, Put,
     RangeRequest, Relation, SortOrder, SortTarget, Txn, check,
 };
+use reeve_tier::Random;
 
 /// The longest key: the request size limit minus the request's overhead.
 const LONGEST: usize = 1_572_864 - 64;
@@ -62,15 +62,15 @@ impl Generator {
             0 => self.long_keys[self.long_keys.len() - 1],
             1..=200 => self
                 .random
-                .pick(&self.long_keys[..self.long_keys.len() - 1]),
-            _ => self.random.pick(&self.keys),
+                .pick::<&[u8]>(&self.long_keys[..self.long_keys.len() - 1]),
+            _ => self.random.pick::<&[u8]>(&self.keys),
         }
     }
 
     fn value(&mut self) -> &'static [u8] {
         match self.random.below(25) {
-            0 => self.random.pick(&self.long_values),
-            _ => self.random.pick(&self.values),
+            0 => self.random.pick::<&[u8]>(&self.long_values),
+            _ => self.random.pick::<&[u8]>(&self.values),
         }
     }
 
@@ -118,9 +118,9 @@ impl Generator {
         let mut range = RangeRequest {
             sort_order: SortOrder::from_number(random.below(5).saturating_sub(2) as i32),
             sort_target: SortTarget::from_number(random.below(9).saturating_sub(4) as i32),
-            serializable: random.one_in(2),
-            keys_only: random.one_in(4),
-            count_only: random.one_in(8),
+            serializable: random.chance(1, 2),
+            keys_only: random.chance(1, 4),
+            count_only: random.chance(1, 8),
             limit: match random.below(6) {
                 0 => random.between(-1, 1),
                 1 => i64::MAX,
@@ -132,13 +132,13 @@ impl Generator {
         };
         range.key = self.key();
         range.range_end = self.range_end();
-        if self.random.one_in(6) {
+        if self.random.chance(1, 6) {
             (range.key, range.range_end) = (b"\0", b"\0");
         }
         range.revision = self.revision(model);
-        if self.random.one_in(3) {
+        if self.random.chance(1, 3) {
             let mut bound = |chance: u64| {
-                if self.random.one_in(chance) {
+                if self.random.chance(1, chance) {
                     self.random.between(0, model.revision + 1)
                 } else {
                     0
@@ -157,9 +157,9 @@ impl Generator {
             key: self.key(),
             value: self.value(),
             lease: self.lease(),
-            prev_kv: self.random.one_in(3),
-            ignore_value: self.random.one_in(10),
-            ignore_lease: self.random.one_in(10),
+            prev_kv: self.random.chance(1, 3),
+            ignore_value: self.random.chance(1, 10),
+            ignore_lease: self.random.chance(1, 10),
         };
         if put.ignore_value {
             put.value = b"";
@@ -174,7 +174,7 @@ impl Generator {
         let mut delete = DeleteRange {
             key: self.key(),
             range_end: b"",
-            prev_kv: self.random.one_in(3),
+            prev_kv: self.random.chance(1, 3),
         };
         match self.random.below(40) {
             0 => (delete.key, delete.range_end) = (b"\0", b"\0"),
@@ -278,7 +278,7 @@ impl Generator {
 
     /// A request that goes through Raft. One in `compactions` requests is a compaction.
     pub(super) fn body(&mut self, model: &Model, compactions: u64) -> Body<'static> {
-        if self.random.one_in(compactions) {
+        if self.random.chance(1, compactions) {
             let revision = match self.random.below(4) {
                 0 => self.random.between(-2, model.revision + 1),
                 1 => model.revision,
@@ -286,7 +286,7 @@ impl Generator {
             };
             return Body::Compact(Compact {
                 revision,
-                physical: self.random.one_in(2),
+                physical: self.random.chance(1, 2),
             });
         }
         match self.random.below(100) {
@@ -314,15 +314,15 @@ impl Generator {
 
 fn short_key(random: &mut Random) -> Vec<u8> {
     let length = random.between(1, 4) as usize;
-    let mut key: Vec<u8> = (0..length).map(|_| random.pick(b"abcd\0\xff")).collect();
-    if random.one_in(4) {
+    let mut key: Vec<u8> = (0..length).map(|_| *random.pick(b"abcd\0\xff")).collect();
+    if random.chance(1, 4) {
         key.extend_from_slice(&vec![b'k'; random.below(60) as usize]);
     }
     key
 }
 
 fn long(random: &mut Random, length: usize) -> Vec<u8> {
-    let mut bytes = vec![random.pick(b"abcd"); length];
+    let mut bytes = vec![*random.pick(b"abcd"); length];
     let last = bytes.len() - 1;
     bytes[last] = random.next() as u8;
     bytes

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use super::faults::{Faults, FaultyStore, FaultyView};
 use super::model::{Pair, Reply, Response};
 use super::paged::{File, blocking_read, load_pages};
-use super::random::Random;
 use crate::apply::{Applied, Applier, ApplyTask};
 use crate::btree::{ReadView, Reader, Store, StoreOptions, TreeId, View};
 use crate::command::{RangeRequest, Txn};
@@ -19,6 +18,7 @@ use crate::mvcc::{
 };
 use crate::pages::{Outcome, PageAccessError};
 use crate::rows::{Budget, Refusal, Step};
+use reeve_tier::Random;
 
 /// By default, a store with this many keys migrates to the large-store layout.
 const LARGE_STORE: u64 = 30;
@@ -182,7 +182,7 @@ impl Member {
         saved.unwrap();
         self.store.publish();
         let one_in_commands = self.conditions.compaction_one_in;
-        if self.random.one_in(one_in_commands) {
+        if self.random.chance(1, one_in_commands) {
             // The less often compaction runs, the more slices it gets each time, so that it keeps up.
             (0..one_in_commands).for_each(|_| self.compact_some());
             self.migrate_some();
@@ -218,7 +218,7 @@ impl Member {
             faults: &self.faults,
         };
         let budget = &mut Budget::new(units as u32);
-        let sweep_mode = if self.random.one_in(8) {
+        let sweep_mode = if self.random.chance(1, 8) {
             SweepMode::Everything
         } else {
             SweepMode::Worthwhile
@@ -332,7 +332,7 @@ impl Member {
 
     /// Checks that a range that only measures its response reports the size of the actual response.
     fn measure(&mut self, request: RangeRequest<'_>, pairs: &[Pair]) {
-        if !self.random.one_in(8) {
+        if !self.random.chance(1, 8) {
             return;
         }
         let mut task = RangeTask::new(request).measuring().without_total();

@@ -5,15 +5,12 @@
 //! and a restart. After each compaction and restart, it checks all keys at every readable revision. Operations get random page
 //! faults, and run in steps (slices) with random budgets. Some tests use a file, with a cache of a few dozen pages, frequent
 //! checkpoints, and a command log that is replayed after a simulated kill.
-//!
-//! `REEVE_MVCC_OPERATIONS` sets the number of operations and `REEVE_MVCC_SEED` the seed.
 
 mod faults;
 mod generate;
 mod member;
 mod model;
 mod paged;
-mod random;
 mod snapshot;
 
 use generate::Generator;
@@ -24,16 +21,8 @@ use crate::btree::TreeId;
 use crate::command::{Body, Compact, Encoder, Header, Interval, RangeRequest, ValueEncoding};
 use crate::mvcc::{ChangeKind, CompactTask, Event, ResponseMode, WatchScan};
 
-/// The default number of operations, chosen so that a debug build finishes in seconds.
-const OPERATIONS: u64 = if cfg!(debug_assertions) {
-    20_000
-} else {
-    200_000
-};
-
-fn from_environment(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
-}
+/// Tests that need a particular course of events always use this seed.
+const FIXED_SEED: u64 = 20_260_801;
 
 struct Driver {
     generator: Generator,
@@ -103,7 +92,7 @@ impl Driver {
             ValueEncoding::Compressed,
             ValueEncoding::Compressed,
         ];
-        let encoding = self.generator.random.pick(&encodings);
+        let encoding = *self.generator.random.pick(&encodings);
         let command = self.encoder.encode_as(&Header::default(), &body, encoding);
         let command = command.unwrap();
         let response = self.member.execute(&command, ResponseMode::Wanted);
@@ -118,7 +107,7 @@ impl Driver {
         if compacted {
             assert_eq!(self.member.state().compacted, self.model.compacted);
             self.check_every_revision();
-            if self.generator.random.one_in(4) {
+            if self.generator.random.chance(1, 4) {
                 self.check_no_dead_rows();
             }
         }
@@ -283,9 +272,7 @@ fn check_event(
 }
 
 fn drive(seed: u64, operations: u64, keys: usize, compactions: u64, conditions: Conditions) {
-    println!(
-        "REEVE_MVCC_SEED={seed} REEVE_MVCC_OPERATIONS={operations} keys {keys} {conditions:?}"
-    );
+    println!("seed {seed}, {operations} operations, {keys} keys, {conditions:?}");
     let mut driver = Driver::new(seed, keys, compactions, conditions);
     driver.run(operations);
     let checkpoints = driver.member.checkpoints() + driver.follower.checkpoints();
@@ -301,13 +288,13 @@ fn drive(seed: u64, operations: u64, keys: usize, compactions: u64, conditions: 
 }
 
 fn seed() -> u64 {
-    from_environment("REEVE_MVCC_SEED", 20_260_801)
+    reeve_tier::seed(FIXED_SEED)
 }
 
 /// The given percentage of all operations. Tests with slower operations get a smaller share, so that all take about equally long:
 /// under a minute for a million operations in total.
 fn operations(percent: u64) -> u64 {
-    from_environment("REEVE_MVCC_OPERATIONS", OPERATIONS) * percent / 100
+    reeve_tier::size(5_000, 20_000, 250_000) * percent / 100
 }
 
 #[test]
@@ -379,11 +366,11 @@ fn slots_stay_unique_when_the_layout_migration_restarts() {
         compaction_one_in: 1,
         backing: Backing::Memory,
     };
-    for round in 0..40 {
+    for round in 0..reeve_tier::size(10, 40, 40) {
         let mut driver = Driver::new(seed() + 6 + round, 70, 40, conditions);
         for _ in 0..250 {
             driver.command();
-            if driver.generator.random.one_in(6) {
+            if driver.generator.random.chance(1, 6) {
                 driver.member.restart_migration();
             }
         }
@@ -405,7 +392,7 @@ fn a_small_store_with_key_prefixes_migrates_to_the_large_layout() {
             checkpoint_one_in: 20,
         },
     };
-    let mut driver = Driver::new(seed() + 50, 600, 300, conditions);
+    let mut driver = Driver::new(FIXED_SEED + 50, 600, 300, conditions);
     for (large_store_keys, commands) in [(u64::MAX, 2000), (0, 500)] {
         driver.member.large_store_keys = large_store_keys;
         (0..commands).for_each(|_| driver.command());
@@ -429,7 +416,7 @@ fn a_snapshot_taken_during_compaction_leaks_no_rows() {
         compaction_one_in: 1 << 40,
         backing: Backing::Memory,
     };
-    let mut driver = Driver::new(seed() + 5, 40, u64::MAX, conditions);
+    let mut driver = Driver::new(FIXED_SEED + 5, 40, u64::MAX, conditions);
     (0..300).for_each(|_| driver.command());
     let (revision, physical) = (driver.model.revision - 20, false);
     let compact = Body::Compact(Compact { revision, physical });

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::random::Random;
 use crate::btree::{OpenedStore, Store, StoreOptions};
 use crate::disk::{Disk, FileHandle, Operation, SimulatedDevice, SimulatedDisk};
 use crate::pages::{
     CheckpointJob, Generation, Outcome, PAGE_BYTES, PageAccessError, PageFault, PageSpace,
     Progress, SimulatedSource, WritePlan, create_page_file,
 };
+use reeve_tier::Random;
 
 /// The maximum size of the page file.
 const MAX_FILE_BYTES: u64 = 1 << 30;
@@ -102,7 +102,11 @@ impl File {
             }
         };
         drop(store);
-        let limit = if self.random.one_in(4) { older } else { newer };
+        let limit = if self.random.chance(1, 4) {
+            older
+        } else {
+            newer
+        };
         let (disk, opened) = open(&self.device, &self.options, limit);
         (self.disk, self.file) = (disk, opened.file);
         let index = opened.checkpoint.applied_index;
@@ -128,9 +132,9 @@ impl File {
             }
             _ => {}
         }
-        if self.random.one_in(8 * self.checkpoint_one_in) && self.job.is_none() {
+        if self.random.chance(1, 8 * self.checkpoint_one_in) && self.job.is_none() {
             let plan = self.plan();
-            self.job = if self.random.one_in(2) {
+            self.job = if self.random.chance(1, 2) {
                 store.begin_spill(plan)
             } else {
                 store.begin_write_back(plan)
@@ -141,7 +145,7 @@ impl File {
 
     /// Continues or starts a checkpoint. `applied` is the applied index of the published state.
     pub(super) fn write_out(&mut self, store: &mut Store, applied: u64) {
-        if self.job.is_none() && self.random.one_in(self.checkpoint_one_in) {
+        if self.job.is_none() && self.random.chance(1, self.checkpoint_one_in) {
             let plan = self.plan();
             self.job = store.begin_checkpoint((applied, 1), plan);
             assert!(self.job.is_some(), "the checkpoint should start");

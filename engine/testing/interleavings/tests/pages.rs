@@ -197,12 +197,16 @@ fn initial_file() -> Arc<Vec<u8>> {
 
 #[test]
 fn random_schedules() {
-    explore(RandomScheduler::new_from_seed(2, 100), &initial_file());
+    let scheduler =
+        RandomScheduler::new_from_seed(reeve_tier::seed(2), reeve_tier::size(25, 100, 400));
+    explore(scheduler, &initial_file());
 }
 
 #[test]
 fn schedules_with_stalled_threads() {
-    explore(PctScheduler::new_from_seed(3, 3, 200), &initial_file());
+    let scheduler =
+        PctScheduler::new_from_seed(reeve_tier::seed(3), 3, reeve_tier::size(50, 200, 800));
+    explore(scheduler, &initial_file());
 }
 
 /// Checks that these tests find an injected bug: the writer fails if a page is evicted between being staged and being copied.

@@ -4,13 +4,13 @@
 //! that they receive.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use crate::random::Random;
 use bytes::{Bytes, BytesMut};
 use h2::client;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
 use reeve_http2::{
     Config, Connection, ErrorCode, Event, RequestHead, StreamHandle, grpc::Messages,
 };
+use reeve_tier::Random;
 use std::{
     cell::RefCell,
     collections::HashMap,
@@ -241,13 +241,13 @@ impl Server {
 /// Reads and writes at the same time, in pieces of random sizes.
 async fn serve(mut server: Server, socket: DuplexStream, mut random: Random) -> Server {
     let (mut reader, mut writer) = tokio::io::split(socket);
-    let mut input = vec![0; 1 + random.below(20_000)];
+    let mut input = vec![0; 1 + random.index(20_000)];
     let mut events = Vec::new();
     let start = Instant::now();
     loop {
         let mut output = [0; 5_000];
         let slice = server.connection.output().first_slice();
-        let waiting = slice.len().min(1 + random.below(5_000));
+        let waiting = slice.len().min(1 + random.index(5_000));
         output[..waiting].copy_from_slice(&slice[..waiting]);
         tokio::select! {
             read = reader.read(&mut input), if server.connection.wants_input() => {
@@ -278,28 +278,28 @@ struct Plan {
 }
 
 fn plan(random: &mut Random, id: usize, expected: &Expected) -> Plan {
-    let kind = random.pick(&KINDS);
-    let size = match random.below(8) {
+    let kind = *random.pick(&KINDS);
+    let size = match random.index(8) {
         0 => 0,
-        1..5 => random.below(300),
-        5 | 6 => random.below(40_000),
-        _ => random.below(700_000),
+        1..5 => random.index(300),
+        5 | 6 => random.index(40_000),
+        _ => random.index(700_000),
     };
     let mut message = vec![0; size];
     random.fill(&mut message);
     let mut headers = HeaderMap::new();
     headers.insert("x-id", HeaderValue::from(id));
-    for _ in 0..random.below(8) {
+    for _ in 0..random.index(8) {
         let name = format!(
             "x-{}{}",
-            "abcdefgh".repeat(random.below(5)),
-            random.below(4)
+            "abcdefgh".repeat(random.index(5)),
+            random.index(4)
         );
-        let length = random.below(60);
-        let value: Vec<u8> = (0..length).map(|_| b' ' + random.below(95) as u8).collect();
+        let length = random.index(60);
+        let value: Vec<u8> = (0..length).map(|_| b' ' + random.index(95) as u8).collect();
         let value = value.trim_ascii();
         let mut value = HeaderValue::from_bytes(value).unwrap();
-        value.set_sensitive(random.below(4) == 0);
+        value.set_sensitive(random.index(4) == 0);
         headers.append(HeaderName::from_bytes(name.as_bytes()).unwrap(), value);
     }
     let mut fields: Vec<_> = headers
@@ -317,12 +317,12 @@ fn plan(random: &mut Random, id: usize, expected: &Expected) -> Plan {
         .body(())
         .unwrap();
     head.headers_mut().extend(headers);
-    let cancel = random.below(10) == 0;
+    let cancel = random.index(10) == 0;
     Plan {
         kind,
         head,
         message: message.into(),
-        pieces: 1 + random.below(5),
+        pieces: 1 + random.index(5),
         cancel,
     }
 }
@@ -411,13 +411,13 @@ async fn check_response(response: http::Response<h2::RecvStream>, kind: Kind, me
 
 async fn exchange(seed: u64) {
     let mut random = Random::new(seed);
-    let (ours, theirs) = tokio::io::duplex(64 + random.below(100_000));
+    let (ours, theirs) = tokio::io::duplex(64 + random.index(100_000));
     let expected = Expected::default();
     let connection = Connection::new(
         Config {
-            stream_window: 65_535 + random.below(100_000) as u32,
-            connection_window: 65_535 + random.below(1 << 20) as u32,
-            max_concurrent_streams: 1 + random.below(60) as u32,
+            stream_window: 65_535 + random.index(100_000) as u32,
+            connection_window: 65_535 + random.index(1 << 20) as u32,
+            max_concurrent_streams: 1 + random.index(60) as u32,
             ..Config::default()
         },
         Duration::ZERO,
@@ -430,21 +430,21 @@ async fn exchange(seed: u64) {
     let server = tokio::task::spawn_local(serve(server, ours, Random::new(seed + 1)));
 
     let (client, connection) = client::Builder::new()
-        .initial_window_size(1 + random.below(200_000) as u32)
-        .initial_connection_window_size(65_535 + random.below(200_000) as u32)
-        .max_frame_size(16_384 + random.below(100_000) as u32)
-        .header_table_size(random.pick(&[0, 50, 104, 4_096, 65_536]))
-        .enable_push(random.below(2) == 0)
+        .initial_window_size(1 + random.index(200_000) as u32)
+        .initial_connection_window_size(65_535 + random.index(200_000) as u32)
+        .max_frame_size(16_384 + random.index(100_000) as u32)
+        .header_table_size(*random.pick(&[0, 50, 104, 4_096, 65_536]))
+        .enable_push(random.index(2) == 0)
         .handshake::<_, Bytes>(theirs)
         .await
         .unwrap();
     let driver = tokio::task::spawn_local(connection);
     let mut calls = Vec::new();
-    for id in 0..1 + random.below(40) {
+    for id in 0..1 + random.index(40) {
         let plan = plan(&mut random, id, &expected);
         let client = client.clone().ready().await.unwrap();
         calls.push(tokio::task::spawn_local(call(client, plan)));
-        if random.below(3) == 0 {
+        if random.index(3) == 0 {
             tokio::task::yield_now().await;
         }
     }
@@ -458,22 +458,14 @@ async fn exchange(seed: u64) {
     assert!(server.calls.is_empty(), "seed {seed}");
 }
 
-/// The seeds to run. `REEVE_SEEDS=from..to` overrides them.
-fn seeds() -> std::ops::Range<u64> {
-    let text = std::env::var("REEVE_SEEDS").unwrap_or_default();
-    let range = text
-        .split_once("..")
-        .and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
-    range.unwrap_or(0..150)
-}
-
 #[test]
 fn random_exchanges_with_another_client() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build()
         .unwrap();
-    for seed in seeds() {
+    let first = reeve_tier::real_time_seed(0);
+    for seed in first..first + reeve_tier::size(40, 150, 600) {
         let local = tokio::task::LocalSet::new();
         let limit = Duration::from_secs(60);
         let done = local.block_on(&runtime, async {

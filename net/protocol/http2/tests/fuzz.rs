@@ -2,18 +2,17 @@
 //! complete frames, and must hold at most four times the input plus 64 KiB of memory.
 //!
 //! The driver mutates valid exchanges: it flips bytes, truncates, repeats and swaps frames, and puts the header of one frame on the
-//! payload of another. Runs for `REEVE_FUZZ_SECONDS` (default 1) from `REEVE_FUZZ_SEED`; a failure prints its seed.
+//! payload of another.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-mod random;
 mod support;
 
 use bytes::Bytes;
 use peak_alloc::PeakAlloc;
-use random::Random;
 use reeve_http2::{Config, Connection, ErrorCode, Event, StreamHandle};
+use reeve_tier::Random;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use support::*;
 
 #[global_allocator]
@@ -87,7 +86,7 @@ impl Application {
             self.act(stream, random.next() as u8);
         }
         self.open.retain(|stream| self.connection.is_open(*stream));
-        if let Some(stream) = self.open.get(random.below(self.open.len() * 4)) {
+        if let Some(stream) = self.open.get(random.index(self.open.len() * 4)) {
             self.act(*stream, random.next() as u8);
         }
     }
@@ -140,17 +139,17 @@ fn drive(input: &[u8], seed: u64) -> usize {
     let mut at = 0;
     let mut alive = true;
     while at < input.len() && alive {
-        let max_bytes = random.pick(&[3, 100, 20_000]);
-        let size = (1 + random.below(max_bytes)).min(input.len() - at);
+        let max_bytes = *random.pick(&[3, 100, 20_000]);
+        let size = (1 + random.index(max_bytes)).min(input.len() - at);
         let piece = &input[at..at + size];
         at += size;
-        now += Duration::from_millis(random.below(50) as u64);
+        now += Duration::from_millis(random.index(50) as u64);
         alive = application
             .connection
             .receive(now, piece, &mut events)
             .is_ok();
         application.handle(piece, &mut events, &mut random);
-        application.write(random.below(4) * 10_000);
+        application.write(random.index(4) * 10_000);
         application.connection.resume(&mut events);
         application.handle(&[], &mut events, &mut random);
         alive &= application.connection.tick(now).is_ok();
@@ -185,21 +184,21 @@ fn handshake() -> Vec<u8> {
 fn frames(random: &mut Random) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     let mut next = 1;
-    for _ in 0..1 + random.below(60) {
-        let stream = match random.below(4) {
-            0 => (1 + 2 * random.below(40)) as u32,
+    for _ in 0..1 + random.index(60) {
+        let stream = match random.index(4) {
+            0 => (1 + 2 * random.index(40)) as u32,
             _ => next,
         };
-        let max_bytes = random.pick(&[10, 300, 17_000]);
-        let mut payload = vec![0; random.below(max_bytes)];
+        let max_bytes = *random.pick(&[10, 300, 17_000]);
+        let mut payload = vec![0; random.index(max_bytes)];
         random.fill(&mut payload);
-        frames.push(match random.below(14) {
+        frames.push(match random.index(14) {
             0..5 => {
                 next += 2;
                 let fields = random_header_block(random);
                 let flags = END_HEADERS | (random.next() as u8 & END_STREAM);
-                if random.below(6) == 0 {
-                    let (head, tail) = fields.split_at(random.below(fields.len()));
+                if random.index(6) == 0 {
+                    let (head, tail) = fields.split_at(random.index(fields.len()));
                     let begin = frame(HEADERS, flags & END_STREAM, next - 2, head);
                     [begin, frame(CONTINUATION, END_HEADERS, next - 2, tail)].concat()
                 } else {
@@ -217,12 +216,12 @@ fn frames(random: &mut Random) -> Vec<Vec<u8>> {
                     &padded,
                 )
             }
-            8 => frame(WINDOW_UPDATE, 0, random.pick(&[0, stream]), &[0, 0, 9, 9]),
+            8 => frame(WINDOW_UPDATE, 0, *random.pick(&[0, stream]), &[0, 0, 9, 9]),
             9 => frame(RST_STREAM, 0, stream, &[0, 0, 0, 8]),
             10 => frame(PING, 0, 0, &[7; 8]),
             11 => {
-                let name = 1 + random.below(7) as u16;
-                frame(SETTINGS, 0, 0, &setting(name, random.below(70_000) as u32))
+                let name = 1 + random.index(7) as u16;
+                frame(SETTINGS, 0, 0, &setting(name, random.index(70_000) as u32))
             }
             12 => frame(PRIORITY, 0, stream, &[0, 0, 0, 0, 9]),
             _ => frame(random.next() as u8, random.next() as u8, stream, &payload),
@@ -232,19 +231,19 @@ fn frames(random: &mut Random) -> Vec<Vec<u8>> {
 }
 
 fn random_header_block(random: &mut Random) -> Vec<u8> {
-    let mut block = match random.below(3) {
+    let mut block = match random.index(3) {
         0 => vec![0x83, 0x86, 0x84, 0xbe],
         1 => vec![0x83, 0x86, 0x44, 1, b'/'],
         _ => header_block(&CALL),
     };
-    for _ in 0..random.below(6) {
-        match random.below(6) {
+    for _ in 0..random.index(6) {
+        match random.index(6) {
             0 => block.push(0x80 | random.next() as u8),
-            1 => block.extend([0x40, 2, b'x', b'a' + random.below(5) as u8, 1, b'1']),
+            1 => block.extend([0x40, 2, b'x', b'a' + random.index(5) as u8, 1, b'1']),
             2 => block.extend([0x3f, 0xe1, 0x1f]),
             3 => block.extend([0x10, 0x83, 0xf2, 0xb2, 0x4f, 0x82, 0x1c, 0x7f]),
             4 => {
-                let mut value = vec![b'v'; random.below(120)];
+                let mut value = vec![b'v'; random.index(120)];
                 random.fill(&mut value);
                 block.extend([0x00, 1, b'y', value.len() as u8]);
                 block.extend(value);
@@ -256,18 +255,18 @@ fn random_header_block(random: &mut Random) -> Vec<u8> {
 }
 
 fn mutate(random: &mut Random, frames: &mut [Vec<u8>]) {
-    for _ in 0..random.below(5) {
-        let (from, to) = (random.below(frames.len()), random.below(frames.len()));
-        match random.below(7) {
+    for _ in 0..random.index(5) {
+        let (from, to) = (random.index(frames.len()), random.index(frames.len()));
+        match random.index(7) {
             0 => frames.swap(from, to),
             1 => frames[to] = frames[from].clone(),
             2 => {
                 let bit = random.next() % 8;
-                let at = random.below(frames[to].len());
+                let at = random.index(frames[to].len());
                 frames[to][at] ^= 1 << bit;
             }
             3 => {
-                let length = random.below(frames[to].len()).max(1);
+                let length = random.index(frames[to].len()).max(1);
                 frames[to].truncate(length);
             }
             4 => {
@@ -279,11 +278,11 @@ fn mutate(random: &mut Random, frames: &mut [Vec<u8>]) {
                 }
             }
             5 => {
-                let at = random.below(frames[to].len());
+                let at = random.index(frames[to].len());
                 frames[to][at] = random.next() as u8;
             }
             _ => {
-                let copies = 1 + random.below(30);
+                let copies = 1 + random.index(30);
                 let repeated = frames[from].repeat(copies);
                 if repeated.len() < 100_000 {
                     frames[to] = repeated;
@@ -291,10 +290,6 @@ fn mutate(random: &mut Random, frames: &mut [Vec<u8>]) {
             }
         }
     }
-}
-
-fn env_number(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
 /// The tests measure the memory of the whole process, so they must not overlap.
@@ -322,17 +317,14 @@ fn fuzz_connection() {
 #[test]
 fn arbitrary_bytes() {
     let _alone = MEASURING.lock();
-    let seconds = Duration::from_secs(env_number("REEVE_FUZZ_SECONDS", 1));
-    let first = env_number("REEVE_FUZZ_SEED", 1);
+    let first = reeve_tier::seed(1);
     let (mut runs, mut fully_consumed, mut total) = (0, 0, 0);
-    let begin = Instant::now();
-    // The minimum keeps the coverage check independent of the machine's speed.
-    while begin.elapsed() < seconds || runs < 100 {
-        let seed = first + runs;
+    for round in reeve_fuzz::rounds(100) {
+        let seed = first + round;
         let mut random = Random::new(seed);
         let mut frames = frames(&mut random);
         mutate(&mut random, &mut frames);
-        let mut input = if random.below(50) == 0 {
+        let mut input = if random.index(50) == 0 {
             Vec::new()
         } else {
             handshake()
@@ -340,13 +332,13 @@ fn arbitrary_bytes() {
         input.extend(frames.concat());
         let consumed_bytes = std::panic::catch_unwind(|| drive(&input, seed));
         let Ok(consumed_bytes) = consumed_bytes else {
-            panic!("REEVE_FUZZ_SEED={seed} fails")
+            panic!("REEVE_SEED={seed} fails")
         };
         runs += 1;
         fully_consumed += u64::from(consumed_bytes == input.len());
         total += input.len();
     }
-    println!("{runs} runs from REEVE_FUZZ_SEED={first}, {fully_consumed} of them to the end");
+    println!("{runs} runs from REEVE_SEED={first}, {fully_consumed} of them to the end");
     assert!(
         fully_consumed * 10 > runs,
         "too few runs consumed their whole input: {fully_consumed} of {runs}"

@@ -2,18 +2,16 @@
 //! list, and must agree with another decoder on every block that it accepts.
 //!
 //! Blocks come from another encoder and are then corrupted: bits are flipped, pieces are removed, duplicated or moved, and bytes
-//! are overwritten with special values. Runs for `REEVE_FUZZ_SECONDS` (default 1) from `REEVE_FUZZ_SEED`; a failure prints its
-//! seed.
+//! are overwritten with special values.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-mod random;
 mod support;
 
 use httlib_hpack::{Decoder, Encoder};
 use peak_alloc::PeakAlloc;
-use random::Random;
 use reeve_http2::{Config, Event, Field, RequestHead, limits};
-use std::time::{Duration, Instant};
+use reeve_tier::Random;
+use std::time::Duration;
 use support::*;
 
 #[global_allocator]
@@ -30,16 +28,16 @@ fn valid_block(encoder: &mut Encoder<'_>, random: &mut Random) -> Vec<u8> {
         encoder.encode(field, &mut block).unwrap();
     };
     let flags = |random: &mut Random| {
-        let kept = random.pick(&[0, Encoder::WITH_INDEXING, Encoder::NEVER_INDEXED]);
-        kept | random.pick(&[0, Encoder::HUFFMAN_VALUE, Encoder::HUFFMAN_NAME])
+        let kept = *random.pick(&[0, Encoder::WITH_INDEXING, Encoder::NEVER_INDEXED]);
+        kept | *random.pick(&[0, Encoder::HUFFMAN_VALUE, Encoder::HUFFMAN_NAME])
     };
     for (name, value) in CALL {
         put(name, value.as_bytes(), Encoder::BEST_FORMAT);
     }
-    for _ in 0..random.below(5) {
-        let mut value = vec![0; random.pick(&[0, 3, 40, 300])];
+    for _ in 0..random.index(5) {
+        let mut value = vec![0; *random.pick(&[0, 3, 40, 300])];
         random.fill(&mut value);
-        let name = random.pick(&["token", "x-a", "x-b", "grpc-timeout", "content-length"]);
+        let name = *random.pick(&["token", "x-a", "x-b", "grpc-timeout", "content-length"]);
         let flags = flags(random);
         put(name, &value, flags);
     }
@@ -47,17 +45,17 @@ fn valid_block(encoder: &mut Encoder<'_>, random: &mut Random) -> Vec<u8> {
 }
 
 fn corrupt(random: &mut Random, block: &mut Vec<u8>) {
-    let at = random.below(block.len());
-    let length = 1 + random.below((block.len() - at).min(20));
-    match random.below(7) {
-        0 => block[at] ^= 1 << random.below(8),
-        1 => block[at] = random.pick(&[0, 0x20, 0x3f, 0x40, 0x7f, 0x80, 0xbe, 0xff]),
+    let at = random.index(block.len());
+    let length = 1 + random.index((block.len() - at).min(20));
+    match random.index(7) {
+        0 => block[at] ^= 1 << random.index(8),
+        1 => block[at] = *random.pick(&[0, 0x20, 0x3f, 0x40, 0x7f, 0x80, 0xbe, 0xff]),
         2 => block[at] = random.next() as u8,
         3 => block.truncate(at.max(1)),
         4 if block.len() > length => drop(block.drain(at..at + length)),
         5 => {
             let piece = block[at..at + length].to_vec();
-            let to = random.below(block.len());
+            let to = random.index(block.len());
             block.splice(to..to, piece);
         }
         _ => block.insert(0, 0x20 | (random.next() as u8 & 0x1f)),
@@ -102,9 +100,9 @@ fn drive(seed: u64) -> u64 {
     let mut client = Client::with(config, &[]);
     let (mut encoder, mut decoder) = (Encoder::default(), Decoder::default());
     let mut accepted = 0;
-    for call in 0..1 + random.below(30) {
+    for call in 0..1 + random.index(30) {
         let mut block = valid_block(&mut encoder, &mut random);
-        for _ in 0..random.below(3) * random.below(2) {
+        for _ in 0..random.index(3) * random.index(2) {
             corrupt(&mut random, &mut block);
         }
         let stream = 2 * call as u32 + 1;
@@ -138,25 +136,18 @@ fn drive(seed: u64) -> u64 {
     accepted
 }
 
-fn env_number(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().unwrap())
-}
-
 #[test]
 fn corrupt_header_blocks() {
-    let seconds = Duration::from_secs(env_number("REEVE_FUZZ_SECONDS", 1));
-    let first = env_number("REEVE_FUZZ_SEED", 1);
+    let first = reeve_tier::seed(1);
     let (mut runs, mut accepted) = (0, 0);
-    let begin = Instant::now();
-    // The minimum keeps the coverage check independent of the machine's speed.
-    while begin.elapsed() < seconds || runs < 100 {
-        let seed = first + runs;
+    for round in reeve_fuzz::rounds(100) {
+        let seed = first + round;
         let Ok(requests) = std::panic::catch_unwind(|| drive(seed)) else {
-            panic!("REEVE_FUZZ_SEED={seed} fails")
+            panic!("REEVE_SEED={seed} fails")
         };
         runs += 1;
         accepted += requests;
     }
-    println!("{runs} runs from REEVE_FUZZ_SEED={first}, {accepted} requests accepted");
+    println!("{runs} runs from REEVE_SEED={first}, {accepted} requests accepted");
     assert!(accepted * 2 > runs, "too few blocks were accepted");
 }

@@ -5,7 +5,6 @@ mod attacks;
 mod differential;
 mod exchange;
 mod keepalive;
-mod random;
 mod rules;
 mod support;
 mod windows;

@@ -152,7 +152,11 @@ fn read(bytes: &[u8], cuts: &[usize]) -> Vec<Frame> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig {
+        cases: reeve_tier::size(100, 400, 1600),
+        rng_seed: proptest::test_runner::RngSeed::Fixed(reeve_tier::seed(1)),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn messages(messages in vec(message(), 1..6), cuts in vec(1..5_000_usize, 0..5)) {

@@ -4,61 +4,46 @@ use super::test_host::*;
 use crate::protocols::grpc::{CallId, Status};
 use bytes::Bytes;
 use reeve_http2::{grpc::prefix, limits::OUTPUT_LIMIT_BYTES};
-use std::time::{Duration, Instant};
+use reeve_testing::tier::{self, Random};
+use std::time::Duration;
 
-/// xorshift64*. Any generator will do, as long as the seed reproduces the run.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
+/// A frame that is valid, almost valid, or noise.
+fn random_frame(random: &mut Random, next_stream: &mut u32) -> Vec<u8> {
+    let length = [0, 5, 8, random.below(64), random.below(16_000)][random.below(5) as usize];
+    let mut payload: Vec<u8> = (0..length).map(|_| random.next() as u8).collect();
+    // Prefer the newest stream, because frames on closed streams soon end the connection.
+    let mut stream = next_stream.saturating_sub(2);
+    if random.below(20) == 0 {
+        stream = 1 + 2 * random.below(u64::from(*next_stream / 2).max(1)) as u32;
     }
-
-    fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit
+    let end_flag = u8::from(random.below(8) == 0) * END_STREAM;
+    let first = *next_stream == 1;
+    let (kind, flags) = match random.below(if first { 8 } else { 40 }) {
+        0..8 => {
+            stream = *next_stream;
+            *next_stream += 2;
+            payload = header_block([UNARY, STREAMING][random.below(2) as usize], &[GRPC]);
+            (HEADERS, END_HEADERS | end_flag)
+        }
+        8..24 => {
+            payload = message(&payload);
+            payload.truncate(16_000);
+            (DATA, end_flag)
+        }
+        24..26 => (DATA, end_flag),
+        26..28 => (RESET, 0),
+        28..38 => (WINDOW_UPDATE, 0),
+        _ => (random.below(10) as u8, random.next() as u8),
+    };
+    if matches!(kind, RESET | WINDOW_UPDATE) {
+        payload = (1 + random.below(50_000) as u32).to_be_bytes().to_vec();
     }
-
-    /// A frame that is valid, almost valid, or noise.
-    fn frame(&mut self, next_stream: &mut u32) -> Vec<u8> {
-        let length = [0, 5, 8, self.below(64), self.below(16_000)][self.below(5) as usize];
-        let mut payload: Vec<u8> = (0..length).map(|_| self.next() as u8).collect();
-        // Prefer the newest stream, because frames on closed streams soon end the connection.
-        let mut stream = next_stream.saturating_sub(2);
-        if self.below(20) == 0 {
-            stream = 1 + 2 * self.below(u64::from(*next_stream / 2).max(1)) as u32;
-        }
-        let end_flag = u8::from(self.below(8) == 0) * END_STREAM;
-        let first = *next_stream == 1;
-        let (kind, flags) = match self.below(if first { 8 } else { 40 }) {
-            0..8 => {
-                stream = *next_stream;
-                *next_stream += 2;
-                payload = header_block([UNARY, STREAMING][self.below(2) as usize], &[GRPC]);
-                (HEADERS, END_HEADERS | end_flag)
-            }
-            8..24 => {
-                payload = message(&payload);
-                payload.truncate(16_000);
-                (DATA, end_flag)
-            }
-            24..26 => (DATA, end_flag),
-            26..28 => (RESET, 0),
-            28..38 => (WINDOW_UPDATE, 0),
-            _ => (self.below(10) as u8, self.next() as u8),
-        };
-        if matches!(kind, RESET | WINDOW_UPDATE) {
-            payload = (1 + self.below(50_000) as u32).to_be_bytes().to_vec();
-        }
-        let mut bytes = frame(kind, flags, stream, &payload);
-        if self.below(40) == 0 {
-            let at = self.below(bytes.len() as u64) as usize;
-            bytes[at] ^= 1 << self.below(8);
-        }
-        bytes
+    let mut bytes = frame(kind, flags, stream, &payload);
+    if random.below(40) == 0 {
+        let at = random.below(bytes.len() as u64) as usize;
+        bytes[at] ^= 1 << random.below(8);
     }
+    bytes
 }
 
 /// Performs a random handler action on a call.
@@ -81,12 +66,12 @@ fn act(host: &mut Host, call: CallId, random: &mut Random) {
 
 /// Runs one connection with random frames and handler actions. Returns the number of calls that were started.
 fn run_random_frames(seed: u64) -> usize {
-    let mut random = Random(seed | 1);
+    let mut random = Random::new(seed);
     let window = random.below(200_000) as u32;
     let mut host = Host::with_window(window);
     let (mut calls, mut next_stream) = (Vec::new(), 1);
     for _ in 0..random.below(60) {
-        let bytes = random.frame(&mut next_stream);
+        let bytes = random_frame(&mut random, &mut next_stream);
         let cut = random.below(bytes.len() as u64 + 1) as usize;
         host.now += Duration::from_millis(random.below(50));
         host.feed(&bytes[..cut]);
@@ -111,28 +96,20 @@ fn run_random_frames(seed: u64) -> usize {
     calls.len()
 }
 
-fn number(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
-}
-
-/// The accounting stays correct after any sequence of frames. Runs for `REEVE_FUZZ_SECONDS` (default 1) from `REEVE_FUZZ_SEED`; a
-/// failure prints its seed.
+/// The accounting stays correct after any sequence of frames.
 #[test]
 fn fuzz_calls() {
-    let seconds = Duration::from_secs(number("REEVE_FUZZ_SECONDS", 1));
-    let first = number("REEVE_FUZZ_SEED", 1);
+    let first = tier::seed(1);
     let (mut runs, mut served) = (0, 0);
-    let begin = Instant::now();
-    // The minimum keeps the coverage check independent of the machine's speed.
-    while begin.elapsed() < seconds || runs < 100 {
-        let seed = first + runs;
+    for round in reeve_fuzz::rounds(300) {
+        let seed = first + round;
         let Ok(calls) = std::panic::catch_unwind(|| run_random_frames(seed)) else {
-            panic!("REEVE_FUZZ_SEED={seed} fails")
+            panic!("REEVE_SEED={seed} fails")
         };
         runs += 1;
         served += calls as u64;
     }
-    println!("{runs} runs from REEVE_FUZZ_SEED={first}, {served} calls");
+    println!("{runs} runs from REEVE_SEED={first}, {served} calls");
     assert!(
         served > 2 * runs,
         "the random frames started too few calls: {served} in {runs} runs"

@@ -55,12 +55,12 @@ impl Generator {
             842..864 => Call::KeepAlive(LeaseKeepAliveRequest { id: self.lease() }),
             864..892 => Call::TimeToLive(LeaseTimeToLiveRequest {
                 id: self.lease(),
-                keys: self.random.chance(70),
+                keys: self.random.chance(70, 100),
             }),
             892..912 => Call::Leases,
             912..954 => self.hash(),
             954..976 => Call::Members(MemberListRequest {
-                linearizable: self.random.chance(50),
+                linearizable: self.random.chance(50, 100),
             }),
             _ => self.stream(),
         }
@@ -135,11 +135,11 @@ impl Generator {
             start_revision: self.random.between(low.min(self.revision), self.revision),
             filters,
             watch_id: self.random.between(0, 3),
-            progress_notify: self.random.chance(30),
+            progress_notify: self.random.chance(30, 100),
             // Request `prev_kv` only before the first compaction: whether a compacted previous value is still returned depends on
             // when its space is freed.
-            prev_kv: self.compacted == 0 && self.random.chance(50),
-            fragment: self.random.chance(30),
+            prev_kv: self.compacted == 0 && self.random.chance(50, 100),
+            fragment: self.random.chance(30, 100),
         }
     }
 
@@ -186,7 +186,7 @@ impl Generator {
             90..99 => self.random.below(5_000),
             _ => self.random.below(200_000),
         };
-        if self.random.chance(30) {
+        if self.random.chance(30, 100) {
             // Equal values test how sorting handles ties.
             return Bytes::from(format!("value {}", self.random.below(6)));
         }
@@ -194,7 +194,7 @@ impl Generator {
     }
 
     fn lease(&mut self) -> i64 {
-        if self.leases.is_empty() || self.random.chance(5) {
+        if self.leases.is_empty() || self.random.chance(5, 100) {
             return self.random.between(-2, 200);
         }
         *self.random.pick(&self.leases)
@@ -211,18 +211,19 @@ impl Generator {
     }
 
     fn put(&mut self) -> PutRequest {
-        let ignore_value = self.random.chance(5);
-        let ignore_lease = self.random.chance(5);
-        let with_lease = self.random.chance(20) && (!ignore_lease || self.random.chance(5));
+        let ignore_value = self.random.chance(5, 100);
+        let ignore_lease = self.random.chance(5, 100);
+        let with_lease =
+            self.random.chance(20, 100) && (!ignore_lease || self.random.chance(5, 100));
         PutRequest {
             key: self.key(),
-            value: if ignore_value && !self.random.chance(10) {
+            value: if ignore_value && !self.random.chance(10, 100) {
                 Bytes::new()
             } else {
                 self.value()
             },
             lease: if with_lease { self.lease() } else { 0 },
-            prev_kv: self.random.chance(30),
+            prev_kv: self.random.chance(30, 100),
             ignore_value,
             ignore_lease,
         }
@@ -234,17 +235,17 @@ impl Generator {
             key,
             range_end,
             revision: self.past_revision(),
-            serializable: self.random.chance(20),
+            serializable: self.random.chance(20, 100),
             ..RangeRequest::default()
         };
-        if self.random.chance(40) {
+        if self.random.chance(40, 100) {
             request.limit = self.random.between(-1, 12);
         }
-        if self.random.chance(40) {
+        if self.random.chance(40, 100) {
             request.sort_order = self.random.between(0, 2) as i32;
             request.sort_target = self.random.between(0, 4) as i32;
         }
-        if self.random.chance(2) {
+        if self.random.chance(2, 100) {
             request.sort_order = self.random.between(-1, 4) as i32;
             request.sort_target = self.random.between(-1, 6) as i32;
         }
@@ -254,7 +255,7 @@ impl Generator {
             2 => (request.keys_only, request.count_only) = (true, true),
             _ => {}
         }
-        if self.random.chance(25) {
+        if self.random.chance(25, 100) {
             self.filter(&mut request);
         }
         request
@@ -264,7 +265,7 @@ impl Generator {
     /// separately and loses keys, so that case is avoided.
     fn stream(&mut self) -> Call {
         let mut request = self.range();
-        if request.sort_order == 0 || self.random.chance(80) {
+        if request.sort_order == 0 || self.random.chance(80, 100) {
             request = RangeRequest {
                 key: request.key,
                 range_end: request.range_end,
@@ -281,7 +282,7 @@ impl Generator {
 
     fn filter(&mut self, request: &mut RangeRequest) {
         let mut bound = |request: &mut i64| {
-            if self.random.chance(40) {
+            if self.random.chance(40, 100) {
                 *request = self.random.between(-1, self.revision + 1);
             }
         };
@@ -293,13 +294,13 @@ impl Generator {
 
     fn delete(&mut self) -> DeleteRangeRequest {
         let (mut key, mut range_end) = self.key_range();
-        if self.random.chance(70) {
+        if self.random.chance(70, 100) {
             (key, range_end) = (self.key(), Bytes::new());
         }
         DeleteRangeRequest {
             key,
             range_end,
-            prev_kv: self.random.chance(40),
+            prev_kv: self.random.chance(40, 100),
         }
     }
 
@@ -311,7 +312,7 @@ impl Generator {
         };
         Call::Compact(CompactionRequest {
             revision,
-            physical: self.random.chance(50),
+            physical: self.random.chance(50, 100),
         })
     }
 
@@ -354,7 +355,7 @@ impl Generator {
     }
 
     fn transaction(&mut self, depth: u64) -> TxnRequest {
-        let max_count = if self.random.chance(2) { 140 } else { 4 };
+        let max_count = if self.random.chance(2, 100) { 140 } else { 4 };
         let compare = (0..self.random.below(max_count))
             .map(|_| self.compare())
             .collect();
@@ -384,20 +385,20 @@ impl Generator {
 
     fn compare(&mut self) -> Compare {
         let (key, mut range_end) = self.key_range();
-        if self.random.chance(70) {
+        if self.random.chance(70, 100) {
             range_end = Bytes::new();
         }
         let target = self.random.between(0, 4);
         let revision = self.random.between(0, self.revision);
         let target_union = match target {
-            _ if self.random.chance(5) => None,
+            _ if self.random.chance(5, 100) => None,
             0 => Some(TargetUnion::Version(self.random.between(0, 3))),
             1 => Some(TargetUnion::CreateRevision(revision)),
             2 => Some(TargetUnion::ModRevision(revision)),
             3 => Some(TargetUnion::Value(self.value())),
             _ => Some(TargetUnion::Lease(self.lease())),
         };
-        let results = if self.random.chance(3) { 5 } else { 3 };
+        let results = if self.random.chance(3, 100) { 5 } else { 3 };
         Compare {
             result: self.random.between(0, results) as i32,
             target: target as i32,

@@ -230,7 +230,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, seed: u64, requests: u64) {
         if number % (requests / setup.restarts).max(1) == 0 {
             pair.drain(generator.revision).await;
             pair.sweep(&mut generator).await;
-            let is_clean = pair.random.chance(50);
+            let is_clean = pair.random.chance(50, 100);
             pair = pair.restart(is_clean).await;
             pair.sweep(&mut generator).await;
         }

@@ -1,7 +1,7 @@
 //! Sends the same seeded random requests to etcd and the server under test in lockstep. All responses, error codes and error
 //! messages must be equal. Some requests go over the JSON gateway.
 //!
-//! `REEVE_DIFFERENTIAL_REQUESTS` sets the number of requests, and `REEVE_SEED` reproduces a run. Each run prints its request and
+//! The tier sets the number of requests, and `REEVE_SEED` reproduces a run. Each run prints its request and
 //! error counts. The `end_to_end` test target compares single-member clusters, and the `cluster` target compares three-member
 //! clusters.
 

@@ -247,7 +247,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, requests: 
                 }
             }
         }
-        if random.chance(5) {
+        if random.chance(5, 100) {
             let change = random_change(random);
             let [etcd, reeve] = &mut sides;
             let expected = etcd.change(member, &change).await;

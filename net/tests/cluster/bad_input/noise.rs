@@ -13,7 +13,7 @@ use crate::history::{Workload, assert_consistent};
 use crate::members::{Cluster, Plan};
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::Random;
-use reeve_testing::{env_number, notice, process, scheduler};
+use reeve_testing::{notice, process, scheduler, tier};
 
 use super::raw_peer::{RawPeer, hello};
 use super::{LeaderView, assert_logs, identifiers};
@@ -61,7 +61,7 @@ fn garbage_at_the_peer_port() {
         let mut handshake_bytes = Output::default();
         hello(id, members[1], members[0]).push(&mut handshake_bytes);
         let handshake_bytes = handshake_bytes.to_vec();
-        let rounds = env_number("REEVE_GARBAGE", 200);
+        let rounds = tier::size(200, 200, 1000);
         for round in 0..rounds {
             let member = &cluster.members[(round % 3) as usize];
             let mut raw_peer = RawPeer::connect(member.peer_port());

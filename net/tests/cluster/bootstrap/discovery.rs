@@ -7,9 +7,10 @@ use reeve_api::etcdserverpb::{
     MemberListRequest, MemberListResponse, RangeRequest, RangeResponse, cluster_methods, kv_methods,
 };
 use reeve_testing::certificates::{CertificateAuthority, Subject};
+use reeve_testing::cluster::membership;
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::grpc::Client;
-use reeve_testing::server::{EXIT_CORRUPT, Launch, Membership, Server};
+use reeve_testing::server::{EXIT_CORRUPT, Launch, Server};
 use reeve_testing::{assert_success, ports, programs, run, scheduler, wait};
 use rustix::process::Signal;
 use std::fs;
@@ -299,24 +300,16 @@ fn discovery_fails_if_the_cluster_is_full_or_has_no_size() {
 
 /// The launch settings of a member with `--initial-cluster` instead of the discovery flags.
 fn static_bootstrap_launch(member: usize, member_ports: &[(u16, u16)], data: &Path) -> Launch {
-    let pairs: Vec<String> = (0..member_ports.len())
-        .map(|member| {
-            format!(
-                "{}=http://127.0.0.1:{}",
-                name(member),
-                member_ports[member].1
-            )
-        })
-        .collect();
+    let peer_urls = Vec::from_iter(
+        member_ports
+            .iter()
+            .map(|(_, peer)| crate::members::url(*peer)),
+    );
     Launch::under_test()
         .data_dir(data)
         .client_port(member_ports[member].0)
         .peer_port(member_ports[member].1)
-        .membership(Membership {
-            name: name(member),
-            peer_url: format!("http://127.0.0.1:{}", member_ports[member].1),
-            initial_cluster: pairs.join(","),
-        })
+        .membership(membership(member, &peer_urls, name))
 }
 
 /// The member is still registered in the discovery cluster, but has lost its votes and acknowledged entries.

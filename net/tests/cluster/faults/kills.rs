@@ -1,14 +1,17 @@
 //! Members are killed (SIGKILL) and restarted.
 
+use std::time::Duration;
+
 use crate::history::{assert_consistent, longest_outage};
 use crate::members::{Plan, name};
 use reeve_testing::random::Random;
-use reeve_testing::{env_number, notice, rounds, scheduler};
+use reeve_testing::{notice, scheduler, tier};
 
 use super::{assert_writes, start_workload, work_for_a_while};
 
-/// `REEVE_LEADER_KILLS` sets the number of kills. The longest write outage is printed, and fails the test if it exceeds
-/// `REEVE_LONGEST_OUTAGE_MS`.
+/// Allows for a busy host. The simulator checks failover times exactly.
+const MAX_OUTAGE: Duration = Duration::from_secs(30);
+
 #[test]
 fn leaders_are_killed_one_after_the_other() {
     let _permit = scheduler::shared();
@@ -16,7 +19,7 @@ fn leaders_are_killed_one_after_the_other() {
     let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
     let workload = start_workload(&cluster, &mut random);
-    let kills = rounds("REEVE_LEADER_KILLS", 3, 10);
+    let kills = tier::size(1, 3, 10);
     for kill in 1..=kills {
         workload.next_round();
         work_for_a_while(&mut random);
@@ -38,9 +41,8 @@ fn leaders_are_killed_one_after_the_other() {
         "{test}: {kills} leaders killed, longest write outage {} ms",
         outage.as_millis()
     ));
-    let bound = env_number("REEVE_LONGEST_OUTAGE_MS", u64::MAX);
     assert!(
-        outage.as_millis() <= u128::from(bound),
+        outage < MAX_OUTAGE,
         "clients could not write for {outage:?}"
     );
 }
@@ -52,7 +54,7 @@ fn followers_are_killed_one_after_the_other() {
     let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
     let workload = start_workload(&cluster, &mut random);
-    for kill in 1..=rounds("REEVE_FOLLOWER_KILLS", 2, 6) {
+    for kill in 1..=tier::size(1, 2, 6) {
         workload.next_round();
         work_for_a_while(&mut random);
         let follower = cluster.follower();
@@ -76,7 +78,7 @@ fn all_members_are_killed_at_once() {
     let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
     let workload = start_workload(&cluster, &mut random);
-    for kill in 1..=rounds("REEVE_CLUSTER_KILLS", 2, 3) {
+    for kill in 1..=tier::size(1, 2, 3) {
         workload.next_round();
         work_for_a_while(&mut random);
         (0..3).for_each(|member| cluster.kill(member));
@@ -98,7 +100,7 @@ fn two_of_five_members_are_killed() {
     let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(5).start();
     let workload = start_workload(&cluster, &mut random);
-    for kill in 1..=rounds("REEVE_PAIR_KILLS", 1, 3) {
+    for kill in 1..=tier::size(1, 1, 3) {
         workload.next_round();
         work_for_a_while(&mut random);
         let leader = cluster.leader();

@@ -1,7 +1,6 @@
 //! Overload, equally slow disks and long deletes are not faults, so they must cause no election.
 //!
-//! A host that pauses a member for a second causes one all the same, so these run only on request. `REEVE_OVERLOAD_SECONDS` sets the
-//! duration of each.
+//! A host that pauses a member for a second causes one all the same, so these run only on request.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +8,7 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_testing::grpc::Client;
 use reeve_testing::slow_disk::SlowDisk;
-use reeve_testing::{env_number, report_figures, run};
+use reeve_testing::{report_figures, run};
 use tokio::task::JoinSet;
 
 use crate::members::{Cluster, Plan, statuses};
@@ -23,7 +22,7 @@ fn terms(cluster: &Cluster) -> Vec<u64> {
 
 /// Repeats `round`, which returns the number of keys that it has changed.
 fn assert_no_election(name: &str, cluster: &mut Cluster, round: impl AsyncFn(&[Client]) -> u64) {
-    let duration = Duration::from_secs(env_number("REEVE_OVERLOAD_SECONDS", 300));
+    let duration = Duration::from_secs(300);
     cluster.leader();
     let (before, started_at, mut changes) = (terms(cluster), Instant::now(), 0);
     run(async {

@@ -7,7 +7,7 @@ use crate::history::assert_consistent;
 use crate::members::{Cluster, Plan, name};
 use crate::network::Rule;
 use reeve_testing::random::Random;
-use reeve_testing::{rounds, scheduler};
+use reeve_testing::{scheduler, tier};
 
 use super::{assert_writes, both_names, start_workload, work_for_a_while};
 
@@ -74,7 +74,7 @@ fn inject_in_order(test: &str, members: usize, faults: &[Fault], mut random: Ran
     let mut cluster = Plan::new(members).start();
     let workload = start_workload(&cluster, &mut random);
     let first = random.below(2);
-    for round in first..first + rounds("REEVE_CUTS", 1, 2) {
+    for round in first..first + tier::size(1, 1, 2) {
         for (fault, number) in faults.iter().zip(round..) {
             workload.next_round();
             let leader = cluster.leader();

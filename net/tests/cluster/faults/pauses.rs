@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::history::assert_consistent;
 use crate::members::{Cluster, Plan, name};
 use reeve_testing::random::Random;
-use reeve_testing::{rounds, scheduler};
+use reeve_testing::{scheduler, tier};
 
 use super::{assert_writes, start_workload, work_for_a_while};
 
@@ -20,7 +20,7 @@ fn pause_repeatedly(test: &str, pick: impl Fn(&mut Cluster) -> usize) {
     let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
     let workload = start_workload(&cluster, &mut random);
-    for pause in 1..=rounds("REEVE_PAUSES", 2, 4) {
+    for pause in 1..=tier::size(1, 2, 4) {
         workload.next_round();
         work_for_a_while(&mut random);
         let member = pick(&mut cluster);

@@ -1,7 +1,7 @@
 //! Transactions that read and append to several lists, under kills, pauses, partitions and membership changes.
 //!
 //! etcd has no append. A client reads its lists, and then writes them in a transaction that compares their mod revisions and reads
-//! further lists. `REEVE_APPEND_ROUNDS` sets how often each fault is injected.
+//! further lists.
 
 mod checker;
 
@@ -21,7 +21,7 @@ use reeve_api::etcdserverpb::{
 use reeve_api::mvccpb::KeyValue;
 use reeve_testing::grpc::Client;
 use reeve_testing::random::Random;
-use reeve_testing::{notice, rounds, run, scheduler, wait_until};
+use reeve_testing::{notice, run, scheduler, tier, wait_until};
 use tokio::time::{sleep, timeout};
 
 use crate::members::{Cluster, Plan};
@@ -170,7 +170,7 @@ impl Shared {
                     .transact(&mut client, &mut random, &mut history)
                     .await
                     .is_some()
-                    && random.chance(95)
+                    && random.chance(95, 100)
                 {
                     sleep(Duration::from_millis(random.below(20))).await;
                 }
@@ -195,7 +195,7 @@ impl Shared {
 /// Injects each fault once, into the leader or a follower.
 fn inject_faults(cluster: &mut Cluster, shared: &Shared, random: &mut Random) {
     let mut victim =
-        |cluster: &mut Cluster| (cluster.leader() + usize::from(random.chance(30))) % 3;
+        |cluster: &mut Cluster| (cluster.leader() + usize::from(random.chance(30, 100))) % 3;
     let member = victim(cluster);
     cluster.kill(member);
     shared.await_appends(cluster);
@@ -302,7 +302,7 @@ fn appends_are_strictly_serializable_under_faults() {
     let test = "appends_are_strictly_serializable_under_faults";
     let _permit = scheduler::shared();
     check_under(test, Plan::new(3).start(), |cluster, shared, random| {
-        for _ in 0..rounds("REEVE_APPEND_ROUNDS", 1, 2) {
+        for _ in 0..tier::size(1, 1, 2) {
             inject_faults(cluster, shared, random);
         }
     });
@@ -316,9 +316,7 @@ fn appends_are_strictly_serializable_under_membership_changes() {
         test,
         Plan::new(3).without_proxies().start(),
         |cluster, shared, _| {
-            for _ in 0..rounds("REEVE_APPEND_ROUNDS", 1, 1) {
-                change_membership(cluster, shared);
-            }
+            change_membership(cluster, shared);
         },
     );
 }

@@ -2,14 +2,14 @@
 //! paused. Only a majority with one origin may serve, all its members give the same answers, and a restore of all members works
 //! afterwards.
 //!
-//! `REEVE_RESTORE_SEEDS` sets the number of scenarios. They have consecutive seeds, starting with `REEVE_SEED`.
+//! The scenarios have consecutive seeds.
 
 use super::{
     Operator, SAME_TOKEN, assert_kept_out, assert_stops_serving, await_ready, contents, put,
 };
 use crate::members::{Cluster, Plan};
 use reeve_testing::random::Random;
-use reeve_testing::{env_number, rounds, scheduler};
+use reeve_testing::{scheduler, tier};
 
 /// The commands that precede each snapshot. The first three snapshots have the same revision.
 const POINTS: [&str; 4] = [
@@ -79,12 +79,19 @@ impl Scenario<'_> {
     /// `running` is the source of the running cluster, if it was restored, and `live` its contents.
     fn restore_subset(&mut self, running: Option<Source>, live: &str) {
         let fresh = self.source();
-        let usual = running.filter(|_| self.random.chance(50)).unwrap_or(fresh);
+        let usual = running
+            .filter(|_| self.random.chance(50, 100))
+            .unwrap_or(fresh);
         let share = *self.random.pick(&[30, 70]);
         let mut sources = Vec::new();
         for member in self.all() {
-            let (is_restored, other) = (member == 0 || self.random.chance(share), self.source());
-            let source = if self.random.chance(75) { usual } else { other };
+            let (is_restored, other) =
+                (member == 0 || self.random.chance(share, 100), self.source());
+            let source = if self.random.chance(75, 100) {
+                usual
+            } else {
+                other
+            };
             sources.push(is_restored.then_some(source));
         }
         let all = self.all();
@@ -94,7 +101,7 @@ impl Scenario<'_> {
         let winner = restored
             .find(|source| self.is_majority(&with(Some(**source))))
             .copied();
-        let is_paused = self.random.chance(50);
+        let is_paused = self.random.chance(50, 100);
         eprintln!("running: {running:?}, restored: {sources:?}, paused: {is_paused}");
 
         let paused = if is_paused { &survivors[..] } else { &[] };
@@ -141,13 +148,10 @@ fn only_a_majority_with_one_origin_serves() {
     let Some(operator) = Operator::new("origin::random") else {
         return;
     };
-    let first = env_number(
-        "REEVE_SEED",
-        Random::with_logged_seed("origin::random").next(),
-    );
-    for offset in 0..rounds("REEVE_RESTORE_SEEDS", 2, 4) {
+    let first = tier::real_time_seed(2);
+    for offset in 0..tier::size(1, 2, 4) {
         let seed = first.wrapping_add(offset);
-        eprintln!("repeat this scenario with REEVE_SEED={seed} REEVE_RESTORE_SEEDS=1");
+        eprintln!("repeat this scenario with REEVE_TIER=quick REEVE_SEED={seed}");
         let size = if seed.is_multiple_of(2) { 3 } else { 5 };
         let mut scenario = Scenario {
             operator: &operator,
@@ -156,7 +160,7 @@ fn only_a_majority_with_one_origin_serves() {
             saved: Vec::new(),
         };
         scenario.take_snapshots();
-        let running = Some(scenario.source()).filter(|_| scenario.random.chance(50));
+        let running = Some(scenario.source()).filter(|_| scenario.random.chance(50, 100));
         let live = match running {
             Some(source) => scenario.restore_cluster(source),
             None => {

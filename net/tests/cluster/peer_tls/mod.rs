@@ -18,9 +18,10 @@ use tempfile::TempDir;
 use crate::bad_input::{LeaderView, assert_logs};
 use crate::history::{Workload, assert_consistent};
 use crate::members::{Cluster, Plan, name};
+use reeve_testing::cluster::membership;
 use reeve_testing::grpc::Client;
 use reeve_testing::random::Random;
-use reeve_testing::server::{Launch, Membership};
+use reeve_testing::server::Launch;
 use reeve_testing::{notice, ports, run, scheduler, wait};
 
 use reeve_testing::certificates::{CertificateAuthority, Files, Subject};
@@ -95,18 +96,10 @@ fn url(port: u16) -> String {
 
 /// Configures a member of the TLS cluster with these peer ports.
 fn tls_launch(launch: Launch, member: usize, ports: &[u16], arguments: Vec<String>) -> Launch {
-    let pairs: Vec<String> = ports
-        .iter()
-        .enumerate()
-        .map(|(member, port)| format!("{}={}", name(member), url(*port)))
-        .collect();
+    let peer_urls = Vec::from_iter(ports.iter().copied().map(url));
     let launch = launch
         .peer_port(ports[member])
-        .membership(Membership {
-            name: name(member),
-            peer_url: url(ports[member]),
-            initial_cluster: pairs.join(","),
-        })
+        .membership(membership(member, &peer_urls, name))
         .argument(format!("--listen-peer-urls={}", url(ports[member])));
     let add_argument = |launch: Launch, argument: String| launch.argument(argument);
     arguments.into_iter().fold(launch, add_argument)

@@ -88,7 +88,7 @@ impl State {
         for (number, (offset, data)) in (0..).zip(cached) {
             match mode {
                 1 if number < prefix => image.write(offset, &data),
-                2 if random.chance(50) => image.write(offset, &data),
+                2 if random.chance(50, 100) => image.write(offset, &data),
                 3 => {
                     let sectors = (offset..)
                         .step_by(SECTOR_BYTES)
@@ -96,7 +96,7 @@ impl State {
                     let mut survives = false;
                     for (offset, sector) in sectors {
                         if offset != EXT4_SUPERBLOCK[1] {
-                            survives = random.chance(70);
+                            survives = random.chance(70, 100);
                         }
                         if survives {
                             image.write(offset, sector);

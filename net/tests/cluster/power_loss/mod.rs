@@ -1,6 +1,6 @@
 //! Power cuts under real members, on ext4 and XFS. The device loses or tears whatever was not flushed.
 //!
-//! After each cut, the members must start without any repair and hold every acknowledged write. `REEVE_POWER_CUTS` sets the number
+//! After each cut, the members must start without any repair and hold every acknowledged write. The tier sets the number
 //! of cuts per test. The tests need root, FUSE, loop devices, `mkfs.ext4` and `mkfs.xfs`, and are skipped without them.
 
 mod device;
@@ -19,14 +19,14 @@ use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{notice, rounds, run, scheduler};
+use reeve_testing::{notice, run, scheduler, tier};
 
 use crate::members::{Cluster, Plan};
 use disk::{Disk, FileSystem};
 use writers::{Ledger, Writers};
 
 fn cuts() -> u64 {
-    rounds("REEVE_POWER_CUTS", 2, 4)
+    tier::size(2, 2, 4)
 }
 
 fn report(test: &str, cuts: u64, ledger: &Ledger) {
@@ -90,7 +90,7 @@ fn cut_a_single_member(
         ledger.await_writes(20 + random.below(150));
         let endpoint = server.endpoint();
         let maintenance = random
-            .chance(40)
+            .chance(40, 100)
             .then(|| thread::spawn(|| run(defragment(endpoint))));
         if flags.is_empty() {
             disk.cut_after_flushes(random.below(60));
@@ -105,7 +105,7 @@ fn cut_a_single_member(
         let launch = launch
             .clone()
             .io(["uring", "epoll"][random.below(2) as usize]);
-        if random.chance(30) {
+        if random.chance(30, 100) {
             cut_during_startup(launch.clone(), &mut disk, &mut random);
             done += 1;
         }

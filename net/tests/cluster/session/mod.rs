@@ -30,7 +30,7 @@ use reeve_testing::random::Random;
 use reeve_testing::session::mask::Mask;
 use reeve_testing::session::run::{self, Subject, Transcript};
 use reeve_testing::session::script::Script;
-use reeve_testing::{ports, rounds, scheduler, timeouts};
+use reeve_testing::{ports, scheduler, tier, timeouts};
 
 /// The scripts that run with a long election timeout. The others wait for etcd to replace a killed leader, or must send their first
 /// request within five seconds of the start.
@@ -172,10 +172,10 @@ fn assert_same(name: &str, expected: &Transcript, actual: &Transcript) {
     );
 }
 
-/// The members to kill, one per run: a random one, or all of them if `REEVE_THOROUGH` is set.
+/// The members to kill, one per run: a random one, or all of them in the release tier.
 fn victims(test: &str, members: u64) -> impl Iterator<Item = usize> {
     let first = Random::with_logged_seed(test).below(members);
-    let runs = rounds("REEVE_VICTIMS", 1, members);
+    let runs = tier::size(1, 1, members);
     (first..first + runs).map(move |victim| (victim % members) as usize)
 }
 
@@ -202,13 +202,9 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
         };
         run::run(&script, scripted, oracle.etcdctl())
     };
-    let mut expected = run_script(oracle.etcd(), 0);
+    let expected = run_script(oracle.etcd(), 0);
     for victim in victims {
         let actual = run_script(programs::under_test(), victim);
-        if !expected.differences(&actual).is_empty() {
-            // etcd is not deterministic, so it gets a second run. The server under test does not.
-            expected = run_script(oracle.etcd(), 0);
-        }
         assert_same(
             &format!("{test}, member {} killed", victim + 1),
             &expected,

@@ -85,7 +85,7 @@ impl Combination {
         let minor = 4 + random.below(4);
         let mut history = HISTORIES.to_vec();
         history.retain(|(step, percent)| {
-            random.chance(*percent) && (minor < 6 || !step.contains("v2"))
+            random.chance(*percent, 100) && (minor < 6 || !step.contains("v2"))
         });
         let corrupt_check = if minor < 6 {
             "--experimental-initial-corrupt-check"
@@ -99,9 +99,9 @@ impl Combination {
             "--enable-grpc-gateway",
             corrupt_check,
         ];
-        flags.retain(|_| random.chance(35));
+        flags.retain(|_| random.chance(35, 100));
         flags.extend((minor < 6).then_some("--enable-v2"));
-        let layout = if random.chance(3) {
+        let layout = if random.chance(3, 100) {
             DISTANT_DATABASE
         } else {
             *random.pick(&LAYOUTS)
@@ -113,9 +113,9 @@ impl Combination {
             flags,
             layout,
             source: random.pick::<&str>(&["data-dir", "pid", "env-file", "manifest"]),
-            keeps_v2_api: minor >= 6 || random.chance(80),
+            keeps_v2_api: minor >= 6 || random.chance(80, 100),
             accepted: random.pick::<&str>(&["", "", "v2-auth,v2-keys"]),
-            is_killed: random.chance(50),
+            is_killed: random.chance(50, 100),
         }
     }
 

@@ -3,8 +3,6 @@
 //! | Variable | Default | Meaning |
 //! | --- | --- | --- |
 //! | `REEVE_SWITCH_MB` | 2000 | The size of the stored values. The test needs 2.5 times this much disk space per member. |
-//! | `REEVE_SWITCH_MEMBERS` | 3 | The size of the cluster. |
-//! | `REEVE_SWITCH_RATE` | 1000 | The maximum number of puts per second, each with a value of 1 KB. |
 //! | `REEVE_SWITCH_SECONDS` | 10 | The time from a member's readiness to the next replacement. |
 
 use std::collections::HashMap;
@@ -31,6 +29,7 @@ use reeve_testing::{env_number, grpc, notice, report_figures, run, scheduler};
 
 const QUOTA: &str = "--quota-backend-bytes=68719476736";
 const WRITERS_PER_MEMBER: usize = 8;
+const MAX_PUTS_PER_SECOND: f64 = 1000.0;
 
 /// A writer reconnects after a timeout. With a short timeout, those TLS handshakes can overload a busy machine.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -139,8 +138,7 @@ fn write_to_all(
     is_stopped: &Arc<AtomicBool>,
 ) -> Vec<Write> {
     let count = endpoints.len() * WRITERS_PER_MEMBER;
-    let rate = env_number("REEVE_SWITCH_RATE", 1000).max(1);
-    let interval = Duration::from_secs_f64(count as f64 / rate as f64);
+    let interval = Duration::from_secs_f64(count as f64 / MAX_PUTS_PER_SECOND);
     run(LocalSet::new().run_until(async {
         let mut writers = JoinSet::new();
         for writer in 0..count {
@@ -241,7 +239,7 @@ fn switch_pause_benchmark() {
         return;
     };
     let megabytes = env_number("REEVE_SWITCH_MB", 2000);
-    let secured = Secured::new(env_number("REEVE_SWITCH_MEMBERS", 3) as usize);
+    let secured = Secured::new(3);
     let folder = tempfile::tempdir().expect("a directory");
     let snapshot = folder.path().join("snapshot").display().to_string();
     save_snapshot(&oracle, megabytes, &snapshot);

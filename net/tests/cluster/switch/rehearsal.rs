@@ -1,7 +1,7 @@
 //! On random histories, settings and directory layouts: the migration completes if and only if the check passes, every blocker has
 //! a cause, and if the migration cannot complete, etcd still serves.
 //!
-//! `REEVE_REHEARSALS` sets the number of combinations. They have consecutive seeds, starting with `REEVE_SEED`.
+//! The combinations have consecutive seeds.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +20,7 @@ use super::{READY, TIMEOUT, as_reeve, await_log, ctl, data_flag, has_logged, ora
 use crate::members::{Plan, new_member, url};
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{env_number, notice, ports, scheduler};
+use reeve_testing::{notice, ports, scheduler, tier};
 
 /// A combination mostly waits for elections.
 const THREADS_PER_CPU: u64 = 4;
@@ -112,9 +112,8 @@ fn a_check_that_passes_predicts_a_complete_migration() {
     let (Some(_), Some(_), Some(reeveutl)) = (oracle(test), old_etcd(), reeveutl()) else {
         return;
     };
-    let count = env_number("REEVE_REHEARSALS", 4);
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let first = env_number("REEVE_SEED", now.as_secs());
+    let count = tier::size(1, 4, 16);
+    let first = tier::real_time_seed(1);
     notice(&format!("{test}: first seed {first}"));
     let seeds = Mutex::new((0..count).map(|offset| first.wrapping_add(offset)));
     let next_seed = || seeds.lock().expect("a lock").next();
@@ -150,7 +149,7 @@ fn a_check_that_passes_predicts_a_complete_migration() {
     let failed = outcomes.get("failed");
     assert!(
         failed.is_none(),
-        "failed seeds: {failed:?}; repeat one with REEVE_SEED=N REEVE_REHEARSALS=1"
+        "failed seeds: {failed:?}; repeat one with REEVE_TIER=quick REEVE_SEED=N"
     );
 }
 

@@ -9,9 +9,10 @@ use tempfile::TempDir;
 use super::{READY, ctl};
 use crate::members::{Cluster, Plan, name};
 use reeve_testing::certificates::{CertificateAuthority, Files, Subject};
+use reeve_testing::cluster::membership;
 use reeve_testing::ports;
 use reeve_testing::programs::Oracle;
-use reeve_testing::server::{Launch, Membership, Server};
+use reeve_testing::server::{Launch, Server};
 
 /// etcd reads its whole database at startup, which can take minutes with a large one.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
@@ -55,8 +56,7 @@ impl Secured {
         let size = self.metrics_ports.len();
         let ports = Plan::new(size).ports;
         let url = |port: u16| format!("https://127.0.0.1:{port}");
-        let peer = |member| format!("{}={}", name(member), url(ports[member].1));
-        let peers: Vec<String> = (0..size).map(peer).collect();
+        let peer_urls = Vec::from_iter(ports.iter().map(|(_, peer)| url(*peer)));
         let launch = |member: usize| {
             let files = issue(&self.authority, &self.folder, &name(member));
             let (client, peer) = ports[member];
@@ -64,11 +64,7 @@ impl Secured {
             let mut launch = launch
                 .client_port(client)
                 .peer_port(peer)
-                .membership(Membership {
-                    name: name(member),
-                    peer_url: url(peer),
-                    initial_cluster: peers.join(","),
-                });
+                .membership(membership(member, &peer_urls, name));
             for side in ["--", "--peer-"] {
                 launch = launch
                     .argument(format!("{side}cert-file={}", files.certificate.display()))

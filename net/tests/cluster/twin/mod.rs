@@ -1,6 +1,7 @@
 //! Twin runs: the same clients live through the same disturbances on etcd and on Reeve, and must lose nothing more on Reeve.
 //!
-//! The clients are in `net/tests/clients/go/twin`. `REEVE_TWIN_SEEDS=1,2,3` selects the seeds, which all run at once.
+//! The clients are in `net/tests/clients/go/twin`. The release tier covers every kind of fault. The quick tier runs one seed, so
+//! `REEVE_SEED` repeats any scenario there.
 
 mod scenario;
 mod site;
@@ -9,13 +10,17 @@ use std::path::Path;
 use std::thread;
 
 use reeve_testing::programs::{self, Oracle};
+use reeve_testing::tier::{self, Tier};
 use reeve_testing::{notice, scheduler};
 use scenario::{Disturbance, Fault, Scenario};
 use site::Losses;
 
 /// The first has one member, with a stalled disk, a lost client link and a restart. The second has three members with
 /// authentication and TLS, and stalls the disk of a follower and then all disks.
-const DEFAULT_SEEDS: &str = "67129,25942";
+const FIXED_SEEDS: [u64; 2] = [67129, 25942];
+
+/// Each seed runs two clusters. On an overloaded host, the clients of both would lose requests, which would hide a difference.
+const SEEDS_AT_ONCE: usize = 2;
 
 /// A kind of loss is a failure if Reeve has it in this many runs in a row, and etcd in none of them.
 const RUNS: usize = 3;
@@ -61,7 +66,7 @@ fn report(heading: &str, etcd: &Losses, reeve: &Losses) {
 /// Returns the seed's failures, or `None` after a skip notice. Only disturbances with a suspected failure are repeated.
 fn compare(seed: u64, oracle: &Oracle, clients: &Path) -> Option<Vec<String>> {
     let mut scenario = Scenario::from_seed(seed);
-    notice(&format!("REEVE_TWIN_SEEDS={seed}: {scenario:?}"));
+    notice(&format!("twin runs, seed {seed}: {scenario:?}"));
     let mut suspects: Vec<Losses> = Vec::new();
     for run in 1..=RUNS {
         let (etcd, reeve) = thread::scope(|scope| {
@@ -99,6 +104,24 @@ fn compare(seed: u64, oracle: &Oracle, clients: &Path) -> Option<Vec<String>> {
     )
 }
 
+fn uncovered_faults(seeds: &[u64]) -> Vec<Fault> {
+    let mut faults = Fault::all();
+    for scenario in seeds.iter().copied().map(Scenario::from_seed) {
+        faults.retain(|fault| !scenario.covers(*fault));
+    }
+    faults
+}
+
+/// The fixed seeds, and for each fault that is still missing the next seed from `first` that covers it.
+fn seeds_with_every_fault(first: u64) -> Vec<u64> {
+    let mut seeds = FIXED_SEEDS.to_vec();
+    while let Some(fault) = uncovered_faults(&seeds).pop() {
+        let seed = (first..first + 1000).find(|seed| Scenario::from_seed(*seed).covers(fault));
+        seeds.push(seed.unwrap_or_else(|| panic!("no scenario has {fault:?}")));
+    }
+    seeds
+}
+
 #[test]
 fn clients_lose_nothing_that_they_keep_with_etcd() {
     let _permit = scheduler::shared();
@@ -107,21 +130,35 @@ fn clients_lose_nothing_that_they_keep_with_etcd() {
     else {
         return;
     };
-    let seeds = std::env::var("REEVE_TWIN_SEEDS").unwrap_or_else(|_| DEFAULT_SEEDS.to_owned());
-    let compare_seed = |seed: &str| compare(seed.parse().expect("invalid seed"), &oracle, &clients);
-    let failures: Vec<String> = thread::scope(|scope| {
-        let runs: Vec<_> = seeds
-            .split(',')
-            .map(|seed| scope.spawn(move || compare_seed(seed)))
-            .collect();
-        runs.into_iter()
-            .filter_map(|run| run.join().expect("a run failed"))
-            .flatten()
-            .collect()
-    });
+    let seeds = match Tier::current() {
+        Tier::Quick => vec![tier::real_time_seed(FIXED_SEEDS[0])],
+        Tier::Ci => FIXED_SEEDS.to_vec(),
+        Tier::Release => seeds_with_every_fault(tier::real_time_seed(1)),
+    };
+
+    let mut compared = Vec::new();
+    let mut failures = Vec::new();
+    for batch in seeds.chunks(SEEDS_AT_ONCE) {
+        thread::scope(|scope| {
+            let runs: Vec<_> = batch
+                .iter()
+                .map(|seed| scope.spawn(|| compare(*seed, &oracle, &clients)))
+                .collect();
+            for (seed, run) in batch.iter().zip(runs) {
+                if let Some(found) = run.join().expect("a run failed") {
+                    compared.push(*seed);
+                    failures.extend(found);
+                }
+            }
+        });
+    }
+
     assert!(
         failures.is_empty(),
         "only Reeve's clients had these losses, in {RUNS} runs:\n{}",
         failures.join("\n")
     );
+    if tier::is_release() {
+        assert_eq!(uncovered_faults(&compared), [], "these faults did not run");
+    }
 }

@@ -41,6 +41,10 @@ const OF_SEVERAL_MEMBERS: [Fault; 3] = [
 ];
 
 impl Fault {
+    pub fn all() -> Vec<Fault> {
+        [OF_ANY_CLUSTER.as_slice(), &OF_SEVERAL_MEMBERS].concat()
+    }
+
     /// Whether the fault affects the disk of this member.
     pub fn affects_disk_of(self, member: usize) -> bool {
         match self {
@@ -68,6 +72,13 @@ pub struct Scenario {
 }
 
 impl Scenario {
+    /// Whether this fault occurs, and outlasts the election timeout by enough to have an effect.
+    pub fn covers(&self, fault: Fault) -> bool {
+        self.disturbances
+            .iter()
+            .any(|disturbance| disturbance.fault == fault && disturbance.seconds >= 5)
+    }
+
     pub fn from_seed(seed: u64) -> Scenario {
         let mut random = Random::new(seed);
         let members = *random.pick(&[1, 1, 3, 3, 3, 5]);
@@ -77,13 +88,13 @@ impl Scenario {
         }
         Scenario {
             members,
-            has_authentication: random.chance(50),
-            has_tls: random.chance(50),
+            has_authentication: random.chance(50, 100),
+            has_tls: random.chance(50, 100),
             disturbances: (0..random.between(2, 3))
                 .map(|_| Disturbance {
                     fault: *random.pick(&faults),
                     seconds: *random.pick(&SECONDS),
-                    hits_leader: random.chance(50) || members == 1,
+                    hits_leader: random.chance(50, 100) || members == 1,
                 })
                 .collect(),
         }

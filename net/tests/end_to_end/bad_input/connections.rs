@@ -9,7 +9,7 @@ use reeve_testing::process::{limit_open_files, raise_open_file_limit, resident_b
 use reeve_testing::programs::{only_for_reeve, under_test};
 use reeve_testing::random::incompressible;
 use reeve_testing::server::Launch;
-use reeve_testing::{ports, rounds, run, scheduler};
+use reeve_testing::{ports, run, scheduler, tier};
 
 /// The allowed server memory per connection.
 const BYTES_PER_CONNECTION: u64 = 256 << 10;
@@ -20,7 +20,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(20);
 /// How many connections this process may open.
 fn connection_limit() -> u64 {
     let files = raise_open_file_limit();
-    let target_count = rounds("REEVE_CONNECTIONS", 1000, 3000);
+    let target_count = tier::size(250, 1000, 3000);
     let count = target_count.min(files * 3 / 4);
     if count < target_count {
         reeve_testing::skip(&format!(

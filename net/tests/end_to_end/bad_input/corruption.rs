@@ -14,7 +14,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::Random;
 use reeve_testing::server::{EXIT_CORRUPT, Launch, Server};
-use reeve_testing::{notice, rounds, run, scheduler};
+use reeve_testing::{notice, run, scheduler, tier};
 
 const KEYS: u64 = 1000;
 
@@ -127,7 +127,7 @@ fn start_with_corruption(clean: bool) {
     fs::write(server.data_dir().join(WAL).join(SPARE), []).expect("failed to write the file");
     let original = server.data_dir().to_path_buf();
     let (mut refused, mut survived) = (0, 0);
-    let per_file = rounds("REEVE_DAMAGE_PER_FILE", 2, 4);
+    let per_file = tier::size(2, 2, 4);
     for file in files(&original) {
         let bytes = fs::read(&file).expect("failed to read the file");
         for offset in offsets_to_corrupt(&bytes, per_file, &mut random) {

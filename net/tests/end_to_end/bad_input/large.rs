@@ -1,6 +1,4 @@
 //! A range and a delete over many keys. Memory must stay bounded, and other clients must still be served.
-//!
-//! `REEVE_LARGE_KEYS` sets the number of keys. On an otherwise idle machine, the test passes with a million.
 
 use std::time::Duration;
 
@@ -14,7 +12,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::process::peak_resident_bytes;
 use reeve_testing::programs::under_test_is_reeve;
 use reeve_testing::server::Launch;
-use reeve_testing::{notice, rounds, run, scheduler};
+use reeve_testing::{notice, run, scheduler, tier};
 
 const VALUE_BYTES: usize = 64;
 /// Puts in one transaction: etcd's limit.
@@ -69,7 +67,7 @@ fn everything() -> RangeRequest {
 #[test]
 fn range_and_delete_of_many_keys() {
     let _permit = scheduler::exclusive();
-    let keys = rounds("REEVE_LARGE_KEYS", 100_000, 300_000);
+    let keys = tier::size(100_000, 100_000, 300_000);
     let mut server = Launch::under_test()
         .argument("--warning-apply-duration=1ms")
         .start();

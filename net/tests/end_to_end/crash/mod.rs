@@ -3,7 +3,7 @@
 //! Every acknowledged write must be present with its value and revision. Nothing may appear that was never written, and a
 //! transaction without a response must be applied completely or not at all.
 //!
-//! `REEVE_CRASH_ROUNDS` sets the number of rounds. `REEVE_SEED` reproduces the writes, but not their timing.
+//! `REEVE_SEED` reproduces the writes, but not their timing.
 
 mod verify;
 mod writer;
@@ -19,7 +19,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{notice, rounds, run, scheduler};
+use reeve_testing::{notice, run, scheduler, tier};
 
 use verify::Store;
 use writer::{Writer, Written};
@@ -29,7 +29,7 @@ const WRITERS: u64 = 32;
 #[test]
 fn kill_9_loses_nothing() {
     let _permit = scheduler::shared();
-    run_crash_rounds(Launch::under_test(), rounds("REEVE_CRASH_ROUNDS", 10, 50));
+    run_crash_rounds(Launch::under_test(), tier::size(4, 10, 50));
 }
 
 /// The checkpoint threshold is so low that a checkpoint is running most of the time.
@@ -37,7 +37,7 @@ fn kill_9_loses_nothing() {
 fn kill_9_in_the_middle_of_checkpoints_loses_nothing() {
     let _permit = scheduler::shared();
     if only_for_reeve("kill_9_in_the_middle_of_checkpoints_loses_nothing") {
-        let half = rounds("REEVE_CRASH_ROUNDS", 10, 50) / 2;
+        let half = tier::size(4, 10, 50) / 2;
         run_crash_rounds(Launch::under_test().small_checkpoints(), half);
     }
 }

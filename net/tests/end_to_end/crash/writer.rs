@@ -93,7 +93,11 @@ impl Writer {
 
     fn pair(&mut self, key: u64) -> Pair {
         // Occasionally write a large value, so that a WAL group (the entries of one write to the WAL) spans several blocks.
-        let max_bytes = if self.random.chance(2) { 40_000 } else { 300 };
+        let max_bytes = if self.random.chance(2, 100) {
+            40_000
+        } else {
+            300
+        };
         let length = self.random.below(max_bytes) as usize;
         Pair {
             key: format!("{}{key:06}", self.prefix),

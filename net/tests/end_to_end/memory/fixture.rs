@@ -1,7 +1,5 @@
 //! The shared setup: a member with little memory, a bystander client and test data.
 
-use std::fs;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLockWriteGuard};
 use std::thread::{self, JoinHandle};
@@ -17,38 +15,18 @@ use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::process::resident_bytes;
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{env_number, notice, run, scheduler, wait_until};
+use reeve_testing::{notice, run, scheduler, tier, wait_until};
+
+use super::cgroup::Cgroup;
 
 const MEMORY_MEGABYTES: u64 = 256;
 
-/// Scales `full`, the size of a test case at 100 percent, by `REEVE_MEMORY_PERCENT`.
+/// The longest that the bystander may wait for a put.
+const LONGEST_WAIT: Duration = Duration::from_secs(30);
+
+/// Scales `full`, the size of a test case in the release tier, to the current tier.
 pub fn scaled(full: u64) -> u64 {
-    (full * env_number("REEVE_MEMORY_PERCENT", 10) / 100).max(1)
-}
-
-/// A cgroup that is removed when this is dropped.
-struct Cgroup(PathBuf);
-
-impl Cgroup {
-    fn create() -> Option<Cgroup> {
-        let parent = PathBuf::from(std::env::var_os("REEVE_MEMORY_CGROUP")?);
-        let group = Cgroup(parent.join(format!("reeve-test-{}", std::process::id())));
-        fs::create_dir(&group.0).expect("failed to create the cgroup");
-        let files = ["memory.max", "memory.limit_in_bytes"].map(|name| group.0.join(name));
-        let limit = files
-            .iter()
-            .find(|file| file.exists())
-            .expect("the cgroup has no memory controller");
-        fs::write(limit, (MEMORY_MEGABYTES << 20).to_string())
-            .expect("failed to set the memory limit");
-        Some(group)
-    }
-}
-
-impl Drop for Cgroup {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir(&self.0);
-    }
+    (full / tier::size(10, 10, 1)).max(1)
 }
 
 /// The server of one test. No other test runs at the same time.
@@ -68,18 +46,17 @@ impl Fixture {
     }
 
     pub fn with_flags(name: &'static str, flags: &[&str]) -> Fixture {
-        let reactors = env_number("REEVE_MEMORY_REACTORS", 2);
         let permit = scheduler::exclusive();
-        let cgroup = Cgroup::create();
+        let cgroup = tier::is_release().then(|| Cgroup::with_limit(MEMORY_MEGABYTES << 20));
         let mut launch = Launch::under_test()
             .memory(MEMORY_MEGABYTES)
             .argument("--quota-backend-bytes=8589934592")
-            .argument(format!("--reactors={reactors}"));
+            .argument("--reactors=2");
         for flag in flags {
             launch = launch.argument(*flag);
         }
         if let Some(cgroup) = &cgroup {
-            launch = launch.cgroup(&cgroup.0);
+            launch = launch.cgroup(cgroup.path());
         }
         let server = launch.start();
         let is_finished = Arc::<AtomicBool>::default();
@@ -168,7 +145,7 @@ impl Fixture {
             peak >> 20
         ));
         assert!(peak < MEMORY_MEGABYTES << 20, "{peak} bytes");
-        assert!(slowest < Duration::from_millis(env_number("REEVE_MEMORY_WAIT_MS", u64::MAX)));
+        assert!(slowest < LONGEST_WAIT, "a put took {slowest:?}");
     }
 }
 

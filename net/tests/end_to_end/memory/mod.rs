@@ -1,13 +1,10 @@
 //! Demanding clients. A member limited to 256 MiB must serve them within that limit, and keep serving an unrelated client (the
 //! bystander).
 //!
-//! | variable | effect |
-//! | --- | --- |
-//! | `REEVE_MEMORY_PERCENT` | size of each case (default: 10); 100 and 1000 are for release builds |
-//! | `REEVE_MEMORY_CGROUP` | a memory cgroup (v1 or v2) in which each member gets its own child cgroup |
-//! | `REEVE_MEMORY_REACTORS` | the value of `--reactors` (default: 2) |
-//! | `REEVE_MEMORY_WAIT_MS` | fail if a bystander's put takes this long; otherwise the time is only printed |
+//! The release tier runs each case at its full size, in a cgroup that enforces the limit. That needs root, and `REEVE_BIN` should
+//! name an optimized build. The other tiers run a tenth of the load, and only sample the member's memory use.
 
+mod cgroup;
 mod elections;
 pub mod fixture;
 mod gateway;

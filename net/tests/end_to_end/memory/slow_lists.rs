@@ -13,7 +13,7 @@ use super::results::{branch, everything};
 use reeve_testing::grpc::Client;
 use reeve_testing::http2::*;
 use reeve_testing::process::resident_bytes;
-use reeve_testing::{env_number, notice, run};
+use reeve_testing::{notice, run, tier};
 
 /// The test runs in steps. Each step writes, starts one list, and reads a part of every open list.
 struct Size {
@@ -223,8 +223,7 @@ fn sample(fixture: &Fixture) -> [u64; 3] {
 
 #[test]
 fn memory_and_file_level_off() {
-    let is_full = env_number("REEVE_MEMORY_PERCENT", 10) >= 100;
-    let size = if is_full { &FULL } else { &SMALL };
+    let size = tier::size(&SMALL, &SMALL, &FULL);
     let fixture = Fixture::new("slow lists");
     let mut samples = Vec::new();
     run(async {
@@ -276,5 +275,5 @@ fn memory_and_file_level_off() {
         "a file of {file} MiB for {used} MiB"
     );
     // The small case ends before it reaches a steady state.
-    assert!(!is_full || memory <= earlier_memory + 32 && file <= earlier_file + 32);
+    assert!(!tier::is_release() || memory <= earlier_memory + 32 && file <= earlier_file + 32);
 }

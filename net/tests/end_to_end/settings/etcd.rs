@@ -14,7 +14,7 @@ use super::{Results, expected_results};
 use reeve_testing::command::Running;
 use reeve_testing::programs::Oracle;
 use reeve_testing::random::Random;
-use reeve_testing::{rounds, scheduler};
+use reeve_testing::{scheduler, tier};
 
 /// The log line in which etcd reports its effective settings.
 const STARTING: &str = "starting an etcd server";
@@ -125,7 +125,7 @@ fn should_regenerate() -> bool {
     std::env::var_os("REEVE_WRITE_SETTINGS").is_some()
 }
 
-/// The cases to run: all of them in a thorough run, and otherwise a small random sample, because etcd does not change with this
+/// The cases to run: all of them in the release tier, and otherwise a small random sample, because etcd does not change with this
 /// repository.
 fn cases_to_run(test: &str) -> Vec<Case> {
     let mut cases = cases::all();
@@ -135,7 +135,7 @@ fn cases_to_run(test: &str) -> Vec<Case> {
     let case_count = if should_regenerate() {
         all
     } else {
-        rounds("REEVE_SETTINGS", 12, all)
+        tier::size(3, 12, all)
     };
     let others = cases.split_off(case_count.min(all) as usize);
     // The other results are stored as differences from the defaults.

@@ -125,16 +125,16 @@ impl Generator {
     ) -> Request {
         let random = &mut self.random;
         for (name, percent) in flags {
-            if random.chance(*percent) {
+            if random.chance(*percent, 100) {
                 fields.push(format!("{name}={}", random.pick(&TRUE)));
-            } else if random.chance(12) {
+            } else if random.chance(12, 100) {
                 fields.push(format!("{name}={}", random.pick(&["false", "0", "F"])));
             }
         }
-        while random.chance(6) {
+        while random.chance(6, 100) {
             fields.push((*random.pick(&MALFORMED)).to_owned());
         }
-        if random.chance(1) {
+        if random.chance(1, 100) {
             // etcd ignores `wait` in a quorum read. Insert these fields first, so that a later `quorum` field cannot make the
             // request block.
             request.query.insert(0, "wait=true&quorum=true".to_owned());
@@ -142,13 +142,13 @@ impl Generator {
         for field in fields {
             // etcd ignores the body of a GET or DELETE, so fields are rarely put in the body of those requests.
             let has_form = matches!(request.method, "PUT" | "POST");
-            if random.chance(if has_form { 60 } else { 3 }) {
+            if random.chance(if has_form { 60 } else { 3 }, 100) {
                 request.form.push(field);
             } else {
                 request.query.push(field);
             }
         }
-        if random.chance(5) {
+        if random.chance(5, 100) {
             request.key.push('/');
         }
         request
@@ -156,34 +156,34 @@ impl Generator {
 
     fn add_write_fields(&mut self, fields: &mut Vec<String>) {
         let random = &mut self.random;
-        let refresh = random.chance(12);
+        let refresh = random.chance(12, 100);
         if refresh {
             fields.push("refresh=true".to_owned());
         }
         // Occasionally send a second value, to check which of the two takes precedence.
         for percent in [if refresh { 5 } else { 80 }, 3] {
-            if random.chance(percent) {
+            if random.chance(percent, 100) {
                 fields.push(format!("value={}", random.pick(&VALUES)));
             }
         }
-        if refresh || random.chance(25) {
+        if refresh || random.chance(25, 100) {
             fields.push(format!("ttl={}", (1 + random.below(3)) * TTL_UNIT));
-        } else if random.chance(5) {
+        } else if random.chance(5, 100) {
             fields.push("ttl=".to_owned());
         }
     }
 
     fn add_condition(&mut self, key: &str, fields: &mut Vec<String>) {
         let random = &mut self.random;
-        if random.chance(15) {
+        if random.chance(15, 100) {
             fields.push(format!("prevValue={}", random.pick(&VALUES)));
         }
-        if random.chance(15) && !self.recent.is_empty() {
+        if random.chance(15, 100) && !self.recent.is_empty() {
             let last_write = self.recent.iter().rfind(|(recent, _)| recent == key);
-            let last_write = last_write.filter(|_| random.chance(80));
+            let last_write = last_write.filter(|_| random.chance(80, 100));
             let (_, write) = last_write.unwrap_or(random.pick(&self.recent));
             fields.push(format!("prevIndex={{{write}}}"));
-        } else if random.chance(2) {
+        } else if random.chance(2, 100) {
             fields.push("prevIndex=0".to_owned());
         }
     }

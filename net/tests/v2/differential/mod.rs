@@ -1,6 +1,4 @@
 //! Sends the same random requests to Reeve and etcd 3.4, and compares statuses, headers, bodies and the events of waiters.
-//!
-//! `REEVE_V2_REQUESTS` sets the number of requests.
 
 mod generate;
 mod side;
@@ -8,7 +6,7 @@ mod side;
 use crate::client::{Client, Waiter};
 use crate::servers;
 use generate::{Generator, Request};
-use reeve_testing::{notice, random::Random, rounds};
+use reeve_testing::{notice, random::Random, tier};
 use serde_json::Value;
 use side::Side;
 use std::collections::BTreeMap;
@@ -49,7 +47,7 @@ fn random_requests_agree_with_etcd() {
         requests: 0,
         outcomes: BTreeMap::new(),
     };
-    while comparison.requests < rounds("REEVE_V2_REQUESTS", 3_000, 6_000) {
+    while comparison.requests < tier::size(3_000, 3_000, 6_000) {
         comparison.round();
     }
     let (requests, outcomes) = (comparison.requests, &comparison.outcomes);
@@ -65,7 +63,7 @@ impl Comparison {
     fn round(&mut self) {
         let mut waiters = Vec::new();
         for _ in 0..REQUESTS_PER_ROUND {
-            if self.generator.random.chance(4) {
+            if self.generator.random.chance(4, 100) {
                 waiters.push(self.start_waiters());
             } else {
                 let request = self.generator.request();
@@ -106,15 +104,15 @@ impl Comparison {
     fn start_waiters(&mut self) -> Waiters {
         let mut key = self.generator.key();
         let random = &mut self.generator.random;
-        if random.chance(40) {
+        if random.chance(40, 100) {
             key.truncate(key.rfind('/').unwrap_or(0));
         }
-        let (is_stream, writes_before) = (random.chance(50), self.sides[0].writes());
+        let (is_stream, writes_before) = (random.chance(50, 100), self.sides[0].writes());
         // On the root directory, only a recursive wait ever returns.
-        let recursive = key.is_empty() || random.chance(60);
+        let recursive = key.is_empty() || random.chance(60, 100);
         let mut query = format!("recursive={recursive}&stream={is_stream}");
         // etcd never sends a second event on a stream whose `waitIndex` is in the past.
-        if !is_stream && writes_before > 50 && random.chance(70) {
+        if !is_stream && writes_before > 50 && random.chance(70, 100) {
             query += &format!(
                 "&waitIndex={{{}}}",
                 writes_before - random.below(50) as usize

@@ -6,7 +6,7 @@ use crate::tools::{Archive, Archiver, directory, succeeds};
 use reeve_api::etcdserverpb::{PutRequest, PutResponse, kv_methods};
 use reeve_client::{Client, Connection};
 use reeve_testing::server::Server;
-use reeve_testing::{env_number, report_figures, run};
+use reeve_testing::{report_figures, run};
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
@@ -119,7 +119,7 @@ fn cpu_cost_and_loss_at_1000_writes_per_second() {
 #[test]
 #[ignore = "a benchmark"]
 fn replay_rate() {
-    let count = env_number("REEVE_REPLAY_CHANGES", 1_000_000) as u32;
+    let count = 1_000_000;
     let (servers, place) = ([launch().start()], directory());
     let archive = Archive::at(place.path());
     let archiver = start_archiver(&servers, &archive);

@@ -8,7 +8,8 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::mvccpb::KeyValue;
 use reeve_client::{Client, Connection};
-use reeve_testing::server::{Launch, Membership, Server};
+use reeve_testing::cluster::{form, start_all};
+use reeve_testing::server::{Launch, Server};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -24,37 +25,7 @@ pub fn three_members() -> Vec<Server> {
 }
 
 pub fn three_members_from(launch: impl Fn() -> Launch) -> Vec<Server> {
-    let launches: Vec<Launch> = (0..3).map(|_| launch()).collect();
-    let urls: Vec<String> = launches
-        .iter()
-        .map(|launch| launch.cluster_config().peer_url)
-        .collect();
-    let members = urls
-        .iter()
-        .enumerate()
-        .map(|(number, url)| format!("m{number}={url}"));
-    let initial_cluster = members.collect::<Vec<_>>().join(",");
-    let spawn = |(number, (launch, peer_url)): (usize, (Launch, String))| {
-        let (name, initial_cluster) = (format!("m{number}"), initial_cluster.clone());
-        launch
-            .membership(Membership {
-                name,
-                peer_url,
-                initial_cluster,
-            })
-            .spawn()
-    };
-    let servers: Vec<Server> = launches
-        .into_iter()
-        .zip(urls)
-        .enumerate()
-        .map(spawn)
-        .collect();
-    assert!(
-        servers.iter().all(Server::wait_until_ready),
-        "timed out waiting for the cluster"
-    );
-    servers
+    start_all(form((0..3).map(|_| launch())))
 }
 
 /// Everything that a restore must bring back.

@@ -1,4 +1,4 @@
-//! Restores to random points of a random workload with faults. `REEVE_RESTORE_POINTS` sets the number of points.
+//! Restores to random points of a random workload with faults.
 
 use crate::cluster::{LONG_TTL, State, Store, three_members};
 use crate::tools::{
@@ -26,8 +26,8 @@ impl Workload {
             self.random.below(40) as usize,
             *self.random.pick(&[1, 1, 1, 100]),
         );
-        let has_lease = !self.leases.is_empty() && self.random.chance(40);
-        let ignore_value = self.random.chance(10);
+        let has_lease = !self.leases.is_empty() && self.random.chance(40, 100);
+        let ignore_value = self.random.chance(10, 100);
         pb::PutRequest {
             key: self.key().into(),
             value: self
@@ -236,7 +236,7 @@ fn restores_to_random_points_equal_the_cluster() {
     if !has_programs() {
         return;
     }
-    let count = reeve_testing::env_number("REEVE_RESTORE_POINTS", 6);
+    let count = reeve_testing::tier::size(4, 6, 30);
     let mut workload = Workload {
         random: Random::with_logged_seed("random_points"),
         leases: Vec::new(),

@@ -80,8 +80,9 @@ fn an_undo_equals_the_model() {
         }
         let (target, earlier) = random.pick(&history);
         let selected = [(); 2].map(|()| *random.pick(&["", "0", "0/a", "1/", "1/a", "2/b"]));
-        let (is_exact, detaches, restores_live) =
-            (random.chance(20), random.chance(50), random.chance(50));
+        let is_exact = random.chance(20, 100);
+        let detaches = random.chance(50, 100);
+        let restores_live = random.chance(50, 100);
         let selected: Vec<&str> = selected
             .iter()
             .map(|key| {
@@ -163,7 +164,7 @@ fn change_an_object(store: &Store, random: &mut Random) {
     let (resource, name) = (random.pick(&["as", "bs", "cs"]), random.below(4));
     let (key, model) = (format!("/registry/{resource}/shop/{name}"), read(store, 0));
     let existing = model.get(&key).map(|(value, _)| metadata(value));
-    if existing.is_some() && random.chance(50) {
+    if existing.is_some() && random.chance(50, 100) {
         delete(store, &key);
     } else {
         let new_uid = format!("uid-{}", revision(store));

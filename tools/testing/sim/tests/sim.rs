@@ -1,6 +1,6 @@
 //! Runs the simulator on a range of seeds, and checks that it finds planted bugs.
 //!
-//! `REEVE_SIM_SEEDS=1000 REEVE_SIM_FIRST_SEED=1 cargo test -p reeve-sim --test sim` runs a different range.
+//! `REEVE_SEED=1000 cargo test -p reeve-sim --test sim` runs a different range.
 
 #![allow(
     clippy::unwrap_used,
@@ -11,17 +11,17 @@
 use reeve_sim::{
     Failover, Finding, Incident, Options, Summary, replay_command, run, run_incidents,
 };
+use reeve_tier::{is_release, size};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Number of seeds in an ordinary run, and in a thorough one (`REEVE_THOROUGH`, as before a release).
-const FEW_SEEDS: u64 = 15;
+/// The number of fixed seeds in the release tier.
 const SEEDS: u64 = 60;
 /// A planted bug must be found within this many seeds.
 const SEEDS_PER_BUG: u64 = 200;
 
-/// Events that must occur at least once in a thorough run.
+/// Events that must occur at least once in the release tier.
 const EXPECTED_EVENTS: [&str; 33] = [
     "lease responses",
     "membership changes",
@@ -58,39 +58,22 @@ const EXPECTED_EVENTS: [&str; 33] = [
     "unanswered",
 ];
 
-fn number(variable: &str, default: u64) -> u64 {
-    let text = std::env::var(variable).ok();
-    text.map_or(default, |text| text.parse().unwrap())
-}
-
-fn is_thorough() -> bool {
-    std::env::var_os("REEVE_THOROUGH").is_some()
-}
-
-/// The first seed and the number of seeds to run.
-fn seeds() -> (u64, u64) {
-    let usual = if is_thorough() { SEEDS } else { FEW_SEEDS };
-    let first = number("REEVE_SIM_FIRST_SEED", 1);
-    (first, number("REEVE_SIM_SEEDS", usual))
+fn is_fixed(seed: u64) -> bool {
+    (1..=SEEDS).contains(&seed)
 }
 
 /// Runs seeds on all cores and returns their outcomes in seed order.
 fn run_all(
-    first: u64,
-    seeds: u64,
+    seeds: &[u64],
     of_seed: impl Fn(u64) -> Options + Sync,
 ) -> Vec<(u64, Result<Summary, Finding>)> {
-    let next = AtomicU64::new(first);
+    let next = AtomicUsize::new(0);
     let outcomes = Mutex::new(BTreeMap::new());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..cores {
             scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= first + seeds {
-                        return;
-                    }
+                while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let outcome = run(&of_seed(seed));
                     outcomes.lock().unwrap().insert(seed, outcome);
                 }
@@ -102,13 +85,17 @@ fn run_all(
 
 #[test]
 fn invariants_hold_under_faults() {
-    let (first, seeds) = seeds();
+    let seeds = reeve_tier::seeds(1, size(4, 15, SEEDS));
     let mut total = Summary::default();
-    for (seed, outcome) in run_all(first, seeds, Options::of_seed) {
+    for (seed, outcome) in run_all(&seeds, Options::of_seed) {
         match outcome {
             Ok(summary) => {
                 let requests = summary.of("answered") + summary.of("unanswered");
-                assert!(requests > 500, "seed {seed}: {requests} requests");
+                // Only the fixed seeds are known to be this busy.
+                assert!(
+                    requests > 500 || !is_fixed(seed),
+                    "seed {seed}: {requests} requests"
+                );
                 total.add(&summary);
             }
             Err(finding) => panic!(
@@ -117,9 +104,9 @@ fn invariants_hold_under_faults() {
             ),
         }
     }
-    println!("{seeds} seeds: {total}");
-    if seeds >= SEEDS {
-        check_coverage(&total, seeds);
+    println!("{} seeds: {total}", seeds.len());
+    if is_release() {
+        check_coverage(&total, seeds.len() as u64);
     }
 }
 
@@ -164,11 +151,10 @@ fn check_coverage(total: &Summary, seeds: u64) {
 
 #[test]
 fn permissions_are_enforced_under_faults() {
-    let (first, seeds) = seeds();
-    let seeds = seeds.div_ceil(5);
+    let seeds = reeve_tier::seeds(1, size(2, 3, SEEDS / 5));
     let with_users = |seed| Options::of_seed(seed).with_users();
     let mut total = Summary::default();
-    for (seed, outcome) in run_all(first, seeds, with_users) {
+    for (seed, outcome) in run_all(&seeds, with_users) {
         match outcome {
             Ok(summary) => total.add(&summary),
             Err(finding) => panic!(
@@ -177,9 +163,13 @@ fn permissions_are_enforced_under_faults() {
             ),
         }
     }
-    println!("{seeds} seeds with users: {total}");
+    println!("{} seeds with users: {total}", seeds.len());
+    let fixed_seeds = seeds.iter().filter(|seed| is_fixed(**seed)).count() as u64;
     for what in ["auth changes", "permission denials"] {
-        assert!(total.of(what) > 10 * seeds, "occurred too rarely: {what}");
+        assert!(
+            total.of(what) > 10 * fixed_seeds,
+            "occurred too rarely: {what}"
+        );
     }
 }
 
@@ -240,8 +230,7 @@ fn failover_after_a_reset_of_all_links_takes_one_election_at_most() {
 /// Checks that `likely_seed`, or else one of the first [`SEEDS_PER_BUG`] seeds, finds a planted bug. If a test becomes slow,
 /// replace that with the seed that it prints. The seed must also pass without the bug, so that the real bug would fail the tests too.
 fn check_planted(bug: &str, likely_seed: u64) {
-    let (first, clean_seeds) = seeds();
-    let others = (first..first + SEEDS_PER_BUG).filter(|seed| *seed != likely_seed);
+    let others = (1..=SEEDS_PER_BUG).filter(|seed| *seed != likely_seed);
     for seed in [likely_seed].into_iter().chain(others) {
         let options = Options::of_seed(seed).planting(bug).unwrap();
         // A failure to recover does not count as finding the bug.
@@ -251,7 +240,7 @@ fn check_planted(bug: &str, likely_seed: u64) {
             let finding = finding.0.lines().next().unwrap_or_default();
             println!("{bug} found by seed {seed}: {finding}");
             let options = Options::of_seed(seed);
-            if seed >= first + clean_seeds
+            if !is_fixed(seed)
                 && let Err(finding) = run(&options)
             {
                 panic!(
@@ -266,12 +255,12 @@ fn check_planted(bug: &str, likely_seed: u64) {
 }
 
 /// Like `check_planted`, for a bug that only one seed in dozens finds. These checks can take minutes and test only the simulator,
-/// so they run only in a thorough run.
+/// so they run only in the release tier.
 fn check_rare(bug: &str, likely_seed: u64) {
-    if is_thorough() {
+    if is_release() {
         check_planted(bug, likely_seed);
     } else {
-        reeve_skip::skip(&format!("{bug}: needs REEVE_THOROUGH=1"));
+        reeve_skip::skip(&format!("{bug}: needs REEVE_TIER=release"));
     }
 }
 

@@ -29,12 +29,12 @@ fn server(test: &str) -> Option<PathBuf> {
 }
 
 /// A soak command whose store is four times the server's minimum cache size.
-fn soak(server: &Path, folder: &Path, seconds: &str, seed: Option<&str>) -> Command {
+fn soak(server: &Path, folder: &Path, seconds: &str, seed: u64) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_reeve-soak"));
     command.arg("--server").arg(server);
     command.arg("--folder").arg(folder.join("soak"));
     command.args(["--memory", "80", "--store", "128", "--duration", seconds]);
-    command.args(seed.map(|seed| format!("--seed={seed}")));
+    command.arg(format!("--seed={seed}"));
     command
 }
 
@@ -49,9 +49,9 @@ fn every_response_is_correct_on_a_store_four_times_the_cache() {
         return;
     };
     let folder = tempfile::tempdir().unwrap();
-    let seconds = std::env::var("REEVE_SOAK_SECONDS").unwrap_or("10".into());
-    let seed = std::env::var("REEVE_SEED").ok();
-    let output = soak(&server, folder.path(), &seconds, seed.as_deref())
+    let seconds = reeve_tier::size("10", "40", "300");
+    let seed = reeve_tier::real_time_seed(1);
+    let output = soak(&server, folder.path(), seconds, seed)
         .output()
         .unwrap();
     let text = text(&output);
@@ -67,7 +67,7 @@ fn a_wrong_response_ends_the_run() {
         return;
     };
     let folder = tempfile::tempdir().unwrap();
-    let mut command = soak(&server, folder.path(), "60", Some("4711"));
+    let mut command = soak(&server, folder.path(), "60", 4711);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut run = command.spawn().unwrap();
     let mut lines = BufReader::new(run.stdout.take().unwrap()).lines();

@@ -14,12 +14,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{Scope, scope, sleep};
 use std::time::Duration;
 
-/// The duration of the writes in each stage of the test. Set it to several minutes to search for rare failures.
+/// The duration of the writes in each stage of the test.
 pub fn stage() -> Duration {
-    let seconds = std::env::var("REEVE_MIGRATION_SECONDS").ok();
-    seconds.map_or(Duration::from_millis(400), |text| {
-        Duration::from_secs_f64(text.parse().unwrap())
-    })
+    Duration::from_millis(reeve_testing::tier::size(400, 400, 4000))
 }
 
 /// Waits until the writers have completed 100 more writes. A stalled machine may complete none during a [`stage`].

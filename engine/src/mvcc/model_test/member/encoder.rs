@@ -13,7 +13,7 @@ impl Member {
         summary: RangeSummary,
         pairs: &[Pair],
     ) {
-        if !self.random.one_in(3) {
+        if !self.random.chance(1, 3) {
             return;
         }
         let mut expected = Vec::new();
@@ -23,24 +23,24 @@ impl Member {
             pair.encode(&mut expected);
         }
         let mut random = Random::new(self.random.next());
-        let sort_value_bytes = random.pick(&[0, 3000, usize::MAX]);
+        let sort_value_bytes = *random.pick(&[0, 3000, usize::MAX]);
         let mut encoder = RangeEncoder::new(request, None, sort_value_bytes);
         let (mut length, mut encoded) = (0, Vec::new());
         let found = self.read(|view, budget| {
-            if random.one_in(6) {
+            if random.chance(1, 6) {
                 encoder.stop_keeping();
             }
             let state = State::load(view)?;
             encoder.find(view, &state, budget, &mut |_, bytes| length += bytes)
         });
         assert_eq!((found, length), (Ok(summary), expected.len()));
-        if random.one_in(6) {
+        if random.chance(1, 6) {
             encoder.forget();
         }
         let done = self.read(|view, budget| {
             let limit = PieceLimit {
                 bytes: 1 + random.below(length as u64 + 1) as usize,
-                is_strict: random.one_in(2),
+                is_strict: random.chance(1, 2),
             };
             let (state, start) = (State::load(view)?, encoded.len());
             let step = encoder.encode(view, &state, budget, limit, &mut encoded);

@@ -1,7 +1,6 @@
 //! With constant live data and load that never pauses, every backlog is bounded.
 //!
 //! Each member gets one turn per step of virtual time, so a member is never idle and cannot make up for a backlog later.
-//! `REEVE_STEADY_KEYS` sets the number of keys of the tests that overwrite them in transactions.
 
 use super::*;
 use reeve_engine::command::{Operation, Txn};
@@ -38,9 +37,8 @@ const SINGLE_PUTS: Overwrites = Overwrites {
 };
 
 fn transactions() -> Overwrites {
-    let keys = std::env::var("REEVE_STEADY_KEYS").map(|keys| keys.parse().unwrap());
     Overwrites {
-        keys: keys.unwrap_or(TRANSACTIONS.keys),
+        keys: TRANSACTIONS.keys * reeve_tier::size(1, 1, 4),
         ..TRANSACTIONS
     }
 }

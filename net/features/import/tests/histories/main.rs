@@ -1,7 +1,7 @@
 //! etcd as the oracle for the import: each test gives a real etcd cluster a history, imports a copy of one member, starts etcd on
 //! the original files, and compares the two.
 //!
-//! `REEVE_IMPORT_HISTORIES` sets the number of random histories, which are spread over etcd 3.4 to 3.7.
+//! The random histories are spread over etcd 3.4 to 3.7.
 
 // Nothing in a test binary is reachable from outside.
 #![allow(unreachable_pub)]

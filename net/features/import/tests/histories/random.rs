@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use reeve_api::etcdserverpb::AlarmType;
 use reeve_testing::random::Random;
-use reeve_testing::{env_number, notice, rounds, scheduler};
+use reeve_testing::{notice, scheduler, tier};
 
 use crate::cluster::{Cluster, EtcdFailed, Node, Progress, Stop};
 use crate::comparison::{Equal, compare};
@@ -51,7 +51,7 @@ impl History {
             removed_ids: vec![12345],
         };
         history.work()?;
-        if first != last || history.random.chance(60) {
+        if first != last || history.random.chance(60, 100) {
             history.restart_with(last)?;
             history.work()?;
         }
@@ -99,8 +99,9 @@ impl History {
         let new = self.rejected.pop().unwrap_or_else(Node::new);
         match self.random.below(16) {
             // Keep refusals rare, because the comparison then covers only the files after the remedy.
-            0..5 if has_learner && self.cluster.release >= Release(6) && self.random.chance(60) => {
-            }
+            0..5 if has_learner
+                && self.cluster.release >= Release(6)
+                && self.random.chance(60, 100) => {}
             0..5 => self.rejected.extend(self.cluster.add(new, true)?),
             5..7 if self.keeps_quorum(0, 1) => self.rejected.extend(self.cluster.add(new, false)?),
             5..8 if may_join => {
@@ -113,11 +114,11 @@ impl History {
                     launch: taken,
                     ..new
                 };
-                self.cluster.add(duplicate, self.random.chance(50))?;
+                self.cluster.add(duplicate, self.random.chance(50, 100))?;
             }
             9..11 if !has_joined && may_join => {
                 self.cluster.join(position)?;
-                if self.random.chance(60) {
+                if self.random.chance(60, 100) {
                     self.cluster.promote(id)?;
                 }
             }
@@ -134,7 +135,7 @@ impl History {
                 self.rejected.extend(removed.filter(|_| !has_joined));
             }
             14 => drop(self.cluster.remove(other_id)?),
-            _ if self.random.chance(50) => self.cluster.update(other_id, new.launch)?,
+            _ if self.random.chance(50, 100) => self.cluster.update(other_id, new.launch)?,
             _ => self.cluster.promote(other_id)?,
         }
         Ok(())
@@ -144,13 +145,13 @@ impl History {
     fn restart_with(&mut self, release: Release) -> Progress {
         let previous = self.cluster.release;
         self.cluster.flags = flags(&mut self.random, release, self.max_learners);
-        if release < previous || (release == previous && self.random.chance(35)) {
+        if release < previous || (release == previous && self.random.chance(35, 100)) {
             let token = *self.random.pick(&["etcd-cluster", "restored"]);
             // With the same token, IDs can recur.
             self.removed_ids.truncate(1);
             return self.cluster.restore(release, token);
         }
-        let is_killed = release == previous && self.random.chance(60);
+        let is_killed = release == previous && self.random.chance(60, 100);
         (self.cluster).stop_all(if is_killed {
             Stop::Kill
         } else {
@@ -178,7 +179,7 @@ impl History {
         // Many requests make etcd commit its database at once, so a kill leaves only a short tail in the WAL. Putting an earlier
         // database back leaves a long one.
         let mut earlier_database = None;
-        if self.random.chance(50) {
+        if self.random.chance(50, 100) {
             self.cluster.session(member).keys(0)?;
             self.cluster.stop_all(Stop::Terminate);
             earlier_database = Some(fs::read(&database).unwrap());
@@ -198,7 +199,7 @@ impl History {
             }
         }
         self.cluster.session(member).keys(0)?;
-        let is_killed = self.random.chance(70);
+        let is_killed = self.random.chance(70, 100);
         (self.cluster).stop_all(if is_killed {
             Stop::Kill
         } else {
@@ -208,7 +209,7 @@ impl History {
             self.cluster.steps.push("put back the database".to_owned());
             fs::write(&database, bytes).unwrap();
         }
-        if is_killed && self.random.chance(20) {
+        if is_killed && self.random.chance(20, 100) {
             self.cluster.steps.push("partial record".to_owned());
             WalEnd::find(&data_dir).append_partial_record(self.random.between(1, 30) as u64);
         }
@@ -219,10 +220,10 @@ impl History {
 
 fn flags(random: &mut Random, release: Release, max_learners: Option<i64>) -> Vec<String> {
     let mut flags = Vec::from_iter(max_learners.map(|limit| format!("--max-learners={limit}")));
-    if random.chance(40) {
+    if random.chance(40, 100) {
         flags.push(format!("--snapshot-count={}", random.between(5, 50)));
     }
-    if random.chance(50) {
+    if random.chance(50, 100) {
         flags.push("--backend-batch-interval=1h".to_owned());
     }
     if release == Release(5) {
@@ -248,9 +249,7 @@ fn first_outcome(seeds: impl Iterator<Item = u64>, release: Release) -> Outcome 
                 notice(&format!("etcd failed in history {seed}: {reason}"));
             }
             Err(_) => {
-                notice(&format!(
-                    "repeat with REEVE_IMPORT_HISTORY={seed} REEVE_IMPORT_HISTORIES=1"
-                ));
+                notice(&format!("repeat with REEVE_TIER=quick REEVE_SEED={seed}"));
                 return Outcome::Different;
             }
         }
@@ -264,9 +263,8 @@ fn random_histories_are_imported_without_a_difference() {
     if !release::are_built("random_histories") {
         return;
     }
-    let count = rounds("REEVE_IMPORT_HISTORIES", 4, 8);
-    let first_seed = Random::with_logged_seed("random_histories").next() >> 32;
-    let first_seed = env_number("REEVE_IMPORT_HISTORY", first_seed);
+    let count = tier::size(1, 4, 8);
+    let first_seed = tier::real_time_seed(1);
     let (next, outcomes) = (AtomicU64::new(first_seed), Mutex::new(BTreeMap::new()));
     // The seed selects the release, so replacements end with the same one.
     let stride = (count as usize).next_multiple_of(release::ALL.len());

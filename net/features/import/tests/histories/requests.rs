@@ -77,25 +77,25 @@ impl Requests<'_> {
         let current = current.map_or(2, |header| header.revision);
         let request = CompactionRequest {
             revision: self.random.between(1, current + 1),
-            physical: self.random.chance(50),
+            physical: self.random.chance(50, 100),
         };
         self.send(kv_methods::COMPACT, &request);
     }
 
     /// The import refuses a CORRUPT alarm, so only NOSPACE can stay active.
     fn write_during_alarms(&mut self) {
-        let mut changes = vec![(AlarmType::Nospace, self.random.chance(70))];
-        if self.random.chance(40) {
+        let mut changes = vec![(AlarmType::Nospace, self.random.chance(70, 100))];
+        if self.random.chance(40, 100) {
             let position = self.random.below(2) as usize;
             changes.insert(position, (AlarmType::Corrupt, true));
             changes.push((AlarmType::Corrupt, false));
         }
-        changes.push((AlarmType::Nospace, self.random.chance(20)));
+        changes.push((AlarmType::Nospace, self.random.chance(20, 100)));
         for (kind, is_active) in changes {
             self.become_user("root");
             let result = self.session.set_alarm(kind, is_active);
             self.steps.push(format!("{kind:?} {is_active}: {result:?}"));
-            if self.random.chance(30) {
+            if self.random.chance(30, 100) {
                 self.become_user("ann");
             }
             for _ in 0..self.random.below(5) {
@@ -121,15 +121,15 @@ impl Requests<'_> {
     fn put(&mut self) -> PutRequest {
         let mut put = PutRequest {
             key: self.key(),
-            prev_kv: self.random.chance(10),
-            ignore_value: self.random.chance(10),
-            ignore_lease: self.random.chance(10),
+            prev_kv: self.random.chance(10, 100),
+            ignore_value: self.random.chance(10, 100),
+            ignore_lease: self.random.chance(10, 100),
             ..PutRequest::default()
         };
         if !put.ignore_value {
             put.value = self.random.below(100).to_string().into();
         }
-        if !put.ignore_lease && self.random.chance(30) {
+        if !put.ignore_lease && self.random.chance(30, 100) {
             put.lease = self.random.between(1, LEASES);
         }
         put
@@ -140,7 +140,7 @@ impl Requests<'_> {
         DeleteRangeRequest {
             key,
             range_end,
-            prev_kv: self.random.chance(20),
+            prev_kv: self.random.chance(20, 100),
         }
     }
 
@@ -188,7 +188,7 @@ impl Requests<'_> {
     }
 
     fn change_auth(&mut self) {
-        if self.random.chance(80) {
+        if self.random.chance(80, 100) {
             self.become_user("root");
         }
         let (user, role) = (*self.random.pick(&USERS), *self.random.pick(&ROLES));
@@ -203,7 +203,7 @@ impl Requests<'_> {
         let (key, range_end) = self.key_range();
         match kind {
             0 => {
-                let no_password = self.random.chance(15);
+                let no_password = self.random.chance(15, 100);
                 let request = AuthUserAddRequest {
                     name,
                     password: if no_password { String::new() } else { password },
@@ -219,7 +219,7 @@ impl Requests<'_> {
             ),
             3 => {
                 let is_empty = range_end > "\0" && range_end <= key;
-                let range_end = if is_empty && self.random.chance(80) {
+                let range_end = if is_empty && self.random.chance(80, 100) {
                     "z".into()
                 } else {
                     range_end

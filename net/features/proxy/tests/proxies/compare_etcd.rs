@@ -2,7 +2,6 @@
 
 use super::support::{Client, Etcd, TIMEOUT, etcd, grpc_proxy};
 use bytes::Bytes;
-use fastrand::Rng;
 use prost::Message;
 use reeve_api::etcdserverpb::{
     AlarmRequest, AuthRoleGetRequest, AuthUserGetRequest, AuthenticateRequest, CompactionRequest,
@@ -15,6 +14,7 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::v3electionpb::{LeaderRequest, ProclaimRequest, election_methods};
 use reeve_testing::command::Running;
+use reeve_testing::random::Random;
 use reeve_testing::{ports, run, wait};
 use std::fmt::Debug;
 use std::process::Command;
@@ -104,14 +104,14 @@ fn assert_same_error(ours: &Status, etcds: &Status, what: &str) {
     );
 }
 
-fn key(random: &mut Rng) -> Bytes {
-    Bytes::from(["a", "b", "c", "cc", "d"][random.usize(..5)])
+fn key(random: &mut Random) -> Bytes {
+    Bytes::from(["a", "b", "c", "cc", "d"][random.index(5)])
 }
 
 /// A random key range. The end is never below the key, because that breaks invalidation in etcd's cache.
-fn interval(random: &mut Rng) -> (Bytes, Bytes) {
+fn interval(random: &mut Random) -> (Bytes, Bytes) {
     let key = key(random);
-    let end = Bytes::from(["", "", "c", "cc", "e"][random.usize(..5)]);
+    let end = Bytes::from(["", "", "c", "cc", "e"][random.index(5)]);
     if end > key {
         (key, end)
     } else {
@@ -119,13 +119,13 @@ fn interval(random: &mut Rng) -> (Bytes, Bytes) {
     }
 }
 
-fn range(random: &mut Rng, revision: i64) -> RangeRequest {
-    let past = if random.u8(..4) == 0 {
-        random.i64(0..revision + 2)
+fn range(random: &mut Random, revision: i64) -> RangeRequest {
+    let past = if random.chance(1, 4) {
+        random.between(0, revision + 1)
     } else {
         0
     };
-    let (key, range_end) = match random.u8(..20) {
+    let (key, range_end) = match random.below(20) {
         0 => Default::default(),
         _ => interval(random),
     };
@@ -134,46 +134,46 @@ fn range(random: &mut Rng, revision: i64) -> RangeRequest {
     RangeRequest {
         key,
         range_end,
-        limit: random.i64(0..4),
+        limit: random.between(0, 3),
         revision: past,
-        sort_order: random.i32(0..3),
-        sort_target: random.i32(0..4),
-        serializable: random.bool(),
-        keys_only: random.u8(..5) == 0,
-        count_only: random.u8(..5) == 0,
-        min_mod_revision: if random.u8(..8) == 0 { revision / 2 } else { 0 },
+        sort_order: random.below(3) as i32,
+        sort_target: random.below(4) as i32,
+        serializable: random.chance(1, 2),
+        keys_only: random.chance(1, 5),
+        count_only: random.chance(1, 5),
+        min_mod_revision: if random.chance(1, 8) { revision / 2 } else { 0 },
         ..RangeRequest::default()
     }
 }
 
-fn put(random: &mut Rng) -> PutRequest {
-    let ignore_value = random.u8(..10) == 0;
+fn put(random: &mut Random) -> PutRequest {
+    let ignore_value = random.chance(1, 10);
     PutRequest {
         key: key(random),
         value: if ignore_value {
             Bytes::new()
         } else {
-            random.u8(..).to_string().into()
+            random.below(256).to_string().into()
         },
         // Puts have no lease, because etcd's proxy keeps serving a cached key after its lease has ended.
         ignore_value,
-        prev_kv: random.bool(),
+        prev_kv: random.chance(1, 2),
         ..PutRequest::default()
     }
 }
 
-fn delete(random: &mut Rng) -> DeleteRangeRequest {
+fn delete(random: &mut Random) -> DeleteRangeRequest {
     let (key, range_end) = interval(random);
     DeleteRangeRequest {
         key,
         range_end,
-        prev_kv: random.bool(),
+        prev_kv: random.chance(1, 2),
     }
 }
 
-fn txn(random: &mut Rng, revision: i64, depth: u8) -> TxnRequest {
+fn txn(random: &mut Random, revision: i64, depth: u8) -> TxnRequest {
     let mut operations = |count: usize| -> Vec<RequestOp> {
-        let operation = |random: &mut Rng| match random.u8(..6) {
+        let operation = |random: &mut Random| match random.below(6) {
             0 | 1 => Request::RequestPut(put(random)),
             2 => Request::RequestDeleteRange(delete(random)),
             3 if depth > 0 => Request::RequestTxn(txn(random, revision, depth - 1)),
@@ -199,9 +199,9 @@ fn txn(random: &mut Rng, revision: i64, depth: u8) -> TxnRequest {
     let compare = Compare {
         key,
         range_end,
-        result: random.i32(0..4),
+        result: random.below(4) as i32,
         target: 2,
-        target_union: Some(TargetUnion::ModRevision(random.i64(0..revision + 1))),
+        target_union: Some(TargetUnion::ModRevision(random.between(0, revision))),
     };
     TxnRequest {
         compare: vec![compare],
@@ -212,7 +212,7 @@ fn txn(random: &mut Rng, revision: i64, depth: u8) -> TxnRequest {
 
 /// Sends random requests of all kinds. If `nested_txns` is set, transactions may be nested and all reads are linearizable, because
 /// writes in nested transactions do not invalidate the cache of etcd's proxy.
-async fn random_requests(both: &BothClients, random: &mut Rng, count: usize, nested_txns: bool) {
+async fn random_requests(both: &BothClients, random: &mut Random, count: usize, nested_txns: bool) {
     for _ in 0..count {
         let revision_request = RangeRequest {
             key: "a".into(),
@@ -223,7 +223,7 @@ async fn random_requests(both: &BothClients, random: &mut Rng, count: usize, nes
             .await
             .unwrap();
         let revision = response.header.unwrap().revision;
-        match random.u8(..20) {
+        match random.below(20) {
             0..8 => {
                 let mut request = range(random, revision);
                 request.serializable &= !nested_txns;
@@ -248,7 +248,7 @@ async fn random_requests(both: &BothClients, random: &mut Rng, count: usize, nes
             }
             _ => {
                 let request = CompactionRequest {
-                    revision: random.i64(revision - 10..revision + 2),
+                    revision: random.between(revision - 10, revision + 1),
                     physical: true,
                 };
                 both.call::<CompactionResponse>(kv_methods::COMPACT, &request, true)
@@ -370,10 +370,7 @@ fn responses_match_etcds_proxy() {
         let ours = scope.spawn(start);
         (start(), ours.join().unwrap())
     });
-    let seed = std::env::var("REEVE_SEED")
-        .map_or_else(|_| fastrand::u64(..), |text| text.parse().unwrap());
-    eprintln!("note: REEVE_SEED={seed}");
-    let mut random = Rng::with_seed(seed);
+    let mut random = Random::with_logged_seed("compare_etcd");
     for namespace in ["", "ns/"] {
         let endpoints = |etcd: &Etcd| format!("--endpoints={}", etcd.address);
         let namespace = format!("--namespace={namespace}");

@@ -38,10 +38,9 @@ fn compare(role: &str, program: &Program, case: &Case, accepted: bool) -> Option
     })
 }
 
-/// The cases for tests that start one process per case: all of them if `REEVE_THOROUGH` is set, otherwise every fourth.
+/// The cases for tests that start one process per case: all of them in the release tier, otherwise a sample.
 fn sample(matrix: &Matrix) -> impl Iterator<Item = &Case> {
-    let is_thorough = std::env::var_os("REEVE_THOROUGH").is_some();
-    matrix.cases.iter().step_by(if is_thorough { 1 } else { 4 })
+    matrix.cases.iter().step_by(reeve_tier::size(13, 4, 1))
 }
 
 /// Runs a client program once per case. When a Reeve program rejects a certificate, it must exit and print the cause.

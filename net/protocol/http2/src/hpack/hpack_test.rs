@@ -185,7 +185,11 @@ fn field() -> impl Strategy<Value = (Vec<u8>, Vec<u8>, u8)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(512))]
+    #![proptest_config(ProptestConfig {
+        cases: reeve_tier::size(128, 512, 2048),
+        rng_seed: proptest::test_runner::RngSeed::Fixed(reeve_tier::seed(1)),
+        ..ProptestConfig::default()
+    })]
 
     /// The output of another encoder is decoded correctly, across many blocks and table size changes.
     #[test]

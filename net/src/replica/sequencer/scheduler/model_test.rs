@@ -2,8 +2,9 @@
 //! All times are in microseconds.
 
 use super::backlog::OVERDUE_AFTER;
-use super::scheduler_test::{LARGE, LOSS_TIMEOUT, Random, SMALL, write};
+use super::scheduler_test::{LARGE, LOSS_TIMEOUT, SMALL, write};
 use super::*;
+use reeve_testing::random::Random;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 

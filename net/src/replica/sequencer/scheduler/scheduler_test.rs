@@ -2,25 +2,13 @@
 
 use super::fair_queue::{FairQueue, Flow as _, MAX_TURN_COST};
 use super::*;
-use reeve_random::SplitMix64;
+use reeve_testing::random::Random;
 use std::collections::{BTreeMap, VecDeque};
 
 pub(super) const SMALL: u32 = OPERATION_COST + 300;
 pub(super) const LARGE: u32 = OPERATION_COST + 200_000;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(7);
 pub(super) const LOSS_TIMEOUT: Duration = Duration::from_secs(1);
-
-pub(super) struct Random(SplitMix64);
-
-impl Random {
-    pub(super) fn new(seed: u64) -> Self {
-        Random(SplitMix64::new(seed))
-    }
-
-    pub(super) fn below(&mut self, limit: u64) -> u64 {
-        self.0.draw() % limit
-    }
-}
 
 type Queue = FairQueue<FairQueue<VecDeque<(u64, (u32, u32, u64))>>>;
 

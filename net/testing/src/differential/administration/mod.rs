@@ -266,7 +266,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64
     let mut requests = Requests::new(random.next(), members);
     for _ in 0..count {
         let step = requests.next();
-        let as_json = random.chance(20);
+        let as_json = random.chance(20, 100);
         let result = pair.count(&step, as_json).await;
         requests.learn(&step, &result);
         if step.path == auth_methods::AUTH_ENABLE && result.is_ok() {

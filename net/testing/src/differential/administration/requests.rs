@@ -88,7 +88,7 @@ impl Requests {
     /// The next request.
     pub(super) fn next(&mut self) -> AdminRequest {
         // An active alarm blocks most other requests, so disarm it soon.
-        if !self.alarms.is_empty() && self.random.chance(15) {
+        if !self.alarms.is_empty() && self.random.chance(15, 100) {
             let mut request = self.random.pick(&self.alarms).clone();
             request["action"] = json!("DEACTIVATE");
             return AdminRequest {
@@ -97,7 +97,7 @@ impl Requests {
                 caller: ROOT,
             };
         }
-        if self.root_token_is_invalid && self.random.chance(30) {
+        if self.root_token_is_invalid && self.random.chance(30, 100) {
             let request = self.log_in("root");
             return AdminRequest {
                 path: auth::AUTHENTICATE,
@@ -105,7 +105,7 @@ impl Requests {
                 caller: 0,
             };
         }
-        let caller = if self.random.chance(60) {
+        let caller = if self.random.chance(60, 100) {
             ROOT
         } else {
             self.random.below(CALLERS.len() as u64) as usize
@@ -165,7 +165,7 @@ impl Requests {
             18..20 => {
                 let kind = self.text(&["READ", "WRITE", "READWRITE"]);
                 let mut request = json!({"name": role});
-                if !self.random.chance(10) {
+                if !self.random.chance(10, 100) {
                     request["perm"] = json!({
                         "permType": kind, "key": base64(key), "range_end": base64(range_end)
                     });
@@ -180,7 +180,7 @@ impl Requests {
     }
 
     fn new_user(&mut self, name: &str) -> Value {
-        if name != "root" && self.random.chance(10) {
+        if name != "root" && self.random.chance(10, 100) {
             return json!({"name": name, "options": {"no_password": true}});
         }
         json!({"name": name, "password": self.text(&PASSWORDS)})
@@ -188,7 +188,7 @@ impl Requests {
 
     fn log_in(&mut self, name: &str) -> Value {
         let known_password = self.passwords.get(name).cloned();
-        let password = known_password.filter(|_| self.random.chance(80));
+        let password = known_password.filter(|_| self.random.chance(80, 100));
         json!({"name": name, "password": password.unwrap_or_else(|| "wrong".to_owned())})
     }
 
@@ -238,7 +238,7 @@ impl Requests {
             1..4 => (cluster::MEMBER_PROMOTE, json!({"ID": member_id})),
             _ => (
                 cluster::MEMBER_LIST,
-                json!({"linearizable": self.random.chance(50)}),
+                json!({"linearizable": self.random.chance(50, 100)}),
             ),
         }
     }
@@ -308,7 +308,11 @@ impl Requests {
         let id = (1000 + self.random.below(5)).to_string();
         match self.random.below(8) {
             0 | 1 => {
-                let length = if self.random.chance(5) { 1_600_000 } else { 9 };
+                let length = if self.random.chance(5, 100) {
+                    1_600_000
+                } else {
+                    9
+                };
                 let value = base64(&"v".repeat(length));
                 (kv::PUT, json!({"key": key, "value": value}))
             }

@@ -193,7 +193,7 @@ fn restart(site: &mut Site, signal: Signal, clock_step: i64) {
 fn glitch(site: &mut Site) {
     let (seconds, store) = (*site.random.pick(&STEPS), site.store());
     let host = site.random.below(site.clocks.len() as u64) as usize;
-    let hosts = if site.random.chance(50) {
+    let hosts = if site.random.chance(50, 100) {
         host..host + 1
     } else {
         0..site.clocks.len()
@@ -201,7 +201,7 @@ fn glitch(site: &mut Site) {
     site.model.log(format!("clocks {hosts:?} {seconds:+} s"));
     let clocks = &mut site.clocks[hosts.clone()];
     clocks.iter_mut().for_each(|clock| clock.step(seconds));
-    if site.random.chance(70) {
+    if site.random.chance(70, 100) {
         site.write(&store);
     }
     sleep(Duration::from_millis(1200));
@@ -267,7 +267,7 @@ fn write_largest_value(site: &mut Site) {
 /// Usually deletes 256 KiB of keys in one revision, and sometimes 20 MiB.
 fn delete_many(site: &mut Site) {
     let store = site.store();
-    let transactions = if site.random.chance(4) { 80 } else { 1 };
+    let transactions = if site.random.chance(4, 100) { 80 } else { 1 };
     for _ in 0..transactions {
         let mut put = || pb::RequestOp {
             request: Some(Request::RequestPut(pb::PutRequest {
@@ -537,7 +537,7 @@ fn damage_file(site: &mut Site) {
     };
     files.retain(|file| file.ends_with(extension));
     let file = match files.last() {
-        Some(last) if site.random.chance(50) => last,
+        Some(last) if site.random.chance(50, 100) => last,
         Some(_) => site.random.pick(&files),
         None => return,
     };

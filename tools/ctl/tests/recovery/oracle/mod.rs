@@ -8,9 +8,6 @@
 //!    revision that a restored cluster may have written again. The operator runs `backup adopt` after a restore to an earlier point.
 //! 5. After ordinary incidents alone, the archive shrinks to the current state once it is adopted and the retention has passed.
 //! 6. `status` fails while the backup does not work.
-//!
-//! `REEVE_ARCHIVE_SEEDS` sets the number of seeds, `REEVE_ARCHIVE_SEED` the first one, and `REEVE_ARCHIVE_INCIDENTS` restricts them
-//! to a comma-separated list of incidents.
 
 mod incident;
 mod model;
@@ -21,7 +18,7 @@ use crate::tools::{has_programs, succeeds};
 use incident::{Incident, move_volume};
 use model::Tally;
 use reeve_testing::random::Random;
-use reeve_testing::{env_number, notice, rounds};
+use reeve_testing::{notice, tier};
 use site::Site;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,11 +30,7 @@ const THREADS: u64 = 6;
 
 /// Every second seed has only ordinary incidents. Otherwise the seed selects the first incident, so that consecutive seeds cover all.
 fn incidents(seed: u64, random: &mut Random) -> Vec<Incident> {
-    let selected = std::env::var("REEVE_ARCHIVE_INCIDENTS").ok();
-    let is_allowed = |incident: &Incident| match &selected {
-        Some(names) => names.split(',').any(|name| name == format!("{incident:?}")),
-        None => !seed.is_multiple_of(2) || incident.is_ordinary(),
-    };
+    let is_allowed = |incident: &Incident| !seed.is_multiple_of(2) || incident.is_ordinary();
     let allowed: Vec<Incident> = Incident::ALL.into_iter().filter(is_allowed).collect();
     let mut incidents = vec![allowed[seed as usize / 2 % allowed.len()]];
     incidents.extend((1..INCIDENTS_PER_SEED).map(|_| *random.pick(&allowed)));
@@ -48,7 +41,7 @@ fn incidents(seed: u64, random: &mut Random) -> Vec<Incident> {
 fn run(seed: u64) -> (bool, Tally) {
     let mut random = Random::new(seed);
     let incidents = incidents(seed, &mut random);
-    let has_peers = incidents.contains(&Incident::PausedMember) || random.chance(20);
+    let has_peers = incidents.contains(&Incident::PausedMember) || random.chance(20, 100);
     let mut site = Site::new(random, &incidents, if has_peers { 3 } else { 1 });
     site.work();
     for incident in &incidents {
@@ -64,7 +57,7 @@ fn undergo(site: &mut Site, incident: Incident) {
     site.work();
     site.settle();
     site.check_status();
-    if site.random.chance(50) {
+    if site.random.chance(50, 100) {
         site.model.check_any(&site.archive, &mut site.random);
     }
 }
@@ -132,7 +125,7 @@ fn a_restore_equals_the_model_or_is_refused() {
     if !has_programs() || crate::fake_clock::library().is_none() {
         return;
     }
-    let count = rounds("REEVE_ARCHIVE_SEEDS", 4, 12);
+    let count = tier::size(2, 4, 12);
     let mut tallies = [Tally::default(); 2];
     for (is_ordinary, tally) in run_seeds(count, run) {
         tallies[usize::from(is_ordinary)] += tally;
@@ -148,8 +141,7 @@ fn a_restore_equals_the_model_or_is_refused() {
 }
 
 fn run_seeds<T: Send + 'static>(count: u64, run: fn(u64) -> T) -> Vec<T> {
-    let first = Random::with_logged_seed("oracle").next() >> 32;
-    let first = env_number("REEVE_ARCHIVE_SEED", first);
+    let first = tier::real_time_seed(1);
     let next = AtomicU64::new(first);
     let (results, failed) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));
     let work = || {
@@ -163,12 +155,11 @@ fn run_seeds<T: Send + 'static>(count: u64, run: fn(u64) -> T) -> Vec<T> {
             }
         }
     };
-    let threads = env_number("REEVE_ARCHIVE_THREADS", THREADS);
-    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
+    std::thread::scope(|scope| (0..THREADS).for_each(|_| drop(scope.spawn(work))));
     let failed = failed.into_inner().unwrap();
     assert!(
         failed.is_empty(),
-        "repeat one seed with REEVE_ARCHIVE_SEED set to one of {failed:?}"
+        "repeat one seed with REEVE_TIER=quick and REEVE_SEED set to one of {failed:?}"
     );
     results.into_inner().unwrap()
 }

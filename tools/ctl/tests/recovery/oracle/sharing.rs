@@ -6,8 +6,7 @@
 //!    a state of the cluster that was backed up last, because that one cannot have been abandoned.
 //! 3. After `backup adopt`, no check and no restore of the cluster is refused, and the files of all others expire.
 //!
-//! The clusters take turns to run their backups, so that each deletion has a known author. `REEVE_SHARING_SEEDS` sets the number of
-//! seeds. `REEVE_SHARING_WITHOUT_ADOPT=1` leaves out the command, for the tools of release 0.4.0 in `REEVE_TOOLS`.
+//! The clusters take turns to run their backups, so that each deletion has a known author.
 
 use crate::cluster::Store;
 use crate::identity::{clone_running_disk, copy_data_dir};
@@ -17,7 +16,7 @@ use crate::tools::{
 use reeve_backup::archive::Writer;
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{env_number, notice, rounds};
+use reeve_testing::{notice, tier};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
@@ -74,7 +73,7 @@ impl Fleet {
         let archive = Archive::at(&folder.path().join("backups"));
         fs::create_dir(&archive.place).unwrap();
         let mut fleet = Fleet {
-            is_retention_short: random.chance(40),
+            is_retention_short: random.chance(40, 100),
             random,
             servers: BTreeMap::from([(0, launch().start())]),
             clusters: vec![Cluster::default()],
@@ -154,7 +153,7 @@ impl Fleet {
         let before = self.archive.files("db");
         let output = succeeds(command);
         self.events.push(output.clone());
-        for file in before.iter().filter(|file| has_adopt() && !file.exists()) {
+        for file in before.iter().filter(|file| !file.exists()) {
             assert!(output.contains(&format!("Deleted {}", file.display())));
         }
     }
@@ -216,11 +215,11 @@ impl Fleet {
         let data = self.path(number);
         let (event, server) = match self.random.below(10) {
             0..4 => {
-                if !has_space || self.random.chance(40) {
+                if !has_space || self.random.chance(40, 100) {
                     self.servers.remove(&source);
                 }
                 copy.writes = self.template.clone();
-                copy.is_drill = self.random.chance(30);
+                copy.is_drill = self.random.chance(30, 100);
                 let flags = Vec::from_iter(copy.is_drill.then_some("--drill"));
                 let launch = launch();
                 succeeds(Archive::at(&self.path("template")).restore_command(&launch, &flags));
@@ -239,7 +238,7 @@ impl Fleet {
                 copy.disk = source;
                 ("clone", launch().data_dir(&data).start())
             }
-            7 | 8 if has_adopt() => return self.adopt(source),
+            7 | 8 => return self.adopt(source),
             _ => return self.back_up_after_pause(source),
         };
         self.events.push(format!(
@@ -275,7 +274,7 @@ impl Fleet {
         let own = files.iter().rfind(is_own).unwrap().1;
         let others = BTreeSet::from_iter(files.values().filter(|other| *other != own));
         let is_first = self.consents.keys().all(|(new, _)| *new != number);
-        if is_first && self.random.chance(50) {
+        if is_first && self.random.chance(50, 100) {
             let flags = others.iter().map(|old| format!("--adopt={own}:{old}"));
             self.clusters[number].flags.extend(flags);
         } else {
@@ -322,7 +321,7 @@ impl Fleet {
         fs::remove_file(file).unwrap();
         let line = text.lines().find(|line| line.contains(" in history "));
         let identity = line.unwrap().rsplit('-').next().unwrap();
-        assert!(!has_adopt() || text.contains(&format!("backup of cluster {identity}")));
+        assert!(text.contains(&format!("backup of cluster {identity}")));
         let target = target.as_deref().and_then(|flag| flag.split_once('='));
         let expected = |number: usize| {
             let writes = (2..).zip(&self.clusters[number].writes);
@@ -405,10 +404,6 @@ fn launch() -> Launch {
     Launch::under_test().argument("--reactors=1")
 }
 
-fn has_adopt() -> bool {
-    env_number("REEVE_SHARING_WITHOUT_ADOPT", 0) == 0
-}
-
 fn values_in(snapshot: fs::File) -> Vec<String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
@@ -430,9 +425,7 @@ fn run(seed: u64) -> u64 {
             fleet.restore_any();
         }
     }
-    if has_adopt() {
-        fleet.finish();
-    }
+    fleet.finish();
     assert!(fleet.lost.is_empty(), "DELETED {:?}", fleet.lost);
     fleet.restores
 }
@@ -442,7 +435,7 @@ fn clusters_that_share_a_destination_keep_their_backups() {
     if !has_programs() {
         return;
     }
-    let count = rounds("REEVE_SHARING_SEEDS", 3, 12);
+    let count = tier::size(1, 3, 12);
     let restores: u64 = super::run_seeds(count, run).into_iter().sum();
     notice(&format!("sharing: {count} seeds, {restores} restores"));
 }

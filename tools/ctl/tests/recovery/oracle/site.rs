@@ -8,6 +8,7 @@ use crate::s3::archive_in;
 use crate::tools::{Archive, Archiver, directory, reevectl, succeeds, wait_until};
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
 use reeve_s3_mock::Mock;
+use reeve_testing::cluster::form;
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Server};
 use std::path::PathBuf;
@@ -55,15 +56,15 @@ impl Site {
         let work = format!("--work-dir={}", folder.path().join("work").display());
         let mut archiver_flags = vec!["--flush-interval=100ms".to_owned(), work];
         let may_expire = has(Incident::DamagedFile) || !model.may_refuse;
-        if has(Incident::FullDestination) || (may_expire && random.chance(40)) {
+        if has(Incident::FullDestination) || (may_expire && random.chance(40, 100)) {
             model.retention = Some(SHORT_RETENTION);
             archiver_flags.push(format!("--retention={}s", SHORT_RETENTION.as_secs()));
         }
-        if model.retention.is_some() || random.chance(60) {
+        if model.retention.is_some() || random.chance(60, 100) {
             archiver_flags.push("--every=1s".to_owned());
         }
         let has_bucket = incidents.iter().any(|incident| incident.needs_bucket());
-        let bucket = (has_bucket || random.chance(20)).then(Mock::start);
+        let bucket = (has_bucket || random.chance(20, 100)).then(Mock::start);
         let in_directory = || Archive::at(&folder.path().join("archive"));
         let mut site = Site {
             random,
@@ -80,15 +81,8 @@ impl Site {
             folder,
             leases: Vec::new(),
         };
-        let launches: Vec<Launch> = (0..size).map(|_| launch()).collect();
-        let urls = launches
-            .iter()
-            .map(|launch| launch.cluster_config().peer_url);
-        let urls: Vec<String> = urls.collect();
-        let listed = (0..size).map(|member| format!("m{member}={}", urls[member]));
-        let initial_cluster = listed.collect::<Vec<_>>().join(",");
+        let launches = form((0..size).map(|_| launch()));
         for (member, launch) in launches.into_iter().enumerate() {
-            let launch = launch.member(&format!("m{member}"), &urls[member], &initial_cluster);
             site.members.push(site.on_host(member, launch).spawn());
         }
         site.await_members();

@@ -14,20 +14,15 @@ use reeve_server_sim::{
     Check, FAULT_NAMES, Run, SeedProperty, Summary, permanent_fault_names, run_seeds,
     silence_servers,
 };
+use reeve_tier::{is_release, size};
 use std::ops::{ControlFlow, Range};
 
-/// The number of fixed seeds in an ordinary run, and in a thorough one (`REEVE_THOROUGH`, as before a release).
-const FEW_SEEDS: u64 = 8;
+/// The number of fixed seeds in the release tier.
 const SEEDS: u64 = 80;
-/// The same for the liveness mode.
-const FEW_LIVENESS_SEEDS: u64 = 2;
-const LIVENESS_SEEDS: u64 = 14;
-/// The number of further seeds that start at `REEVE_COMMIT_SEED`.
-const COMMIT_SEEDS: u64 = 20;
 /// A planted bug must be found within this many seeds.
 const SEEDS_PER_BUG: u64 = 200;
 
-/// Events that must occur in a thorough run, besides every kind of fault.
+/// Events that must occur in the release tier, besides every kind of fault.
 const EXPECTED_EVENTS: &[&str] = &[
     "KV responses checked",
     "abandoned watchers",
@@ -56,10 +51,6 @@ const EXPECTED_EVENTS: &[&str] = &[
     "watchers compacted",
     "writes in doubt that were applied",
 ];
-
-fn is_thorough() -> bool {
-    std::env::var_os("REEVE_THOROUGH").is_some()
-}
 
 /// The first seeds, up to [`SEEDS_PER_BUG`], that have all `properties`.
 fn runs_with(properties: &[SeedProperty]) -> impl Iterator<Item = Run> {
@@ -99,11 +90,10 @@ fn run_all_like(template: &Run, seeds: Range<u64>) -> Summary {
 
 #[test]
 fn guarantees_hold_on_the_fixed_seeds() {
-    if !is_thorough() {
-        run_all(1..1 + FEW_SEEDS);
+    let total = run_all(1..1 + size(2, 8, SEEDS));
+    if !is_release() {
         return;
     }
-    let total = run_all(1..1 + SEEDS);
     for what in FAULT_NAMES.iter().chain(EXPECTED_EVENTS) {
         assert!(total.of(what) > 0, "never occurred: {what}");
     }
@@ -115,11 +105,10 @@ fn a_healthy_majority_serves_despite_permanent_faults() {
         checks_liveness: true,
         ..Run::default()
     };
-    if !is_thorough() {
-        run_all_like(&template, 1..1 + FEW_LIVENESS_SEEDS);
+    let total = run_all_like(&template, 1..1 + size(1, 2, 14));
+    if !is_release() {
         return;
     }
-    let total = run_all_like(&template, 1..1 + LIVENESS_SEEDS);
     for what in permanent_fault_names() {
         assert!(total.of(what) > 0, "never occurred: {what}");
     }
@@ -128,8 +117,8 @@ fn a_healthy_majority_serves_despite_permanent_faults() {
 /// Release 0.3.0 had this bug. The seed selects the first permanent fault.
 #[test]
 fn the_liveness_mode_finds_a_leader_that_stays_despite_its_fault() {
-    if !is_thorough() {
-        return reeve_skip::skip("unwell-leader-stays: needs REEVE_THOROUGH=1");
+    if !is_release() {
+        return reeve_skip::skip("unwell-leader-stays: needs REEVE_TIER=release");
     }
     silence_servers().unwrap();
     let faults = Vec::from_iter(permanent_fault_names());
@@ -155,12 +144,9 @@ fn the_liveness_mode_finds_a_leader_that_stays_despite_its_fault() {
 }
 
 #[test]
-fn guarantees_hold_on_the_seeds_of_this_commit() {
-    let Ok(first) = std::env::var("REEVE_COMMIT_SEED") else {
-        return reeve_skip::skip("the seeds of this commit: REEVE_COMMIT_SEED is not set");
-    };
-    let first: u64 = first.parse().unwrap();
-    run_all(first..first + COMMIT_SEEDS);
+fn guarantees_hold_on_further_seeds() {
+    let first = reeve_tier::seed(SEEDS + 1);
+    run_all(first..first + size(1, 20, 20));
 }
 
 #[test]
@@ -183,7 +169,7 @@ fn a_seed_replays_identically() {
 #[test]
 fn link_resets_cause_no_election_storm() {
     let mut total = Summary::default();
-    for run in runs_with(&[OnlyLinkResets]).take(if is_thorough() { 6 } else { 2 }) {
+    for run in runs_with(&[OnlyLinkResets]).take(size(2, 2, 6)) {
         total.add(&run_expecting_success(&run));
     }
     let (resets, elections) = (total.of("link resets"), total.of("elections"));
@@ -195,9 +181,9 @@ fn link_resets_cause_no_election_storm() {
 /// `properties` are run, and `likely_seed` first: if a test becomes slow, use the seed that it prints. That seed must also pass without
 /// the bug, so that the real bug would fail the tests too.
 fn check_planted(bug: &str, checks: &[Check], properties: &[SeedProperty], likely_seed: u64) {
-    if !is_thorough() || !cfg!(debug_assertions) {
+    if !is_release() || !cfg!(debug_assertions) {
         return reeve_skip::skip(&format!(
-            "{bug}: needs REEVE_THOROUGH=1 and debug assertions"
+            "{bug}: needs REEVE_TIER=release and debug assertions"
         ));
     }
     let mut runs = Vec::from_iter(runs_with(properties));
