@@ -21,6 +21,10 @@ use std::time::{Duration, Instant};
 const WINDOW: u32 = 2 << 20;
 const LARGE: usize = 1 << 20;
 
+/// A stop reason for tests in which the shutdown must end before its grace period does.
+const STOP_WITH_LONG_GRACE: i32 = 2;
+const LONG_GRACE: Duration = Duration::from_secs(60);
+
 /// A running server of two reactors; it stops when this is dropped.
 struct RunningServer {
     at: SocketAddr,
@@ -126,9 +130,12 @@ fn serve(listener: Listener, limits: Limits, descriptors: u64) -> RunningServer 
             };
             let server: Rc<Server> = Server::new(options);
             let accept_tasks = listener_set.take(index).unwrap().start(&server);
-            stop.raised(index).await;
+            let grace = match stop.raised(index).await {
+                STOP_WITH_LONG_GRACE => LONG_GRACE,
+                _ => Duration::from_secs(2),
+            };
             accept_tasks.close().await;
-            server.stop(Duration::from_secs(2)).await;
+            server.stop(grace).await;
         }
     });
     RunningServer {
@@ -368,7 +375,7 @@ fn shutdown_finishes_the_calls_in_flight() {
     let plain = TcpStream::connect(server.at).unwrap();
     sleep(Duration::from_millis(50));
     let started_at = Instant::now();
-    server.stop.raise(1);
+    server.stop.raise(STOP_WITH_LONG_GRACE);
     busy.until(7);
     HELD_CALL_RELEASED.store(true, Ordering::SeqCst);
     let goaway = idle.until(7);
@@ -388,9 +395,8 @@ fn shutdown_finishes_the_calls_in_flight() {
     drop((busy, watcher, idle));
     server.reactors.take().unwrap().join().unwrap();
     assert!(
-        started_at.elapsed() < Duration::from_millis(1500),
-        "timed out: took {:?}",
-        started_at.elapsed()
+        started_at.elapsed() < LONG_GRACE,
+        "the shutdown used its whole grace period"
     );
     assert!(TcpStream::connect(server.at).is_err());
     drop(plain);

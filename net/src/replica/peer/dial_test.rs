@@ -4,7 +4,7 @@ use super::dial::connect;
 use super::links::PeerAddress;
 use super::peer_test::{MemberBuilder, local, on_reactor, secured, start_member, until};
 use crate::config::Url;
-use crate::runtime::reactor::{self, NameResolver};
+use crate::runtime::reactor::NameResolver;
 use crate::runtime::tls::test_certificates::CertificateAuthority;
 use crate::runtime::transport::BlackHole;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
@@ -65,15 +65,15 @@ fn a_hung_resolver_does_not_delay_other_peers() {
         let unknown = |member: u64| at(member, &format!("https://m{member}.example:1"));
         let mut peers: Vec<PeerAddress> = (10..18).map(unknown).collect();
         one.links.set_peers(peers.clone());
-        // Wait until both lanes to each peer have timed out once and been dialed again.
-        reactor::sleep(Duration::from_secs(8)).await;
-        assert_eq!(lookups.load(Ordering::SeqCst), peers.len());
+        until(|| lookups.load(Ordering::SeqCst) >= peers.len()).await;
         let two = secured(folder.path(), 2, &ca, &trusted_ca).start();
         two.links.set_peers(vec![one.address.clone()]);
         peers.push(two.address.clone());
         one.links.set_peers(peers);
         until(|| one.activity.active_since(2).is_some() && two.activity.active_since(1).is_some())
             .await;
+        // Both lanes to a peer share one lookup.
+        assert_eq!(lookups.load(Ordering::SeqCst), 8);
         drop(end);
     });
 }

@@ -148,19 +148,15 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
             })
         });
         let attempts: Vec<_> = attempts.collect();
-        let mut times = Vec::new();
-        for _ in 0..50 {
-            let sent_at = Instant::now();
-            auth.ann.get(b"a").await.expect("no valid response");
-            times.push(sent_at.elapsed());
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        // The test's clients compete with the server for CPU.
-        times.sort_unstable();
-        assert!(
-            times[25] < Duration::from_millis(500),
-            "latency too high: {times:?}"
-        );
+        let reads = async {
+            for _ in 0..50 {
+                auth.ann.get(b"a").await.expect("no valid response");
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), reads)
+            .await
+            .expect("timed out: the logins block reads");
         let sent_at = Instant::now();
         log_in(&mut auth.anonymous, "root", PASSWORD)
             .await

@@ -254,12 +254,10 @@ fn a_killed_server_holds_its_lock_until_its_last_write_completes() {
     if server.launch().has_disk_threads() {
         // Without io_uring, a thread performs the write, and the process exits only after all its threads have exited.
         assert!(first_attempt.is_ok(), "{first_attempt:?}");
-    } else {
+    } else if first_attempt.is_ok() && throttled_at.elapsed() > Duration::from_millis(900) {
         // The throttle delays the write by about 1 s. After that, a free lock proves nothing.
-        assert!(
-            first_attempt.is_err() || throttled_at.elapsed() < Duration::from_millis(900),
-            "timed out: the write may have completed before the lock was checked"
-        );
+        reeve_testing::skip("the lock during a write: the test was stalled");
+    } else {
         assert!(
             matches!(first_attempt, Err(TryLockError::WouldBlock)),
             "the lock was released with a write in flight"

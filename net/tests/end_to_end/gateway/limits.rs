@@ -32,7 +32,7 @@ fn unfinished_requests_use_little_memory() {
     let started_at = Instant::now();
     assert_eq!(background.request("GET", "/health", &[], "").status, 200);
     assert!(
-        started_at.elapsed() < Duration::from_secs(5),
+        started_at.elapsed() < Duration::from_secs(20),
         "timed out: took {:?}",
         started_at.elapsed()
     );

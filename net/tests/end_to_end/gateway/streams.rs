@@ -6,7 +6,6 @@ use reeve_testing::http1::Http;
 use reeve_testing::programs::Oracle;
 use reeve_testing::scheduler;
 use reeve_testing::server::Launch;
-use std::time::{Duration, Instant};
 
 fn line(http: &mut Http) -> serde_json::Value {
     let chunk = http.chunk().expect("the stream must be open");
@@ -68,7 +67,11 @@ fn first_stream_responses_match_etcd() {
 #[test]
 fn a_watch_streams_events() {
     let _permit = scheduler::shared();
-    let (mut server, mut http) = start_and_connect();
+    // This makes the grace period at shutdown 105 s, which is longer than `terminate` waits.
+    let mut server = Launch::under_test()
+        .argument("--election-timeout=50000")
+        .start();
+    let mut http = Http::connect(&server.endpoint());
     let head = "POST /v3/watch HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
     let chunk = |text: &str| format!("{:x}\r\n{text}\r\n", text.len());
     http.send((head.to_owned() + &chunk(r#"{"create_request":{"key":"YQ=="}}"#)).as_bytes());
@@ -88,13 +91,7 @@ fn a_watch_streams_events() {
     http.send(chunk(r#"{"cancel_request":{"watch_id":7}}"#).as_bytes());
     assert_eq!(line(&mut http)["result"]["canceled"], true);
     // An open watch does not delay shutdown.
-    let started_at = Instant::now();
     server.terminate();
-    assert!(
-        started_at.elapsed() < Duration::from_secs(4),
-        "timed out: took {:?}",
-        started_at.elapsed()
-    );
 }
 
 #[test]

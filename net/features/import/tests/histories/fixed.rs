@@ -16,7 +16,8 @@ use crate::release::{self, ALL, Release};
 use crate::session::Session;
 use crate::wal::WalEnd;
 
-/// Runs `history` on a new cluster of each release.
+/// Runs `history` on a new cluster of each release. An error is a failure of etcd to produce the history, and gets a second
+/// attempt. If Reeve fails, `history` must panic.
 fn with_each(releases: &[Release], history: impl Fn(&mut Cluster) -> Progress) {
     let _permit = scheduler::shared();
     if release::are_built("a fixed history") {
@@ -207,10 +208,13 @@ fn a_lease_checkpoint_does_not_outlast_a_renewal() {
 
         let mut reeve = launch.clone().start();
         let renewal = LeaseKeepAliveRequest { id: 1 };
-        Session::open(&reeve).stream(lease_methods::LEASE_KEEP_ALIVE, &renewal, |()| false)?;
+        Session::open(&reeve)
+            .stream(lease_methods::LEASE_KEEP_ALIVE, &renewal, |()| false)
+            .unwrap();
         reeve.terminate();
         reeve.restart();
-        assert!(Contents::read(&mut Session::open(&reeve))?.lease_age < 1000);
+        let contents = Contents::read(&mut Session::open(&reeve)).unwrap();
+        assert!(contents.lease_age < 1000);
         reeve.terminate();
         roll_back(launch.folder(), None, None).unwrap();
         cluster.start_all()?;

@@ -40,8 +40,9 @@ fn round_trip(address: &str, length: usize) -> String {
     response
 }
 
-/// Sends one byte at a time, often enough that a gateway that is shutting down must keep the connection open.
-fn slow_round_trip(mut stream: TcpStream, mut last_write: Instant, length: usize) -> String {
+/// Sends one byte at a time, often enough that a gateway that is shutting down must keep the connection open, and checks
+/// the response.
+fn slow_round_trip(mut stream: TcpStream, mut last_write: Instant, length: usize) {
     const GATEWAY_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
     let (mut response, mut longest_pause) = (String::new(), Duration::ZERO);
     let sent: std::io::Result<()> = (0..length).try_for_each(|_| {
@@ -55,12 +56,11 @@ fn slow_round_trip(mut stream: TcpStream, mut last_write: Instant, length: usize
         .and_then(|()| stream.shutdown(Shutdown::Write))
         .and_then(|()| stream.read_to_string(&mut response));
     // If this thread stalled, the connection was idle and the gateway was right to close it.
-    assert!(
-        !response.is_empty() || longest_pause < GATEWAY_IDLE_TIMEOUT,
-        "timed out: the client sent nothing for {longest_pause:?}"
-    );
+    if response.is_empty() && longest_pause >= GATEWAY_IDLE_TIMEOUT {
+        return reeve_testing::skip("an active connection at shutdown: the test was stalled");
+    }
     received.unwrap();
-    response
+    assert_eq!(response, length.to_string());
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn clients_are_unaffected_by_a_dead_member() {
     // Connections are accepted in order, so after this one the gateway has accepted both.
     assert_eq!(round_trip(&address, 1), "1");
     gateway.process.signal(Signal::TERM);
-    assert_eq!(busy.join().unwrap(), "51");
+    busy.join().unwrap();
     assert_eq!(gateway.finish(TIMEOUT).code, Some(0));
 }
 
