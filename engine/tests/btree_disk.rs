@@ -43,7 +43,7 @@ impl Run {
         }
         Run {
             rig,
-            random: Random(seed | 1),
+            random: Random::new(seed),
             shape,
             model: Model::new(),
             published: Model::new(),

@@ -12,7 +12,7 @@ use reeve_engine::btree::{Store, StoreOptions, TreeId};
 use reeve_tier::size;
 
 fn run(seed: u64, shape: Shape, operations: u64) {
-    let mut random = Random(seed | 1);
+    let mut random = Random::new(seed);
     let mut store = Store::in_memory(StoreOptions::default());
     let reader = store.reader();
     let mut model = Model::new();

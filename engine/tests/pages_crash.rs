@@ -36,7 +36,7 @@ const SHAPE: Shape = Shape {
 
 /// Operations take 1 to 50 nanoseconds, so that they complete out of order.
 fn jitter(seed: u64) -> impl FnMut(&Request<'_>) -> IoOutcome {
-    let mut random = Random(seed | 1);
+    let mut random = Random::new(seed);
     move |_: &Request<'_>| IoOutcome::after(1 + random.below(50))
 }
 

@@ -13,24 +13,9 @@ pub mod script;
 
 use reeve_engine::btree::{Entry, Record, TreeId, View};
 use reeve_engine::pages::{Outcome, PageAccessError, PageSpace};
+pub use reeve_tier::Random;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-
-/// A small random number generator (xorshift64*). A test run is reproducible from its seed.
-pub struct Random(pub u64);
-
-impl Random {
-    pub fn next(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_F491_4F6C_DD1D)
-    }
-
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-}
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Value {

@@ -58,7 +58,7 @@ impl Script {
         let applied = states.keys().next_back().copied().unwrap_or(0);
         Script {
             rig,
-            random: Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
+            random: Random::new(seed),
             shape,
             wants_prefix_compression: seed % 2 == 1,
             published: model.clone(),

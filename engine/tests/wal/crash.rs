@@ -9,12 +9,13 @@ use reeve_engine::disk::simulated::{
 };
 use reeve_engine::disk::{BLOCK_BYTES, Disk, SimulatedDevice};
 use reeve_engine::wal::{Event, Notice, Record, Space, WalError, WalOptions};
+use reeve_tier::Random;
 
 use super::harness::*;
 use crate::effort::seeds;
 
 /// Performs a random action on the WAL.
-fn random_action(rig: &mut Rig, rng: &mut Rng) {
+fn random_action(rig: &mut Rig, rng: &mut Random) {
     let (last, term) = (rig.state.last, rig.state.last_term().max(1));
     match rng.below(16) {
         0..8 => {
@@ -77,7 +78,7 @@ fn advance(rig: &mut Rig, steps: u64, inspect: &mut dyn FnMut(&Rig)) -> Result<(
 
 /// Operations take 1 to 50 nanoseconds, so that they complete out of order.
 fn jitter(seed: u64) -> impl FnMut(&Request<'_>) -> IoOutcome {
-    let mut rng = Rng::new(seed);
+    let mut rng = Random::new(seed);
     move |_: &Request<'_>| IoOutcome::after(1 + rng.below(50))
 }
 
@@ -116,7 +117,7 @@ fn acknowledged_records_survive_every_crash() {
     let (mut operations, mut images) = (0, 0);
     let seeds = seeds(0, 2, 8);
     for seed in seeds.clone() {
-        let mut rng = Rng::new(seed);
+        let mut rng = Random::new(seed);
         let mut rig = Rig::on_device(new_device(), with_spare_segments(seed as usize % 2 * 6));
         rig.device.set_fault_injector(jitter(seed));
         let mut seen = (0, 0);
@@ -182,7 +183,7 @@ fn an_unreadable_block_after_a_crash_loses_nothing() {
     let (mut images, mut truncated) = (0, 0);
     let seeds = seeds(300, 1, 4);
     for seed in seeds.clone() {
-        let mut rng = Rng::new(seed);
+        let mut rng = Random::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
         rig.device.set_fault_injector(jitter(seed));
         while rig.device.operations() < 500 {
@@ -240,7 +241,7 @@ fn an_unreadable_block_after_a_crash_during_recovery_loses_nothing() {
     let mut images = 0;
     let seeds = seeds(400, 1, 2);
     for seed in seeds.clone() {
-        let mut rng = Rng::new(seed);
+        let mut rng = Random::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
         rig.device.set_fault_injector(jitter(seed));
         for round in 0..48 {
@@ -367,7 +368,7 @@ fn an_interrupted_recovery_keeps_the_only_group() {
 #[test]
 fn a_recovered_wal_survives_further_crashes() {
     for seed in reeve_tier::seeds(100, reeve_tier::size(3, 10, 40)) {
-        let mut rng = Rng::new(seed);
+        let mut rng = Random::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
         for restart in 0..12 {
             rig.device.set_fault_injector(jitter(seed * 100 + restart));
@@ -398,7 +399,7 @@ fn crash_recovery(
     image: &SimulatedDevice,
     number: u64,
     depth: u32,
-    rng: &mut Rng,
+    rng: &mut Random,
     count: &mut u64,
 ) -> bool {
     let trial = image.copy();
@@ -432,7 +433,7 @@ fn acknowledged_records_survive_a_crash_at_any_point_of_recovery() {
     let mut count = 0;
     let seeds = seeds(200, 1, 4);
     for seed in seeds.clone() {
-        let mut rng = Rng::new(seed);
+        let mut rng = Random::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
         rig.device.set_fault_injector(jitter(seed));
         for round in 0..60 {
@@ -480,7 +481,7 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
         events: Vec::new(),
         appended: BTreeMap::new(),
     };
-    let mut rng = Rng::new(5);
+    let mut rng = Random::new(5);
     // Give the WAL idle time, because it preallocates spare files only while it is idle.
     let mut outcome = advance(&mut rig, 8 * stock as u64, &mut |_| {});
     for _ in 0..90 {
@@ -529,7 +530,7 @@ fn check_next_start(rig: &Rig) {
     }
 }
 
-fn random_action_if_alive(rig: &mut Rig, rng: &mut Rng) {
+fn random_action_if_alive(rig: &mut Rig, rng: &mut Random) {
     if rig.wal.pump(&mut rig.disk).is_ok() {
         random_action(rig, rng);
     }

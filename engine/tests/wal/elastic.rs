@@ -6,6 +6,7 @@ use std::rc::Rc;
 use reeve_engine::disk::simulated::{IoOutcome, Request};
 use reeve_engine::disk::{Action, SimulatedDevice};
 use reeve_engine::wal::{Space, Wal};
+use reeve_tier::Random;
 
 use super::harness::*;
 
@@ -146,7 +147,7 @@ fn short_segments_are_recycled_if_longer_ones_do_not_fit() {
 
 #[test]
 fn acknowledged_records_survive_a_crash_while_the_segment_length_changes() {
-    let (mut rig, mut rng) = (elastic_rig(), Rng::new(1));
+    let (mut rig, mut rng) = (elastic_rig(), Random::new(1));
     let mut lengths_seen = std::collections::BTreeSet::new();
     for step in 0..60 {
         match rng.below(8) {

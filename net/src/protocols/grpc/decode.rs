@@ -181,15 +181,13 @@ mod tests {
     /// Decoding terminates on any input, and accepts everything that prost accepts.
     #[test]
     fn random_bytes_are_decoded_or_refused() {
-        let mut state = 0x2545_f491_4f6c_dd1d_u64;
+        let mut random = reeve_testing::random::Random::new(1);
         for _ in 0..20_000 {
             let bytes: Vec<u8> = (0..24)
                 .map(|_| {
-                    state ^= state << 13;
-                    state ^= state >> 7;
-                    state ^= state << 17;
                     // Small numbers are more likely to be valid tags and lengths.
-                    (state % if state & 0x100 == 0 { 32 } else { 256 }) as u8
+                    let end = *random.pick(&[32, 256]);
+                    random.below(end) as u8
                 })
                 .collect();
             let lenient = decode::<TxnRequest>(Bytes::from(bytes.clone()));

@@ -209,13 +209,8 @@ mod tests {
     /// The index must agree with a linear search after any sequence of additions and removals.
     #[test]
     fn the_index_agrees_with_a_plain_list() {
-        let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-        let mut random = |bound: u64| {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            state % bound
-        };
+        let mut generator = reeve_testing::random::Random::new(1);
+        let mut random = |bound| generator.below(bound);
         let mut index = WatcherIndex::default();
         let mut list: Vec<(WatcherNumber, Rc<Group>)> = Vec::new();
         for step in 0..6000 {

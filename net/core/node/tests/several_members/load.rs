@@ -57,15 +57,7 @@ fn try_put(cluster: &mut Cluster, value: &[u8]) -> Result<(), ProposalRefusal> {
 }
 
 fn incompressible(bytes: usize) -> Vec<u8> {
-    let step = |state: &u64| {
-        Some(
-            state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1),
-        )
-    };
-    let states = std::iter::successors(Some(1), step).take(bytes);
-    states.map(|state| (state >> 56) as u8).collect()
+    reeve_tier::Random::new(1).bytes(bytes)
 }
 
 #[test]
