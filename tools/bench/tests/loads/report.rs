@@ -100,7 +100,4 @@ fn a_browser_without_network_renders_the_report() {
     );
     let dom = String::from_utf8_lossy(&browse(&html, &["--dump-dom"]).unwrap().stdout).into_owned();
     assert!(dom.contains("watch-latency") && dom.matches("<svg").count() >= 4);
-    if let Ok(keep) = std::env::var("REEVE_KEEP_REPORT_PICTURE") {
-        std::fs::copy(&picture, keep).unwrap();
-    }
 }
