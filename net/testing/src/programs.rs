@@ -55,7 +55,7 @@ pub fn only_for_reeve(test: &str) -> bool {
 /// Finds a file in Cargo's target directory that `.ci/run build_oracle` builds. Skips the test if it is missing.
 pub fn fetched(path: &str) -> Option<PathBuf> {
     let step = if path.starts_with("released/") {
-        "check_older_upgrades"
+        "release_upgrades"
     } else {
         "build_oracle"
     };

@@ -14,6 +14,8 @@ mod checks;
 mod clients;
 mod faults;
 mod options;
+#[cfg(feature = "planted-bugs")]
+mod planted;
 mod random;
 mod summary;
 mod world;
@@ -21,7 +23,6 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use options::Options;
-use reeve_raft::PlantedBug;
 use summary::Summary;
 use world::World;
 
@@ -62,54 +63,4 @@ fn a_seed_is_deterministic() {
         let runs = [0, 1].map(|_| run(Options::of_seed(seed)).unwrap());
         assert_eq!(runs[0], runs[1], "seed {seed} is not deterministic");
     }
-}
-
-/// One of the first [`SEEDS`] seeds that detects a planted bug, and the violation that it reports. `likely_seed` only saves time.
-fn seed_that_finds(bug: PlantedBug, likely_seed: u64) -> (u64, String) {
-    let mut seeds: Vec<u64> = (1..=SEEDS).collect();
-    // Even seeds use the `leader_churn` options, in which leaders fail right after their election.
-    seeds.sort_by_key(|seed| (*seed != likely_seed, seed % 2));
-    for seed in seeds {
-        let options = Options {
-            planted: Some(bug),
-            ..Options::of_seed(seed)
-        };
-        // A bug may also keep the cluster from recovering, but only a safety violation counts here.
-        if let Err(finding) = run(options)
-            && !finding.starts_with("recovery")
-        {
-            return (seed, finding.lines().next().unwrap_or_default().to_owned());
-        }
-    }
-    panic!("{bug:?} was not found in {SEEDS} seeds");
-}
-
-fn check_planted(bug: PlantedBug, likely_seed: u64) {
-    let (seed, finding) = seed_that_finds(bug, likely_seed);
-    println!("{bug:?} found by seed {seed}: {finding}");
-}
-
-#[test]
-fn finds_a_vote_that_is_not_synced() {
-    check_planted(PlantedBug::VoteNotSynced, 38);
-}
-
-#[test]
-fn finds_an_old_term_entry_committed_by_counting_replicas() {
-    check_planted(PlantedBug::CommitOfOldTerm, 88);
-}
-
-#[test]
-fn finds_a_stale_read_index() {
-    check_planted(PlantedBug::StaleReadIndex, 12);
-}
-
-#[test]
-fn finds_two_configuration_changes_at_once() {
-    check_planted(PlantedBug::TwoConfigurationChanges, 2);
-}
-
-#[test]
-fn finds_a_read_that_a_minority_confirms() {
-    check_planted(PlantedBug::ReadConfirmedByMinority, 5);
 }

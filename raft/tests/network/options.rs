@@ -1,7 +1,7 @@
 //! Derives the cluster and the faults from a seed. Each seed enables a different subset of faults, so that rare combinations get
 //! tested (swarm testing).
 
-use reeve_raft::{Config, MemberId, PlantedBug};
+use reeve_raft::{Config, MemberId};
 
 use super::random::Random;
 
@@ -16,7 +16,6 @@ pub(crate) struct Options {
     pub(crate) seed: u64,
     pub(crate) voters: u64,
     pub(crate) spares: u64,
-    pub(crate) planted: Option<PlantedBug>,
     /// Length of the phase with faults.
     pub(crate) fault_duration: u64,
     pub(crate) loss_permille: u64,
@@ -71,7 +70,6 @@ impl Options {
             seed,
             voters: r.pick(&[1, 2, 3, 3, 3, 4, 5, 5]),
             spares: r.pick(&[0, 1, 2, 3]),
-            planted: None,
             fault_duration: r.between(5, 20) * SECOND,
             loss_permille: r.pick(&[0, 0, 10, 100, 300]),
             repeat_permille: r.pick(&[0, 10, 100, 500]),

@@ -112,7 +112,6 @@ impl World {
             let mut config = world.options.config.clone();
             config.id = id;
             config.seed = world.random.next();
-            config.planted = world.options.planted;
             let host = Host::new(config, configuration(&world.options.initial_voters(), &[]));
             let clock_rate_permille = world.random.between(950, 1050);
             world.nodes.insert(

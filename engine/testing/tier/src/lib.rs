@@ -11,7 +11,7 @@ pub use random::Random;
 const SEED_LIMIT: u64 = 1 << 48;
 
 /// How much work the tests do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tier {
     /// A small sample, for `cargo test`.
     Quick,
@@ -47,6 +47,19 @@ fn variable(name: &str) -> Option<String> {
 /// Whether tests run at their full size.
 pub fn is_release() -> bool {
     Tier::current() == Tier::Release
+}
+
+/// Whether the current tier runs the tests of `tier`. If it does not, the calling test is reported as skipped, and must return.
+#[must_use]
+pub fn includes(tier: Tier) -> bool {
+    if Tier::current() >= tier {
+        return true;
+    }
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or("a test");
+    let name = format!("{tier:?}").to_lowercase();
+    reeve_skip::skip(&format!("{test}: needs REEVE_TIER={name}"));
+    false
 }
 
 /// The argument for the current tier.

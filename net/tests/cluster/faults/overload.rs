@@ -1,6 +1,6 @@
 //! Overload, equally slow disks and long deletes are not faults, so they must cause no election.
 //!
-//! A host that pauses a member for a second causes one all the same, so these run only on request.
+//! A host that pauses a member for a second causes one all the same, so these run only in the release tier, on an idle host.
 
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_testing::grpc::Client;
 use reeve_testing::slow_disk::SlowDisk;
+use reeve_testing::tier::{self, Tier};
 use reeve_testing::{report_figures, run};
 use tokio::task::JoinSet;
 
@@ -82,8 +83,10 @@ async fn compact(client: &Client) {
 }
 
 #[test]
-#[ignore = "runs for minutes: set REEVE_BIN to a release build"]
 fn saturation_causes_no_election() {
+    if !tier::includes(Tier::Release) {
+        return;
+    }
     let mut cluster = Plan::new(3).without_proxies().start();
     assert_no_election("saturation", &mut cluster, async |clients| {
         let changes = fill(clients, 200_000, 256, 300).await;
@@ -93,8 +96,10 @@ fn saturation_causes_no_election() {
 }
 
 #[test]
-#[ignore = "runs for minutes: set REEVE_BIN to a release build"]
 fn fsyncs_of_one_second_on_all_members_cause_no_election() {
+    if !tier::includes(Tier::Release) {
+        return;
+    }
     let mut cluster = Plan::new(3).without_proxies().start();
     cluster.leader();
     let members = cluster.members.iter();
@@ -109,8 +114,10 @@ fn fsyncs_of_one_second_on_all_members_cause_no_election() {
 }
 
 #[test]
-#[ignore = "runs for minutes: set REEVE_BIN to a release build"]
 fn deletes_of_millions_of_keys_at_an_80_ms_round_trip_cause_no_election() {
+    if !tier::includes(Tier::Release) {
+        return;
+    }
     let mut cluster = Plan::new(3).latency_ms(40).start();
     assert_no_election("large deletes", &mut cluster, async |clients| {
         let changes = fill(clients, 3_000_000, 8, 300).await;

@@ -80,12 +80,12 @@ pub fn run(options: &Options) -> Result<Summary, Finding> {
 #[must_use]
 pub fn replay_command(options: &Options) -> String {
     let planted = match &options.planted_name {
-        Some(name) => format!(" --features planted-bugs -- --plant {name}"),
+        Some(name) => format!(" -- --plant {name}"),
         None => " --".to_owned(),
     };
     let users = if options.users { " --users" } else { "" };
     format!(
-        "cargo run -p reeve-sim{planted} --seed {}{users}",
+        "cargo sim-run --bin reeve-sim{planted} --seed {}{users}",
         options.seed
     )
 }

@@ -1,6 +1,6 @@
 //! Runs the simulator on a range of seeds, and checks that it finds planted bugs.
 //!
-//! `REEVE_SEED=1000 cargo test -p reeve-sim --test sim` runs a different range.
+//! `REEVE_SEED=1000 cargo sim-test --test sim` runs a different range.
 
 #![allow(
     clippy::unwrap_used,

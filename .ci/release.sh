@@ -1,0 +1,94 @@
+# shellcheck shell=bash
+# The release tier, sourced by .ci/run: every test at its full size with new seeds, and the artifacts. Each part can be run alone, as
+# in `.ci/run release_memory`. It needs root and the tools listed in docs/developing.md.
+
+check_release() {
+    local part
+    for part in readme models simulators servers clusters memory twins overload upgrades artifacts platforms; do
+        run_step "release_$part"
+    done
+}
+
+prepare_release_tests() {
+    check_host
+    build_oracle
+    build_tests
+    build_simulators
+    export REEVE_TIER=release
+}
+
+# For loads that a development build cannot keep up with.
+use_optimized_server() {
+    [ -n "${REEVE_BIN:-}" ] || cargo build --release --locked --bin reeve
+    export REEVE_BIN=${REEVE_BIN:-$PWD/target/release/reeve}
+}
+
+# The other tiers run the same tests, but with other sizes and seeds.
+release_readme() {
+    env -u REEVE_TIER -u REEVE_SEED -u REEVE_ALLOWED_SKIPS cargo test --workspace
+}
+
+release_models() {
+    prepare_release_tests
+    test_models
+}
+
+release_simulators() {
+    prepare_release_tests
+    test_simulators
+}
+
+release_servers() {
+    prepare_release_tests
+    test_servers
+    test_on_idle_host
+    REEVE_TIER=ci test_without_io_uring
+}
+
+release_clusters() {
+    prepare_release_tests
+    run_program reeve-net.cluster --skip twin:: --skip overload::
+    test_with_latency
+}
+
+release_memory() {
+    prepare_release_tests
+    use_optimized_server
+    test_memory
+}
+
+release_twins() {
+    prepare_release_tests
+    use_optimized_server
+    run_program reeve-net.cluster twin::
+}
+
+release_overload() {
+    prepare_release_tests
+    use_optimized_server
+    run_program reeve-net.cluster overload:: --test-threads 1
+}
+
+# Runs members and archivers of the releases before the last. Without their programs, those tests are skipped.
+release_upgrades() {
+    deploy/release/test-interface
+    prepare_release_tests
+    net/tests/cluster/released/build dc5831dd reeve reevectl
+    net/tests/cluster/released/build ccc0ad4e reeve reevectl
+    net/tests/cluster/released/build 04166ff7 reeve reevectl reeveutl
+    run_program reeve-net.cluster released:: origin::upgrade::
+    run_program reeve-ctl.recovery released::
+}
+
+release_artifacts() {
+    deploy/release/build
+    deploy/release/test
+}
+
+# Needs the programs that release_artifacts has built.
+release_platforms() {
+    deploy/release/test-old-kernel target/x86_64-unknown-linux-gnu/packaged
+    deploy/release/test-profiler arm64
+    deploy/release/test-engine arm64
+    deploy/release/test-cargo-install
+}
