@@ -8,6 +8,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use super::error::{BenchError, BenchResult};
 use super::keys::KeySpace;
 use super::options::{Cli, Command, RunOptions, Workload};
+use super::thresholds::Thresholds;
 
 /// The default of `--key-prefix`.
 const KEY_PREFIX: &str = "bench/";
@@ -58,15 +59,21 @@ pub(crate) fn command_of(matches: &ArgMatches) -> Result<Command, clap::Error> {
 
 /// Parses a workload and its options.
 pub(crate) fn workload<'a>(words: impl IntoIterator<Item = &'a str>) -> BenchResult<Workload> {
-    let command = reeve_cli::with_go_booleans(Cli::command());
+    workload_with_thresholds(words).map(|(workload, _)| workload)
+}
+
+pub(crate) fn workload_with_thresholds<'a>(
+    words: impl IntoIterator<Item = &'a str>,
+) -> BenchResult<(Workload, Thresholds)> {
+    let command = reeve_cli::with_go_booleans(Thresholds::add_to_workloads(Cli::command()));
     let arguments = ["reeve-bench"].into_iter().chain(words);
     let arguments = subcommand_first(&command, arguments.map(OsString::from).collect());
     let parsed = command
         .try_get_matches_from(arguments)
-        .and_then(|matches| command_of(&matches))
+        .and_then(|matches| Ok((command_of(&matches)?, Thresholds::of_workload(&matches)?)))
         .map_err(|error| BenchError::Options(format!("the workload to compare: {error}")))?;
     match parsed {
-        Command::Run(workload) => Ok(*workload),
+        (Command::Run(workload), thresholds) => Ok((*workload, thresholds)),
         _ => Err(BenchError::Options(
             "only a workload can be compared".into(),
         )),

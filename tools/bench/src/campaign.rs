@@ -24,11 +24,16 @@ pub fn prepare(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<Serve
     Ok(servers)
 }
 
+/// Checks the options before a server is contacted, so the store's revision is not known yet.
+pub(crate) fn validate(workload: &Workload) -> BenchResult<Plan> {
+    let first_rate = workload.run_options().rate.0.first().copied();
+    Plan::new(&with_rate(workload, first_rate), || Ok(i64::MAX))
+}
+
 /// The first half of [`prepare`], which writes nothing.
 pub(crate) fn connect(workload: &Workload) -> BenchResult<(Servers, Plan)> {
     let options = workload.run_options();
-    // Validate the options before contacting a server. The store's current revision is not known yet.
-    let plan = Plan::new(&with_rate(workload, None), || Ok(i64::MAX))?;
+    let plan = validate(workload)?;
     let servers = Servers::connect(&options.target)?;
     let endpoints = &servers.target.endpoints;
     if let Some(unused) = endpoints
@@ -80,7 +85,7 @@ pub(crate) fn once_with_threads(
     run_with_threads(&plan, workload.run_options(), servers, stop)
 }
 
-fn with_rate(workload: &Workload, rate: Option<f64>) -> Workload {
+pub(crate) fn with_rate(workload: &Workload, rate: Option<f64>) -> Workload {
     let mut workload = workload.clone();
     workload.run_options_mut().rate = RateList(rate.into_iter().collect());
     workload
@@ -133,7 +138,7 @@ impl Campaign {
 }
 
 /// A rate counts as sustained if the run achieves this share of it.
-const MIN_ACHIEVED_SHARE: f64 = 0.98;
+pub(crate) const MIN_ACHIEVED_SHARE: f64 = 0.98;
 /// The search ends when the ratio of its bounds falls below this.
 const SEARCH_PRECISION: f64 = 1.04;
 /// Maximum number of rates that a search tries.
@@ -208,12 +213,7 @@ fn sustains(result: &RunResult, rate: f64, limit_us: f64) -> bool {
     let is_within_limit = |operation: &super::result::OperationResult| {
         operation.count == 0 || operation.latency_us.p99 <= limit_us
     };
-    let paced = match result.operations.as_slice() {
-        // In a watch workload, only the puts have a target rate. The watch events result from them.
-        [put, event] if event.name.contains("event") => put.rate,
-        operations => operations.iter().map(|operation| operation.rate).sum(),
-    };
     result.failure().is_none()
-        && paced >= rate * MIN_ACHIEVED_SHARE
+        && result.request_rate() >= rate * MIN_ACHIEVED_SHARE
         && result.operations.iter().all(is_within_limit)
 }

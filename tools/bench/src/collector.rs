@@ -7,7 +7,7 @@ use hdrhistogram::serialization::{Serializer, V2DeflateSerializer};
 
 use super::clock::{Nanos, SECOND, micros};
 use super::meter::{Interval, histogram};
-use super::result::Point;
+use super::result::{Latency, Point};
 
 #[allow(deprecated)]
 pub use crate::deprecated::Glimpse;
@@ -44,6 +44,8 @@ pub struct Collector {
     pub stall: Nanos,
     open: BTreeMap<u64, Interval>,
     keep_log: bool,
+    /// The indexes of the operations that are requests.
+    pub(crate) requests: Vec<usize>,
 }
 
 /// The figures on the progress line.
@@ -80,7 +82,22 @@ impl Collector {
             stall: 0,
             open: BTreeMap::new(),
             keep_log,
+            requests: (0..operations).collect(),
         }
+    }
+
+    pub(crate) fn request_totals(&self) -> impl Iterator<Item = &Totals> {
+        self.requests
+            .iter()
+            .filter_map(|index| self.totals.get(*index))
+    }
+
+    /// The latency of all requests together.
+    pub(crate) fn request_latency(&self) -> Latency {
+        let mut all = histogram();
+        self.request_totals()
+            .for_each(|totals| add(&mut all, &totals.latencies));
+        Latency::of(&all)
     }
 
     /// Length of an interval in nanoseconds.
@@ -199,7 +216,11 @@ impl Collector {
         let intervals = (SECOND / self.interval).max(1);
         let newest = self.open.last_key_value().map_or(0, |(index, _)| *index);
         for (_, interval) in self.open.range(newest.saturating_sub(intervals)..newest) {
-            for samples in interval.latencies.iter().flatten() {
+            for samples in self
+                .requests
+                .iter()
+                .flat_map(|index| &interval.latencies[*index])
+            {
                 add(&mut recent, samples);
             }
         }
@@ -209,8 +230,7 @@ impl Collector {
             p50: micros(recent.value_at_quantile(0.5)),
             p99: micros(recent.value_at_quantile(0.99)),
             completed: self
-                .totals
-                .iter()
+                .request_totals()
                 .map(|totals| totals.latencies.len())
                 .sum(),
             failed: self.totals.iter().map(|totals| totals.failures).sum(),

@@ -5,25 +5,27 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use clap::{Args, CommandFactory, FromArgMatches};
-use reeve_client::escape_controls;
 use serde::Serialize;
 
 use super::arguments;
-use super::campaign::{connect, load_keys, once};
+use super::campaign::{connect, load_keys, once_with_threads, validate, with_rate};
 use super::cleanup::GeneratedKeys;
 use super::compactions::compact;
 use super::error::{BenchError, BenchResult};
 use super::files::{check_writable, to_json, write};
 use super::load::put_all;
+use super::mix_warnings::warn_of_ignored_settings;
 use super::options::{CompareOptions, OutputOptions, RunOptions, Workload};
 use super::plan::Plan;
 use super::replay::{self, Destination, Replay, Script};
-use super::report::number::{number, spread};
-use super::report::table::figures;
-use super::report::{compare_html, printer};
+use super::report::comparison::Report;
+use super::report::printer;
 use super::result::{Comparison, Figure, RunResult, counted_rounds};
+use super::rounds::{Case, Summary, run_rounds};
+use super::run::Outcome;
 use super::servers::Servers;
-use super::sessions::mix::{KEYS_READ, MISSED_DELETIONS, MISSED_GETS};
+use super::threads::ThreadCosts;
+use super::thresholds::{Breaches, Thresholds};
 
 const NAMES: [&str; 2] = ["A", "B"];
 
@@ -41,16 +43,21 @@ pub(crate) struct CleanupOptions {
 /// Runs the comparison and prints its table. The keys that it creates are deleted at the end.
 ///
 /// # Errors
-/// [`BenchError`] when no round can be run; [`BenchError::Partial`] when a round had failures or the rounds ended early.
+/// [`BenchError`] when no round can be run; [`BenchError::Partial`] when a round had failures or the rounds ended early;
+/// [`BenchError::Violation`] when B misses a threshold.
 pub fn compare(options: &CompareOptions, stop: &Arc<AtomicBool>) -> BenchResult<()> {
-    compare_with(options, &CleanupOptions::default(), stop)
+    let breaches = compare_with(options, &CleanupOptions::default(), stop)?;
+    if breaches.is_empty() {
+        return Ok(());
+    }
+    Err(BenchError::Violation(breaches.join("; ")))
 }
 
 pub(crate) fn compare_with(
     options: &CompareOptions,
     cleanup: &CleanupOptions,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<()> {
+) -> BenchResult<Breaches> {
     if options.rounds == 0 {
         return Err(BenchError::Options("--rounds must be at least 1".into()));
     }
@@ -61,24 +68,37 @@ pub(crate) fn compare_with(
     {
         return compare_replays(options, cleanup, stop);
     }
-    let workloads = [&options.a, &options.b].map(|text| workload_for(options, text));
-    let [a, b] = workloads;
-    let (a, b) = (a?, b?);
+
+    let (a, _) = workload_for(options, &options.a)?;
+    let (b, thresholds) = workload_for(options, &options.b)?;
+    let notes = warn_of_ignored_settings(&a)?;
     let output = output_files(options, a.run_options())?;
     check_compaction(&a, cleanup)?;
     let sides = [Side::prepare(&a, cleanup)?, Side::prepare(&b, cleanup)?];
     for side in &sides {
         side.write_keys(stop)?;
     }
-    let comparison = run_rounds(options.rounds, NAMES, |side| sides[side].run(stop))?;
-    report(options, &output, comparison, &[])
+
+    let rate = a.run_options().rate.0.first().copied();
+    let mut cases = [run_rounds(options.rounds, NAMES, |side| {
+        sides[side].run(rate, stop)
+    })?];
+    cases[0].rate = rate;
+
+    let tls = sides
+        .each_ref()
+        .map(|side| side.servers.target.tls.is_some());
+    let mut report = Report::of_endpoints(&cases, Some(tls));
+    report.notes = notes;
+    publish(&report, &output)?;
+    Ok(report.breaches(&thresholds))
 }
 
 fn compare_replays(
     options: &CompareOptions,
     cleanup: &CleanupOptions,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<()> {
+) -> BenchResult<Breaches> {
     let replay = reeve_cli::with_go_booleans(Replay::command())
         .try_get_matches_from(&options.workload)
         .and_then(|matches| Replay::from_arg_matches(&matches))
@@ -100,9 +120,10 @@ fn compare_replays(
     let compacts = cleanup.compact || sides.iter().all(|side| side.compacts);
     sides.iter_mut().for_each(|side| side.compacts = compacts);
     printer::line(script.description());
+
     let runs = Cell::new(0);
     let problems = RefCell::new(Vec::new());
-    let comparison = run_rounds(options.rounds, NAMES, |side| {
+    let case = run_rounds(options.rounds, NAMES, |side| {
         let is_last_round = runs.replace(runs.get() + 1) / 2 + 1 == options.rounds;
         let mut playback = sides[side].replay(&script, replay.options.speed, &mut (), stop)?;
         // After a failed check, the store may hold another client's keys, so nothing is deleted.
@@ -116,26 +137,32 @@ fn compare_replays(
         } else if !(is_last_round && cleanup.keep_data) {
             sides[side].clear(&script)?;
         }
-        Ok(playback.outcome.result)
+        Ok((playback.outcome, playback.thread_costs))
     });
+
     // A failure of one server must not hide a violation of the other.
     let mut worst = problems
         .take()
         .into_iter()
         .max_by_key(BenchError::exit_code);
-    let comparison = comparison.map_err(|error| worst.take().unwrap_or(error))?;
-    let counters = comparison
-        .rounds
-        .iter()
-        .take(1)
-        .flat_map(|(a, _)| &a.counters);
-    let counters = counters.map(|(name, count)| format!("{name}: {count}"));
-    let notes = Vec::from_iter(counters.chain(script.notes()));
-    worst
-        .map_or(Ok(()), Err)
-        .and(report(options, &output, comparison, &notes))?;
+    let cases = [case.map_err(|error| worst.take().unwrap_or(error))?];
+    let report = replay_report(&cases, &script, sides.each_ref().map(Destination::uses_tls));
+    worst.map_or(Ok(()), Err).and(publish(&report, &output))?;
     printer::line("A and B ended with the recorded keys and values, and delivered every event.");
-    Ok(())
+    Ok(report.breaches(&replay.options.thresholds))
+}
+
+fn replay_report<'a>(cases: &'a [Case; 1], script: &Script, tls: [bool; 2]) -> Report<'a> {
+    let mut report = Report::of_endpoints(cases, Some(tls));
+    let fidelity = script.fidelity(cases[0].runs(0).chain(cases[0].runs(1)));
+    report.alerts.extend(fidelity.alert());
+
+    let counters = cases[0].runs(0).take(1).flat_map(|run| &run.counters);
+    report
+        .notes
+        .extend(counters.map(|(name, count)| format!("{name}: {count}")));
+    report.notes.extend(script.notes(tls == [true; 2]));
+    report
 }
 
 /// The result files, which may be named before or after the workload.
@@ -152,51 +179,40 @@ fn output_files(options: &CompareOptions, run: &RunOptions) -> BenchResult<Outpu
 #[derive(Serialize)]
 struct Json<'a> {
     #[serde(flatten)]
-    comparison: &'a Comparison,
+    comparison: &'a Option<Comparison>,
+    servers: &'a [String; 2],
+    summary: &'a [Summary; 2],
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     notes: &'a [String],
 }
 
-fn report(
-    options: &CompareOptions,
-    output: &OutputOptions,
-    comparison: Comparison,
-    trace_notes: &[String],
-) -> BenchResult<()> {
-    printer::line(table(options, &comparison));
-    let notes = missed_keys(&comparison).chain(keys_per_request(&comparison));
-    let bottleneck = comparison.bottleneck().map(|why| format!("NOTE: {why}"));
-    notes.chain(bottleneck).for_each(printer::line);
-    for note in trace_notes {
-        printer::line(format!("NOTE: {note}"));
-    }
-    let failures = comparison.failed_rounds(NAMES);
-    for failure in &failures {
-        printer::line(format!("NOT COUNTED: {failure}"));
-    }
+fn publish(report: &Report<'_>, output: &OutputOptions) -> BenchResult<()> {
+    let case = &report.cases[0];
+    report.document().publish(output.html.as_deref())?;
     if let Some(path) = &output.json {
         let json = Json {
-            comparison: &comparison,
-            notes: trace_notes,
+            comparison: &case.comparison,
+            servers: &report.names,
+            summary: &case.summary,
+            notes: &[&report.alerts[..], &report.notes].concat(),
         };
         write(path, &to_json(&json)?)?;
     }
-    if let Some(path) = &output.html {
-        write(path, &compare_html::with_notes(&comparison, trace_notes))?;
+    report.check()
+}
+
+fn reads_history(workload: &Workload) -> bool {
+    match workload {
+        Workload::Pages { revision_lag, .. } => *revision_lag > 0,
+        Workload::Range { range, .. } => range.revision_lag > 0,
+        _ => false,
     }
-    let problem = comparison.ended_early.or(failures.into_iter().next());
-    problem.map_or(Ok(()), |why| Err(BenchError::Partial(why)))
 }
 
 /// Compaction is never a default, because a client cannot tell whether a store has other users: a proxy may hide their keys behind a
 /// namespace.
 fn check_compaction(workload: &Workload, options: &CleanupOptions) -> BenchResult<()> {
-    let reads_history = match workload {
-        Workload::Pages { revision_lag, .. } => *revision_lag > 0,
-        Workload::Range { range, .. } => range.revision_lag > 0,
-        _ => false,
-    };
-    if options.compact && reads_history {
+    if options.compact && reads_history(workload) {
         let text = "--compact would discard the history that --revision-lag reads";
         return Err(BenchError::Options(text.into()));
     }
@@ -210,7 +226,7 @@ fn check_compaction(workload: &Workload, options: &CleanupOptions) -> BenchResul
 }
 
 /// One of the two servers. Dropping it removes the keys that the comparison has created.
-struct Side<'a> {
+pub(crate) struct Side<'a> {
     workload: &'a Workload,
     plan: Plan,
     servers: Servers,
@@ -231,8 +247,24 @@ impl<'a> Side<'a> {
         })
     }
 
+    /// A cluster that is deleted afterwards, so it needs no cleanup, and its history may be discarded.
+    pub(crate) fn temporary(workload: &'a Workload) -> BenchResult<Self> {
+        // `range` reads existing keys, and a new cluster has none.
+        let plan = match workload.clone() {
+            Workload::Range { read, run, .. } => validate(&Workload::Get { read, run })?,
+            _ => validate(workload)?,
+        };
+        Ok(Self {
+            servers: Servers::connect(&workload.run_options().target)?,
+            keys_to_delete: None,
+            compacts: !reads_history(workload),
+            workload,
+            plan,
+        })
+    }
+
     /// Gives both servers the same data. One may have the keys from an earlier run, with other values.
-    fn write_keys(&self, stop: &Arc<AtomicBool>) -> BenchResult<()> {
+    pub(crate) fn write_keys(&self, stop: &Arc<AtomicBool>) -> BenchResult<()> {
         let options = self.workload.run_options();
         for (space, values) in &self.plan.to_load {
             put_all(space, values, options, &self.servers, stop)?;
@@ -240,14 +272,19 @@ impl<'a> Side<'a> {
         Ok(())
     }
 
-    fn run(&self, stop: &Arc<AtomicBool>) -> BenchResult<RunResult> {
+    pub(crate) fn run(
+        &self,
+        rate: Option<f64>,
+        stop: &Arc<AtomicBool>,
+    ) -> BenchResult<(Outcome, ThreadCosts)> {
         // The previous run may have deleted keys.
         load_keys(self.workload, &self.plan, &self.servers, stop)?;
-        let result = once(self.workload, &self.servers, stop)?.result;
-        if result.ended_early.is_none() {
+        let (outcome, threads) =
+            once_with_threads(&with_rate(self.workload, rate), &self.servers, stop)?;
+        if outcome.result.ended_early.is_none() {
             self.compact()?;
         }
-        Ok(result)
+        Ok((outcome, threads))
     }
 
     /// The compaction is physical, so that its work does not fall into the next run.
@@ -278,60 +315,12 @@ impl Drop for Side<'_> {
     }
 }
 
-type Rounds = Vec<(RunResult, RunResult)>;
-
-/// Calls `run` with 0 and with 1 in each round. An error is returned only if no round has completed.
-pub(crate) fn run_rounds(
-    count: usize,
-    names: [&str; 2],
-    run: impl Fn(usize) -> BenchResult<RunResult>,
-) -> BenchResult<Comparison> {
-    let mut rounds = Rounds::new();
-    let mut ended_early = None;
-    while rounds.len() < count && ended_early.is_none() {
-        // Alternate the order so that drift in the host's performance favours neither server.
-        let pair = if rounds.len().is_multiple_of(2) {
-            run(0).and_then(|a| Ok((a, run(1)?)))
-        } else {
-            run(1).and_then(|b| Ok((run(0)?, b)))
-        };
-        match pair {
-            Ok((a, b)) => {
-                let [text_a, text_b] = [&a, &b].map(|result| match result.failure() {
-                    Some(_) => "failed".to_owned(),
-                    None => format!("{:.0}/s", result.total_rate()),
-                });
-                let ([name_a, name_b], round) = (names, rounds.len() + 1);
-                printer::line(format!(
-                    "round {round}: {name_a} {text_a}, {name_b} {text_b}"
-                ));
-                ended_early = a.ended_early.clone().or(b.ended_early.clone());
-                rounds.push((a, b));
-            }
-            Err(error) if rounds.is_empty() => return Err(error),
-            Err(error) => ended_early = Some(error.to_string()),
-        }
-    }
-    Ok(Comparison {
-        workload: name(&rounds),
-        figures: figures_of(&rounds),
-        rounds,
-        ended_early,
-    })
-}
-
-fn name(rounds: &[(RunResult, RunResult)]) -> String {
-    rounds
-        .first()
-        .map(|(a, _)| a.workload.clone())
-        .unwrap_or_default()
-}
-
 /// Parses the workload's arguments and directs it at `endpoints`.
-fn workload_for(options: &CompareOptions, endpoints: &str) -> BenchResult<Workload> {
-    let mut workload = arguments::workload(options.workload.iter().map(String::as_str))?;
+fn workload_for(options: &CompareOptions, endpoints: &str) -> BenchResult<(Workload, Thresholds)> {
+    let (mut workload, thresholds) =
+        arguments::workload_with_thresholds(options.workload.iter().map(String::as_str))?;
     direct(workload.run_options_mut(), endpoints)?;
-    Ok(workload)
+    Ok((workload, thresholds))
 }
 
 fn direct(run: &mut RunOptions, endpoints: &str) -> BenchResult<()> {
@@ -354,7 +343,7 @@ type FigureExtractor = Box<dyn Fn(&RunResult) -> Option<f64>>;
 /// Computes the compared figures. A round is ignored if either run had failures or ended early.
 #[must_use]
 pub fn figures_of(rounds: &[(RunResult, RunResult)]) -> Vec<Figure> {
-    let rounds: &Rounds = &counted_rounds(rounds)
+    let rounds: &Vec<_> = &counted_rounds(rounds)
         .map(|(_, round)| round.clone())
         .collect();
     let Some((first, _)) = rounds.first() else {
@@ -443,72 +432,6 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
         .map(|lower| lower.midpoint(upper))
 }
 
-/// Notes on the requests that found no key. They are cheaper than the others, and the faster server runs out of keys sooner.
-fn missed_keys(comparison: &Comparison) -> impl Iterator<Item = String> {
-    let counters = [MISSED_GETS, MISSED_DELETIONS].into_iter();
-    counters.filter_map(|name| {
-        let count = |result: &RunResult| result.counters.get(name).copied().unwrap_or(0);
-        let rounds = || counted_rounds(&comparison.rounds).map(|(_, round)| round);
-        let a: u64 = rounds().map(|(a, _)| count(a)).sum();
-        let b: u64 = rounds().map(|(_, b)| count(b)).sum();
-        (a + b > 0).then(|| format!("NOTE: the figures include {name}: A {a}, B {b}"))
-    })
-}
-
-/// A note on the size of the ranges. They include keys that the workload has not written, so the servers may do unequal work.
-fn keys_per_request(comparison: &Comparison) -> Option<String> {
-    let (_, (a, b)) = counted_rounds(&comparison.rounds).next()?;
-    let [a, b] = [a, b].map(|result| {
-        let keys = result.counters.get(KEYS_READ).copied().unwrap_or(0);
-        let requests: u64 = result.operations.iter().map(|one| one.count).sum();
-        keys as f64 / requests.max(1) as f64
-    });
-    (a + b > 0.0).then(|| format!("NOTE: {KEYS_READ}, per request: A {a:.1}, B {b:.1}"))
-}
-
-fn table(options: &CompareOptions, comparison: &Comparison) -> String {
-    let mut table = figures(&[
-        &comparison.workload,
-        "A (median)",
-        "B (median)",
-        "B / A",
-        "spread of B / A",
-    ]);
-    for figure in &comparison.figures {
-        let (ratio, min, max) = figure.ratio;
-        table.add_row(vec![
-            figure.name.clone(),
-            number(figure.a),
-            number(figure.b),
-            number(ratio),
-            spread(min, max),
-        ]);
-    }
-    let (counted, all) = (
-        counted_rounds(&comparison.rounds).count(),
-        comparison.rounds.len(),
-    );
-    let first = comparison.rounds.first();
-    format!(
-        "A: {}{}\nB: {}{}\n{counted} of {all} rounds counted\n{table}",
-        options.a,
-        first.map(|(a, _)| processes(a)).unwrap_or_default(),
-        options.b,
-        first.map(|(_, b)| processes(b)).unwrap_or_default(),
-    )
-}
-
-/// Names the measured processes. They may be proxies, such as a container's port forwarder, or only some of the members.
-fn processes(result: &RunResult) -> String {
-    let servers = result.servers.iter();
-    let names =
-        Vec::from_iter(servers.map(|server| format!("{} ({})", server.command, server.pid)));
-    if names.is_empty() {
-        return String::new();
-    }
-    format!("; CPU and RSS of {}", escape_controls(&names.join(", ")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -523,7 +446,7 @@ mod tests {
             html: None,
             workload: vec!["put".to_owned(), "--target-leader=true".to_owned()],
         };
-        let workload = workload_for(&options, &options.a).unwrap();
+        let (workload, _) = workload_for(&options, &options.a).unwrap();
         assert!(workload.run_options().target.target_leader);
     }
 }

@@ -1,19 +1,29 @@
 //! Writes result files.
 
 use std::fs::{self, OpenOptions};
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 
 use serde::Serialize;
 
 use super::error::{BenchError, BenchResult};
+use super::report::printer;
 use super::trace::is_trace;
 
-/// Checks before a run that its results can be written to `path`.
+pub(crate) fn is_stdout(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+/// Checks before a run that its results can be written to `path`. The path `-` reserves standard output for them, and moves all other
+/// output to standard error.
 ///
 /// # Errors
 /// [`BenchError::Local`] if the file cannot be opened for writing, or is a recorded trace.
 pub fn check_writable(path: &Path) -> BenchResult<()> {
+    if is_stdout(path) {
+        printer::reserve_stdout();
+        return Ok(());
+    }
     if is_trace(path) {
         let error = io::Error::other("the results would overwrite this trace; choose another file");
         return Err(BenchError::local(path.display().to_string())(error));
@@ -27,11 +37,15 @@ pub fn check_writable(path: &Path) -> BenchResult<()> {
     Ok(())
 }
 
-/// Writes `text` to `path`.
+/// Writes `text` to `path`, or to standard output for `-`.
 ///
 /// # Errors
 /// [`BenchError::Local`].
 pub fn write(path: &Path, text: &str) -> BenchResult<()> {
+    if is_stdout(path) {
+        return writeln!(io::stdout(), "{}", text.trim_end())
+            .map_err(BenchError::local("standard output"));
+    }
     fs::write(path, text).map_err(BenchError::local(path.display().to_string()))
 }
 

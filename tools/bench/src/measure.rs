@@ -10,6 +10,7 @@ use crate::campaign::{once_with_threads, prepare, search, stepped};
 use crate::control_plane::{self, ControlPlaneOptions};
 use crate::error::{BenchError, BenchResult};
 use crate::files::{check_writable, to_json, write};
+use crate::mix_warnings::warn_of_ignored_settings;
 use crate::observer::Observer;
 use crate::options::{RunOptions, Workload};
 use crate::plan::warm_up;
@@ -17,12 +18,14 @@ use crate::report::{hdr_log, html, printer, table};
 use crate::result::{OperationResult, RunResult};
 use crate::run::Outcome;
 use crate::threads::ThreadCosts;
+use crate::thresholds::{Breaches, Thresholds};
 
 /// The JSON of a single run.
 #[derive(Serialize)]
 struct RunJson<'a> {
     #[serde(flatten)]
     result: &'a RunResult,
+    server_name: String,
     thread_costs: &'a ThreadCosts,
 }
 
@@ -31,12 +34,13 @@ struct RunJson<'a> {
 pub(crate) fn measure(
     workload: &Workload,
     control_plane: Option<&ControlPlaneOptions>,
+    thresholds: &Thresholds,
     observer: &mut dyn Observer,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<()> {
+) -> BenchResult<Breaches> {
     let options = workload.run_options();
     if let Some(control_plane) = control_plane {
-        return control_plane::run(control_plane, options, observer, stop);
+        return control_plane::run(control_plane, options, thresholds, observer, stop);
     }
     let rates = &options.rate.0;
     if options.total.is_some() && (rates.len() > 1 || options.search_p99.is_some()) {
@@ -44,6 +48,8 @@ pub(crate) fn measure(
         return Err(BenchError::Options(text.into()));
     }
     check_output(options)?;
+    warn_of_ignored_settings(workload)?;
+
     let servers = prepare(workload, stop)?;
     let duration = options.total.map_or(options.duration, |_| Duration::ZERO);
     observer.begin(&servers, warm_up(options), duration);
@@ -57,11 +63,13 @@ pub(crate) fn measure(
             threads.lines().for_each(printer::line);
             let json = RunJson {
                 result: &outcome.result,
+                server_name: outcome.result.server_name(),
                 thread_costs: &threads,
             };
             let sections = threads.html() + &observer.end(&servers);
-            write_files(&outcome, &json, options, &sections)?;
-            return check_result(&outcome.result);
+            write_files(&outcome, &json, options, "", &sections)?;
+            check_result(&outcome.result)?;
+            return Ok(thresholds.check(&outcome.result));
         }
     };
     printer::line(table::campaign(&campaign));
@@ -78,7 +86,8 @@ pub(crate) fn measure(
     campaign
         .runs
         .last()
-        .map_or(Ok(()), |(_, result)| check_result(result))
+        .map_or(Ok(()), |(_, result)| check_result(result))?;
+    Ok(thresholds.check_campaign(&campaign))
 }
 
 /// Checks the output options before the run, so that a bad option cannot lose the results after the run.
@@ -100,6 +109,7 @@ pub(crate) fn write_files(
     outcome: &Outcome,
     json: &impl Serialize,
     options: &RunOptions,
+    answer: &str,
     sections: &str,
 ) -> BenchResult<()> {
     let output = &options.output;
@@ -107,7 +117,7 @@ pub(crate) fn write_files(
         write(path, &to_json(json)?)?;
     }
     if let Some(path) = &output.html {
-        write(path, &html::run_with(&outcome.result, sections))?;
+        write(path, &html::run_with(&outcome.result, answer, sections))?;
     }
     if let Some(path) = &output.hdr_log {
         let log = hdr_log::text(&outcome.result, &outcome.collector)

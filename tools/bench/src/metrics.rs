@@ -6,10 +6,33 @@ use std::time::Duration;
 use super::result::MetricChange;
 use super::target::{Endpoint, Target};
 
-/// Metric values by name, summed over all label values.
+/// Metric values by name, summed over all label values. Those with the server's version keep their label.
 pub type Metrics = BTreeMap<String, f64>;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Each product, and the text that precedes its version. Reeve comes first, because it serves both metrics.
+const VERSIONS: [(&str, &str); 2] = [
+    ("Reeve", "reeve_version{version=\""),
+    ("etcd", "etcd_server_version{server_version=\""),
+];
+
+/// The product and its version, from the lines or the names of its metrics.
+pub(crate) fn server_name<'a>(lines: impl Iterator<Item = &'a str> + Clone) -> Option<String> {
+    VERSIONS.iter().find_map(|(product, prefix)| {
+        let rest = lines.clone().find_map(|line| line.strip_prefix(prefix))?;
+        Some(format!("{product} {}", rest.split('"').next()?))
+    })
+}
+
+/// The first word of a server's name.
+pub(crate) fn product(name: &str) -> &str {
+    name.split(' ').next().unwrap_or(name)
+}
+
+fn is_version(name: &str) -> bool {
+    VERSIONS.iter().any(|(_, prefix)| name.starts_with(prefix))
+}
 
 /// Scrapes the metrics of `endpoint`, or returns `None` if it serves none.
 #[must_use]
@@ -30,7 +53,11 @@ fn parse(body: &str) -> Metrics {
         let Some((name, value)) = line.rsplit_once(' ') else {
             continue;
         };
-        let name = name.split('{').next().unwrap_or(name);
+        let name = name
+            .split('{')
+            .next()
+            .filter(|_| !is_version(name))
+            .unwrap_or(name);
         let has_known_prefix = ["etcd_", "reeve_", "process_"]
             .iter()
             .any(|prefix| name.starts_with(prefix));
@@ -45,13 +72,13 @@ fn parse(body: &str) -> Metrics {
     metrics
 }
 
-/// The metrics that changed.
+/// The metrics that changed, and those with the server's version.
 #[must_use]
 pub fn changes(before: &Metrics, after: &Metrics) -> BTreeMap<String, MetricChange> {
     let mut changes = BTreeMap::new();
     for (name, &after) in after {
         let before = before.get(name).copied().unwrap_or(0.0);
-        if before != after {
+        if before != after || is_version(name) {
             changes.insert(name.clone(), MetricChange { before, after });
         }
     }

@@ -1,16 +1,23 @@
 //! The TOML format that describes a mix of operations, used by mix files and the built-in workloads.
 
 use std::collections::HashMap;
+use std::io::Read as _;
+use std::path::Path;
 use std::sync::Arc;
 
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 
 use super::error::{BenchError, BenchResult};
 use super::keys::{KeySpace, Order, prefix_end};
 use super::options::{DataOptions, Ycsb};
+use super::result::WATCH_EVENT;
 use super::sessions::mix::{Action, Entry, ReadOptions};
 use super::sizes::{Sizes, Values};
 use super::watchers::{QUIET_PERIOD, WatchPlan};
+
+const MAX_FILE_BYTES: usize = 1 << 20;
+const MAX_WATCHERS: usize = 1_000_000;
 
 /// A mix file. Settings that an operation omits come from the command line.
 #[derive(Debug, Clone, Deserialize)]
@@ -32,19 +39,21 @@ pub struct OperationEntry {
     pub action: String,
     /// Name in the results; defaults to the action.
     pub name: Option<String>,
-    /// Relative frequency; defaults to 1.
+    /// Relative frequency; defaults to 1, and 0 disables the operation.
     pub weight: Option<f64>,
     /// Prefix of the keys.
     pub key_prefix: Option<String>,
     /// Number of keys.
     pub key_space_size: Option<u64>,
     /// Size of a key.
+    #[serde(deserialize_with = "sizes")]
     pub key_size: Option<String>,
     /// Size of a value.
+    #[serde(deserialize_with = "sizes")]
     pub val_size: Option<String>,
     /// Key distribution: sequential, uniform, zipfian or latest.
     pub key_order: Option<String>,
-    /// `l` (linearizable) or `s` (serializable).
+    /// `linearizable` (`l`) or `serializable` (`s`).
     pub consistency: Option<String>,
     /// Maximum number of keys that a range, scan or page returns.
     pub limit: i64,
@@ -58,6 +67,34 @@ pub struct OperationEntry {
     pub txn_ops: Option<usize>,
     /// Time to live of granted leases, in seconds.
     pub ttl: Option<i64>,
+}
+
+/// Accepts a number or a string. It is validated here, so that an error has its line.
+fn sizes<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
+    let text = match toml::Value::deserialize(input)? {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    };
+    text.parse::<Sizes>().map_err(D::Error::custom)?;
+    Ok(Some(text))
+}
+
+/// Reads a mix file.
+pub(crate) fn read(path: &Path) -> BenchResult<String> {
+    let name = path.display();
+    let mut text = String::new();
+    std::fs::File::open(path)
+        .and_then(|file| {
+            file.take(MAX_FILE_BYTES as u64 + 1)
+                .read_to_string(&mut text)
+        })
+        .map_err(BenchError::local(name.to_string()))?;
+    if text.len() > MAX_FILE_BYTES {
+        return Err(BenchError::Options(format!(
+            "mix {name} is larger than 1 MiB"
+        )));
+    }
+    Ok(text)
 }
 
 /// Watchers that run alongside a mix.
@@ -112,14 +149,40 @@ impl MixFile {
         Ok(file)
     }
 
+    /// The operations that run, each with its number in the file.
+    pub(crate) fn enabled(&self) -> impl Iterator<Item = (u32, &OperationEntry)> {
+        (1..)
+            .zip(&self.operation)
+            .filter(|(_, operation)| operation.weight != Some(0.0))
+    }
+
+    fn check(&self) -> BenchResult<()> {
+        let watchers = self.watch.iter().map(|watch| watch.watchers);
+        let problem = if self.enabled().next().is_none() {
+            "a mix needs an operation with a weight above zero".to_owned()
+        } else if watchers.fold(0, usize::saturating_add) > MAX_WATCHERS {
+            format!("a mix may have at most {MAX_WATCHERS} watchers")
+        } else if self
+            .enabled()
+            .any(|(_, operation)| operation.name.as_deref() == Some(WATCH_EVENT))
+        {
+            format!("the name {WATCH_EVENT:?} is reserved for the watchers")
+        } else {
+            return Ok(());
+        };
+        Err(BenchError::Options(problem))
+    }
+
     /// Builds the mix, taking omitted settings from `data`.
     ///
     /// # Errors
     /// [`BenchError::Options`] for values out of range.
     pub fn build(&self, data: &DataOptions) -> BenchResult<Mix> {
+        self.check()?;
+
         let mut builder = Builder {
             data,
-            spaces: HashMap::new(),
+            spaces: Vec::new(),
             values: HashMap::new(),
         };
         let mut mix = Mix {
@@ -128,7 +191,7 @@ impl MixFile {
             watch: None,
             to_load: Vec::new(),
         };
-        for operation in &self.operation {
+        for (_, operation) in self.enabled() {
             let entry = builder.entry(operation, mix.names.len(), !self.watch.is_empty())?;
             let needs_keys = !matches!(
                 entry.action,
@@ -152,7 +215,7 @@ impl MixFile {
         }
         mix.watch = self.watch_plan(mix.names.len());
         if mix.watch.is_some() {
-            mix.names.push("watch event".into());
+            mix.names.push(WATCH_EVENT.into());
         }
         Ok(mix)
     }
@@ -180,7 +243,7 @@ impl MixFile {
 /// Shares key spaces and value pools between operations with equal settings.
 struct Builder<'a> {
     data: &'a DataOptions,
-    spaces: HashMap<(String, u64), Arc<KeySpace>>,
+    spaces: Vec<Arc<KeySpace>>,
     values: HashMap<String, Arc<Values>>,
 }
 
@@ -193,7 +256,10 @@ impl Builder<'_> {
     ) -> BenchResult<Entry> {
         let weight = from.weight.unwrap_or(1.0);
         if !(weight > 0.0 && weight.is_finite()) {
-            let message = format!("operation {:?}: its weight must be above zero", from.action);
+            let message = format!(
+                "operation {:?}: its weight must be zero or more",
+                from.action
+            );
             return Err(BenchError::Options(message));
         }
         let keys = self.space(from)?;
@@ -227,15 +293,26 @@ impl Builder<'_> {
             .clone()
             .unwrap_or_else(|| self.data.key_prefix.clone());
         let count = from.key_space_size.unwrap_or(self.data.key_space_size);
-        if let Some(space) = self.spaces.get(&(prefix.clone(), count)) {
+        let sizes = from
+            .key_size
+            .as_deref()
+            .map(str::parse::<Sizes>)
+            .transpose()
+            .map_err(BenchError::Options)?;
+
+        // An operation without a key size uses the keys of an earlier one, so that a reader finds what a writer puts.
+        let shared = self.spaces.iter().find(|space| {
+            space.prefix() == prefix.as_bytes()
+                && space.count() == count
+                && sizes.as_ref().is_none_or(|sizes| sizes == space.sizes())
+        });
+        if let Some(space) = shared {
             return Ok(Arc::clone(space));
         }
-        let sizes = match &from.key_size {
-            Some(text) => text.parse().map_err(BenchError::Options)?,
-            None => self.data.key_size.clone(),
-        };
+
+        let sizes = sizes.unwrap_or_else(|| self.data.key_size.clone());
         let space = Arc::new(KeySpace::new(&prefix, sizes, count)?);
-        self.spaces.insert((prefix, count), Arc::clone(&space));
+        self.spaces.push(Arc::clone(&space));
         Ok(space)
     }
 
@@ -255,11 +332,11 @@ impl Builder<'_> {
 
 fn read_options(from: &OperationEntry) -> BenchResult<ReadOptions> {
     let serializable = match from.consistency.as_deref() {
-        None | Some("l") => false,
-        Some("s") => true,
+        None | Some("l" | "linearizable") => false,
+        Some("s" | "serializable") => true,
         Some(other) => {
             return Err(BenchError::Options(format!(
-                "consistency {other:?} is not l or s"
+                "consistency {other:?} is not linearizable (l) or serializable (s)"
             )));
         }
     };
@@ -310,7 +387,7 @@ fn action(from: &OperationEntry, keys: &KeySpace) -> BenchResult<Action> {
         },
         other => {
             return Err(BenchError::Options(format!(
-                "unknown mix operation {other:?}"
+                "action {other:?} is not put, insert, get, range, scan, pages, delete, txn-put, txn-get, cas, read-modify-write, lease-grant or lease-put"
             )));
         }
     })

@@ -11,7 +11,7 @@ use std::sync::mpsc::Sender;
 use super::clock::{Nanos, SECOND};
 use super::http2::{Code, Status};
 use super::meter::{Meter, Report, Schedule};
-use super::pacing::Arrivals;
+use super::pacing::{Arrivals, IdleClients};
 use super::pool::{ConnectionId, ConnectionPool};
 use super::result::UNANSWERED;
 use super::session::{Caller, Next, STREAM_TAG, Session};
@@ -71,7 +71,7 @@ pub struct OperationDriver<S> {
     load: Load,
     meter: Option<Meter>,
     clients: Vec<Client>,
-    idle: Vec<u32>,
+    idle: IdleClients,
     overdue: VecDeque<Nanos>,
     connection_count: usize,
     in_flight: usize,
@@ -104,7 +104,7 @@ impl<S: Session> OperationDriver<S> {
             session,
             meter: None,
             clients: vec![idle_client; load.clients],
-            idle: (0..load.clients as u32).rev().collect(),
+            idle: IdleClients::new(load.clients, connection_count),
             overdue: VecDeque::new(),
             connection_count,
             in_flight: 0,
@@ -170,7 +170,16 @@ impl<S: Session> OperationDriver<S> {
     /// Handles a client that has become free: it starts its next operation or waits for the next arrival.
     fn continue_client(&mut self, pool: &mut ConnectionPool, client: u32, now: Nanos) {
         self.clients[client as usize].activity = Activity::Idle;
-        if self.load.arrivals.is_none() {
+        if self.session.blocks_others(client) {
+            // The other clients' latency must not include a wait for the schedule. This request replaces the next arrival.
+            let end = self.schedule().map_or(0, |schedule| schedule.end);
+            if let Some(arrivals) = &mut self.load.arrivals
+                && self.overdue.pop_front().is_none()
+            {
+                arrivals.next_before(end);
+            }
+            self.begin(pool, client, now, now);
+        } else if self.load.arrivals.is_none() {
             if self.may_begin(now) {
                 self.begin(pool, client, now, now);
             }
@@ -509,8 +518,8 @@ impl<S: Session> Driver for OperationDriver<S> {
         if self.is_over(now) {
             return Turn::Done;
         }
-        if self.load.arrivals.is_none() && !self.idle.is_empty() {
-            for client in std::mem::take(&mut self.idle).into_iter().rev() {
+        if self.load.arrivals.is_none() {
+            while let Some(client) = self.idle.pop() {
                 self.continue_client(pool, client, now);
             }
         }

@@ -205,7 +205,7 @@ pub enum Ycsb {
 #[derive(Debug, Clone, Args)]
 pub struct ConsistencyOptions {
     /// Linearizable (l) or serializable (s)
-    #[arg(long, default_value = "l", value_parser = ["l", "s"])]
+    #[arg(long, default_value = "l", value_parser = ["l", "s", "linearizable", "serializable"])]
     pub consistency: String,
 }
 
@@ -348,7 +348,7 @@ pub struct DataOptions {
     /// Key size: 32, 16..64, or weighted as 16:50,64:50
     #[arg(long, default_value = "32")]
     pub key_size: Sizes,
-    /// Value size in bytes: N; MIN..MAX; SIZE:WEIGHT,...; or exp:MEAN for an exponential distribution
+    /// Value size, in bytes or with a unit as in 4KiB: N; MIN..MAX; SIZE:WEIGHT,...; or exp:MEAN for an exponential distribution
     #[arg(long, default_value = "256")]
     pub val_size: Sizes,
     /// Number of keys
@@ -378,7 +378,7 @@ pub struct DataOptions {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Output")]
 pub struct OutputOptions {
-    /// Write the results as JSON
+    /// Write the results as JSON; - is standard output
     #[arg(long)]
     pub json: Option<PathBuf>,
     /// Write a report as one HTML file
@@ -405,7 +405,7 @@ pub struct CompareOptions {
     /// Number of rounds; each round measures both servers, in alternating order
     #[arg(long, default_value_t = 5)]
     pub rounds: usize,
-    /// Write the comparison as JSON
+    /// Write the comparison as JSON; - is standard output
     #[arg(long, alias = "compare-json")]
     pub json: Option<PathBuf>,
     /// Write the comparison as one HTML file
@@ -437,7 +437,7 @@ pub struct VerifyOptions {
     /// Request timeout; the outcome of a timed-out request is recorded as unknown
     #[arg(long, value_parser = parse_duration, default_value = "5s")]
     pub timeout: Duration,
-    /// Write the history, one operation per line, as JSON
+    /// Write the history, one operation per line, as JSON; - is standard output
     #[arg(long)]
     pub history: Option<PathBuf>,
     /// Servers and credentials.

@@ -1,5 +1,7 @@
 //! The request schedule for open-loop load generation. An arrival is the time at which a request is due.
 
+use std::collections::VecDeque;
+
 use super::clock::{Nanos, SECOND};
 
 /// Evenly spaced arrival times. They are fixed in advance, so a slow server cannot delay them. Latency is measured from these
@@ -47,6 +49,45 @@ impl Arrivals {
             self.taken += 1;
             due
         })
+    }
+}
+
+/// The clients that wait for an arrival. The connections take turns, so that even a light load reaches every endpoint.
+pub(crate) struct IdleClients {
+    by_connection: Vec<Vec<u32>>,
+    /// The connections that have an idle client.
+    turns: VecDeque<usize>,
+}
+
+impl IdleClients {
+    /// Client `c` uses connection `c % connections`.
+    pub(crate) fn new(clients: usize, connections: usize) -> Self {
+        let clients_of = |first| {
+            (first as u32..clients as u32)
+                .step_by(connections)
+                .rev()
+                .collect()
+        };
+        Self {
+            by_connection: (0..connections).map(clients_of).collect(),
+            turns: (0..connections.min(clients)).collect(),
+        }
+    }
+
+    pub(crate) fn push(&mut self, client: u32) {
+        let connection = client as usize % self.by_connection.len();
+        if self.by_connection[connection].is_empty() {
+            self.turns.push_back(connection);
+        }
+        self.by_connection[connection].push(client);
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<u32> {
+        let connection = self.turns.pop_front()?;
+        if self.by_connection[connection].len() > 1 {
+            self.turns.push_back(connection);
+        }
+        self.by_connection[connection].pop()
     }
 }
 

@@ -65,7 +65,7 @@ pub struct Plan {
     pub groups: Vec<Group>,
     /// Key spaces to load first.
     pub to_load: Vec<(Arc<KeySpace>, Arc<Values>)>,
-    /// The operation whose count is used to compute CPU time per request; `None` means all operations.
+    /// The operation whose count is used to compute CPU time per request; `None` means all requests, without watch events.
     pub cost_per: Option<usize>,
 }
 

@@ -12,7 +12,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::arguments::{command_of, subcommand_first};
 use super::bystander::{self, BystanderOptions};
-use super::compare::{CleanupOptions, compare, compare_with};
+use super::compare::{CleanupOptions, compare_with};
 use super::control_plane::ControlPlaneOptions;
 use super::environment::Environment;
 use super::error::{BenchError, BenchResult};
@@ -23,6 +23,7 @@ use super::profile::{self, ProfileOptions};
 use super::record::{self, RecordOptions};
 use super::replay::{self, Replay};
 use super::report::printer;
+use super::thresholds::{Breaches, Thresholds};
 use super::variables;
 use super::verify::verify;
 use super::versus::{self, VersusOptions};
@@ -55,16 +56,18 @@ pub fn main() -> ExitCode {
         let _ = signal_hook::flag::register(signal, Arc::clone(&stop));
     }
     let outcome = match invocation {
-        Invocation::Command(command, nodes) => execute(command, nodes.as_ref(), &stop),
+        Invocation::Command(command, nodes, thresholds) => {
+            execute(command, nodes.as_ref(), &thresholds, &stop)
+        }
         Invocation::Profile(request) => profile::run(request, &stop),
         Invocation::ProfileReplay {
             options,
             replay,
             starts_server,
         } => profile::run_replay(&options, &replay, starts_server, &stop),
-        Invocation::Record(options) => record::run(&options, &stop),
+        Invocation::Record(options) => record::run(&options, &stop).map(|()| Breaches::new()),
         Invocation::Replay(replay) => replay.run(&stop),
-        Invocation::Bystander(options) => bystander::run(&options, &stop),
+        Invocation::Bystander(options) => bystander::run(&options, &stop).map(|()| Breaches::new()),
         Invocation::Compare(options, cleanup) => compare_with(&options, &cleanup, &stop),
         Invocation::Versus(options) => versus::run(&options, &stop),
     };
@@ -76,7 +79,13 @@ pub fn main() -> ExitCode {
         other => other,
     });
     match outcome {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(breaches) if breaches.is_empty() => ExitCode::SUCCESS,
+        Ok(breaches) => {
+            for breach in breaches {
+                printer::error_line(format!("reeve-bench: {breach}"));
+            }
+            ExitCode::from(THRESHOLD_MISSED)
+        }
         Err(error) => {
             printer::error_line(format!("reeve-bench: {error}"));
             ExitCode::from(error.exit_code())
@@ -99,12 +108,13 @@ const PROFILE: &str = "profile";
 const RECORD: &str = "record";
 const VERSUS: &str = "versus";
 
+const THRESHOLD_MISSED: u8 = 5;
 const BAD_ARGUMENTS: u8 = 128;
 
 /// A parsed command line.
 enum Invocation {
     /// The options are set only for `kubernetes --nodes`.
-    Command(Command, Option<ControlPlaneOptions>),
+    Command(Command, Option<ControlPlaneOptions>, Thresholds),
     Bystander(BystanderOptions),
     Compare(CompareOptions, CleanupOptions),
     Profile(profile::Request),
@@ -121,7 +131,7 @@ enum Invocation {
 /// All subcommands.
 fn program() -> clap::Command {
     let with_nodes = |command: clap::Command| {
-        command.mut_subcommand(KUBERNETES, |kubernetes| {
+        Thresholds::add_to_workloads(command).mut_subcommand(KUBERNETES, |kubernetes| {
             let about = kubernetes.get_about().cloned().unwrap_or_default();
             ControlPlaneOptions::augment_args(kubernetes).about(about)
         })
@@ -141,7 +151,7 @@ fn program() -> clap::Command {
         .mut_arg("target_leader", |flag| flag.hide(true))
         .mut_arg("server_pid", |flag| flag.hide(true));
     let command = command.subcommands([record.about(record::ABOUT), replay]);
-    let versus = VersusOptions::augment_args(clap::Command::new(VERSUS));
+    let versus = VersusOptions::add_to(clap::Command::new(VERSUS));
     let command = command.subcommand(versus.about(versus::ABOUT));
     let command = command.mut_subcommand(COMPARE, |compare| {
         let about = compare.get_about().cloned().unwrap_or_default();
@@ -156,11 +166,13 @@ fn parse_arguments(
 ) -> Result<Invocation, clap::Error> {
     let mut program = program();
     let mut args = subcommand_first(&program, args.into_iter().map(Into::into).collect());
-    if let Some(profile) = program.find_subcommand(PROFILE)
-        && args.get(1).is_some_and(|word| word == PROFILE)
+    if let Some(name) = args
+        .get(1)
+        .filter(|word| *word == PROFILE || *word == VERSUS)
+        && let Some(parent) = program.find_subcommand(name)
     {
         let rest = args.split_off(1);
-        args.extend(subcommand_first(profile, rest));
+        args.extend(subcommand_first(parent, rest));
     }
     let mut matches = program.try_get_matches_from_mut(&args)?;
     if let Some(invocation) = trace_command(&matches, &variable)? {
@@ -180,12 +192,13 @@ fn parse_arguments(
         return Ok(Invocation::Profile(profile::Request {
             options: ProfileOptions::from_arg_matches(matches)?,
             workload,
+            thresholds: Thresholds::of_workload(matches)?,
             control_plane: control_plane(matches)?,
             starts_server: has_default_endpoints(matches),
         }));
     }
     if let Some(options) = matches.subcommand_matches(VERSUS) {
-        return VersusOptions::from_arg_matches(options).map(Invocation::Versus);
+        return VersusOptions::parse(options).map(Invocation::Versus);
     }
     if let Some(options) = matches.subcommand_matches(COMPARE) {
         let cleanup = CleanupOptions::from_arg_matches(options)?;
@@ -200,6 +213,7 @@ fn parse_arguments(
     Ok(Invocation::Command(
         command_of(&matches)?,
         control_plane(&matches)?,
+        Thresholds::of_workload(&matches)?,
     ))
 }
 
@@ -259,16 +273,17 @@ fn control_plane(matches: &ArgMatches) -> Result<Option<ControlPlaneOptions>, cl
 fn execute(
     command: Command,
     control_plane: Option<&ControlPlaneOptions>,
+    thresholds: &Thresholds,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<()> {
+) -> BenchResult<Breaches> {
     match command {
-        Command::Run(workload) => measure(&workload, control_plane, &mut (), stop),
-        Command::Compare(options) => compare(&options, stop),
-        Command::Verify(options) => verify(&options, stop),
+        Command::Run(workload) => measure(&workload, control_plane, thresholds, &mut (), stop),
+        Command::Compare(options) => compare_with(&options, &CleanupOptions::default(), stop),
+        Command::Verify(options) => verify(&options, stop).map(|()| Breaches::new()),
         Command::Environment { probe_dir } => {
             let environment = Environment::read(Some(&probe_dir))?;
             printer::line(to_json(&environment)?);
-            Ok(())
+            Ok(Breaches::new())
         }
     }
 }
@@ -280,7 +295,7 @@ mod tests {
     fn parse(line: &str) -> Result<Command, clap::Error> {
         let args = ["reeve-bench"].into_iter().chain(line.split(' '));
         parse_arguments(args, |_| None).map(|invocation| match invocation {
-            Invocation::Command(command, _) => command,
+            Invocation::Command(command, ..) => command,
             _ => panic!("parsed as the wrong subcommand"),
         })
     }

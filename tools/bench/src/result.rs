@@ -15,6 +15,17 @@ pub const FORMAT: u32 = 1;
 /// The name of the counter for the open-loop requests that the latencies omit.
 pub(crate) const UNANSWERED: &str = "requests that were due but had no response when the run ended";
 
+/// The name of the operation that measures the watchers' events.
+pub(crate) const WATCH_EVENT: &str = "watch event";
+
+/// Whether an operation counts as a request. Events result from other requests, and connecting is part of the first request.
+pub(crate) fn is_request(workload: &str, operation: &str) -> bool {
+    !matches!(
+        (workload, operation),
+        (_, WATCH_EVENT) | ("lease-storm", "expiry") | ("conn-storm", "connect")
+    )
+}
+
 /// The result of one run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RunResult {
@@ -50,7 +61,7 @@ pub struct RunResult {
     pub longest_stall_ms: f64,
     /// How late requests were sent in an open loop: median and 99th percentile in microseconds.
     pub lateness_us: Option<(f64, f64)>,
-    /// Server metrics that changed, per endpoint.
+    /// Server metrics that changed, and those with the server's version, per endpoint.
     pub metrics: Vec<BTreeMap<String, MetricChange>>,
     /// The host.
     pub environment: Environment,
@@ -83,12 +94,6 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// The first warning that the load generator or the host limited a run.
-    pub(crate) fn bottleneck(&self) -> Option<&str> {
-        let mut runs = self.rounds.iter().flat_map(|(a, b)| [a, b]);
-        runs.find_map(|run| run.generator.was_the_limit.as_deref())
-    }
-
     /// One line for each run whose round is not counted.
     pub(crate) fn failed_rounds(&self, names: [&str; 2]) -> Vec<String> {
         let mut lines = Vec::new();
@@ -312,7 +317,41 @@ impl RunResult {
         Some(Vec::from_iter(errors.map(|(text, count)| format!("{count} x {text}"))).join("; "))
     }
 
-    /// Completions of all operations per second.
+    pub(crate) fn requests(&self) -> impl Iterator<Item = &OperationResult> {
+        self.operations
+            .iter()
+            .filter(|operation| is_request(&self.workload, &operation.name))
+    }
+
+    pub(crate) fn request_rate(&self) -> f64 {
+        self.requests().map(|operation| operation.rate).sum()
+    }
+
+    /// Names the divisor of the CPU time, which [`Plan::cost_per`](crate::plan::Plan::cost_per) selects.
+    pub(crate) fn cost_unit(&self) -> &'static str {
+        match self.workload.as_str() {
+            "watch" => "event",
+            "lock" | "election" => "acquisition",
+            "replay" => "write",
+            _ => "request",
+        }
+    }
+
+    /// The products and versions of the endpoints. A Status response has only the version of the API.
+    pub(crate) fn server_name(&self) -> String {
+        let mut names = Vec::new();
+        for (index, version) in self.server_versions.iter().enumerate() {
+            let metrics = self.metrics.get(index).into_iter().flat_map(BTreeMap::keys);
+            let name = crate::metrics::server_name(metrics.map(String::as_str));
+            names.push(name.unwrap_or_else(|| format!("API {version}")));
+        }
+
+        names.sort();
+        names.dedup();
+        reeve_client::escape_controls(&names.join(", "))
+    }
+
+    /// Completions of all operations per second, including watch events.
     #[must_use]
     pub fn total_rate(&self) -> f64 {
         self.operations.iter().map(|operation| operation.rate).sum()

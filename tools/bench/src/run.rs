@@ -21,7 +21,9 @@ use super::options::RunOptions;
 use super::plan::{Plan, WorkerContext, clients, share, warm_up};
 use super::process::{ThreadUsage, own_cpu_seconds};
 use super::report::live::LiveLine;
-use super::result::{FORMAT, GeneratorCost, Latency, OperationResult, RunResult, Shape, curve};
+use super::result::{
+    FORMAT, GeneratorCost, Latency, OperationResult, RunResult, Shape, curve, is_request,
+};
 use super::servers::Servers;
 use super::threads::{ThreadCosts, ThreadSample, Work};
 use super::worker::Worker;
@@ -33,9 +35,9 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// In an open loop, how long to wait after the end of the run for responses to requests that were due before the end.
 const LATE_RESPONSE_TIMEOUT: Nanos = 10 * SECOND;
 /// A worker counts as saturated if it spends more than this share of its time on a CPU.
-const SATURATED_CPU_SHARE: f64 = 0.9;
+pub(crate) const SATURATED_CPU_SHARE: f64 = 0.9;
 /// A worker's measurements count as distorted if it spends more than this share of its time waiting for a CPU.
-const STARVED_WAIT_SHARE: f64 = 0.2;
+pub(crate) const STARVED_WAIT_SHARE: f64 = 0.2;
 
 /// A result and the totals it was computed from, which the histogram log needs.
 pub struct Outcome {
@@ -157,7 +159,9 @@ pub(crate) fn run_with_threads(
         environment,
     };
     let threads = match &progress.threads[..] {
-        [before, after] => after.since(before, completed, counted_work(plan, &result)),
+        [before, after] => after
+            .since(before, completed, counted_work(plan, &result))
+            .per(result.cost_unit()),
         _ => ThreadCosts::default(),
     };
     let collector = progress.collector;
@@ -246,8 +250,13 @@ fn operations(plan: &Plan, collector: &Collector, seconds: f64) -> Vec<Operation
 impl Progress {
     fn new(plan: &Plan, run: &RunOptions, schedule: Schedule, servers: &Servers) -> Self {
         let keep_log = run.output.hdr_log.is_some();
+        let mut collector = Collector::new(plan.operations.len(), schedule.interval, keep_log);
+        collector
+            .requests
+            .retain(|index| is_request(&plan.name, &plan.operations[*index]));
+
         Self {
-            collector: Collector::new(plan.operations.len(), schedule.interval, keep_log),
+            collector,
             errors: BTreeMap::new(),
             counters: BTreeMap::new(),
             failures: Vec::new(),
@@ -321,7 +330,11 @@ impl Progress {
         let totals = &self.collector.totals;
         match plan.cost_per {
             Some(operation) => totals[operation].in_time,
-            None => totals.iter().map(|totals| totals.in_time).sum(),
+            None => self
+                .collector
+                .request_totals()
+                .map(|totals| totals.in_time)
+                .sum(),
         }
     }
 
@@ -435,7 +448,12 @@ impl WorkerPool {
         let mut finished = 0;
         let mut next_sample = schedule.measure;
         while finished < workers {
-            match self.reports.recv_timeout(Duration::from_millis(20)) {
+            // The CPU samples must cover the same period as the counts.
+            let boundary = [schedule.measure, schedule.end]
+                .into_iter()
+                .find_map(|at| at.checked_sub(now()));
+            let wait = boundary.unwrap_or(Nanos::MAX).min(SECOND / 50);
+            match self.reports.recv_timeout(Duration::from_nanos(wait)) {
                 Ok(report) => finished += usize::from(progress.handle_report(report)),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,

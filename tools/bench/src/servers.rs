@@ -33,9 +33,12 @@ impl Servers {
     pub fn connect(options: &TargetOptions) -> BenchResult<Self> {
         let mut target = resolve(options)?;
         if let Some((name, password)) = credentials(options)? {
-            target.login = Some(Arc::new(Login::new(&target, name, password)?));
+            let login =
+                Login::new(&target, name, password).map_err(|error| target.with_advice(error))?;
+            target.login = Some(Arc::new(login));
         }
-        let mut statuses = statuses(&target, options.dial_timeout)?;
+        let mut statuses =
+            statuses(&target, options.dial_timeout).map_err(|error| target.with_advice(error))?;
         if options.target_leader
             && !statuses.iter().any(ServerStatus::is_leader)
             && let Some(leader) = advertised_leader(&target, statuses[0].leader)
@@ -128,7 +131,7 @@ pub(crate) fn credentials(options: &TargetOptions) -> BenchResult<Option<(&str, 
 }
 
 /// The status of every endpoint. Fails unless they all belong to one cluster.
-fn statuses(target: &Target, timeout: Duration) -> BenchResult<Vec<ServerStatus>> {
+pub(crate) fn statuses(target: &Target, timeout: Duration) -> BenchResult<Vec<ServerStatus>> {
     let mut statuses: Vec<ServerStatus> = Vec::new();
     for endpoint in &target.endpoints {
         let status = status(target, endpoint, timeout)?;

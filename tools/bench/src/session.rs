@@ -60,6 +60,11 @@ pub enum Next {
 
 /// The behaviour of a worker's logical clients, numbered from 0.
 pub trait Session: Send {
+    /// Whether other clients wait for this client's next operation, as they do for the release of a lock.
+    fn blocks_others(&self, _client: u32) -> bool {
+        false
+    }
+
     /// Starts a client's next operation by sending its first call. Returns the operation's index.
     fn begin(&mut self, client: u32, caller: &mut Caller<'_>) -> usize;
 

@@ -63,33 +63,53 @@ impl Sizes {
     }
 }
 
+/// Parses a number of bytes with an optional unit.
+pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
+    let invalid = || {
+        format!(
+            "{text:?} is not a size: use 256, 64..1024, 64:50,1024:50 or exp:1024, in bytes or with kB, KiB, MB or MiB"
+        )
+    };
+    let (digits, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let factor = match unit.trim().to_ascii_lowercase().as_str() {
+        // In 1.024, the dot may separate thousands.
+        "" | "b" if !digits.contains('.') => 1,
+        "k" | "kb" => 1_000,
+        "ki" | "kib" => 1 << 10,
+        "m" | "mb" => 1_000_000,
+        "mi" | "mib" => 1 << 20,
+        _ => return Err(invalid()),
+    };
+
+    let number = digits
+        .trim()
+        .parse::<f64>()
+        .ok()
+        .filter(|number| *number >= 0.0);
+    let size = (number.ok_or_else(invalid)? * f64::from(factor)).round() as usize;
+    if size > MAX_BYTES {
+        return Err(format!("size {size} is above {MAX_BYTES}"));
+    }
+    Ok(size)
+}
+
 impl FromStr for Sizes {
     type Err = String;
 
-    /// Reads `256`, `64..1024`, `64:50,1024:30,65536:20` (size:weight), or `exp:1024`.
+    /// Reads `256`, `64..1024`, `64:50,1024:30,65536:20` (size:weight), or `exp:1024`. Each size may have a unit, as in `4KiB`.
     fn from_str(text: &str) -> Result<Self, String> {
-        let size = |text: &str| -> Result<usize, String> {
-            let size: usize = text.trim().parse().map_err(|_| {
-                format!("{text:?} is not a size: use 256, 64..1024, 64:50,1024:50 or exp:1024")
-            })?;
-            if size > MAX_BYTES {
-                Err(format!("size {size} is above {MAX_BYTES}"))
-            } else {
-                Ok(size)
-            }
-        };
         if let Some(mean) = text.strip_prefix("exp:") {
-            return Ok(Self::Exponential(size(mean)?.max(1)));
+            return Ok(Self::Exponential(parse_size(mean)?.max(1)));
         }
         if let Some((from, to)) = text.split_once("..") {
-            let (from, to) = (size(from)?, size(to)?);
+            let (from, to) = (parse_size(from)?, parse_size(to)?);
             if from > to {
                 return Err(format!("{text:?}: the first size is above the second"));
             }
             return Ok(Self::Uniform(from, to));
         }
         if !text.contains(':') {
-            return size(text).map(Self::Fixed);
+            return parse_size(text).map(Self::Fixed);
         }
         let mut sizes = Vec::new();
         for part in text.split(',') {
@@ -97,12 +117,13 @@ impl FromStr for Sizes {
                 .split_once(':')
                 .ok_or("weighted sizes are SIZE:WEIGHT,...")?;
             let weight: f64 = weight
+                .trim()
                 .parse()
                 .map_err(|_| format!("{weight:?} is not a weight"))?;
             if !(weight > 0.0 && weight.is_finite()) {
                 return Err(format!("weight {weight} is not above zero"));
             }
-            sizes.push((size(bytes)?, weight));
+            sizes.push((parse_size(bytes)?, weight));
         }
         Ok(Self::Weighted(sizes))
     }

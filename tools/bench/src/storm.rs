@@ -115,7 +115,9 @@ impl Driver for StormDriver {
             self.failing_since = None;
             if let Some(meter) = &mut self.meter {
                 meter.completed(Self::FIRST_RESPONSE, pool.opened_at(connection), now);
-                if let Some(left) = &mut self.total {
+                if let Some(left) = &mut self.total
+                    && now >= meter.schedule().measure
+                {
                     *left = left.saturating_sub(1);
                 }
             }
@@ -151,13 +153,21 @@ impl Driver for StormDriver {
         let Some(meter) = &mut self.meter else {
             return Turn::Done;
         };
+        if now < meter.schedule().start {
+            return Turn::Until(meter.schedule().start);
+        }
         meter.tick(now);
         let is_over = now >= meter.schedule().end || self.total == Some(0);
         if is_over || self.failure.is_some() || self.stop.load(Ordering::Relaxed) {
             return Turn::Done;
         }
+
+        let mut open = self.reconnect_at.iter().filter(|at| at.is_none()).count() as u64;
         for connection in 0..self.reconnect_at.len() {
-            if self.reconnect_at[connection].is_some_and(|at| now >= at) {
+            if self.reconnect_at[connection].is_some_and(|at| now >= at)
+                && self.total.is_none_or(|left| open < left)
+            {
+                open += 1;
                 self.reconnect_at[connection] = None;
                 if let Err(error) = pool.open(connection, now) {
                     self.failure = Some(error.to_string());

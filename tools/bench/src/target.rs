@@ -135,6 +135,25 @@ impl Target {
         })
     }
 
+    /// Adds advice to the failure of a first request. A server that requires a client certificate may reset the connection before
+    /// its alert is read.
+    pub(crate) fn with_advice(&self, error: BenchError) -> BenchError {
+        let lacks_certificate = self
+            .tls
+            .as_ref()
+            .is_some_and(|tls| !tls.client_auth_cert_resolver.has_certs());
+        match error {
+            BenchError::Unreachable(text)
+                if lacks_certificate && !text.contains("failed to verify") =>
+            {
+                BenchError::Unreachable(format!(
+                    "{text}; if the server requires a client certificate, pass --cert and --key"
+                ))
+            }
+            other => other,
+        }
+    }
+
     /// Sends an HTTP/1.1 GET request.
     pub(crate) fn get(
         &self,

@@ -106,7 +106,7 @@ pub(crate) enum Work {
 /// The cost of a run for each thread. It is empty unless a local Reeve was measured.
 #[derive(Clone, Default, Serialize)]
 pub(crate) struct ThreadCosts {
-    /// `write` or `request`.
+    /// The counted operation, such as `write` or `request`.
     per: &'static str,
     threads: Vec<ThreadCost>,
     /// A note, set if the sequencer was saturated.
@@ -123,6 +123,15 @@ struct ThreadCost {
 }
 
 impl ThreadCosts {
+    /// Names the counted operation, if it is more specific than a request.
+    pub(crate) fn per(mut self, unit: &'static str) -> Self {
+        if unit != "request" {
+            self.limit = self.limit.map(|note| note.replace("request", unit));
+            self.per = unit;
+        }
+        self
+    }
+
     fn new(threads: Vec<ThreadCost>, work: Work) -> Self {
         let per = match work {
             Work::Writes => "write",

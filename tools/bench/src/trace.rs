@@ -7,12 +7,13 @@
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use prost::Message;
 use serde::Serialize;
 
-use crate::error::{BenchError, BenchResult};
+use crate::error::{BenchError, BenchResult, check_stop};
 
 /// The skippable frame, without its last byte, which is the version.
 const MAGIC: &[u8] = b"\x50\x2a\x4d\x18\x0c\0\0\0reeve trace";
@@ -89,6 +90,16 @@ pub(crate) struct Summary {
     /// Limits of this recording, which every report repeats.
     #[prost(string, repeated, tag = "7")]
     pub(crate) notes: Vec<String>,
+    /// The mean size of a read's response. Release 0.5.0 recorded neither this field nor the following ones.
+    #[prost(uint64, tag = "8")]
+    pub(crate) bytes_per_read: u64,
+    /// The product and its version.
+    #[prost(string, tag = "9")]
+    pub(crate) server: String,
+    #[prost(uint32, tag = "10")]
+    pub(crate) members: u32,
+    #[prost(bool, tag = "11")]
+    pub(crate) tls: bool,
 }
 
 /// Writes records as one frame.
@@ -162,6 +173,25 @@ pub(crate) fn is_trace(path: &Path) -> bool {
         Reader::check_header(path),
         Ok(_) | Err(TraceError::Version(_))
     )
+}
+
+/// Copies a trace without its initial keys, so that its changes can be read again without a pause.
+pub(crate) fn copy_changes(from: &Path, to: &Path, stop: &AtomicBool) -> BenchResult<()> {
+    let failed = |error| TraceError::Io(error).in_file(to);
+    let mut reader = Reader::open(from)?;
+    let mut writer = File::create(to)
+        .and_then(FrameWriter::first)
+        .map_err(failed)?;
+    loop {
+        check_stop(stop)?;
+        let record = reader.read()?;
+        if reader.is_past_keys {
+            writer.write(&record).map_err(failed)?;
+        }
+        if record.kind() == Kind::End {
+            return writer.finish().map(drop).map_err(failed);
+        }
+    }
 }
 
 /// Reads a trace record by record. The checksums have been verified once it returns [`Kind::End`].

@@ -8,6 +8,7 @@ use super::keys::{KeySpace, prefix_end};
 use super::mix_file::{self, MixFile, OperationEntry};
 use super::options::{RunOptions, WatchOptions, Workload};
 use super::plan::{CommonOptions, Group, MakeDriver, Plan, mix_groups, share};
+use super::result::WATCH_EVENT;
 use super::sessions::contention::{ContentionSession, Contest};
 use super::sessions::keep_alive::KeepAliveSession;
 use super::sessions::mix::{Action, Entry};
@@ -94,9 +95,7 @@ impl Plan {
                 Self::of_text(&name, run, mix_file::ycsb(*workload))
             }
             Workload::Mix { run, file } => {
-                let text = std::fs::read_to_string(file)
-                    .map_err(BenchError::local(file.display().to_string()))?;
-                Self::of_text(&file.display().to_string(), run, &text)
+                Self::of_text(&file.display().to_string(), run, &mix_file::read(file)?)
             }
         }
     }
@@ -225,7 +224,7 @@ impl Plan {
         };
         Ok(Self {
             name: "watch".into(),
-            operations: vec!["put".into(), "watch event".into()],
+            operations: vec!["put".into(), WATCH_EVENT.into()],
             groups: mix_groups(run, puts, Some(plan), conns)?,
             to_load: Vec::new(),
             cost_per: Some(1),
@@ -245,7 +244,7 @@ impl Plan {
         };
         Ok(Self {
             name: "watch-latency".into(),
-            operations: vec!["put".into(), "watch event".into()],
+            operations: vec!["put".into(), WATCH_EVENT.into()],
             groups: mix_groups(run, puts, Some(plan), 1)?,
             to_load: Vec::new(),
             cost_per: Some(0),
@@ -302,8 +301,15 @@ impl Plan {
         let names: Vec<Vec<u8>> = (0..names)
             .map(|name| format!("{prefix}contest-{name}").into_bytes())
             .collect();
-        let group = CommonOptions::new(run)?.group(move |_, clients, _| {
-            ContentionSession::new(contest, names.clone(), ttl, clients)
+        let all_clients = super::plan::clients(run);
+        let group = CommonOptions::new(run)?.group(move |context, clients, _| {
+            // Each worker numbers its clients from 0, so it continues with the names where the previous one stopped.
+            let earlier: usize = (0..context.index)
+                .map(|index| share(all_clients, index, context.threads))
+                .sum();
+            let mut own_names = names.clone();
+            own_names.rotate_left(earlier % names.len());
+            ContentionSession::new(contest, own_names, ttl, clients)
         });
         let (name, acquire, release) = match contest {
             Contest::Lock => ("lock", "lock", "unlock"),

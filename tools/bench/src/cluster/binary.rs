@@ -19,7 +19,7 @@ impl Binary {
     pub(crate) fn etcd(path: Option<&Path>) -> BenchResult<Self> {
         let candidates = search_path()
             .flat_map(|directory| ["etcd", "etcd.distrib"].map(|name| directory.join(name)));
-        let remedy = "download etcd from https://github.com/etcd-io/etcd/releases and pass its path as --etcd \
+        let remedy = "download etcd from https://github.com/etcd-io/etcd/releases, unpack it, and pass the program as in --etcd ./etcd \
                       (Reeve's packages install Reeve under the name etcd)";
         Self::find("etcd", path, candidates, remedy)
     }

@@ -1,8 +1,10 @@
 //! A cluster of server processes on loopback, which are killed when it is dropped.
 
 mod binary;
+mod certificates;
 
 pub(crate) use binary::Binary;
+pub(crate) use certificates::Certificates;
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
@@ -19,7 +21,7 @@ use crate::arguments;
 use crate::error::{BenchError, BenchResult, check_stop};
 use crate::options::{TargetOptions, Workload};
 use crate::report::printer;
-use crate::servers::Servers;
+use crate::servers::{Servers, statuses};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -34,6 +36,7 @@ pub(crate) struct Cluster {
     /// The product and its version.
     pub(crate) name: String,
     members: Vec<Member>,
+    tls: Option<Certificates>,
 }
 
 struct Member {
@@ -92,7 +95,7 @@ pub(crate) fn warn_of_development_build(
     let directory = temporary_directory(parent).ok()?;
     let ports = reserve_ports(None, 2).ok()?;
     let flags = ["--log-level=info".to_owned()];
-    let cluster = Cluster::start(reeve, directory.path(), &ports, &flags, stop).ok()?;
+    let cluster = Cluster::start(reeve, directory.path(), &ports, &flags, None, stop).ok()?;
     let log = fs::read(&cluster.members.first()?.log).ok()?;
     if !String::from_utf8_lossy(&log).contains("development build") {
         return None;
@@ -112,17 +115,20 @@ impl Cluster {
         directory: &Path,
         ports: &[u16],
         extra_flags: &[String],
+        tls: Option<&Certificates>,
         stop: &AtomicBool,
     ) -> BenchResult<Self> {
         let (client_ports, peer_ports) = ports.split_at(ports.len() / 2);
+        let scheme = if tls.is_some() { "https" } else { "http" };
         let name = |index: usize| format!("{}-{}", binary.product, index + 1);
-        let peer_url = |index: usize| format!("http://127.0.0.1:{}", peer_ports[index]);
+        let peer_url = |index: usize| format!("{scheme}://127.0.0.1:{}", peer_ports[index]);
         let peers =
             (0..peer_ports.len()).map(|index| format!("{}={}", name(index), peer_url(index)));
         let peers = Vec::from_iter(peers).join(",");
         let mut cluster = Self {
             name: binary.name.clone(),
             members: Vec::new(),
+            tls: tls.cloned(),
         };
         for (index, port) in client_ports.iter().enumerate() {
             let (name, peer_url) = (name(index), peer_url(index));
@@ -134,8 +140,8 @@ impl Cluster {
             command.arg("--data-dir").arg(directory.join(&name));
             command.args([
                 format!("--name={name}"),
-                format!("--listen-client-urls=http://{endpoint}"),
-                format!("--advertise-client-urls=http://{endpoint}"),
+                format!("--listen-client-urls={scheme}://{endpoint}"),
+                format!("--advertise-client-urls={scheme}://{endpoint}"),
                 format!("--listen-peer-urls={peer_url}"),
                 format!("--initial-advertise-peer-urls={peer_url}"),
                 format!("--initial-cluster={peers}"),
@@ -143,6 +149,7 @@ impl Cluster {
                 // The slower server would otherwise also pay for logging its slow requests.
                 "--log-level=error".to_owned(),
             ]);
+            command.args(tls.into_iter().flat_map(Certificates::server_flags));
             command.args(extra_flags);
             let process = File::create(&log)
                 .and_then(|file| command.stdout(file.try_clone()?).stderr(file).spawn())
@@ -154,6 +161,7 @@ impl Cluster {
             });
         }
         cluster.wait_until_ready(stop)?;
+        cluster.put_leader_first()?;
         Ok(cluster)
     }
 
@@ -171,6 +179,19 @@ impl Cluster {
         let members = || self.members.iter();
         target.endpoints = members().map(|member| member.endpoint.clone()).collect();
         target.server_pid = members().map(|member| member.process.id()).collect();
+        if let Some(tls) = &self.tls {
+            tls.set_target(target);
+        }
+    }
+
+    /// The first connection goes to the first endpoint, so the election would otherwise decide which server is faster.
+    fn put_leader_first(&mut self) -> BenchResult<()> {
+        let (_, servers) = self.connect("get --dial-timeout=60s")?;
+        let leader = statuses(&servers.target, START_TIMEOUT)?
+            .iter()
+            .position(|status| status.is_leader());
+        self.members.rotate_left(leader.unwrap_or(0));
+        Ok(())
     }
 
     fn wait_until_ready(&mut self, stop: &AtomicBool) -> BenchResult<()> {

@@ -31,6 +31,7 @@ use crate::options::RunOptions;
 use crate::report::{html, printer};
 use crate::servers::Servers;
 use crate::threads::{ThreadCosts, ThreadSample, Work};
+use crate::thresholds::{Breaches, Thresholds};
 use crate::worker::Worker;
 use api_servers::{ApiServers, WriteStats};
 use lists::{ListStats, Lister};
@@ -51,9 +52,10 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn run(
     options: &ControlPlaneOptions,
     run: &RunOptions,
+    thresholds: &Thresholds,
     observer: &mut dyn Observer,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<()> {
+) -> BenchResult<Breaches> {
     options.check(run)?;
     for path in [&run.output.json, &run.output.html] {
         path.as_deref().map_or(Ok(()), check_writable)?;
@@ -87,10 +89,17 @@ pub(crate) fn run(
     threads.lines().for_each(printer::line);
     if let Some(path) = &run.output.html {
         let body = format!("<pre>{report}</pre>{sections}");
-        write(path, &html::page("Kubernetes control plane", &body))?;
+        let metrics = servers.scrape();
+        let name = crate::metrics::server_name(metrics[0].keys().map(String::as_str));
+        let title = format!(
+            "Kubernetes control plane on {}",
+            name.unwrap_or_else(|| run.target.endpoints.join(","))
+        );
+        write(path, &html::page(&title, &body))?;
     }
     let json = run.output.json.as_deref();
-    json.map_or(Ok(()), |path| write(path, &to_json(&report)?))
+    json.map_or(Ok(()), |path| write(path, &to_json(&report)?))?;
+    Ok(report.breaches(thresholds))
 }
 
 /// Waits for the servers to finish their background work, such as compaction, and returns their usage at that time. Returns `None`

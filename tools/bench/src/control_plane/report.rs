@@ -13,6 +13,7 @@ use crate::process::ProcessSample;
 use crate::report::number::number;
 use crate::servers::Servers;
 use crate::threads::ThreadCosts;
+use crate::thresholds::{Breaches, Thresholds};
 
 /// The total resource usage of the local server processes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -95,6 +96,21 @@ impl Report {
             figures.insert("device_bytes_per_byte", amplification);
         }
         Self(figures)
+    }
+
+    /// A failed request ends this workload, so a report has no errors.
+    pub(super) fn breaches(&self, thresholds: &Thresholds) -> Breaches {
+        let figure = |name| self.0.get(name).copied().unwrap_or(0.0);
+        let p99s = [
+            ("write", "write_p99_ms"),
+            ("watch event", "watch_lag_p99_ms"),
+            ("get", "consistent_get_p99_ms"),
+        ];
+        thresholds.check_figures(
+            p99s.map(|(name, key)| (name, figure(key) * 1e3)),
+            figure("writes_per_second"),
+            0,
+        )
     }
 
     pub(super) fn add_sequencer(&mut self, threads: &ThreadCosts) {

@@ -25,14 +25,14 @@ use crate::cluster::{
 };
 use crate::control_plane::ControlPlaneOptions;
 use crate::error::{BenchError, BenchResult, check_stop};
-use crate::files::check_writable;
-use crate::measure::measure;
+use crate::measure::{check_output, measure};
 use crate::metrics;
 use crate::observer::Observer;
 use crate::options::{RunOptions, Workload};
 use crate::replay::{self, Replay, Script};
 use crate::report::{html, printer};
 use crate::servers::Servers;
+use crate::thresholds::{Breaches, Thresholds};
 
 pub(crate) const ABOUT: &str =
     "Run a workload on a temporary Reeve, and write an HTML report with a flame graph";
@@ -66,6 +66,7 @@ pub(crate) struct ProfileOptions {
 pub(crate) struct Request {
     pub(crate) options: ProfileOptions,
     pub(crate) workload: Box<Workload>,
+    pub(crate) thresholds: Thresholds,
     /// Set for `kubernetes --nodes`.
     pub(crate) control_plane: Option<ControlPlaneOptions>,
     /// Whether `--endpoints` is omitted.
@@ -73,7 +74,7 @@ pub(crate) struct Request {
 }
 
 /// Runs the workload and writes the report. No server and no data directory outlives this call.
-pub(crate) fn run(mut request: Request, stop: &Arc<AtomicBool>) -> BenchResult<()> {
+pub(crate) fn run(mut request: Request, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
     let run = request.workload.run_options_mut();
     let mut profiler = Profiler::new(&request.options, request.starts_server, &[], run, stop)?;
     // `range` reads existing keys, and a temporary server has none.
@@ -84,7 +85,13 @@ pub(crate) fn run(mut request: Request, stop: &Arc<AtomicBool>) -> BenchResult<(
         prepare(&Workload::Get { read, run }, stop)?;
     }
     let control_plane = request.control_plane.as_ref();
-    let outcome = measure(&request.workload, control_plane, &mut profiler, stop);
+    let outcome = measure(
+        &request.workload,
+        control_plane,
+        &request.thresholds,
+        &mut profiler,
+        stop,
+    );
     profiler.finish();
     outcome
 }
@@ -95,7 +102,7 @@ pub(crate) fn run_replay(
     replay: &Replay,
     starts_server: bool,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<()> {
+) -> BenchResult<Breaches> {
     let mut run = replay.run_options()?;
     let endpoints = run.target.endpoints.len();
     let script = Script::read(&replay.options, starts_server, endpoints, stop)?;
@@ -133,13 +140,17 @@ impl<'a> Profiler<'a> {
         run: &mut RunOptions,
         stop: &'a AtomicBool,
     ) -> BenchResult<Self> {
-        let report = run.output.html.get_or_insert_with(|| DEFAULT_REPORT.into());
-        check_writable(report)?;
+        let report = run
+            .output
+            .html
+            .get_or_insert_with(|| DEFAULT_REPORT.into())
+            .clone();
+        check_output(run)?;
         let mut profiler = Self {
             stop,
             started: None,
             has_ended: false,
-            report: report.clone(),
+            report,
             temporary: None,
             warning: None,
         };
@@ -166,7 +177,7 @@ impl<'a> Profiler<'a> {
         self.warning = warn_of_development_build(&reeve, path, self.stop);
         let ports = reserve_ports(None, 2 * options.members.unwrap_or(1))?;
         let flags = [flags, &["--enable-pprof".to_owned()], &options.server_flag].concat();
-        let cluster = Cluster::start(&reeve, path, &ports, &flags, self.stop)?;
+        let cluster = Cluster::start(&reeve, path, &ports, &flags, None, self.stop)?;
         printer::line(format!("started {} in {}", reeve.name, path.display()));
         cluster.set_target(&mut run.target);
         run.target.target_leader = true;

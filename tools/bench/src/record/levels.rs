@@ -20,6 +20,7 @@ pub(super) struct Levels {
     pub(super) cores: f64,
     /// During the whole recording.
     pub(super) events: f64,
+    pub(super) sent_bytes: f64,
     /// The time that the means cover.
     pub(super) seconds: f64,
     pub(super) has_failed_scrape: bool,
@@ -30,6 +31,7 @@ impl Levels {
     fn add(&mut self, members: &[Option<Self>], seconds: f64) {
         let sum = |level: fn(&Self) -> f64| members.iter().flatten().map(level).sum::<f64>();
         self.events += sum(|member| member.events);
+        self.sent_bytes += sum(|member| member.sent_bytes);
         self.has_failed_scrape |= members.iter().any(Option::is_none);
         // An outage must not lower the means, so one member must have responded at both ends of the interval.
         if members
@@ -52,6 +54,7 @@ struct Scrape {
     watchers: f64,
     reads: f64,
     events: f64,
+    sent_bytes: f64,
     cpu_seconds: f64,
 }
 
@@ -63,6 +66,7 @@ impl Scrape {
             // etcd_mvcc_range_total would also count comparisons and the previous values of events.
             reads: reads("\"Range\"") + reads("\"RangeStream\""),
             events: sum(text, "etcd_debugging_mvcc_events_total ", ""),
+            sent_bytes: sum(text, "etcd_network_client_grpc_sent_bytes_total ", ""),
             cpu_seconds: sum(text, "process_cpu_seconds_total ", ""),
         }
     }
@@ -98,6 +102,7 @@ impl History {
             reads: increase(before.reads, after.reads) / seconds,
             cores: increase(before.cpu_seconds, after.cpu_seconds) / seconds,
             events: increase(before.events, after.events),
+            sent_bytes: increase(before.sent_bytes, after.sent_bytes),
             seconds,
             has_failed_scrape: failed_seconds > 0.0,
         })
@@ -117,6 +122,8 @@ pub(super) struct Scraper {
     target: Target,
     /// The reachable members.
     pub(super) members: Vec<(Endpoint, History)>,
+    /// The product and version of the first one.
+    pub(super) server: String,
 }
 
 impl Scraper {
@@ -137,6 +144,9 @@ impl Scraper {
         } else {
             cluster.iter().filter_map(find).collect()
         };
+        let server = found
+            .first()
+            .and_then(|(text, _)| metrics::server_name(text.lines()));
         let members = found.into_iter().map(|(text, endpoint)| {
             let latest = Scrape::parse(&text);
             (
@@ -149,6 +159,7 @@ impl Scraper {
         });
         Self {
             members: members.collect(),
+            server: server.unwrap_or_default(),
             target,
         }
     }
@@ -202,6 +213,7 @@ mod tests {
                     watchers,
                     reads: count,
                     events: count,
+                    sent_bytes: count,
                     cpu_seconds: count,
                 });
                 history.advance(scrape, 10.0)

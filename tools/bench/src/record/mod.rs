@@ -48,6 +48,8 @@ const LAST_REVISION_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_add(Duration:
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval of progress lines if stderr is not a terminal.
 const PROGRESS_SECONDS: u64 = 10;
+/// The size of the response to a small transaction, which is mostly its header.
+const WRITE_RESPONSE_BYTES: f64 = 44.0;
 
 /// Options of `record`.
 #[derive(Debug, Args)]
@@ -72,6 +74,11 @@ pub(crate) struct RecordOptions {
 
 /// Records a trace. If the recording ends early, the file holds everything until then.
 pub(crate) fn run(options: &RecordOptions, stop: &AtomicBool) -> BenchResult<()> {
+    if crate::files::is_stdout(&options.trace) {
+        let text = "a trace cannot go to standard output; name a file";
+        return Err(BenchError::Options(text.into()));
+    }
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -79,13 +86,13 @@ pub(crate) fn run(options: &RecordOptions, stop: &AtomicBool) -> BenchResult<()>
     let _context = runtime.enter();
     let target = resolve(&options.target)?;
     let client = client(&options.target, &target)?;
-    match runtime.block_on(record(options, client, target, stop)) {
+    match runtime.block_on(record(options, client, target.clone(), stop)) {
         Ok(None) => Ok(()),
         Ok(Some(reason)) => Err(BenchError::Partial(reason)),
         Err(SourceError::Output(error)) => Err(BenchError::local(
             options.trace.display().to_string(),
         )(error)),
-        Err(SourceError::Request(status)) => Err(refusal(&status)),
+        Err(SourceError::Request(status)) => Err(target.with_advice(refusal(&status))),
         Err(other) => Err(BenchError::Unreachable(other.to_string())),
     }
 }
@@ -156,8 +163,16 @@ async fn record(
         Ok(cluster.unwrap_or_default())
     })
     .await?;
+    let tls = target.tls.is_some();
     let scraper = Scraper::new(target, &cluster.members);
+    let identity = Summary {
+        server: scraper.server.clone(),
+        members: cluster.members.len() as u32,
+        tls,
+        ..Summary::default()
+    };
     let mut notes = scope_notes(options, scraper.members.len(), cluster.members.len());
+
     let output = Output::create(&options.trace, options.anonymize)?;
     let list_rate = f64::from(options.list_rate) * 1e6;
     let source = unless_stopped(stop, Source::new(client, prefix, list_rate, output)).await?;
@@ -169,6 +184,7 @@ async fn record(
         "it holds the keys and values, INCLUDING SECRETS, unless you pass --anonymize"
     };
     printer::line(format!("recording to {path} with mode 0600; {contents}"));
+
     let (is_recording, end) = channel();
     let started = source.started;
     let levels = tokio::task::spawn_blocking(move || scraper.run(started, &end));
@@ -182,8 +198,9 @@ async fn record(
     let micros = source.micros();
     drop(is_recording);
     drop(watch);
+
     let levels = levels.await.unwrap_or_default();
-    let mut summary = summarize(&source, last_revision, levels);
+    let mut summary = summarize(&source, last_revision, levels, identity);
     let client = &source.client;
     let status = client.call_decoded::<StatusResponse>(maintenance_methods::STATUS, &());
     if let Ok(Ok(status)) = timeout(FINISH_TIMEOUT, status).await {
@@ -194,10 +211,42 @@ async fn record(
     notes.extend(gap_notes(&source, levels, problem.is_some(), is_behind));
     summary.notes = notes;
     let problem = problem.or(is_behind.then(|| "the watch lagged".to_owned()));
+
+    // The time without a working watch would count as idle, and inflate the capacity of both servers.
+    finish(
+        options,
+        source,
+        problem.is_none().then_some(micros),
+        &summary,
+    )?;
+    Ok(problem)
+}
+
+/// Completes the file, and prints its contents and the next step.
+fn finish(
+    options: &RecordOptions,
+    source: Source,
+    micros: Option<u64>,
+    summary: &Summary,
+) -> std::io::Result<()> {
     let output = source.output.into_inner();
     let recorded = output.progress();
-    // The time without a working watch would count as idle, and inflate the capacity of both servers.
-    output.finish(problem.is_none().then_some(micros), &summary)?;
+    let next = if output.is_empty() {
+        "NOTE: The trace is empty, so it cannot be replayed. Check --endpoints and --prefix."
+            .to_owned()
+    } else {
+        let tls = if summary.tls { " --tls" } else { "" };
+        let members = match summary.members {
+            count @ (1 | 2 | 4..=7) => format!(" --members {count}"),
+            _ => String::new(),
+        };
+        format!(
+            "next: reeve-bench versus --etcd PATH_TO_ETCD{members}{tls} replay {}",
+            options.trace.display()
+        )
+    };
+    output.finish(micros, summary)?;
+
     printer::line(format!(
         "recorded {recorded}, up to revision {}",
         source.revision.get()
@@ -205,10 +254,8 @@ async fn record(
     for note in &summary.notes {
         printer::line(format!("NOTE: {note}"));
     }
-    printer::line(format!(
-        "next: reeve-bench versus --etcd PATH_TO_ETCD replay {path}"
-    ));
-    Ok(problem)
+    printer::line(next);
+    Ok(())
 }
 
 /// A revision without an event does not prove a lag, because a prefix or a proxy's namespace hides other keys.
@@ -351,15 +398,24 @@ async fn show_progress(source: &Source, duration: Duration, stop: &AtomicBool) {
 }
 
 /// Subtracts the recorder's own watcher and reads from the metrics.
-fn summarize(source: &Source, last_revision: i64, levels: Levels) -> Summary {
+fn summarize(source: &Source, last_revision: i64, levels: Levels, identity: Summary) -> Summary {
     let own_events = source.output.borrow().changes as f64;
     // The revisions include the changes outside the prefix.
     let changes = own_events.max((last_revision - source.first.revision) as f64);
+    let reads_per_second = (levels.reads - source.own_reads.get() as f64 / levels.seconds).max(0.0);
+
+    // The members count all responses together. Other watchers' events are assumed to be as large as the recorder's.
+    let event_bytes = source.own_event_bytes.get() as f64 * levels.events / own_events.max(1.0);
+    let other_bytes =
+        event_bytes + changes * WRITE_RESPONSE_BYTES + source.own_read_bytes.get() as f64;
+    let reads = (reads_per_second * levels.seconds).max(1.0);
+
     Summary {
         watchers: (levels.watchers - 1.0).round() as u32,
         fan_out: (levels.events - own_events).max(0.0) / changes.max(1.0),
-        reads_per_second: (levels.reads - source.own_reads.get() as f64 / levels.seconds).max(0.0),
+        reads_per_second,
+        bytes_per_read: ((levels.sent_bytes - other_bytes) / reads) as u64,
         cores: levels.cores,
-        ..Summary::default()
+        ..identity
     }
 }

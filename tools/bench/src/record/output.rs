@@ -104,6 +104,10 @@ impl Output {
         })
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys + self.changes == 0
+    }
+
     pub(super) fn progress(&self) -> String {
         format!(
             "{} keys and {} changes ({})",

@@ -63,6 +63,9 @@ pub(super) struct Source {
     /// The number of keys at `revision`.
     key_count: Cell<i64>,
     pub(super) own_reads: Cell<u64>,
+    /// The size of the responses to the recorder's reads, and to its watch.
+    pub(super) own_read_bytes: Cell<usize>,
+    pub(super) own_event_bytes: Cell<usize>,
     pub(super) was_interrupted: Cell<bool>,
     /// The watch continued after compacted revisions that left the keys unchanged.
     pub(super) has_skipped_compacted: Cell<bool>,
@@ -141,6 +144,8 @@ impl Source {
             revision: Cell::new(first.revision),
             key_count: Cell::new(response.count),
             own_reads: Cell::new(1),
+            own_read_bytes: Cell::new(0),
+            own_event_bytes: Cell::new(0),
             was_interrupted: Cell::new(false),
             has_skipped_compacted: Cell::new(false),
             has_gaps: Cell::new(false),
@@ -162,6 +167,8 @@ impl Source {
             if outcome.as_ref().is_err_and(is_member_failure) {
                 self.member_failed.notify_one();
             }
+            let bytes = outcome.as_ref().map_or(0, RangeResponse::encoded_len);
+            self.own_read_bytes.update(|sum| sum + bytes);
             outcome
         })
         .await
@@ -240,6 +247,8 @@ impl Source {
 
     fn add_events(&self, response: WatchResponse) -> io::Result<()> {
         let micros = self.micros();
+        self.own_event_bytes
+            .update(|sum| sum + response.encoded_len());
         if let Some(progress) = response.header.filter(|_| response.events.is_empty()) {
             self.revision
                 .update(|revision| revision.max(progress.revision));

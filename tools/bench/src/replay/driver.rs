@@ -1,6 +1,7 @@
 //! Sends the requests of one phase at their times, and runs the watchers.
 
 use std::collections::{HashMap, VecDeque};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,6 +10,7 @@ use super::events::Events;
 use super::feed::{Feed, Phase, Step};
 use super::window::{TAGS, Window};
 use crate::clock::{Nanos, SECOND};
+use crate::error::BenchResult;
 use crate::http2::Status;
 use crate::messages::responses::{self, bytes_of, number_of};
 use crate::messages::{self, Fields, requests};
@@ -19,7 +21,8 @@ use crate::pool::{ConnectionId, ConnectionPool};
 use crate::trace::{Kind, Record};
 use crate::worker::{Driver, Turn};
 
-pub(super) const OPERATIONS: [&str; 4] = ["write", "read", "watch event", "compaction"];
+pub(super) const OPERATIONS: [&str; 4] =
+    ["write", "read", crate::result::WATCH_EVENT, "compaction"];
 pub(super) const WRITE: usize = 0;
 pub(super) const READ: usize = 1;
 pub(super) const EVENT: usize = 2;
@@ -35,13 +38,28 @@ const STEPS_PER_TURN: usize = 64;
 const ACTIVE_STREAM: u32 = TAGS;
 const IDLE_STREAM: u32 = TAGS + 1;
 
+/// A short trace makes hundreds of passes per second. A compaction after each would measure compactions instead of the trace.
+const MIN_COMPACTION_INTERVAL: Nanos = SECOND;
+
+/// Repeats a trace at full speed.
+#[derive(Clone)]
+pub(crate) struct Repetition {
+    /// A copy of the trace without its initial keys.
+    pub(crate) changes: PathBuf,
+    /// No pass starts after this time.
+    pub(crate) duration: Nanos,
+}
+
 /// The state that outlives a phase.
 pub(super) struct Shared {
     pub(super) feed: Feed,
     /// Set if the events differed from the writes.
     pub(super) violation: Option<String>,
-    /// The deletes for which the server had no key.
+    /// The deletes of the first pass for which the server had no key.
     pub(super) empty_deletes: u64,
+    pub(super) repetition: Option<Repetition>,
+    pub(super) passes: u64,
+    pub(super) serialized_writes: u64,
 }
 
 pub(super) fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
@@ -81,6 +99,9 @@ pub(super) struct ReplayDriver {
     /// The step that is not due yet, and its time.
     next: Option<(Step, Nanos)>,
     has_ended: bool,
+    /// The tag of the first request of the second pass.
+    first_repeated_tag: u32,
+    last_compaction: Nanos,
     window: Window,
     events: Events,
     created_watchers: u32,
@@ -109,6 +130,8 @@ impl ReplayDriver {
             started: 0,
             next: None,
             has_ended: false,
+            first_repeated_tag: TAGS,
+            last_compaction: 0,
             window: Window::default(),
             events: Events::new(settings.active_watchers, settings.revision),
             created_watchers: 0,
@@ -151,7 +174,13 @@ impl ReplayDriver {
                     self.next = Some((step, due));
                     return Some(due);
                 }
-                Step::End => self.has_ended = true,
+                Step::End => match self.start_next_pass(now) {
+                    Ok(has_started) => self.has_ended = !has_started,
+                    Err(error) => {
+                        self.fail(error);
+                        return None;
+                    }
+                },
                 Step::Compact(writes) => self
                     .compactions
                     .extend(self.settings.compacts.then_some(writes)),
@@ -159,6 +188,26 @@ impl ReplayDriver {
             }
         }
         Some(now)
+    }
+
+    /// Returns false if the phase is over.
+    fn start_next_pass(&mut self, now: Nanos) -> BenchResult<bool> {
+        let shared = &mut *lock(&self.shared);
+        let elapsed = now.saturating_sub(self.started);
+        let Some(repetition) = shared.repetition.as_ref().filter(|repetition| {
+            self.settings.phase == Phase::Changes && elapsed < repetition.duration
+        }) else {
+            return Ok(false);
+        };
+
+        let writes = shared.feed.rewind(&repetition.changes)?;
+        shared.passes += 1;
+        self.first_repeated_tag = self.first_repeated_tag.min(self.window.next_tag);
+        if shared.passes == 2 || now - self.last_compaction >= MIN_COMPACTION_INTERVAL {
+            self.last_compaction = now;
+            self.compactions.push_back(writes);
+        }
+        Ok(true)
     }
 
     /// A compaction waits for the watchers, because it would cancel those that are behind it.
@@ -213,6 +262,7 @@ impl ReplayDriver {
                 Step::Read(read) => pool.unary(connection, Method::Range, tag, |out| {
                     requests::Range {
                         key: &read.key,
+                        end: &read.end,
                         ..Default::default()
                     }
                     .write(out);
@@ -225,7 +275,14 @@ impl ReplayDriver {
         }
     }
 
-    fn expect_events(&mut self, changes: &[Record], response: &[u8], since: Nanos, now: Nanos) {
+    fn expect_events(
+        &mut self,
+        tag: u32,
+        changes: &[Record],
+        response: &[u8],
+        since: Nanos,
+        now: Nanos,
+    ) {
         const RESPONSES: u32 = 3;
         const DELETE_RANGE: u32 = 3;
         const DELETED: u32 = 2;
@@ -237,7 +294,7 @@ impl ReplayDriver {
             let value = (change.kind() != Kind::Delete).then_some(&change.value[..]);
             if value.is_some() || number_of(bytes_of(result, DELETE_RANGE), DELETED) > 0 {
                 self.events.expected.add(revision, &change.key, value);
-            } else {
+            } else if tag < self.first_repeated_tag {
                 lock(&self.shared).empty_deletes += 1;
             }
         }
@@ -347,7 +404,7 @@ impl Driver for ReplayDriver {
         if status.is_ok() || (operation == COMPACTION && status.message.contains("compacted")) {
             self.measure(operation, Some(now.saturating_sub(request.since)), now);
             if let Step::Write(changes) = &request.step {
-                self.expect_events(changes, &request.response, request.since, now);
+                self.expect_events(tag, changes, &request.response, request.since, now);
             }
         } else if operation == WRITE {
             // The write may still take effect, so the final state is unknown.
@@ -402,6 +459,7 @@ impl Driver for ReplayDriver {
     }
 
     fn finish(&mut self, now: Nanos) -> Finish {
+        lock(&self.shared).serialized_writes = self.window.serialized_writes;
         let counters = [
             (
                 "revisions that were split to fit the server's limits",

@@ -1,7 +1,9 @@
 //! Turns a trace into requests, and holds only one of them in memory.
 
 use std::collections::{HashSet, VecDeque};
+use std::path::Path;
 
+use super::lists::Lists;
 use super::script::{DEFAULT_LIMITS, Limits, REQUEST_OVERHEAD_BYTES, ReadKey, Script};
 use crate::error::BenchResult;
 use crate::trace::{Kind, Reader, Record};
@@ -32,6 +34,7 @@ pub(super) struct Feed {
     leases: std::ops::RangeInclusive<u32>,
     read_keys: Vec<ReadKey>,
     read_rate: f64,
+    lists: Option<Lists>,
     reads: u64,
     random: fastrand::Rng,
     writes: i64,
@@ -39,6 +42,7 @@ pub(super) struct Feed {
     compactions: VecDeque<i64>,
     compacted_writes: VecDeque<i64>,
     last_split: i64,
+    all_compactions: Vec<i64>,
     pub(super) split_revisions: u64,
 }
 
@@ -53,14 +57,25 @@ impl Feed {
             leases: 1..=script.contents.leases,
             read_keys: script.contents.read_keys.clone(),
             read_rate: script.read_rate,
+            lists: script.list_bytes().map(Lists::new),
             reads: 0,
             random: fastrand::Rng::with_seed(1),
             writes: 0,
             compactions: script.contents.compactions.clone().into(),
             compacted_writes: VecDeque::new(),
             last_split: 0,
+            all_compactions: script.contents.compactions.clone(),
             split_revisions: 0,
         })
+    }
+
+    /// Starts another pass from a copy of the `changes`, and returns the number of writes so far.
+    pub(super) fn rewind(&mut self, changes: &Path) -> BenchResult<i64> {
+        self.reader = Reader::open(changes)?;
+        self.next = self.reader.read()?;
+        self.reads = 0;
+        self.compactions = self.all_compactions.clone().into();
+        Ok(self.writes)
     }
 
     /// The next step, and its recorded time in microseconds.
@@ -91,7 +106,11 @@ impl Feed {
             && let Some(key) = self.random.choice(&self.read_keys)
         {
             self.reads += 1;
-            return Ok((Step::Read(key.clone()), read_at));
+            let read = self
+                .lists
+                .as_mut()
+                .map_or_else(|| key.clone(), |lists| lists.around(key));
+            return Ok((Step::Read(read), read_at));
         }
         let step = match self.next.kind() {
             Kind::End => Step::End,
@@ -118,6 +137,9 @@ impl Feed {
     }
 
     fn take(&mut self) -> BenchResult<Record> {
+        if let Some(lists) = &mut self.lists {
+            lists.apply(&self.next);
+        }
         Ok(std::mem::replace(&mut self.next, self.reader.read()?))
     }
 

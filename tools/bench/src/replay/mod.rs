@@ -3,12 +3,16 @@
 mod driver;
 mod events;
 mod feed;
+mod fidelity;
+mod lists;
 mod playback;
 mod report;
 mod script;
 mod state;
 mod window;
 
+pub(crate) use driver::Repetition;
+pub(crate) use fidelity::Fidelity;
 pub(crate) use playback::{Destination, Playback};
 pub(crate) use report::{Column, Report};
 pub(crate) use script::{ReplayOptions, Script};
@@ -23,7 +27,9 @@ use crate::error::BenchResult;
 use crate::measure::{check_output, write_files};
 use crate::observer::Observer;
 use crate::options::{OutputOptions, RunOptions, TargetOptions};
+use crate::report::document::conditions;
 use crate::report::{printer, table};
+use crate::thresholds::Breaches;
 
 pub(crate) const NAME: &str = "replay";
 pub(crate) const ABOUT: &str =
@@ -51,7 +57,7 @@ impl Replay {
     }
 
     /// Replays on the servers that `--endpoints` names.
-    pub(crate) fn run(&self, stop: &Arc<AtomicBool>) -> BenchResult<()> {
+    pub(crate) fn run(&self, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
         let script = Script::read(&self.options, false, self.target.endpoints.len(), stop)?;
         measure(&script, &self.run_options()?, &mut (), stop)
     }
@@ -63,14 +69,15 @@ pub(crate) fn measure(
     options: &RunOptions,
     observer: &mut dyn Observer,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<()> {
+) -> BenchResult<Breaches> {
     check_output(options)?;
     let destination = Destination::connect(options)?;
     printer::line(script.description());
     let run = destination.replay(script, script.options.speed, observer, stop)?;
-    let name = run.outcome.result.endpoints.join(",");
+    let name = run.outcome.result.server_name();
     let report = Report {
         trace: script,
+        tls: destination.uses_tls(),
         servers: vec![Column {
             name,
             run,
@@ -78,10 +85,18 @@ pub(crate) fn measure(
         }],
     };
     let run = &report.servers[0].run;
+    let result = &run.outcome.result;
+    let endpoints = reeve_cli::counted(result.endpoints.len(), "endpoint");
+    let document = report.document(vec![conditions(
+        &endpoints,
+        Some([report.tls; 2]),
+        &result.environment,
+    )]);
+
+    document.publish(None)?;
     printer::line(table::run(&run.outcome.result));
     run.thread_costs.lines().for_each(printer::line);
-    printer::line(report.text());
-    let sections = report.html() + &run.thread_costs.html() + &run.sections;
-    write_files(&run.outcome, run, options, &sections)?;
+    let sections = run.thread_costs.html() + &run.sections;
+    write_files(&run.outcome, run, options, &document.html(), &sections)?;
     report.check()
 }

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use serde::{Serialize, Serializer};
 
-use super::driver::{OPERATIONS, ReplayDriver, Settings, Shared, WRITE, lease_id, lock};
+use super::driver::{
+    OPERATIONS, Repetition, ReplayDriver, Settings, Shared, WRITE, lease_id, lock,
+};
 use super::feed::{Feed, Phase};
 use super::script::Script;
 use super::state;
@@ -49,7 +51,11 @@ pub(super) struct Sample {
 pub(crate) struct Playback {
     #[serde(flatten, serialize_with = "result_only")]
     pub(crate) outcome: Outcome,
-    pub(super) thread_costs: ThreadCosts,
+    pub(crate) thread_costs: ThreadCosts,
+    /// How often the trace was replayed.
+    pub(super) passes: u64,
+    /// The writes that only an earlier write to their key held back.
+    pub(super) serialized_writes: u64,
     pub(super) samples: Vec<Sample>,
     /// Neither check runs if the replay ends early.
     pub(super) state_violation: Option<String>,
@@ -107,6 +113,7 @@ pub(crate) struct Destination {
     lease_base: i64,
     /// Whether the recorded compactions are replayed. A store that has a history may have tenants behind a proxy's namespace.
     pub(crate) compacts: bool,
+    pub(crate) repetition: Option<Repetition>,
 }
 
 impl Destination {
@@ -119,7 +126,12 @@ impl Destination {
             run: run.clone(),
             lease_base: i64::from(fastrand::i32(1..)) << 32,
             compacts: revision <= 1,
+            repetition: None,
         })
+    }
+
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.servers.target.tls.is_some()
     }
 
     pub(crate) fn replay(
@@ -135,6 +147,9 @@ impl Destination {
             feed: Feed::open(script)?,
             violation: None,
             empty_deletes: 0,
+            repetition: self.repetition.clone(),
+            passes: 1,
+            serialized_writes: 0,
         }));
         let mut settings = Settings {
             phase: Phase::Leases,
@@ -146,24 +161,8 @@ impl Destination {
             active_watchers: 0,
             compacts: self.compacts,
         };
-        let loading = Instant::now();
-        for phase in [Phase::Leases, Phase::Keys] {
-            let (outcome, _) = self.run_phase(
-                Settings { phase, ..settings },
-                Duration::ZERO,
-                &shared,
-                stop,
-            )?;
-            if let Some(reason) = outcome.result.ended_early {
-                return Err(BenchError::Partial(format!("loading: {reason}")));
-            }
-        }
-        // The background work of a long load would count toward the measurement.
-        usage_when_idle(
-            &self.servers,
-            Duration::from_secs(loading.elapsed().as_secs().min(30)),
-            stop,
-        );
+        self.load(settings, &shared, stop)?;
+
         settings.phase = Phase::Changes;
         settings.speed = speed;
         settings.revision = self.servers.client()?.count(b"\0", b"")?.1;
@@ -188,15 +187,42 @@ impl Destination {
                 }
             }
         }
-        let event_violation = lock(&shared).violation.take();
+
+        let mut shared = lock(&shared);
         Ok(Playback {
             outcome,
             thread_costs,
             samples,
             state_violation,
-            event_violation,
+            event_violation: shared.violation.take(),
+            passes: shared.passes,
+            serialized_writes: shared.serialized_writes,
             sections,
         })
+    }
+
+    /// Grants the leases and writes the initial keys.
+    fn load(
+        &self,
+        settings: Settings,
+        shared: &Arc<Mutex<Shared>>,
+        stop: &Arc<AtomicBool>,
+    ) -> BenchResult<()> {
+        let loading = Instant::now();
+        for phase in [Phase::Leases, Phase::Keys] {
+            let (outcome, _) =
+                self.run_phase(Settings { phase, ..settings }, Duration::ZERO, shared, stop)?;
+            if let Some(reason) = outcome.result.ended_early {
+                return Err(BenchError::Partial(format!("loading: {reason}")));
+            }
+        }
+        // The background work of a long load would count toward the measurement.
+        usage_when_idle(
+            &self.servers,
+            Duration::from_secs(loading.elapsed().as_secs().min(30)),
+            stop,
+        );
+        Ok(())
     }
 
     fn count_skipped_compactions(&self, script: &Script, result: &mut RunResult) {

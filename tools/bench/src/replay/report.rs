@@ -1,5 +1,6 @@
 //! The results of replays, side by side, as text and as HTML: correctness, cost and capacity.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use reeve_cli::counted;
@@ -7,20 +8,23 @@ use reeve_client::escape_controls;
 use serde::Serialize;
 
 use super::driver::{EVENT, OPERATIONS, READ, WRITE};
+use super::fidelity::Fidelity;
 use super::playback::{Playback, Sample};
 use super::script::Script;
 use crate::error::{BenchError, BenchResult};
-use crate::report::charts::{Axes, Line, lines};
-use crate::report::html::{paragraph, table};
+use crate::report::charts::{Axes, Line, server_lines};
+use crate::report::document::{Better, Document, Grid, winner};
 use crate::report::number::number;
-use crate::report::table::{figures, latency, size};
+use crate::report::table::{latency, size};
 use crate::result::{Point, ServerCost};
+use crate::rounds::Bottleneck;
+use crate::thresholds::Breaches;
 
 const LIMITS: &str = "A trace cannot hold the actual reads, failed comparisons, the watched ranges, lease renewals, or the history \
-    before the recording. Reads are replayed as gets of single keys, and writes without their comparisons.";
+    before the recording. Reads are replayed as gets or as lists of their mean size, and writes without their comparisons.";
 
 /// A run at full speed that is shorter than this does not include a server's background work.
-const MIN_SUSTAINED_SECONDS: f64 = 5.0;
+const MIN_SUSTAINED_SECONDS: f64 = 10.0;
 const MAX_CHART_POINTS: usize = 120;
 
 /// One server's results.
@@ -29,7 +33,7 @@ pub(crate) struct Column {
     pub(crate) name: String,
     /// At the requested speed.
     pub(crate) run: Playback,
-    /// A second replay, at the maximum speed.
+    /// A second replay, which repeats the trace at the maximum speed.
     pub(crate) full_speed: Option<Playback>,
 }
 
@@ -38,7 +42,7 @@ impl Column {
         [&self.run].into_iter().chain(&self.full_speed)
     }
 
-    fn verdict(&self, violation: fn(&Playback) -> &Option<String>) -> Option<String> {
+    fn verdict(&self, violation: fn(&Playback) -> &Option<String>) -> String {
         let verdict = if self.runs().any(|run| violation(run).is_some()) {
             "NO"
         } else if self.run.outcome.result.ended_early.is_some() {
@@ -51,7 +55,7 @@ impl Column {
         } else {
             "yes"
         };
-        Some(verdict.to_owned())
+        verdict.to_owned()
     }
 }
 
@@ -59,6 +63,8 @@ impl Column {
 pub(crate) struct Report<'a> {
     pub(crate) trace: &'a Script,
     pub(crate) servers: Vec<Column>,
+    #[serde(skip)]
+    pub(crate) tls: bool,
 }
 
 type Rows = Vec<Vec<String>>;
@@ -81,8 +87,13 @@ impl Script {
         }
         let _ = write!(
             text,
-            ".\nThe replay adds {} reads/s and {}; each change goes to {} of them, at least one per endpoint.",
+            ".\nThe replay adds {} reads/s ({}) and {}; each change goes to {} of them, at least one per endpoint.",
             number(self.read_rate),
+            self.list_bytes()
+                .map_or("single keys".to_owned(), |bytes| format!(
+                    "lists of {}",
+                    size(bytes)
+                )),
             counted(self.watchers, "watcher"),
             self.active_watchers
         );
@@ -90,8 +101,12 @@ impl Script {
         if source.bytes_in_use > 0 && source.cores > 0.0 {
             let _ = write!(
                 text,
-                "\nThe recorded cluster (version {}) had {} in use, and used {} cores including the recording.",
-                escape_controls(&source.version),
+                "\nThe recorded cluster ({}) had {} in use, and used {} cores including the recording.",
+                escape_controls(if source.server.is_empty() {
+                    &source.version
+                } else {
+                    &source.server
+                }),
                 size(source.bytes_in_use),
                 number(source.cores)
             );
@@ -99,26 +114,31 @@ impl Script {
         text
     }
 
-    /// The limits of this recording, and of every trace.
-    pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
+    /// The limits of this recording, and of every trace. `tls` says whether the replay uses TLS.
+    pub(crate) fn notes(&self, tls: bool) -> impl Iterator<Item = String> {
+        let omits_tls = self.contents.source.tls && !tls;
+        let tls_note =
+            "The recorded cluster used TLS, and this replay does not; versus takes --tls.";
         let notes = self.contents.source.notes.iter();
         notes
             .map(|note| escape_controls(note))
+            .chain(omits_tls.then(|| tls_note.to_owned()))
             .chain([LIMITS.to_owned()])
     }
 }
 
-/// Says how long to record if a replay at full speed was too short. Both times are in seconds.
-fn burst_note(recorded: f64, replayed: f64) -> Option<String> {
-    let minutes = (recorded * MIN_SUSTAINED_SECONDS / replayed / 60.0)
-        .ceil()
-        .max(1.0);
-    (replayed < MIN_SUSTAINED_SECONDS).then(|| {
-        format!(
-            "A replay at full speed took under {MIN_SUSTAINED_SECONDS} s, so it shows a burst. For a sustained rate, record for at least {}.",
-            counted(minutes, "minute")
-        )
-    })
+/// Names what limited a replay at full speed.
+fn limit(run: &Playback) -> &'static str {
+    let result = &run.outcome.result;
+    match Bottleneck::of(result) {
+        _ if run.thread_costs.limit.is_some() => "its sequencer",
+        Some(Bottleneck::Generator) => "the load generator",
+        Some(Bottleneck::Host) => "the host's cores",
+        None if run.serialized_writes * 2 > result.operations[WRITE].count => {
+            "writes to the same keys"
+        }
+        None => "its response time",
+    }
 }
 
 impl Report<'_> {
@@ -135,11 +155,18 @@ impl Report<'_> {
         })
     }
 
-    /// Fails with the most serious problem.
-    pub(crate) fn check(&self) -> BenchResult<()> {
+    /// Fails with the most serious problem. The thresholds apply to the last server.
+    pub(crate) fn check(&self) -> BenchResult<Breaches> {
         self.problems()
             .max_by_key(BenchError::exit_code)
-            .map_or(Ok(()), Err)
+            .map_or(Ok(()), Err)?;
+        let check = |column: &Column| {
+            self.trace
+                .options
+                .thresholds
+                .check(&column.run.outcome.result)
+        };
+        Ok(self.servers.last().map(check).unwrap_or_default())
     }
 
     /// The successful replay at the maximum speed, if it had any writes.
@@ -154,14 +181,39 @@ impl Report<'_> {
         (run.check("").is_ok() && self.trace.contents.revisions > 0).then_some(run)
     }
 
-    /// `None` if no server has the figure.
-    fn row(&self, name: &str, cell: impl Fn(&Column) -> Option<String>) -> Option<Vec<String>> {
-        self.servers.iter().find_map(&cell)?;
-        let cells = self
-            .servers
+    pub(crate) fn fidelity(&self) -> Fidelity {
+        self.trace
+            .fidelity(self.servers.iter().map(|column| &column.run.outcome.result))
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.servers
             .iter()
-            .map(|column| cell(column).unwrap_or_else(|| "-".to_owned()));
-        Some([name.to_owned()].into_iter().chain(cells).collect())
+            .map(|column| column.name.clone())
+            .collect()
+    }
+
+    fn text_row(&self, name: &str, cell: impl Fn(&Column) -> String) -> Vec<String> {
+        [name.to_owned()]
+            .into_iter()
+            .chain(self.servers.iter().map(cell))
+            .collect()
+    }
+
+    /// `None` if no server has the figure.
+    fn row(
+        &self,
+        name: &str,
+        better: Better,
+        format: fn(f64) -> String,
+        value: impl Fn(&Column) -> Option<f64>,
+    ) -> Option<Vec<String>> {
+        self.servers.iter().find_map(&value)?;
+        let mut row = self.text_row(name, |column| value(column).map_or("-".to_owned(), format));
+        if let [a, b] = &self.servers[..] {
+            row.push(winner(["etcd", "Reeve"], [value(a), value(b)], better));
+        }
+        Some(row)
     }
 
     fn cost_rows(&self) -> Rows {
@@ -176,90 +228,80 @@ impl Report<'_> {
         let bytes = |bytes: f64| size(bytes as u64);
         let mut rows = Rows::new();
         // The figures of an incomplete replay are not comparable.
-        let mut add = |name: &str, cell: &dyn Fn(&Playback) -> Option<String>| {
-            rows.extend(self.row(name, |Column { run, .. }| {
-                cell(run).filter(|_| run.outcome.result.ended_early.is_none())
-            }));
-        };
-        add("CPU, cores", &|run| {
-            Some(number(
-                total(run, |server| server.cpu_seconds)? / run.outcome.result.seconds,
-            ))
-        });
-        add("anonymous memory, peak", &|run| {
-            let peak = run
-                .samples
-                .iter()
-                .map(|sample| sample.anonymous_bytes)
-                .max();
-            peak.filter(|peak| *peak > 0).map(size)
-        });
-        add("RSS with mapped files, peak", &|run| {
-            total(run, |server| server.rss_peak_bytes as f64).map(bytes)
-        });
-        add("written to disk", &|run| {
-            total(run, |server| server.written_bytes as f64).map(bytes)
-        });
-        add("database size per member", &|run| {
-            Some(size(run.samples.last()?.database_bytes))
-        });
-        add("database in use per member", &|run| {
-            Some(size(run.samples.last()?.bytes_in_use))
+        let mut add =
+            |name: &str, format: fn(f64) -> String, value: &dyn Fn(&Playback) -> Option<f64>| {
+                rows.extend(self.row(name, Better::Lower, format, |Column { run, .. }| {
+                    value(run).filter(|_| run.outcome.result.ended_early.is_none())
+                }));
+            };
+
+        add("CPU, cores", number, &|run| {
+            Some(total(run, |server| server.cpu_seconds)? / run.outcome.result.seconds)
         });
         for index in [WRITE, READ, EVENT] {
-            add(
-                &format!("{} latency, p50 / p99", OPERATIONS[index]),
-                &|run| {
-                    let operation = &run.outcome.result.operations[index];
-                    let micros = operation.latency_us;
-                    (operation.count > 0)
-                        .then(|| format!("{} / {}", latency(micros.p50), latency(micros.p99)))
-                },
-            );
+            let micros = |run: &Playback| {
+                let operation = &run.outcome.result.operations[index];
+                (operation.count > 0).then_some(operation.latency_us)
+            };
+            let name = OPERATIONS[index];
+            add(&format!("{name} p50"), latency, &|run| {
+                Some(micros(run)?.p50)
+            });
+            add(&format!("{name} p99"), latency, &|run| {
+                Some(micros(run)?.p99)
+            });
         }
+
+        add("anonymous memory, peak", bytes, &|run| {
+            let sizes = run.samples.iter().map(|sample| sample.anonymous_bytes);
+            Some(sizes.max().filter(|peak| *peak > 0)? as f64)
+        });
+        add("RSS with mapped files, peak", bytes, &|run| {
+            total(run, |server| server.rss_peak_bytes as f64)
+        });
+        add("written to disk", bytes, &|run| {
+            total(run, |server| server.written_bytes as f64)
+        });
+        add("database size per member", bytes, &|run| {
+            Some(run.samples.last()?.database_bytes as f64)
+        });
+        add("database in use per member", bytes, &|run| {
+            Some(run.samples.last()?.bytes_in_use as f64)
+        });
         rows
     }
 
-    fn sections(&self) -> impl Iterator<Item = (String, Rows)> {
-        let correctness = [
-            self.row("ended with the recorded keys and values", |column| {
-                column.verdict(|run| &run.state_violation)
-            }),
-            self.row("delivered every event", |column| {
-                column.verdict(|run| &run.event_violation)
-            }),
-        ];
-        let per_second = |column: &Column, amount: f64| {
-            Some(number(
-                amount / self.fastest(column)?.outcome.result.seconds,
-            ))
-        };
+    fn capacity_rows(&self) -> Rows {
         let trace = &self.trace.contents;
-        let capacity = [
-            self.row("times the recorded load", |column| {
-                per_second(column, trace.seconds)
-            }),
-            self.row("writes per second", |column| {
-                per_second(column, trace.revisions as f64)
-            }),
-        ];
-        let cost = match self.trace.options.speed {
-            1.0 => "Cost at the recorded speed".to_owned(),
-            f64::INFINITY => "Cost at full speed".to_owned(),
-            speed => format!("Cost at {speed} times the recorded speed"),
+        let multiple = |column: &Column| {
+            let run = self.fastest(column)?;
+            let seconds = run.outcome.result.seconds;
+            let is_sustained = column.full_speed.is_some() || seconds >= MIN_SUSTAINED_SECONDS;
+            (is_sustained && !self.fidelity().is_too_cheap())
+                .then(|| trace.seconds * run.passes as f64 / seconds)
         };
-        let sections = [
-            (
-                "Correctness".to_owned(),
-                correctness.into_iter().flatten().collect(),
-            ),
-            (cost, self.cost_rows()),
-            (
-                "Capacity at full speed".to_owned(),
-                capacity.into_iter().flatten().collect(),
-            ),
-        ];
-        sections.into_iter().filter(|(_, rows)| !rows.is_empty())
+        let writes =
+            |column: &Column| Some(self.fastest(column)?.outcome.result.operations[WRITE].rate);
+
+        let mut rows = Rows::new();
+        rows.extend(self.row(
+            "capacity, times the recorded load",
+            Better::Higher,
+            number,
+            multiple,
+        ));
+        rows.extend(self.row(
+            "writes per second at full speed",
+            Better::Higher,
+            number,
+            writes,
+        ));
+        if !rows.is_empty() {
+            rows.push(self.text_row("full speed was limited by", |column| {
+                self.fastest(column).map_or("-", limit).to_owned()
+            }));
+        }
+        rows
     }
 
     fn notes(&self) -> Vec<String> {
@@ -268,63 +310,74 @@ impl Report<'_> {
         if trace.revisions == 0 {
             notes.push("The trace has no writes, so capacity is not measured.".to_owned());
         }
-        for column in &self.servers {
-            let name = &column.name;
-            // The report of a single run has these already.
-            if self.servers.len() > 1 {
-                let counters = column.run.outcome.result.counters.iter();
-                notes
-                    .extend(counters.map(|(counter, count)| format!("{name}: {counter}: {count}")));
-                for (run, when) in column.runs().zip(["", " at full speed"]) {
-                    let generator = &run.outcome.result.generator.was_the_limit;
-                    let limits = run.thread_costs.limit.iter().chain(generator);
-                    // The generator's advice names flags that a replay does not have.
-                    let causes = limits.filter_map(|limit| limit.split(';').next());
-                    notes.extend(causes.map(|cause| format!("{name}{when}: {cause}.")));
-                }
-            }
-        }
-        let fastest = self
+        let mut fastest = self
             .servers
             .iter()
             .filter_map(|column| self.fastest(column));
-        let shortest = fastest
-            .map(|run| run.outcome.result.seconds)
-            .fold(f64::INFINITY, f64::min);
-        notes.extend(burst_note(trace.seconds, shortest));
-        notes.extend(self.trace.notes());
+        if fastest.any(|run| run.outcome.result.seconds < MIN_SUSTAINED_SECONDS) {
+            notes.push(format!("A replay at full speed took under {MIN_SUSTAINED_SECONDS} s, so it shows a burst. By default, versus repeats the trace for that long."));
+        }
+
+        // The report of a single run has these already.
+        if let [a, b] = &self.servers[..] {
+            let results = [a, b].map(|column| &column.run.outcome.result);
+            let causes = BTreeSet::from_iter(results.into_iter().filter_map(Bottleneck::of));
+            notes.extend(causes.iter().map(|cause| cause.warning("")));
+            let recorded = trace.source.members as usize;
+            if recorded > 0 && recorded != results[0].endpoints.len() {
+                notes.push(format!(
+                    "The recorded cluster had {}; versus takes --members.",
+                    counted(recorded, "member")
+                ));
+            }
+            for ((a, b), when) in a.runs().zip(b.runs()).zip(["", " at full speed"]) {
+                let counters = [a, b].map(|run| &run.outcome.result.counters);
+                for name in BTreeSet::from_iter(counters.iter().flat_map(|all| all.keys())) {
+                    let [a, b] = counters.map(|all| all.get(name).unwrap_or(&0));
+                    notes.push(format!("{name}{when}: etcd {a}, Reeve {b}"));
+                }
+            }
+        }
+        notes.extend(self.trace.notes(self.tls));
         notes
     }
 
-    fn header<'h>(&'h self, title: &'h str) -> Vec<&'h str> {
-        [title]
-            .into_iter()
-            .chain(self.servers.iter().map(|column| &*column.name))
-            .collect()
-    }
+    pub(crate) fn document(&self, mut conditions: Vec<String>) -> Document {
+        let speed = match self.trace.options.speed {
+            1.0 => "at the recorded speed".to_owned(),
+            f64::INFINITY => "at full speed".to_owned(),
+            speed => format!("at {speed} times the recorded speed"),
+        };
+        let mut answer = Grid {
+            header: self.text_row(&speed, |column| column.name.clone()),
+            rows: vec![
+                self.text_row("ended with the recorded keys and values", |column| {
+                    column.verdict(|run| &run.state_violation)
+                }),
+                self.text_row("delivered every event", |column| {
+                    column.verdict(|run| &run.event_violation)
+                }),
+            ],
+        };
+        answer
+            .header
+            .extend((self.servers.len() > 1).then(|| "better".to_owned()));
+        answer.rows.extend(self.cost_rows());
+        answer.rows.extend(self.capacity_rows());
 
-    pub(crate) fn text(&self) -> String {
-        let mut lines = Vec::from_iter(
-            self.sections()
-                .map(|(title, rows)| figures(&self.header(&title)).add_rows(rows).to_string()),
-        );
-        lines.extend(self.notes().iter().map(|note| format!("NOTE: {note}")));
-        lines.extend(self.problems().map(|problem| format!("FAILED: {problem}")));
-        lines.join("\n")
-    }
-
-    pub(crate) fn html(&self) -> String {
-        let mut html = paragraph("", &self.trace.description());
-        html.extend(
-            self.problems()
-                .map(|problem| paragraph("bad", &problem.to_string())),
-        );
-        html += "<style>.replay table{width:100%;table-layout:fixed;margin-top:0}.replay th:first-child{width:40%}.replay h2{margin-bottom:0}</style><div class=replay>";
-        for (title, rows) in self.sections() {
-            let _ = write!(html, "<h2>{title}</h2>{}", table(&self.header(""), &rows));
+        let fidelity = self.fidelity();
+        conditions.extend(fidelity.alert().is_none().then(|| fidelity.to_string()));
+        let failures = self.problems().map(|problem| format!("FAILED: {problem}"));
+        Document {
+            title: format!("Replay on {}", self.names().join(" and ")),
+            alerts: fidelity.alert().into_iter().chain(failures).collect(),
+            answer,
+            conditions,
+            warnings: self.notes(),
+            text_details: String::new(),
+            html_details: crate::report::html::paragraph("", &self.trace.description())
+                + &self.charts(),
         }
-        html.extend(self.notes().iter().map(|note| paragraph("note", note)));
-        html + "</div><h2>Over time</h2>" + &self.charts()
     }
 
     fn charts(&self) -> String {
@@ -333,7 +386,7 @@ impl Report<'_> {
                 name: column.name.clone(),
                 points: points(&column.run),
             };
-            lines(title, &axes, &Vec::from_iter(self.servers.iter().map(line)))
+            server_lines(title, &axes, &Vec::from_iter(self.servers.iter().map(line)))
         };
         let plain = Axes {
             x: "seconds",
@@ -360,9 +413,9 @@ impl Report<'_> {
             (b.cpu_seconds - a.cpu_seconds).max(0.0) / (b.second - a.second)
         };
         [
+            chart("CPU, cores", plain, &|run| usage_series(run, cores)),
             chart("Writes per second", plain, &|run| write_series(run, rate)),
             chart("Slowest write", times, &|run| write_series(run, slowest)),
-            chart("CPU, cores", plain, &|run| usage_series(run, cores)),
             chart("Anonymous memory", bytes, &|run| {
                 usage_series(run, |_, sample| sample.anonymous_bytes as f64)
             }),
@@ -392,19 +445,4 @@ fn usage_series(run: &Playback, pick: fn(&Sample, &Sample) -> f64) -> Vec<(f64, 
     pairs
         .map(|(previous, sample)| (sample.second, pick(previous, sample)))
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_note_on_a_burst_says_how_long_to_record() {
-        assert!(
-            burst_note(60.0, 0.55)
-                .unwrap()
-                .ends_with("at least 10 minutes.")
-        );
-        assert_eq!(burst_note(600.0, 5.5), None);
-    }
 }

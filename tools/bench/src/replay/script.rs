@@ -11,6 +11,8 @@ use serde::Serialize;
 
 use crate::clock::parse_duration;
 use crate::error::{BenchError, BenchResult, check_stop};
+use crate::sizes::parse_size;
+use crate::thresholds::Thresholds;
 use crate::trace::{Kind, Reader, Record, Summary, TraceError};
 
 /// etcd's default limits, which a running server is assumed to have.
@@ -29,9 +31,10 @@ pub(super) const REQUEST_OVERHEAD_BYTES: usize = 1 << 10;
 const MAX_WATCHERS: u32 = 1_000_000;
 const MAX_FAN_OUT: u32 = 10_000;
 const MAX_READ_RATE: u32 = 1_000_000;
+const MAX_LIST_BYTES: u64 = 64 << 20;
 /// The reads choose among this many keys, of at most this size.
 const READ_KEYS: usize = 4_096;
-const MAX_READ_KEY_BYTES: usize = 4_096;
+pub(super) const MAX_READ_KEY_BYTES: usize = 4_096;
 
 /// Options of `replay`.
 #[derive(Clone, Debug, Args)]
@@ -39,7 +42,7 @@ const MAX_READ_KEY_BYTES: usize = 4_096;
 pub(crate) struct ReplayOptions {
     /// A file from reeve-bench record
     #[arg(help_heading = None)]
-    pub(super) trace: PathBuf,
+    pub(crate) trace: PathBuf,
     /// Multiple of the recorded speed, or max
     #[arg(long, default_value = "1", value_parser = parse_speed)]
     pub(crate) speed: f64,
@@ -53,11 +56,20 @@ pub(crate) struct ReplayOptions {
     #[arg(long, value_parser = value_parser!(u32).range(1..=MAX_LIMITS.operations as i64))]
     max_txn_ops: Option<u32>,
     /// Split larger revisions [default: 1.5 MiB, or up to 31 MiB on temporary servers]
-    #[arg(long, value_parser = value_parser!(u32).range(4_096..=MAX_LIMITS.bytes as i64))]
-    max_request_bytes: Option<u32>,
+    #[arg(long, value_parser = parse_request_limit)]
+    max_request_bytes: Option<usize>,
     /// How long to wait for a response or an event
     #[arg(long, value_parser = parse_duration, default_value = "30s")]
     pub(super) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) thresholds: Thresholds,
+}
+
+fn parse_request_limit(text: &str) -> Result<usize, &'static str> {
+    let bytes = parse_size(text)
+        .ok()
+        .filter(|bytes| (4_096..=MAX_LIMITS.bytes).contains(bytes));
+    bytes.ok_or("expected a size from 4KiB to 31MiB")
 }
 
 fn parse_speed(text: &str) -> Result<f64, &'static str> {
@@ -75,10 +87,12 @@ pub(super) struct Limits {
     pub(super) bytes: usize,
 }
 
-/// A key that the added reads get.
+/// The key or the range of an added read.
 #[derive(Clone)]
 pub(super) struct ReadKey {
     pub(super) key: Bytes,
+    /// Empty for a single key.
+    pub(super) end: Bytes,
     /// An estimate, from one version of the key.
     pub(super) response_bytes: usize,
 }
@@ -145,6 +159,7 @@ impl Contents {
         // Reservoir sampling. The key is copied, because it shares its buffer with the value.
         let key = || ReadKey {
             key: Bytes::copy_from_slice(&record.key[..record.key.len().min(MAX_READ_KEY_BYTES)]),
+            end: Bytes::new(),
             response_bytes: record.request_bytes(),
         };
         let index = random.u64(..self.keys + self.changes) as usize;
@@ -222,13 +237,23 @@ impl Script {
                 operations: options
                     .max_txn_ops
                     .map_or(operations, |limit| limit as usize),
-                bytes: options
-                    .max_request_bytes
-                    .map_or(bytes, |limit| limit as usize),
+                bytes: options.max_request_bytes.unwrap_or(bytes),
             },
             options: options.clone(),
             contents,
         })
+    }
+
+    /// The mean size of the recorded reads, if gets of single keys cannot explain half of it.
+    pub(super) fn list_bytes(&self) -> Option<u64> {
+        let keys = &self.contents.read_keys;
+        let get = keys.iter().map(|key| key.response_bytes).sum::<usize>() / keys.len();
+        let recorded = self.contents.source.bytes_per_read;
+        (recorded > 2 * get as u64 && self.read_rate > 0.0).then_some(recorded.min(MAX_LIST_BYTES))
+    }
+
+    pub(crate) fn has_writes(&self) -> bool {
+        self.contents.revisions > 0
     }
 
     /// Whether a replay sends any write or read after loading the keys.

@@ -47,7 +47,9 @@ pub(super) struct Window {
     /// The latest request that writes each key, by the key's hash.
     writers: HashMap<u64, u32>,
     ready: VecDeque<u32>,
-    next_tag: u32,
+    pub(super) next_tag: u32,
+    /// The writes that waited for an earlier write to their key while more requests could have been in flight.
+    pub(super) serialized_writes: u64,
     in_flight: usize,
     bytes: usize,
 }
@@ -122,7 +124,11 @@ impl Window {
         for tag in &request.dependents {
             let dependent = self.requests.get_mut(tag)?;
             dependent.blockers -= 1;
-            self.ready.extend((dependent.blockers == 0).then_some(*tag));
+            if dependent.blockers == 0 {
+                self.ready.push_back(*tag);
+                self.serialized_writes +=
+                    u64::from(self.in_flight + self.ready.len() < MAX_IN_FLIGHT);
+            }
         }
         Some(request)
     }
@@ -138,6 +144,7 @@ mod tests {
         let mut window = Window::default();
         let read = ReadKey {
             key: "key".into(),
+            end: "".into(),
             response_bytes: MAX_BYTES,
         };
         window.push(Step::Read(read), 0);

@@ -4,7 +4,11 @@ use plotters::coord::ranged1d::{
     AsRangedCoord, DefaultFormatting, KeyPointHint, Ranged, ValueFormatter,
 };
 use plotters::coord::types::RangedCoordf64;
+use plotters::element::DashedPathElement;
 use plotters::prelude::*;
+
+use super::html::escape;
+use crate::metrics::product;
 
 const SIZE: (u32, u32) = (960, 320);
 const FONT: &str = "sans-serif";
@@ -19,6 +23,28 @@ const COLOURS: [RGBColor; 9] = [
     RGBColor(188, 143, 34),
     RGBColor(227, 119, 194),
 ];
+
+const NAMESPACE: &str = " xmlns=\"http://www.w3.org/2000/svg\"";
+const REEVE: RGBColor = COLOURS[0];
+const ETCD: RGBColor = COLOURS[4];
+
+/// The colour of the server `names[index]`. A product has the same one in every report, unless it is compared with itself.
+pub(crate) fn server_colour(names: &[String], index: usize) -> RGBColor {
+    match product(&names[index]) {
+        own if index > 0 && own == product(&names[0]) => COLOURS[3],
+        "Reeve" => REEVE,
+        "etcd" => ETCD,
+        _ => COLOURS[5],
+    }
+}
+
+/// How a line is drawn.
+#[derive(Clone, Copy)]
+pub(crate) struct Pen {
+    pub(crate) colour: RGBColor,
+    /// The length of a dash in pixels, or `None` for a solid line.
+    pub(crate) dash: Option<u32>,
+}
 
 /// A named line.
 #[derive(Debug, Clone)]
@@ -49,6 +75,47 @@ pub struct Axes<'a> {
 /// A line chart; empty text when there is nothing to draw.
 #[must_use]
 pub fn lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> String {
+    let pen = |index: usize| Pen {
+        colour: COLOURS[index % COLOURS.len()],
+        dash: None,
+    };
+    lines_with(title, axes, lines, &pen)
+}
+
+/// A chart with one line per server, which has the server's name.
+pub(crate) fn server_lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> String {
+    let names = Vec::from_iter(lines.iter().map(|line| line.name.clone()));
+    let pen = |index| Pen {
+        colour: server_colour(&names, index),
+        dash: None,
+    };
+    lines_with(title, axes, lines, &pen)
+}
+
+/// An SVG file with a chart, and lines of text below it.
+pub(crate) fn standalone(chart: &str, captions: &[String]) -> String {
+    let (width, mut y) = SIZE;
+    let mut body = chart.to_owned();
+    for caption in captions {
+        y += 16;
+        body += &format!(
+            "<text x='16' y='{y}' font-family='{FONT}' font-size='11'>{}</text>\n",
+            escape(caption)
+        );
+    }
+    let height = y + 10;
+    format!(
+        "<svg{NAMESPACE} width='{width}' height='{height}' viewBox='0 0 {width} {height}'><rect width='100%' height='100%' fill='white'/>\n{body}</svg>\n"
+    )
+}
+
+/// Like [`lines`]; `pen` gets the index of a line.
+pub(crate) fn lines_with(
+    title: &str,
+    axes: &Axes<'_>,
+    lines: &[Line],
+    pen: &dyn Fn(usize) -> Pen,
+) -> String {
     let points = || lines.iter().flat_map(|line| line.points.iter());
     let positive = |value: f64| !axes.log_y || value > 0.0;
     let ys = || points().map(|(_, y)| *y).filter(|y| positive(*y));
@@ -69,29 +136,30 @@ pub fn lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> String {
         range: x_range.into(),
         marks,
     };
-    // Leave space at the top for the legend.
-    let headroom = 0.1 + 0.09 * lines.len() as f64;
+
     let mut svg = String::new();
     let drawn = {
         let root = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
         if axes.log_y {
-            let decades = (y_max / y_min).max(10.0);
-            let range = (y_min * 0.8)..(y_max * decades.powf(headroom) * 1.2);
-            draw(&root, title, axes, lines, x_range, range.log_scale())
+            // Only powers of ten get a label, so the range extends to the next ones.
+            let [low, high] = [y_min.log10().floor(), y_max.log10().floor() + 1.0];
+            let range = (10f64.powf(low) * 0.9)..(10f64.powf(high) * 1.1);
+            draw(&root, title, axes, lines, pen, x_range, range.log_scale())
         } else {
             draw(
                 &root,
                 title,
                 axes,
                 lines,
+                pen,
                 x_range,
-                0.0..(y_max * (1.05 + headroom)).max(1e-9),
+                0.0..(y_max * 1.1).max(1e-9),
             )
         }
     };
     match drawn {
         // The namespace is not needed inside HTML, and it looks like an external address.
-        Some(()) => svg.replace(" xmlns=\"http://www.w3.org/2000/svg\"", ""),
+        Some(()) => svg.replace(NAMESPACE, ""),
         None => String::new(),
     }
 }
@@ -124,6 +192,7 @@ fn draw<Y>(
     title: &str,
     axes: &Axes<'_>,
     lines: &[Line],
+    pen: &dyn Fn(usize) -> Pen,
     x_range: TickedAxis,
     y_range: Y,
 ) -> Option<()>
@@ -131,12 +200,16 @@ where
     Y: AsRangedCoord<Value = f64>,
     Y::CoordDescType: ValueFormatter<f64>,
 {
+    // The legend is beside the chart, where it hides no line.
+    let longest_name = lines.iter().map(|line| line.name.len()).max()?;
+    let legend_width = 64 + 7 * longest_name.clamp(8, 40) as i32;
     root.fill(&WHITE).ok()?;
     let mut chart = ChartBuilder::on(root)
         .caption(title, (FONT, 18))
         .margin(8)
+        .margin_right(legend_width)
         .x_label_area_size(40)
-        .y_label_area_size(80)
+        .y_label_area_size(96)
         .build_cartesian_2d(x_range, y_range)
         .ok()?;
     chart
@@ -149,33 +222,35 @@ where
         .y_labels(7)
         .light_line_style(TRANSPARENT)
         .bold_line_style(BLACK.mix(0.12))
-        .label_style((FONT, 13))
+        .label_style((FONT, 15))
         .draw()
         .ok()?;
+
     for (index, line) in lines.iter().enumerate() {
-        let colour = COLOURS[index % COLOURS.len()];
-        let drawable = |(_, y): &(f64, f64)| !axes.log_y || *y > 0.0;
-        let pieces = line.points.split(|point| !drawable(point));
-        for (number, piece) in pieces.filter(|piece| !piece.is_empty()).enumerate() {
-            // Draw a single point as a dot, because a line would be invisible.
-            let size = if piece.len() == 1 { 2 } else { 0 };
-            let series =
-                LineSeries::new(piece.iter().copied(), colour.stroke_width(2)).point_size(size);
-            let drawn = chart.draw_series(series).ok()?;
-            if number == 0 {
-                drawn.label(&line.name).legend(move |(x, y)| {
-                    PathElement::new(vec![(x, y), (x + 16, y)], colour.stroke_width(2))
-                });
+        let Pen { colour, dash } = pen(index);
+        let style = colour.stroke_width(2);
+        let stroke = |pixels: Vec<(i32, i32)>| match dash {
+            Some(length) => root.draw(&DashedPathElement::new(pixels, length, 4, style)),
+            None => root.draw(&PathElement::new(pixels, style)),
+        };
+
+        for piece in line.points.split(|(_, y)| axes.log_y && *y <= 0.0) {
+            let pixels = Vec::from_iter(piece.iter().map(|point| chart.backend_coord(point)));
+            // Dots show which points were measured, and a single point has no line.
+            for pixel in pixels
+                .iter()
+                .filter(|_| piece.len() == 1 || line.points.len() <= 16)
+            {
+                root.draw(&Circle::new(*pixel, 3, colour.filled())).ok()?;
             }
+            stroke(pixels).ok()?;
         }
+
+        let x = SIZE.0 as i32 - legend_width + 16;
+        let y = 44 + 18 * index as i32;
+        stroke(vec![(x, y), (x + 30, y)]).ok()?;
+        root.draw(&Text::new(line.name.as_str(), (x + 36, y - 5), (FONT, 15)))
+            .ok()?;
     }
-    chart
-        .configure_series_labels()
-        .position(SeriesLabelPosition::UpperRight)
-        .background_style(WHITE.mix(0.85))
-        .border_style(BLACK.mix(0.2))
-        .label_font((FONT, 13))
-        .draw()
-        .ok()?;
     root.present().ok()
 }

@@ -1,11 +1,14 @@
-//! The report of a comparison as one HTML file.
+//! The charts of a comparison.
 
 use std::fmt::Write;
 
-use super::charts::{Axes, Line, lines};
-use super::html::{PERCENTILES, escape, page, paragraph, percentile_curve};
-use super::number::{number, spread};
+use plotters::style::RGBColor;
+
+use super::charts::{Axes, Line, Pen, lines_with, server_colour, server_lines};
+use super::comparison::{Report, format_figure};
+use super::html::{LATENCY_OVER_RATE, PERCENTILES, escape, percentile_curve};
 use crate::result::{Comparison, RunResult, counted_rounds};
+use crate::rounds::{Case, Measure};
 
 const RATE_BY_ROUND: Axes<'_> = Axes {
     x: "round",
@@ -26,36 +29,8 @@ const RATE_BY_ROUND: Axes<'_> = Axes {
 /// The page of a comparison.
 #[must_use]
 pub fn comparison(comparison: &Comparison) -> String {
-    with_notes(comparison, &[])
-}
-
-pub(crate) fn with_notes(comparison: &Comparison, notes: &[String]) -> String {
-    let mut body = String::from_iter(notes.iter().map(|note| paragraph("note", note)));
-    for failure in comparison.failed_rounds(["A", "B"]) {
-        let _ = write!(body, "<p class=bad>Not counted: {}</p>", escape(&failure));
-    }
-    let Some((a, b)) = median_round(comparison) else {
-        return page("nothing was compared", &body);
-    };
-    for (name, result) in [("A", a), ("B", b)] {
-        let endpoints = escape(&result.endpoints.join(", "));
-        let versions = escape(&result.server_versions.join(", "));
-        let _ = write!(body, "<p>{name}: {endpoints}, version {versions}");
-    }
-    if let Some(why) = &comparison.ended_early {
-        let _ = write!(body, "<p class=bad>Ended early: {}</p>", escape(why));
-    }
-    if let Some(why) = comparison.bottleneck() {
-        let _ = write!(body, "<p class=note>{}</p>", escape(why));
-    }
-    body += &figures_table(comparison);
-    body += &charts(comparison, a, b);
-    let title = format!(
-        "{}: {} interleaved rounds",
-        comparison.workload,
-        comparison.rounds.len()
-    );
-    page(&title, &body)
+    let cases = [Case::new(comparison.clone(), &[], ["A", "B"])];
+    Report::of_endpoints(&cases, None).document().page()
 }
 
 /// The round whose ratio of rates is the median.
@@ -63,44 +38,115 @@ fn median_round(comparison: &Comparison) -> Option<(&RunResult, &RunResult)> {
     let mut rounds: Vec<_> = counted_rounds(&comparison.rounds)
         .map(|(_, round)| round)
         .collect();
-    let ratio = |(a, b): &(RunResult, RunResult)| b.total_rate() / a.total_rate().max(1e-9);
+    let ratio = |(a, b): &(RunResult, RunResult)| b.request_rate() / a.request_rate().max(1e-9);
     rounds.sort_by(|one, other| ratio(one).total_cmp(&ratio(other)));
     rounds.get(rounds.len() / 2).map(|(a, b)| (a, b))
 }
 
-fn figures_table(comparison: &Comparison) -> String {
-    let mut text =
-        "<table><tr><th>median of the rounds<th>A<th>B<th>B / A<th>spread</tr>".to_owned();
-    for figure in &comparison.figures {
-        let (ratio, min, max) = figure.ratio;
-        let _ = write!(
-            text,
-            "<tr><td>{}<td>{}<td>{}<td>{}<td>{}</tr>",
-            escape(&figure.name),
-            number(figure.a),
-            number(figure.b),
-            number(ratio),
-            spread(min, max),
-        );
-    }
-    text + "</table>"
-}
+impl Report<'_> {
+    /// A pair of bars for each case, as text and as HTML.
+    pub(super) fn bars(&self, measure: Measure) -> (String, String) {
+        let direction = if measure == Measure::Rate {
+            "longer"
+        } else {
+            "shorter"
+        };
+        let mut text = format!("{} ({direction} is better)", self.label(measure));
+        let mut html = format!("<h3>{text}</h3><table class=bars>");
+        let width = self.names[0].len().max(self.names[1].len());
 
-fn charts(comparison: &Comparison, a: &RunResult, b: &RunResult) -> String {
-    let rates = |name: &str, pick: fn(&(RunResult, RunResult)) -> &RunResult| Line {
-        name: name.to_owned(),
-        points: counted_rounds(&comparison.rounds)
-            .map(|(round, pair)| (f64::from(round), pick(pair).total_rate()))
-            .collect(),
-    };
-    let both = [rates("A", |(a, _)| a), rates("B", |(_, b)| b)];
-    let mut text = lines("Rate by round", &RATE_BY_ROUND, &both);
-    for (one, other) in a.operations.iter().zip(&b.operations) {
-        if one.count > 0 && other.count > 0 {
-            let curves = [percentile_curve("A", one), percentile_curve("B", other)];
-            let title = format!("Latency of {} by percentile, in the median round", one.name);
-            text += &lines(&title, &PERCENTILES, &curves);
+        for case in self.cases {
+            let [Some(a), Some(b)] = case.values(measure) else {
+                continue;
+            };
+            let _ = write!(text, "\n{}", reeve_client::escape_controls(&case.name));
+            let _ = write!(
+                html,
+                "<tr><td>{}<td style='text-align:left'>",
+                escape(&case.name)
+            );
+            for (side, value) in [a, b].into_iter().enumerate() {
+                let name = &self.names[side];
+                let share = value / a.max(b);
+                let figure = format_figure(measure, value);
+                let RGBColor(red, green, blue) = server_colour(&self.names, side);
+                let blocks = "█".repeat((share * 40.0).ceil() as usize);
+                let _ = write!(text, "\n  {name:width$} {blocks} {figure}");
+                let _ = write!(
+                    html,
+                    "<div style='border-left:{:.0}px solid rgb({red},{green},{blue});margin:2px;padding-left:.5em'>{}: {figure}</div>",
+                    (share * 440.0).ceil(),
+                    escape(name)
+                );
+            }
         }
+        (text, html + "</table>")
     }
-    text
+
+    /// Both servers' percentiles at each target rate. It is empty unless there are several rates.
+    pub(crate) fn latency_chart(&self) -> String {
+        const DASHES: [(Measure, Option<u32>); 3] = [
+            (Measure::P999, Some(2)),
+            (Measure::P99, Some(9)),
+            (Measure::P50, None),
+        ];
+        let mut steps = Vec::from_iter(
+            self.cases
+                .iter()
+                .filter_map(|case| Some((case.rate?, case))),
+        );
+        if steps.len() < 2 {
+            return String::new();
+        }
+        steps.sort_by(|a, b| a.0.total_cmp(&b.0));
+
+        let mut lines = Vec::new();
+        let mut pens = Vec::new();
+        for (side, name) in self.names.iter().enumerate() {
+            for (measure, dash) in DASHES {
+                let point = |(rate, case): &(f64, &Case)| {
+                    (*rate, case.values(measure)[side].unwrap_or(0.0))
+                };
+                let name = format!("{name}, {}", self.label(measure));
+                lines.push(Line {
+                    name,
+                    points: steps.iter().map(point).collect(),
+                });
+                pens.push(Pen {
+                    colour: server_colour(&self.names, side),
+                    dash,
+                });
+            }
+        }
+        lines_with("Latency over load", &LATENCY_OVER_RATE, &lines, &|index| {
+            pens[index]
+        })
+    }
+
+    /// The rate of each round, and the percentiles of each operation.
+    pub(super) fn round_charts(&self, comparison: &Comparison) -> String {
+        let Some((a, b)) = median_round(comparison) else {
+            return String::new();
+        };
+        let rates = [0, 1].map(|side| Line {
+            name: self.names[side].clone(),
+            points: counted_rounds(&comparison.rounds)
+                .map(|(round, (a, b))| (f64::from(round), [a, b][side].request_rate()))
+                .collect(),
+        });
+        let mut text = String::new();
+        if comparison.rounds.len() > 1 {
+            text += &server_lines("Rate by round", &RATE_BY_ROUND, &rates);
+        }
+
+        for (one, other) in a.operations.iter().zip(&b.operations) {
+            let curves = [
+                percentile_curve(&self.names[0], one),
+                percentile_curve(&self.names[1], other),
+            ];
+            let title = format!("Latency of {} by percentile, in the median round", one.name);
+            text += &server_lines(&title, &PERCENTILES, &curves);
+        }
+        text
+    }
 }

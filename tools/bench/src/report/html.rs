@@ -3,33 +3,33 @@
 use std::fmt::Write;
 
 use super::charts::{Axes, Line, lines};
-use super::table::{cores, cost, latency, size};
+use super::table::{cores, cost, latency, size, steps};
 use crate::result::{Campaign, OperationResult, Point, RunResult};
 
 const STYLE: &str = "body{font:15px/1.45 sans-serif;max-width:1000px;margin:2em auto;padding:0 1em;\
 color:#222}table{border-collapse:collapse;margin:1em 0}th,td{padding:.25em .8em;text-align:right;\
 border-bottom:1px solid #ddd}th:first-child,td:first-child{text-align:left}svg{max-width:100%;\
 height:auto;margin:.5em 0}.bad{background:#fdd;padding:.6em;border-left:4px solid #c00}\
-.note{background:#ffd;padding:.6em;border-left:4px solid #cc0}code{background:#eee;padding:0 .3em}";
+.note{background:#ffd;padding:.6em;border-left:4px solid #cc0}code{background:#eee;padding:0 .3em}\
+.answer table{width:100%}.answer td{padding:.1em .8em}.answer td:nth-child(n+4):last-child{font-weight:bold}";
 
 /// The page of one run.
 #[must_use]
 pub fn run(result: &RunResult) -> String {
-    run_with(result, "")
+    run_with(result, "", "")
 }
 
-/// Like [`run`], with more `sections` after the charts over time.
-pub(crate) fn run_with(result: &RunResult, sections: &str) -> String {
+/// Like [`run`], with an `answer` at the top, and more `sections` after the charts over time.
+pub(crate) fn run_with(result: &RunResult, answer: &str, sections: &str) -> String {
     let busy = Vec::from_iter(result.operations.iter().filter(|one| one.count > 0));
     let curves = Vec::from_iter(busy.iter().map(|one| percentile_curve(&one.name, one)));
-    let mut body = head(result);
-    body += &operation_table(result);
+    let mut body = answer.to_owned() + &operation_table(result) + &costs(result) + &head(result);
     body += &format!("<div class=columns>{}</div>{sections}", time_charts(&busy));
     body += &lines("Latency by percentile", &PERCENTILES, &curves);
-    body += &costs(result);
+
     body += &remarks(result);
     page(
-        &format!("{} on {}", result.workload, result.endpoints.join(", ")),
+        &format!("{} on {}", result.workload, result.server_name()),
         &body,
     )
 }
@@ -45,7 +45,7 @@ pub(crate) fn campaign_with(campaign: &Campaign, sections: &str) -> String {
     let Some((_, first)) = campaign.runs.first() else {
         return page("nothing was run", "");
     };
-    let mut body = head(first);
+    let mut body = String::new();
     if let (Some(limit), Some(rate)) = (campaign.limit_p99_us, campaign.highest_rate) {
         let _ = write!(
             body,
@@ -56,49 +56,43 @@ pub(crate) fn campaign_with(campaign: &Campaign, sections: &str) -> String {
     if let Some(why) = &campaign.ended_early {
         let _ = write!(body, "<p class=bad>Ended early: {}</p>", escape(why));
     }
-    body += "<table><tr><th>target/s<th>achieved/s<th>p50<th>p99<th>p99.9<th>max<th>failed\
-             <th>server CPU per request</tr>";
+    body += &steps(campaign).html();
+    let limited = campaign
+        .runs
+        .iter()
+        .find(|(_, run)| run.generator.was_the_limit.is_some());
+    body += &head(limited.map_or(first, |(_, run)| run));
+
     let mut runs: Vec<&(f64, RunResult)> = campaign.runs.iter().collect();
     runs.sort_by(|a, b| a.0.total_cmp(&b.0));
-    for (rate, result) in &runs {
-        let Some(operation) = result.operations.first() else {
-            continue;
+    for (index, operation) in first.operations.iter().enumerate() {
+        let line_of = |name: &str, pick: fn(&OperationResult) -> f64| Line {
+            name: name.into(),
+            points: runs
+                .iter()
+                .filter_map(|(rate, result)| Some((*rate, pick(result.operations.get(index)?))))
+                .collect(),
         };
-        let latency_us = operation.latency_us;
-        let _ = write!(body, "<tr><td>{rate:.0}<td>{:.0}", operation.rate);
-        for value in [
-            latency_us.p50,
-            latency_us.p99,
-            latency_us.p999,
-            latency_us.max,
-        ] {
-            let _ = write!(body, "<td>{}", latency(value));
-        }
-        let cpu = result
-            .server_cpu_us()
-            .map_or_else(String::new, |cpu| format!("{cpu:.1} us"));
-        let failures: u64 = result.operations.iter().map(|one| one.failures).sum();
-        let _ = write!(body, "<td>{failures}<td>{cpu}</tr>");
+        let all = [
+            line_of("p50", |operation| operation.latency_us.p50),
+            line_of("p99", |operation| operation.latency_us.p99),
+            line_of("p99.9", |operation| operation.latency_us.p999),
+        ];
+        let title = format!("Latency over rate: {}", operation.name);
+        body += &lines(&title, &LATENCY_OVER_RATE, &all);
     }
-    body += "</table>";
-    let line_of = |name: &str, pick: fn(&OperationResult) -> f64| Line {
-        name: name.into(),
-        points: runs
-            .iter()
-            .filter_map(|(rate, result)| Some((*rate, pick(result.operations.first()?))))
-            .collect(),
-    };
-    let all = [
-        line_of("p50", |operation| operation.latency_us.p50),
-        line_of("p99", |operation| operation.latency_us.p99),
-        line_of("p99.9", |operation| operation.latency_us.p999),
-    ];
-    body += &lines("Latency over rate", &LATENCY_OVER_RATE, &all);
     body += sections;
-    page(&format!("{} at several rates", first.workload), &body)
+    page(
+        &format!(
+            "{} on {} at several rates",
+            first.workload,
+            first.server_name()
+        ),
+        &body,
+    )
 }
 
-const LATENCY_OVER_RATE: Axes<'_> = Axes {
+pub(super) const LATENCY_OVER_RATE: Axes<'_> = Axes {
     x: "target requests per second",
     y: "latency",
     log_y: true,
@@ -146,13 +140,13 @@ pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
 
 fn head(result: &RunResult) -> String {
     let mut text = format!(
-        "<p>{} connections, {} clients, {} threads; {:.1} s measured. Server version: {}.<br>\
+        "<p>{} connections, {} clients, {} threads; {:.1} s measured. Endpoints: {}.<br>\
          <code>reeve-bench {}</code></p>",
         result.shape.conns,
         result.shape.clients,
         result.shape.threads,
         result.seconds,
-        escape(&result.server_versions.join(", ")),
+        escape(&result.endpoints.join(", ")),
         escape(&shown_arguments(&result.arguments)),
     );
     if let Some(why) = &result.ended_early {
@@ -279,9 +273,11 @@ fn percentile_text(nines: f64) -> String {
 }
 
 fn costs(result: &RunResult) -> String {
-    let mut text = "<h2>Cost</h2><table><tr><th>process<th>CPU per request<th>cores<th>RSS\
-                    <th>peak RSS<th>written<th>read</tr>"
-        .to_owned();
+    let mut text = format!(
+        "<table><tr><th>process<th>CPU per {}<th>cores<th>RSS\
+                    <th>peak RSS<th>written<th>read</tr>",
+        result.cost_unit()
+    );
     for server in &result.servers {
         let _ = write!(
             text,

@@ -2,6 +2,8 @@
 
 pub mod charts;
 pub mod compare_html;
+pub(crate) mod comparison;
+pub(crate) mod document;
 pub mod hdr_log;
 pub mod html;
 pub mod live;

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use comfy_table::presets::UTF8_BORDERS_ONLY;
 use comfy_table::{CellAlignment, Table};
 
+use super::document::Grid;
 use crate::result::{Campaign, RunResult};
 
 /// Formats a latency given in microseconds, in a suitable unit.
@@ -70,7 +71,6 @@ pub fn figures(header: &[&str]) -> Table {
 #[must_use]
 pub fn run(result: &RunResult) -> String {
     let mut text = String::new();
-    let versions: Vec<&str> = result.server_versions.iter().map(String::as_str).collect();
     let mut push = |line: String| {
         text += &line;
         text.push('\n');
@@ -79,7 +79,7 @@ pub fn run(result: &RunResult) -> String {
         "{} on {} ({}): {} connections, {} clients, {:.1} s",
         result.workload,
         result.endpoints.join(","),
-        versions.join(", "),
+        result.server_name(),
         result.shape.conns,
         result.shape.clients,
         result.seconds
@@ -141,9 +141,10 @@ pub fn run(result: &RunResult) -> String {
 }
 
 fn costs(result: &RunResult, push: &mut impl FnMut(String)) {
+    let unit = result.cost_unit();
     for server in &result.servers {
         push(format!(
-            "server {} ({}{}): {} CPU per request, {} cores, RSS {} (peak {}), wrote {}",
+            "server {} ({}{}): {} CPU per {unit}, {} cores, RSS {} (peak {}), wrote {}",
             server.command,
             server.pid,
             if server.ended { ", ended" } else { "" },
@@ -156,7 +157,7 @@ fn costs(result: &RunResult, push: &mut impl FnMut(String)) {
     }
     let generator = &result.generator;
     push(format!(
-        "generator: {} CPU per request, {} cores; busiest thread {:.0} % on a CPU, {:.0} % \
+        "generator: {} CPU per {unit}, {} cores; busiest thread {:.0} % on a CPU, {:.0} % \
          waiting for one",
         cost(generator.cpu_us_per_request),
         cores(generator.cpu_seconds, result.seconds),
@@ -173,7 +174,7 @@ fn costs(result: &RunResult, push: &mut impl FnMut(String)) {
 pub fn step(rate: f64, result: &RunResult) -> String {
     let mut line = format!(
         "{rate:>9.0}/s target, {:>9.0}/s achieved",
-        result.total_rate()
+        result.request_rate()
     );
     for operation in result
         .operations
@@ -191,47 +192,59 @@ pub fn step(rate: f64, result: &RunResult) -> String {
         );
     }
     if let Some(cpu) = result.server_cpu_us() {
-        let _ = write!(line, "; server {cpu:.1} us CPU per request");
+        let _ = write!(line, "; server {cpu:.1} us CPU per {}", result.cost_unit());
     }
     line
 }
 
-/// The summary table of a stepped rate or search.
-#[must_use]
-pub fn campaign(campaign: &Campaign) -> String {
-    let mut table = figures(&[
+/// A row for each operation at each rate.
+pub(super) fn steps(campaign: &Campaign) -> Grid {
+    let unit = campaign
+        .runs
+        .first()
+        .map_or("request", |(_, run)| run.cost_unit());
+    let cpu = format!("server CPU/{unit}");
+    let mut grid = Grid::new(&[
         "target/s",
         "achieved/s",
+        &cpu,
+        "operation",
         "p50",
         "p99",
         "p99.9",
         "max",
         "failed",
-        "server CPU us",
     ]);
+
     for (rate, result) in &campaign.runs {
-        let Some(operation) = result.operations.first() else {
-            continue;
-        };
-        let stats = operation.latency_us;
-        let mut row = vec![format!("{rate:.0}"), format!("{:.0}", operation.rate)];
-        row.extend([stats.p50, stats.p99, stats.p999, stats.max].map(latency));
-        row.push(
-            result
-                .operations
-                .iter()
-                .map(|one| one.failures)
-                .sum::<u64>()
-                .to_string(),
-        );
-        row.push(
-            result
-                .server_cpu_us()
-                .map_or_else(String::new, |cpu| format!("{cpu:.1}")),
-        );
-        table.add_row(row);
+        let mut totals = [
+            format!("{rate:.0}"),
+            format!("{:.0}", result.request_rate()),
+            cost(result.server_cpu_us().unwrap_or(0.0)),
+        ];
+        for operation in &result.operations {
+            let stats = operation.latency_us;
+            let time = |micros| {
+                if operation.count > 0 {
+                    latency(micros)
+                } else {
+                    "-".to_owned()
+                }
+            };
+            let mut row = Vec::from(std::mem::take(&mut totals));
+            row.push(operation.name.clone());
+            row.extend([stats.p50, stats.p99, stats.p999, stats.max].map(time));
+            row.push(operation.failures.to_string());
+            grid.rows.push(row);
+        }
     }
-    let mut text = table.to_string();
+    grid
+}
+
+/// The summary table of a stepped rate or search.
+#[must_use]
+pub fn campaign(campaign: &Campaign) -> String {
+    let mut text = steps(campaign).text();
     if let Some(limit) = campaign.limit_p99_us {
         let found = match campaign.highest_rate {
             Some(rate) => format!(

@@ -128,6 +128,10 @@ impl Session for ContentionSession {
         }
     }
 
+    fn blocks_others(&self, client: u32) -> bool {
+        !self.clients[client as usize].ownership_key.is_empty()
+    }
+
     fn leases(&self) -> Vec<i64> {
         self.granted.clone()
     }

@@ -12,6 +12,8 @@ use crate::session::{Caller, Next, Session};
 pub struct KeepAliveSession {
     ttl: i64,
     leases: Vec<i64>,
+    /// Every lease so far, including those that a client gave up after a failed renewal.
+    granted: Vec<i64>,
     clients_of: HashMap<i64, u32>,
     open: Vec<bool>,
     expired: u64,
@@ -29,6 +31,7 @@ impl KeepAliveSession {
         Self {
             ttl,
             leases: vec![0; clients],
+            granted: Vec::new(),
             clients_of: HashMap::new(),
             open: vec![false; connection_count],
             expired: 0,
@@ -56,6 +59,7 @@ impl Session for KeepAliveSession {
         let lease = responses::lease(payload).0;
         self.leases[client as usize] = lease;
         self.clients_of.insert(lease, client);
+        self.granted.push(lease);
     }
 
     fn answered(&mut self, _client: u32, status: &Status, _caller: &mut Caller<'_>) -> Next {
@@ -86,8 +90,7 @@ impl Session for KeepAliveSession {
     }
 
     fn leases(&self) -> Vec<i64> {
-        let held = self.leases.iter().copied();
-        held.filter(|lease| *lease != 0).collect()
+        self.granted.clone()
     }
 
     fn counters(&self) -> Vec<(String, u64)> {

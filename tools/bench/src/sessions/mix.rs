@@ -2,6 +2,7 @@
 //! one operation; YCSB and the Kubernetes-like load are mixes of several.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::clock;
@@ -108,17 +109,26 @@ struct Client {
     step: u8,
     /// The chosen key.
     index: u64,
-    /// The mod revision that was read or, for a paginated read, the revision at which all pages are read.
+    /// The mod revision that was read.
     revision: i64,
     lease: i64,
     /// The granted TTL, which may exceed the requested one.
     ttl: i64,
     /// When the grant was sent. The TTL may begin at any time from then on, so a lease can expire before the response plus the TTL.
     grant_sent_at: clock::Nanos,
-    /// First key of the next page; empty at the start of a pass.
-    cursor: Vec<u8>,
+    /// The unfinished pass of each entry that reads pages.
+    passes: BTreeMap<usize, Pass>,
+    /// The keys of a transaction.
+    txn_keys: Vec<u64>,
     found: bool,
     succeeded: bool,
+}
+
+#[derive(Debug, Clone)]
+struct Pass {
+    next_key: Vec<u8>,
+    /// The revision of the first page.
+    revision: i64,
 }
 
 /// The clients of one worker.
@@ -175,9 +185,13 @@ impl MixSession {
             Action::LeaseGrant { attach, .. } => attach,
             _ => false,
         };
-        if has_put {
+        for index in has_put
+            .then_some(&state.index)
+            .into_iter()
+            .chain(&state.txn_keys)
+        {
             self.key.clear();
-            entry.keys.write(state.index, &mut self.key);
+            entry.keys.write(*index, &mut self.key);
             expected.record_put(&self.key);
         }
     }
@@ -236,16 +250,13 @@ impl MixSession {
         let entry = &self.entries[state.entry];
         let read = entry.read;
         self.key.clear();
+        let pass = state.passes.get(&state.entry);
         let end;
         let (key, end): (&[u8], &[u8]) = match &entry.action {
             Action::Range { key, end } => (key, end),
-            Action::Pages { .. } if !state.cursor.is_empty() => {
-                end = entry.keys.interval().1;
-                (&state.cursor, &end)
-            }
             Action::Pages { .. } => {
                 (self.key, end) = entry.keys.interval();
-                (&self.key, &end)
+                (pass.map_or(&self.key, |pass| &pass.next_key), &end)
             }
             _ => {
                 entry.keys.write(state.index, &mut self.key);
@@ -259,7 +270,7 @@ impl MixSession {
             end,
             limit: read.limit,
             revision: if pinned && read.revision == 0 {
-                state.revision
+                pass.map_or(0, |pass| pass.revision)
             } else {
                 read.revision
             },
@@ -286,12 +297,13 @@ impl MixSession {
         let random = &mut self.random;
         let scratch = &mut self.key;
         caller.unary(Method::Txn, |out| {
-            for index in chosen {
+            for &index in &chosen {
                 scratch.clear();
                 entry.keys.write(index, scratch);
-                Txn(out).then_put(scratch, entry.values.draw(random), 0);
+                Txn(out).then_put(scratch, &txn_value(entry, random), 0);
             }
         });
+        self.clients[client].txn_keys = chosen;
     }
 
     fn send_txn_get(&mut self, client: usize, caller: &mut Caller<'_>) {
@@ -314,12 +326,7 @@ impl MixSession {
         let entry = &self.entries[state.entry];
         self.key.clear();
         entry.keys.write(state.index, &mut self.key);
-        let mut value = Cow::Borrowed(entry.values.draw(&mut self.random));
-        if entry.stamped {
-            let value = value.to_mut();
-            value.resize(value.len().max(8), 0);
-            value[..8].copy_from_slice(&clock::now().to_be_bytes());
-        }
+        let value = txn_value(entry, &mut self.random);
         let (key, revision) = (&self.key, state.revision);
         caller.unary(Method::Txn, |out| {
             Txn(out).if_revision(key, revision).then_put(key, &value, 0);
@@ -333,6 +340,17 @@ impl MixSession {
         let key = &self.key;
         caller.unary(Method::DeleteRange, |out| requests::delete(out, key, &[]));
     }
+}
+
+/// Draws the value of a put in a transaction.
+fn txn_value<'a>(entry: &'a Entry, random: &mut fastrand::Rng) -> Cow<'a, [u8]> {
+    let mut value = Cow::Borrowed(entry.values.draw(random));
+    if entry.stamped {
+        let value = value.to_mut();
+        value.resize(value.len().max(8), 0);
+        value[..8].copy_from_slice(&clock::now().to_be_bytes());
+    }
+    value
 }
 
 /// Writes `value` as field 2, its first eight bytes replaced by `stamp`.
@@ -351,13 +369,17 @@ impl Session for MixSession {
         let entry = &self.entries[index];
         let key = match entry.action {
             Action::Insert => entry.keys.insert(),
-            Action::Range { .. } | Action::Pages { .. } => 0,
+            Action::Range { .. }
+            | Action::Pages { .. }
+            | Action::TxnPut { .. }
+            | Action::LeaseGrant { attach: false, .. } => 0,
             _ => entry.keys.choose(&entry.order, &mut self.random),
         };
         let operation = entry.operation;
         let state = &mut self.clients[client];
         (state.entry, state.step, state.index) = (index, 0, key);
         (state.found, state.lease) = (false, 0);
+        state.txn_keys.clear();
         match entry.action {
             Action::Put | Action::Insert => self.send_put(client, caller),
             Action::Get | Action::CompareAndSwap | Action::ReadModifyWrite => {
@@ -399,13 +421,14 @@ impl Session for MixSession {
                     self.keys_read += 1;
                     last = found.key;
                 }
-                if state.cursor.is_empty() {
-                    state.revision = responses::revision(payload);
-                }
-                state.cursor.clear();
+                let pass = state.passes.remove(&state.entry);
                 if responses::range_more(payload) && !last.is_empty() {
-                    state.cursor.extend_from_slice(last);
-                    state.cursor.push(0);
+                    let revision =
+                        pass.map_or_else(|| responses::revision(payload), |pass| pass.revision);
+                    let next_key = [last, b"\0"].concat();
+                    state
+                        .passes
+                        .insert(state.entry, Pass { next_key, revision });
                 }
             }
             Action::LeaseGrant { .. } if state.step == 0 => {

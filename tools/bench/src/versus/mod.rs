@@ -1,34 +1,39 @@
-//! `reeve-bench versus`: starts an etcd cluster and a Reeve cluster, and runs etcd's published benchmarks on both.
+//! `reeve-bench versus`: starts an etcd cluster and a Reeve cluster, and runs etcd's published benchmarks or a workload on both.
 
 mod options;
 mod replay;
-mod summary;
+mod testbed;
 
 pub(crate) use options::VersusOptions;
 
-use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use serde::Serialize;
+
 use self::options::VersusWorkload;
-use self::summary::{BenchmarkResult, Summary};
-use crate::campaign::{once, once_with_threads};
-use crate::cluster::{
-    Binary, Cluster, reserve_ports, temporary_directory, warn_of_development_build,
-};
+use self::testbed::Testbed;
+use crate::campaign::{once, once_with_threads, validate};
+use crate::cluster::Cluster;
 use crate::compactions::compact;
-use crate::compare::run_rounds;
-use crate::environment::Environment;
+use crate::compare::Side;
 use crate::error::{BenchError, BenchResult, check_stop};
-use crate::files::{check_writable, to_json, write};
+use crate::files::{check_writable, write};
 use crate::messages::requests;
 use crate::method::Method;
+use crate::mix_warnings::warn_of_ignored_settings;
+use crate::options::Workload;
 use crate::profile::{Recording, flame_graph};
-use crate::replay::Script;
-use crate::report::printer;
+use crate::report::comparison::Report;
 
-pub(crate) const ABOUT: &str = "Start etcd and Reeve on this host, and compare them with etcd's published benchmarks or a trace";
+use crate::report::{charts, printer};
+use crate::rounds::{Case, run_rounds};
+use crate::thresholds::Breaches;
+
+const DEFAULT_REPORT: &str = "versus.html";
+
+pub(crate) const ABOUT: &str = "Start etcd and Reeve on this host, and compare them with etcd's published benchmarks, a workload or a trace";
 
 /// One command of the "Performance" page in etcd's operations guide.
 struct Benchmark {
@@ -58,74 +63,129 @@ const BENCHMARKS: [Benchmark; 7] = [
 ];
 
 /// Runs the comparison. No server and no data directory outlives this call.
-pub(crate) fn run(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<()> {
+pub(crate) fn run(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
     let outcome = start_and_measure(options, stop);
     // Ctrl-C also reaches the servers, so it would otherwise be reported as their failure.
     outcome.map_err(|error| check_stop(stop).err().unwrap_or(error))
 }
 
-fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<()> {
-    let etcd = Binary::etcd(options.etcd.as_deref())?;
-    let reeve = Binary::reeve(options.reeve.as_deref())?;
-    for path in [&options.html, &options.json, &options.flame_graph] {
+fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
+    for path in [
+        &options.html,
+        &options.json,
+        &options.svg,
+        &options.flame_graph,
+    ] {
         path.as_deref().map_or(Ok(()), check_writable)?;
     }
-    let script = read_trace(options, stop)?;
-    let ports = reserve_ports(options.first_port, 4 * options.members)?;
-    let (etcd_ports, reeve_ports) = ports.split_at(ports.len() / 2);
-    let directory = temporary_directory(&options.dir)?;
-    let mut summary = Summary {
-        servers: [etcd.name.clone(), reeve.name.clone()],
-        members: options.members,
-        environment: Environment::read(Some(directory.path()))?,
-        warning: warn_of_development_build(&reeve, directory.path(), stop),
-        benchmarks: Vec::new(),
-    };
-    printer::line(summary.heading());
-    if let Some(script) = &script {
-        return replay::run(options, script, [&etcd, &reeve], &summary, stop);
+    match &options.workload {
+        None => run_benchmarks(options, stop).map(|()| Breaches::new()),
+        Some(VersusWorkload::Run(workload)) => run_workload(options, workload, stop),
+        Some(VersusWorkload::Replay {
+            replay,
+            capacity_duration,
+        }) => replay::run(options, replay, *capacity_duration, stop),
     }
-    let profiling = Vec::from_iter(
-        options
-            .flame_graph
-            .as_ref()
-            .map(|_| "--enable-pprof".to_owned()),
-    );
-    let clusters = [
-        Cluster::start(&etcd, directory.path(), etcd_ports, &[], stop)?,
-        Cluster::start(&reeve, directory.path(), reeve_ports, &profiling, stop)?,
-    ];
+}
+
+fn run_benchmarks(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<()> {
+    let testbed = Testbed::new(options, stop)?;
+    let clusters = testbed.start_both(stop)?;
+    let mut cases = Vec::new();
     for benchmark in &BENCHMARKS {
-        let result = measure(benchmark, &clusters, options, stop);
+        cases.push(measure(benchmark, &clusters, options, stop));
         check_stop(stop)?;
-        summary.benchmarks.push(result);
     }
-    printer::line(summary.text());
-    if let Some(path) = &options.html {
-        write(path, &summary.html())?;
-    }
-    if let Some(path) = &options.json {
-        write(path, &to_json(&summary)?)?;
-    }
+
+    let report = testbed.report("etcd's benchmarks", &cases);
+    publish(&testbed, &report, options.html.as_deref())?;
     if let Some(path) = &options.flame_graph {
         write_flame_graph(&clusters[1], path, options.profile_seconds, stop)?;
     }
-    if let Some(failure) = summary.failures().first() {
-        let text = "rounds with failures were not counted";
-        return Err(BenchError::Partial(format!("{text}: {failure}")));
-    }
-    Ok(())
+    report.check()
 }
 
-fn read_trace(options: &VersusOptions, stop: &AtomicBool) -> BenchResult<Option<Script>> {
-    let Some(VersusWorkload::Replay(replay)) = &options.workload else {
-        return Ok(None);
-    };
-    if options.rounds > 1 || options.max_requests.is_some() || options.flame_graph.is_some() {
-        let text = "--rounds, --max-requests and --flame-graph do not apply to replay; see compare and profile";
-        return Err(BenchError::Options(text.into()));
+fn run_workload(
+    options: &VersusOptions,
+    workload: &Workload,
+    stop: &Arc<AtomicBool>,
+) -> BenchResult<Breaches> {
+    let page = options.html.as_deref().unwrap_or(Path::new(DEFAULT_REPORT));
+    check_writable(page)?;
+    let name = validate(workload)?.name;
+    let notes = warn_of_ignored_settings(workload)?;
+
+    let testbed = Testbed::new(options, stop)?;
+    let clusters = testbed.start_both(stop)?;
+    let [etcd, reeve] = clusters.each_ref().map(|cluster| {
+        let mut workload = workload.clone();
+        cluster.set_target(&mut workload.run_options_mut().target);
+        workload
+    });
+    let sides = [Side::temporary(&etcd)?, Side::temporary(&reeve)?];
+    sides.iter().try_for_each(|side| side.write_keys(stop))?;
+
+    let run = workload.run_options();
+    let names = clusters.each_ref().map(|cluster| cluster.name.as_str());
+    let closed_loop = run.rate.0.is_empty().then_some(None);
+    let mut cases = Vec::new();
+    for rate in run.rate.0.iter().copied().map(Some).chain(closed_loop) {
+        let case = run_rounds(options.rounds.into(), names, |side| {
+            sides[side].run(rate, stop)
+        });
+        check_stop(stop)?;
+        let case = if cases.is_empty() {
+            case?
+        } else {
+            case.unwrap_or_else(Case::failed)
+        };
+        let label = rate.map_or(name.clone(), |rate| format!("at {rate}/s"));
+        cases.push(Case {
+            name: label,
+            command: name.clone(),
+            rate,
+            ..case
+        });
     }
-    Script::read(replay, true, options.members.into(), stop).map(Some)
+
+    let mut report = testbed.report(&name, &cases);
+    report.notes = notes;
+    let compaction = run
+        .compact_every
+        .map(|interval| format!(", compaction every {interval:?}"));
+    report
+        .conditions
+        .push(report.load() + &compaction.unwrap_or_default());
+    publish(&testbed, &report, Some(page))?;
+    if let Some(path) = &options.svg {
+        let captions = [
+            &report.conditions[..],
+            &report.alerts,
+            &report.bottlenecks(),
+            &report.overloads(),
+        ]
+        .concat();
+        write(
+            path,
+            &charts::standalone(&report.latency_chart(), &captions),
+        )?;
+    }
+    report.check()?;
+    Ok(report.breaches(&options.thresholds))
+}
+
+fn publish(testbed: &Testbed<'_>, report: &Report<'_>, page: Option<&Path>) -> BenchResult<()> {
+    #[derive(Serialize)]
+    struct Json<'a> {
+        /// etcd and Reeve, which are A and B in each comparison.
+        servers: &'a [String; 2],
+        benchmarks: &'a [Case],
+    }
+    report.document().publish(page)?;
+    testbed.write_json(Json {
+        servers: &report.names,
+        benchmarks: report.cases,
+    })
 }
 
 fn write_flame_graph(
@@ -160,7 +220,7 @@ fn measure(
     clusters: &[Cluster; 2],
     options: &VersusOptions,
     stop: &Arc<AtomicBool>,
-) -> BenchmarkResult {
+) -> Case {
     let total = benchmark
         .total
         .min(options.max_requests.unwrap_or(u64::MAX));
@@ -169,33 +229,19 @@ fn measure(
     } = benchmark;
     let command = format!("{clients} {workload} --total={total}");
     printer::line(format!("{}: {command}", benchmark.name));
-    let thread_costs = [Cell::default(), Cell::default()];
+
     let run_on = |side: usize| {
         let (workload, servers) = clusters[side].connect(&command)?;
         let put_key = |out: &mut Vec<u8>| requests::put(out, b"YOUR_KEY", &[b'v'; 256], 0);
         servers.client()?.call(Method::Put, put_key)?;
         compact(&servers, true)?;
-        let (outcome, threads) = once_with_threads(&workload, &servers, stop)?;
-        thread_costs[side].set(threads);
-        Ok(outcome.result)
+        once_with_threads(&workload, &servers, stop)
     };
     let names = [&*clusters[0].name, &*clusters[1].name];
-    let (comparison, failures) = match run_rounds(options.rounds.into(), names, run_on) {
-        Ok(comparison) => {
-            let mut failures = comparison.failed_rounds(names);
-            if failures.is_empty() {
-                failures.extend(comparison.ended_early.clone());
-            }
-            (Some(comparison), failures)
-        }
-        // The benchmarks before this one keep their results.
-        Err(error) => (None, vec![error.to_string()]),
-    };
-    BenchmarkResult {
-        name: benchmark.name,
+    let case = run_rounds(options.rounds.into(), names, run_on).unwrap_or_else(Case::failed);
+    Case {
+        name: benchmark.name.to_owned(),
         command,
-        comparison,
-        thread_costs: thread_costs[1].take(),
-        failures,
+        ..case
     }
 }

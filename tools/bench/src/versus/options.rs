@@ -1,10 +1,31 @@
 //! The command line of `versus`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::{Args, Subcommand, value_parser};
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, FromArgMatches, Subcommand, value_parser};
 
+use crate::arguments::command_of;
+use crate::clock::parse_duration;
+use crate::options::{Command, Workload};
 use crate::replay::ReplayOptions;
+use crate::thresholds::Thresholds;
+
+/// The flags of a workload that describe running servers or a single run.
+const FOREIGN_FLAGS: [&str; 10] = [
+    "endpoints",
+    "cacert",
+    "cert",
+    "key",
+    "insecure_skip_tls_verify",
+    "user",
+    "server_pid",
+    "search_p99",
+    "hdr_log",
+    "probe_dir",
+];
 
 /// Options of `versus`.
 #[derive(Debug, Args)]
@@ -18,11 +39,23 @@ pub(crate) struct VersusOptions {
     /// Members of each cluster
     #[arg(long, global = true, default_value_t = 3, value_parser = value_parser!(u16).range(1..=7))]
     pub(super) members: u16,
+    /// Use TLS with client certificates, for clients and between members
+    #[arg(long, global = true)]
+    pub(super) tls: bool,
+    /// A flag for the members of both clusters; may be repeated
+    #[arg(long, global = true, value_name = "FLAG", allow_hyphen_values = true)]
+    server_flag: Vec<String>,
+    /// A flag for etcd's members, as in --etcd-flag=--snapshot-count=1000; may be repeated
+    #[arg(long, global = true, value_name = "FLAG", allow_hyphen_values = true)]
+    etcd_flag: Vec<String>,
+    /// A flag for Reeve's members, as in --reeve-flag=--reactors=2; may be repeated
+    #[arg(long, global = true, value_name = "FLAG", allow_hyphen_values = true)]
+    reeve_flag: Vec<String>,
     /// Rounds of each benchmark; the order of the servers alternates
-    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=100))]
+    #[arg(long, global = true, default_value_t = 1, value_parser = value_parser!(u16).range(1..=100))]
     pub(super) rounds: u16,
     /// Limit the requests of each benchmark to this many, for a quick check
-    #[arg(long, value_parser = value_parser!(u64).range(1..))]
+    #[arg(long, global = true, value_parser = value_parser!(u64).range(1..))]
     pub(super) max_requests: Option<u64>,
     /// Directory on the disk to measure; the servers' data goes into a temporary subdirectory
     #[arg(long, global = true, default_value = ".")]
@@ -30,25 +63,99 @@ pub(crate) struct VersusOptions {
     /// First of the 4 ports per member that the clusters use on 127.0.0.1 [default: any free ports]
     #[arg(long, global = true, value_parser = value_parser!(u16).range(1..=65_500))]
     pub(super) first_port: Option<u16>,
-    /// Write the table and the chart as one HTML file [default for replay: replay.html]
+    /// Write the table and the chart as one HTML file [default: versus.html for a workload, replay.html for replay]
     #[arg(long, global = true)]
     pub(super) html: Option<PathBuf>,
-    /// Write the results as JSON
+    /// Write the results as JSON; - is standard output
     #[arg(long, global = true)]
     pub(super) json: Option<PathBuf>,
+    /// Write the chart of latency over load to this SVG file; needs a workload with several rates
+    #[arg(long, global = true)]
+    pub(super) svg: Option<PathBuf>,
     /// Profile Reeve's leader during an additional run of puts, and write a flame graph to this SVG file
-    #[arg(long)]
+    #[arg(long, global = true)]
     pub(super) flame_graph: Option<PathBuf>,
     /// Length of that profile in seconds
-    #[arg(long, default_value_t = 5, value_parser = value_parser!(u64).range(1..=30))]
+    #[arg(long, global = true, default_value_t = 5, value_parser = value_parser!(u64).range(1..=30))]
     pub(super) profile_seconds: u64,
     #[command(subcommand)]
     pub(super) workload: Option<VersusWorkload>,
+    #[arg(skip)]
+    pub(super) thresholds: Thresholds,
 }
 
 /// Replaces etcd's benchmarks.
 #[derive(Debug, Subcommand)]
 pub(super) enum VersusWorkload {
     /// Compare the servers with a trace from record instead
-    Replay(ReplayOptions),
+    Replay {
+        #[command(flatten)]
+        replay: Box<ReplayOptions>,
+        /// Repeat the trace at full speed for at least this long
+        #[arg(long, value_parser = parse_duration, default_value = "10s", help_heading = "Replay")]
+        capacity_duration: Duration,
+    },
+    #[command(flatten)]
+    Run(Box<Workload>),
+}
+
+impl VersusOptions {
+    pub(crate) fn add_to(command: clap::Command) -> clap::Command {
+        let hide = |flag: clap::Arg| {
+            let is_foreign = FOREIGN_FLAGS.contains(&flag.get_id().as_str());
+            flag.hide(is_foreign)
+        };
+        Thresholds::add_to_workloads(Self::augment_args(command))
+            .mut_subcommands(|workload| workload.mut_args(hide))
+    }
+
+    /// Refuses every flag that would have no effect.
+    pub(crate) fn parse(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let refuse = |text: &str| {
+            Err(clap::Error::raw(
+                ErrorKind::ArgumentConflict,
+                format!("{text}\n"),
+            ))
+        };
+        let mut options = Self::from_arg_matches(matches)?;
+        options.thresholds = Thresholds::of_workload(matches)?;
+
+        let mut rates = 0;
+        if let Some(VersusWorkload::Run(workload)) = &mut options.workload
+            && let Some((_, flags)) = matches.subcommand()
+            && let Command::Run(with_fitting_prefix) = command_of(matches)?
+        {
+            *workload = with_fitting_prefix;
+            rates = workload.run_options().rate.0.len();
+            let is_set = |id: &&str| flags.value_source(id) == Some(ValueSource::CommandLine);
+            if let Some(id) = FOREIGN_FLAGS.into_iter().find(is_set) {
+                let flag = id.replace('_', "-");
+                return refuse(&format!(
+                    "--{flag} does not apply to versus, which starts its own servers; see --tls, --dir and --rate"
+                ));
+            }
+        }
+
+        match &options.workload {
+            _ if options.svg.is_some() && rates < 2 => {
+                refuse("--svg needs a workload with several rates, as in put --rate 1000,2000")
+            }
+            Some(_) if options.max_requests.is_some() || options.flame_graph.is_some() => refuse(
+                "--max-requests and --flame-graph apply only to etcd's benchmarks; see --total and profile",
+            ),
+            Some(VersusWorkload::Replay { .. }) if options.rounds > 1 => {
+                refuse("--rounds does not apply to replay; see compare")
+            }
+            _ => Ok(options),
+        }
+    }
+
+    /// The additional flags of etcd (0) or of Reeve (1).
+    pub(super) fn server_flags(&self, side: usize) -> Vec<String> {
+        [
+            &self.server_flag[..],
+            [&self.etcd_flag, &self.reeve_flag][side],
+        ]
+        .concat()
+    }
 }

@@ -3,112 +3,107 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use serde::Serialize;
 
 use super::options::VersusOptions;
-use super::summary::Summary;
+use super::testbed::Testbed;
 use crate::arguments::default_run_options;
-use crate::cluster::{Binary, Cluster, reserve_ports, temporary_directory};
-use crate::environment::Environment;
+use crate::clock::nanos;
+use crate::cluster::temporary_directory;
 use crate::error::{BenchResult, check_stop};
-use crate::files::{check_writable, to_json, write};
-use crate::replay::{Column, Destination, Playback, Report, Script};
-use crate::report::{html, printer};
+use crate::files::check_writable;
+use crate::replay::{
+    Column, Destination, Fidelity, Playback, Repetition, ReplayOptions, Report, Script,
+};
+use crate::report::printer;
+use crate::thresholds::Breaches;
+use crate::trace::copy_changes;
 
 const DEFAULT_REPORT: &str = "replay.html";
 
-const CAVEAT: &str = "All members and the load generator share this host's cores and disk. CPU, memory and disk writes are sums over all members.";
-
 #[derive(Serialize)]
 struct Json<'a> {
-    members: u16,
-    environment: &'a Environment,
-    warning: Option<&'a str>,
+    replayed_to_recorded_cpu: Fidelity,
     #[serde(flatten)]
     report: &'a Report<'a>,
 }
 
 pub(super) fn run(
     options: &VersusOptions,
-    script: &Script,
-    binaries: [&Binary; 2],
-    summary: &Summary,
+    replay: &ReplayOptions,
+    capacity_duration: Duration,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<()> {
+) -> BenchResult<Breaches> {
     let page = options.html.as_deref().unwrap_or(Path::new(DEFAULT_REPORT));
     check_writable(page)?;
-    printer::line(script.description());
-    let speed = script.options.speed;
-    let mut report = Report {
-        trace: script,
-        servers: Vec::new(),
+    let script = Script::read(replay, true, options.members.into(), stop)?;
+    let testbed = Testbed::new(options, stop)?;
+    let repetition = Repetition {
+        changes: testbed.directory.path().join("changes"),
+        duration: if script.has_writes() {
+            nanos(capacity_duration)
+        } else {
+            0
+        },
     };
-    for binary in binaries {
+    copy_changes(&replay.trace, &repetition.changes, stop)?;
+    printer::line(script.description());
+
+    let mut report = Report {
+        trace: &script,
+        servers: Vec::new(),
+        tls: options.tls,
+    };
+    for (side, binary) in testbed.binaries.iter().enumerate() {
         report.servers.push(Column {
             name: binary.name.clone(),
-            run: replay_on(binary, options, script, speed, stop)?,
+            run: replay_on(&testbed, side, &script, None, stop)?,
             full_speed: None,
         });
     }
     // The first replays keep their results if one of these cannot start.
-    let mut columns = report
-        .servers
-        .iter_mut()
-        .zip(binaries)
-        .filter(|_| speed.is_finite());
-    let repeated = columns.try_for_each(|(column, binary)| {
-        column.full_speed = Some(replay_on(binary, options, script, f64::INFINITY, stop)?);
+    let repeated: BenchResult<()> = (0..2).try_for_each(|side| {
+        let run = replay_on(&testbed, side, &script, Some(&repetition), stop)?;
+        report.servers[side].full_speed = Some(run);
         Ok(())
     });
-    printer::line(format!("\n{}\n{CAVEAT}", report.text()));
-    let warning = summary.warning.as_deref();
-    warning.into_iter().for_each(printer::line);
-    let mut body = html::paragraph("", &format!("{}. {CAVEAT}", summary.heading()));
-    body.extend(warning.map(html::banner));
-    let title = format!("Replay on {}", summary.servers.join(" and "));
-    write(page, &html::page(&title, &(body + &report.html())))?;
-    printer::line(format!("report: {}", page.display()));
-    if let Some(path) = &options.json {
-        let json = Json {
-            members: summary.members,
-            environment: &summary.environment,
-            warning,
-            report: &report,
-        };
-        write(path, &to_json(&json)?)?;
-    }
-    report.check().and(repeated)
+
+    let mut document = report.document(testbed.conditions());
+    document.alerts.extend(testbed.warning.clone());
+    document.publish(Some(page))?;
+    testbed.write_json(Json {
+        replayed_to_recorded_cpu: report.fidelity(),
+        report: &report,
+    })?;
+    let breaches = report.check()?;
+    repeated.map(|()| breaches)
 }
 
 /// Each replay gets a new cluster, which has the host to itself.
 fn replay_on(
-    binary: &Binary,
-    options: &VersusOptions,
+    testbed: &Testbed<'_>,
+    side: usize,
     script: &Script,
-    speed: f64,
+    repetition: Option<&Repetition>,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<Playback> {
     check_stop(stop)?;
+    let speed = repetition.map_or(script.options.speed, |_| f64::INFINITY);
     let pace = if speed.is_finite() {
         format!("for {:.0} s", script.duration(speed).as_secs_f64())
     } else {
         "at full speed".to_owned()
     };
-    printer::line(format!(
-        "{}: loading the keys, then replaying {pace}",
-        binary.name
-    ));
-    let directory = temporary_directory(&options.dir)?;
-    let ports = reserve_ports(options.first_port, 2 * options.members)?;
-    let cluster = Cluster::start(
-        binary,
-        directory.path(),
-        &ports,
-        &script.server_flags(),
-        stop,
-    )?;
+    let name = &testbed.binaries[side].name;
+    printer::line(format!("{name}: loading the keys, then replaying {pace}"));
+
+    let directory = temporary_directory(testbed.directory.path())?;
+    let cluster = testbed.start(side, directory.path(), &script.server_flags(), stop)?;
     let mut run = default_run_options()?;
     cluster.set_target(&mut run.target);
-    Destination::connect(&run)?.replay(script, speed, &mut (), stop)
+    let mut destination = Destination::connect(&run)?;
+    destination.repetition = repetition.cloned();
+    destination.replay(script, speed, &mut (), stop)
 }

@@ -240,6 +240,38 @@ fn a_round_with_unanswered_requests_is_not_counted() {
 }
 
 #[test]
+fn the_answer_names_each_winner_and_the_first_chart_follows_the_warning() {
+    let server = Fake::start(Fault::None);
+    let endpoint = server.endpoint();
+    let line = format!("compare {endpoint} {endpoint} --rounds=2 --keep-data put --total=1");
+    let mut comparison: Comparison =
+        serde_json::from_value(crate::calibration::run(&line, "", 0).0).unwrap();
+
+    for (waiting, warnings, chart) in [(0.0, 0, "<h3>requests/s"), (0.5, 1, "<h3>CPU per request")]
+    {
+        for (a, b) in &mut comparison.rounds {
+            for (run, rate, cpu) in [(a, 100.0, 10.0), (b, 300.0, 20.0)] {
+                run.seconds = 1e6;
+                run.operations[0].rate = rate;
+                run.servers[0].cpu_us_per_request = cpu;
+                run.generator.busiest = 0.0;
+                run.generator.waiting = waiting;
+            }
+        }
+        let page = reeve_bench::report::compare_html::comparison(&comparison);
+        let parts = [
+            "<td>100<td>300<td>B 3.00x",
+            "<td>10.0 us<td>20.0 us<td>A 2.00x",
+            "fsync",
+            chart,
+            "<svg",
+        ];
+        assert!(parts.map(|part| page.find(part).expect(part)).is_sorted());
+        assert_eq!(page.matches("was the bottleneck").count(), warnings);
+    }
+}
+
+#[test]
 fn ranges_of_unequal_size_are_reported() {
     let test = "ranges_of_unequal_size_are_reported";
     let (Some(used), Some(empty)) = (Etcd::start(test), Etcd::start(test)) else {

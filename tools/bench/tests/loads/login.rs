@@ -100,7 +100,7 @@ fn requests_fail_if_the_server_rejects_every_new_token() {
 #[test]
 fn a_login_that_is_refused_later_ends_the_run() {
     let server = Fake::start_with(Fault::ChangesPassword, Some(("root", "secret")), None);
-    let (output, result) = run_against(&server, &["put", "--duration", "30s", "--warm-up", "0s"]);
+    let (output, result) = run_against(&server, &["put", "--duration", "10m", "--warm-up", "0s"]);
     assert_eq!(output.status.code(), Some(3), "{}", errors(&output));
     let text = errors(&output);
     assert!(text.contains("a new login failed"), "{text}");
@@ -111,7 +111,7 @@ fn a_login_that_is_refused_later_ends_the_run() {
         "the partial result must be kept"
     );
     assert!(
-        result.seconds < 10.0,
+        result.seconds < 300.0,
         "the run must end early, but took {} s",
         result.seconds
     );

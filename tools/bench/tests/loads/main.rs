@@ -4,6 +4,7 @@
 
 mod accuracy;
 mod bystander;
+mod calibration;
 mod compare;
 mod control_plane;
 mod etcd;
@@ -11,7 +12,9 @@ mod fake;
 mod login;
 mod profile;
 mod replay;
+mod replay_cost;
 mod report;
 mod run;
+mod settings;
 mod verify;
 mod versus;

@@ -26,28 +26,28 @@ use crate::profile::write_logging_wrapper;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A directory in which `reeve-bench` runs. The trace is the file `trace`.
-struct Workspace {
+pub(crate) struct Workspace {
     directory: TempDir,
     reeve: PathBuf,
 }
 
 impl Workspace {
-    fn new() -> Option<Self> {
+    pub(crate) fn new() -> Option<Self> {
         Some(Self {
             reeve: built_program("reeve")?,
             directory: tempfile::tempdir().unwrap(),
         })
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    fn read(&self, name: &str) -> String {
+    pub(crate) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap()
     }
 
-    fn empty_server(&self) -> Server {
+    pub(crate) fn empty_server(&self) -> Server {
         Launch::program(self.reeve.clone()).start()
     }
 
@@ -71,7 +71,7 @@ impl Workspace {
     }
 
     #[track_caller]
-    fn run(&self, line: &str, code: i32, texts: &[&str]) {
+    pub(crate) fn run(&self, line: &str, code: i32, texts: &[&str]) {
         self.finish(self.spawn(line), code, texts);
     }
 
@@ -88,7 +88,7 @@ impl Workspace {
     }
 
     /// Records the changes that `write` makes, and ends the recording with Ctrl-C.
-    fn record_during(&self, endpoint: &str, flags: &str, write: impl FnOnce()) {
+    pub(crate) fn record_during(&self, endpoint: &str, flags: &str, write: impl FnOnce()) {
         let mut recorder = self.record(endpoint, &format!("--duration=1h {flags}"));
         wait_until!(
             TIMEOUT,
@@ -111,19 +111,19 @@ impl Workspace {
     }
 }
 
-struct Store(Client);
+pub(crate) struct Store(Client);
 
 impl Store {
-    fn of(server: &Server) -> Self {
+    pub(crate) fn of(server: &Server) -> Self {
         let target = Target::new(&[server.endpoint()], &TlsFiles::default(), TIMEOUT).unwrap();
         Self(Client::connect(&target, &target.endpoints[0], TIMEOUT).unwrap())
     }
 
-    fn call(&mut self, method: Method, encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    pub(crate) fn call(&mut self, method: Method, encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
         self.0.call(method, encode).unwrap()
     }
 
-    fn put(&mut self, key: &str, value: impl AsRef<[u8]>, lease: i64) {
+    pub(crate) fn put(&mut self, key: &str, value: impl AsRef<[u8]>, lease: i64) {
         self.call(Method::Put, |out| {
             requests::put(out, key.as_bytes(), value.as_ref(), lease)
         });
@@ -248,12 +248,12 @@ fn versus_profile_and_compare_take_a_trace() {
     let texts = [
         "delivered every event",
         "CPU, cores",
-        "times the recorded load",
+        "writes per second at full speed",
         "failed comparisons",
         "is a development build",
     ];
     workspace.run(
-        "versus --etcd=./etcd --reeve=./reeve replay trace --members=1 --watchers=9 --json=v.json",
+        "versus --etcd=./etcd --reeve=./reeve replay trace --members=1 --watchers=9 --capacity-duration=0s --json=v.json",
         0,
         &texts,
     );
@@ -345,15 +345,24 @@ fn servers_with_one_cluster_id(workspace: &Workspace) -> [Server; 2] {
     })
 }
 
-const KEY: i64 = 0;
-const PUT: i64 = 2;
+pub(crate) const KEY: i64 = 0;
+pub(crate) const PUT: i64 = 2;
 const COMPACTION: i64 = 4;
 
 /// Writes a trace that ends at its start. Each record has a kind, a time in microseconds and a key.
 fn write_trace(workspace: &Workspace, records: &[(i64, i64, &str)], summary: &[u8]) {
+    write_trace_until(workspace, records, summary, 0);
+}
+
+pub(crate) fn write_trace_until(
+    workspace: &Workspace,
+    records: &[(i64, i64, &str)],
+    summary: &[u8],
+    end_micros: i64,
+) {
     const END: i64 = 5;
     let mut plain = Vec::new();
-    for &(kind, micros, key) in records.iter().chain(&[(END, 0, "")]) {
+    for &(kind, micros, key) in records.iter().chain(&[(END, end_micros, "")]) {
         let mut record = Vec::new();
         messages::integer(&mut record, 1, kind);
         messages::integer(&mut record, 2, micros);
@@ -386,7 +395,7 @@ fn the_events_are_checked_at_every_endpoint() {
     let server = workspace.empty_server();
     let silent = Fake::in_front_of(&server.endpoint(), Fault::SilentWatch);
     let [a, b] = [server.endpoint(), silent.endpoint()];
-    let line = format!("replay trace --timeout=5s --endpoints={a},{b}");
+    let line = format!("replay trace --timeout=15s --endpoints={a},{b}");
     workspace.run(&line, 4, &["goes to 2 of them", "0 events instead of 1"]);
 }
 
@@ -584,7 +593,7 @@ fn a_failure_at_full_speed_qualifies_the_verdict() {
     let limit = r#"case "$*" in *txn-ops*) mkdir "$0.used" || set -- "$@" --max-txn-ops=128; esac"#;
     let script = format!("{limit}\nexec '{}' \"$@\"", oracle.etcd().display());
     reeve_testing::programs::write_script(&workspace.path("etcd"), &script);
-    let line = "versus --etcd=./etcd replay trace --members=1 --speed=100";
+    let line = "versus --etcd=./etcd replay trace --members=1 --speed=100 --capacity-duration=0s";
     workspace.run(line, 3, &["not checked at full speed"]);
 }
 

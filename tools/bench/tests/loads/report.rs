@@ -17,10 +17,8 @@ fn report(directory: &Path) -> PathBuf {
             &format!("http://{}", server.endpoint()),
         ])
         .args([
-            "--duration",
-            "2s",
-            "--warm-up",
-            "0s",
+            "--total=200",
+            "--rate=200",
             "--html",
             html.to_str().unwrap(),
         ])

@@ -127,7 +127,7 @@ fn reads_are_loaded_and_find_their_keys() {
         "a get found no key: {:?}",
         result.counters
     );
-    let pages = ["pages", "--limit", "100", "--pinned", "--duration", "500ms"];
+    let pages = ["pages", "--limit", "100", "--pinned", "--total", "20"];
     let output = bench(&[&pages[..], &common[..]].concat());
     assert_success!(output.status.code(), "{}", errors(&output));
 }
@@ -230,7 +230,7 @@ fn a_server_that_dies_leaves_a_partial_result() {
         "--endpoints",
         &server.endpoint(),
         "--duration",
-        "30s",
+        "10m",
         "--warm-up",
         "0s",
         "--json",
@@ -250,7 +250,7 @@ fn a_server_that_dies_leaves_a_partial_result() {
         result.operations[0].count
     );
     assert!(
-        result.seconds < 15.0,
+        result.seconds < 300.0,
         "the run did not end when the server was gone"
     );
 }

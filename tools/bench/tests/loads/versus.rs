@@ -15,6 +15,7 @@ use reeve_testing::server::Launch;
 use reeve_testing::{assert_success, ports};
 use tempfile::TempDir;
 
+use crate::calibration::WATCHED_MIX;
 use crate::run::{bench, errors};
 
 /// A host on which Reeve's Debian package has diverted etcd.
@@ -102,6 +103,87 @@ fn both_servers_are_started_measured_and_profiled() {
 }
 
 #[test]
+fn a_mix_is_compared_at_several_rates_over_tls() {
+    let Some(host) = Host::new("a_mix_is_compared_at_several_rates_over_tls") else {
+        return;
+    };
+    fs::write(host.path("<b>.toml"), WATCHED_MIX).unwrap();
+    let flags = "--tls --members=2 --json=- --key-size=7 mix <b>.toml --key-space-size=20 --rate=20,40 --duration=1s --warm-up=0s \
+        --svg=v.svg --reeve-flag=--reactors=1 --min-rate=41";
+    let output = host.versus(flags).output().unwrap();
+    assert_eq!(output.status.code(), Some(5), "{}", errors(&output));
+    host.assert_nothing_is_left();
+
+    let page = read(&host.path("versus.html"));
+    for report in [&page, &errors(&output)] {
+        let parts = [
+            "at 20/s",
+            "watch event p99",
+            "at 40/s",
+            "2 members each, TLS, fsync",
+            "Reeve flags: --reactors=1",
+        ];
+        assert!(parts.map(|part| report.find(part).expect(part)).is_sorted());
+        assert!(report.matches("host was the bottleneck").count() <= 1);
+    }
+    let svg = read(&host.path("v.svg"));
+    assert!(svg.starts_with("<svg xmlns=") && svg.contains("etcd 3.7.5, p99.9"));
+    assert_eq!(svg.matches("<circle").count(), 2 * 2 * 3);
+    assert!(!svg.contains("<b>") && !page.contains("<b>"));
+
+    // Of 40 requests, the slowest is the 99th percentile.
+    let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let step = &json["benchmarks"][1];
+    for side in 0..2 {
+        let run: RunResult =
+            serde_json::from_value(step["comparison"]["rounds"][0][side].clone()).unwrap();
+        let requests = || run.operations[..3].iter();
+        assert_eq!(requests().map(|one| one.count).sum::<u64>(), 40);
+        assert_eq!(
+            step["summary"][side]["p99_us"],
+            requests().map(|one| one.latency_us.max).fold(0.0, f64::max)
+        );
+    }
+}
+
+#[test]
+fn a_server_keeps_its_name_and_colour_on_either_side_of_a_comparison() {
+    let Some(host) = Host::new("a_server_keeps_its_name_and_colour_on_either_side_of_a_comparison")
+    else {
+        return;
+    };
+    let servers = [
+        Launch::program(host.path("bin/etcd.distrib")).start_serving(),
+        Launch::program(host.path("bin/etcd")).start(),
+    ];
+    let [etcd, reeve] = servers.each_ref().map(|server| server.endpoint());
+    let path = host.path("c.html");
+    for [a, b] in [[&etcd, &reeve], [&reeve, &etcd]] {
+        let output = bench(&[
+            "compare",
+            a,
+            b,
+            "--rounds=1",
+            "put",
+            "--total=5",
+            "--html",
+            path.to_str().unwrap(),
+        ]);
+        assert_success!(output.status.code(), "{}", errors(&output));
+        let page = read(&path);
+        for (name, colour) in [
+            ("etcd 3.7.5", "255,127,14"),
+            (concat!("Reeve ", env!("CARGO_PKG_VERSION")), "31,119,180"),
+        ] {
+            assert!(page.split("<div").any(|bar| {
+                bar.split_once("</div>")
+                    .is_some_and(|(bar, _)| bar.contains(name) && bar.contains(colour))
+            }));
+        }
+    }
+}
+
+#[test]
 fn bad_input_is_reported_and_leaves_nothing_behind() {
     let Some(host) = Host::new("bad_input_is_reported_and_leaves_nothing_behind") else {
         return;
@@ -130,6 +212,15 @@ fn bad_input_is_reported_and_leaves_nothing_behind() {
     let in_use = format!("127.0.0.1:{port}: Address already in use");
     assert_fails(&format!("--first-port={port}"), 6, &in_use);
     assert_fails("--reeve=./broken", 2, "disk on fire");
+    assert_fails(
+        "put --endpoints=127.0.0.1:1",
+        128,
+        "--endpoints does not apply",
+    );
+    assert_fails("put --svg=v.svg", 128, "several rates");
+    assert_fails("--max-requests=1 put", 128, "see --total");
+    assert_fails("put --etcd-flag=--typo", 2, "etcd 3.7.5 failed to start");
+    assert_fails("put --reeve-flag=--typo", 2, "typo");
     fs::remove_file(host.path("bin/etcd.distrib")).unwrap();
     assert_fails("--rounds=1", 128, "etcd was not found on the PATH");
 }
@@ -141,9 +232,9 @@ fn an_interruption_leaves_nothing_behind() {
     };
     // The first signal arrives while the servers start, and the others during a benchmark.
     for (signal, line) in [
-        (Signal::SIGTERM, 0),
-        (Signal::SIGINT, 1),
-        (Signal::SIGHUP, 1),
+        (Signal::SIGTERM, "starting"),
+        (Signal::SIGINT, "put, 1 client"),
+        (Signal::SIGHUP, "put, 1 client"),
     ] {
         let mut command = host.versus("--members=1 --json=v.json");
         let mut child = command
@@ -152,7 +243,7 @@ fn an_interruption_leaves_nothing_behind() {
             .spawn()
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        lines.nth(line).unwrap().unwrap();
+        assert!(lines.any(|text| text.unwrap().starts_with(line)));
         for _ in 0..2 {
             kill(Pid::from_raw(child.id() as i32), signal).unwrap();
         }

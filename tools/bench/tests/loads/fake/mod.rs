@@ -7,11 +7,12 @@ mod forward;
 mod store;
 
 use std::cell::Cell;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::thread::ThreadId;
 use std::time::Duration;
 
 use forward::Upstream;
@@ -48,6 +49,10 @@ pub(crate) enum Fault {
     CancelsWatcher,
     /// Puts are serialized and each takes [`PUT_DURATION`].
     Slow,
+    /// The first put takes [`STALL`].
+    Stalls,
+    /// The first put is rejected.
+    RefusesFirstPut,
     /// Every method returns `Unimplemented`.
     Unimplemented,
     /// A token expires after 300 requests on one connection.
@@ -65,6 +70,7 @@ const REQUESTS_PER_TOKEN: u64 = 300;
 
 /// Duration of a put with [`Fault::Slow`].
 pub(crate) const PUT_DURATION: Duration = Duration::from_millis(5);
+pub(crate) const STALL: Duration = Duration::from_secs(1);
 
 type SharedWriter = Arc<Mutex<Box<dyn Write + Send>>>;
 
@@ -82,6 +88,8 @@ struct Shared {
     requests: AtomicU64,
     reads: AtomicU64,
     puts: AtomicU64,
+    /// The sizes of each put's key and value, by the thread of its connection.
+    put_log: Mutex<HashMap<ThreadId, Vec<(usize, usize)>>>,
     watches: AtomicU64,
     fails_next_read: AtomicBool,
     /// The number of logins.
@@ -112,6 +120,16 @@ impl Fake {
     /// The number of watches that were opened with [`Fault::Isolated`].
     pub(crate) fn watches(&self) -> u64 {
         self.shared.watches.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn puts_by_connection(&self) -> Vec<usize> {
+        let log = self.shared.put_log.lock().unwrap();
+        log.values().map(Vec::len).collect()
+    }
+
+    pub(crate) fn put_sizes(&self) -> BTreeSet<(usize, usize)> {
+        let log = self.shared.put_log.lock().unwrap();
+        log.values().flatten().copied().collect()
     }
 
     /// The revision of the latest write.
@@ -147,6 +165,7 @@ impl Fake {
             requests: AtomicU64::new(0),
             reads: AtomicU64::new(0),
             puts: AtomicU64::new(0),
+            put_log: Mutex::default(),
             watches: AtomicU64::new(0),
             fails_next_read: AtomicBool::new(false),
             logins: AtomicU64::new(0),
@@ -336,7 +355,12 @@ fn respond(stream: u32, request: &Request, out: &SharedWriter, shared: &Arc<Shar
         reply(out, stream, Err(refusal));
         return;
     }
+    let is_first_put = method == "Put" && log_put(body, shared) == 1;
+    if is_first_put && shared.fault == Fault::Stalls {
+        std::thread::sleep(STALL);
+    }
     let result = match method {
+        _ if is_first_put && shared.fault == Fault::RefusesFirstPut => Err((14, "no leader")),
         _ if shared.fault == Fault::Unimplemented => Err((12, "unknown method")),
         "LeaseGrant" | "LeaseRevoke" => Ok(store::lease(method, body, shared)),
         "Authenticate" => authenticate(body, shared),
@@ -369,6 +393,14 @@ fn respond(stream: u32, request: &Request, out: &SharedWriter, shared: &Arc<Shar
         _ => Err((12, "unknown method")),
     };
     reply(out, stream, result);
+}
+
+/// Returns the number of puts on this connection.
+fn log_put(body: &[u8], shared: &Shared) -> usize {
+    let mut log = shared.put_log.lock().unwrap();
+    let puts = log.entry(std::thread::current().id()).or_default();
+    puts.push((bytes_of(body, 1).len(), bytes_of(body, 2).len()));
+    puts.len()
 }
 
 fn reply(out: &SharedWriter, stream: u32, result: Result<Vec<u8>, (u32, &str)>) {

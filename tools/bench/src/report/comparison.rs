@@ -1,0 +1,315 @@
+//! The report of `compare` and `versus`.
+
+use reeve_cli::counted;
+
+use super::document::{Better, Document, Grid, TIE_RATIO, conditions, winner};
+use super::html::escape;
+use super::number::{number, spread};
+use super::table::{latency, size};
+use crate::campaign::MIN_ACHIEVED_SHARE;
+use crate::error::{BenchError, BenchResult};
+use crate::metrics::product;
+use crate::result::{Comparison, RunResult, counted_rounds};
+use crate::rounds::{Bottleneck, Case, Measure};
+use crate::sessions::mix::{KEYS_READ, MISSED_DELETIONS, MISSED_GETS};
+use crate::thresholds::{Breaches, Thresholds};
+
+#[derive(Default)]
+pub(crate) struct Report<'a> {
+    pub(crate) workload: String,
+    /// Each server's product and version.
+    pub(crate) names: [String; 2],
+    pub(crate) cases: &'a [Case],
+    pub(crate) conditions: Vec<String>,
+    pub(crate) alerts: Vec<String>,
+    pub(crate) notes: Vec<String>,
+}
+
+pub(super) fn format_figure(measure: Measure, value: f64) -> String {
+    match measure {
+        Measure::Rate => number(value),
+        Measure::Memory => size(value as u64),
+        Measure::Cpu => number(value) + " us",
+        _ => latency(value),
+    }
+}
+
+impl<'a> Report<'a> {
+    /// The report on the running servers A and B.
+    pub(crate) fn of_endpoints(cases: &'a [Case; 1], tls: Option<[bool; 2]>) -> Self {
+        let mut report = Self {
+            workload: cases[0].name.clone(),
+            cases,
+            ..Self::default()
+        };
+        let Some((a, b)) = cases[0].runs(0).zip(cases[0].runs(1)).next() else {
+            return report;
+        };
+        let endpoints = format!("endpoints: {} and {}", a.endpoints.len(), b.endpoints.len());
+        report.conditions = vec![conditions(&endpoints, tls, &a.environment), report.load()];
+
+        for (side, (letter, run)) in [("A", a), ("B", b)].into_iter().enumerate() {
+            report.names[side] = format!("{} ({letter})", run.server_name());
+            // The processes may be proxies, such as a container's port forwarder, or only some of the members.
+            let processes = Vec::from_iter(
+                run.servers
+                    .iter()
+                    .map(|one| format!("{} ({})", one.command, one.pid)),
+            );
+            let mut line = format!("{letter}: {}", run.endpoints.join(","));
+            if !processes.is_empty() {
+                line += &format!("; CPU and RSS of {}", processes.join(", "));
+            }
+            report.conditions.push(line);
+        }
+        report
+    }
+
+    fn runs(&self, side: usize) -> impl Iterator<Item = &RunResult> {
+        self.cases.iter().flat_map(move |case| case.runs(side))
+    }
+
+    /// Describes the workload, if all cases share it.
+    pub(crate) fn load(&self) -> String {
+        let shape = self.runs(0).next().map(|run| {
+            let connections = counted(run.shape.conns, "connection");
+            format!(
+                "{}, {connections} in all",
+                counted(run.shape.clients, "client")
+            )
+        });
+        format!("{}: {}", self.workload, shape.unwrap_or_default())
+    }
+
+    /// Fails unless every round was counted.
+    pub(crate) fn check(&self) -> BenchResult<()> {
+        let mut failures = self.cases.iter().flat_map(|case| &case.failures);
+        failures
+            .next()
+            .map_or(Ok(()), |why| Err(BenchError::Partial(why.clone())))
+    }
+
+    /// Checks every run of the second server.
+    pub(crate) fn breaches(&self, thresholds: &Thresholds) -> Breaches {
+        let mut breaches = Breaches::new();
+        for case in self.cases {
+            let missed = case.runs(1).flat_map(|run| thresholds.check(run));
+            breaches.extend(missed.map(|text| format!("{}, {}: {text}", self.names[1], case.name)));
+        }
+        breaches
+    }
+
+    /// The shortest names that distinguish the servers.
+    fn labels(&self) -> [&str; 2] {
+        match self.names.each_ref().map(|name| product(name)) {
+            labels @ (["etcd", "Reeve"] | ["Reeve", "etcd"]) => labels,
+            _ => ["A", "B"],
+        }
+    }
+
+    fn cost_unit(&self) -> &str {
+        self.runs(0).next().map_or("request", RunResult::cost_unit)
+    }
+
+    pub(super) fn label(&self, measure: Measure) -> String {
+        match measure {
+            Measure::Rate => "requests/s".to_owned(),
+            Measure::P50 => "p50".to_owned(),
+            Measure::P99 => "p99".to_owned(),
+            Measure::P999 => "p99.9".to_owned(),
+            Measure::EventP99 => "watch event p99".to_owned(),
+            Measure::Cpu => format!("CPU per {}", self.cost_unit()),
+            Measure::Memory => "peak RSS".to_owned(),
+        }
+    }
+
+    fn answer(&self) -> Grid {
+        let mut grid = Grid::new(&["", "", &self.names[0], &self.names[1], "better"]);
+        for case in self.cases {
+            let mut name = case.name.clone();
+            for measure in Measure::ALL {
+                let values = case.values(measure);
+                // Several cases must fit on one screen, but never by omitting a figure that etcd wins.
+                let is_minor = self.cases.len() > 1
+                    && matches!(measure, Measure::P50 | Measure::P999 | Measure::Memory);
+                let first_wins = matches!(values, [Some(a), Some(b)] if b >= a * TIE_RATIO);
+                if (is_minor && !first_wins) || (values == [None; 2] && measure != Measure::Rate) {
+                    continue;
+                }
+
+                let [a, b] = [0, 1].map(|side| match values[side] {
+                    Some(value) => format_figure(measure, value),
+                    None if case.summary[side].is_empty() => "failed".to_owned(),
+                    None => "-".to_owned(),
+                });
+                let better = if measure == Measure::Rate {
+                    Better::Higher
+                } else {
+                    Better::Lower
+                };
+                let verdict = winner(self.labels(), values, better);
+                grid.rows.push(vec![
+                    std::mem::take(&mut name),
+                    self.label(measure),
+                    a,
+                    b,
+                    verdict,
+                ]);
+            }
+        }
+        grid
+    }
+
+    /// Names the cases that a warning applies to. It is empty for all of them, and `None` for none.
+    fn scope(&self, applies: impl Fn(&Case) -> bool) -> Option<String> {
+        let cases = self.cases.iter().filter(|case| applies(case));
+        let names = Vec::from_iter(cases.map(|case| case.name.as_str()));
+        match names.len() {
+            0 => None,
+            count if count == self.cases.len() => Some(String::new()),
+            _ => Some(format!(" ({})", names.join("; "))),
+        }
+    }
+
+    pub(crate) fn bottlenecks(&self) -> Vec<String> {
+        let warning = |cause: Bottleneck| {
+            let is_limited = |run: &RunResult| Bottleneck::of(run) == Some(cause);
+            let scope = self.scope(|case| case.runs(0).chain(case.runs(1)).any(is_limited))?;
+            Some(cause.warning(&scope))
+        };
+        [Bottleneck::Host, Bottleneck::Generator]
+            .into_iter()
+            .filter_map(warning)
+            .collect()
+    }
+
+    pub(crate) fn overloads(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (side, name) in self.names.iter().enumerate() {
+            let failed = self.scope(|case| case.summary[side].is_empty());
+            warnings.extend(
+                failed.map(|scope| format!("{name} failed{scope}, and has no figures there.")),
+            );
+
+            let overloaded = self.scope(|case| {
+                let rates = case.values(Measure::Rate)[side].zip(case.rate);
+                rates.is_some_and(|(achieved, target)| achieved < target * MIN_ACHIEVED_SHARE)
+            });
+            warnings.extend(overloaded.map(|scope| format!("{name} fell behind the target rate{scope}, so its latency includes the backlog.")));
+        }
+        warnings
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.bottlenecks();
+        let sequencer = self.scope(|case| case.thread_costs.limit.is_some());
+        warnings.extend(sequencer.map(|scope| {
+            format!("Reeve's sequencer, the thread that applies all writes, was the limit{scope}.")
+        }));
+        warnings.extend(self.overloads());
+
+        // Requests that find no key are cheaper than the others, and the faster server runs out of keys sooner.
+        let [first, second] = self.labels();
+        let count = |side, name: &str| -> u64 {
+            self.runs(side)
+                .filter_map(|run| run.counters.get(name))
+                .sum()
+        };
+        for name in [MISSED_GETS, MISSED_DELETIONS] {
+            let [a, b] = [0, 1].map(|side| count(side, name));
+            warnings.extend(
+                (a + b > 0)
+                    .then(|| format!("the figures include {name}: {first} {a}, {second} {b}")),
+            );
+        }
+
+        // Ranges include keys that the workload has not written, so the servers may do unequal work, or none.
+        let [a, b] = [0, 1].map(|side| {
+            let requests = self.runs(side).flat_map(RunResult::requests);
+            count(side, KEYS_READ) as f64 / requests.map(|one| one.count).sum::<u64>().max(1) as f64
+        });
+        if a.max(b) > a.min(b) * TIE_RATIO || self.workload == "range" {
+            warnings.push(format!(
+                "{KEYS_READ}, per request: {first} {a:.1}, {second} {b:.1}"
+            ));
+        }
+        warnings.extend(self.notes.clone());
+        warnings
+    }
+
+    /// Every figure of every operation.
+    fn details(&self, comparison: &Comparison) -> Grid {
+        let counted = counted_rounds(&comparison.rounds).count();
+        let rounds = format!("{counted} of {} rounds counted", comparison.rounds.len());
+        let [a, b] = self.labels();
+        let mut grid = Grid::new(&[&rounds, a, b, &format!("{b} / {a}"), "spread"]);
+        for figure in &comparison.figures {
+            let (ratio, min, max) = figure.ratio;
+            let name = figure
+                .name
+                .replace("us per request", &format!("us per {}", self.cost_unit()));
+            let spread = if counted > 1 {
+                spread(min, max)
+            } else {
+                "-".to_owned()
+            };
+            grid.rows.push(vec![
+                name,
+                number(figure.a),
+                number(figure.b),
+                number(ratio),
+                spread,
+            ]);
+        }
+        grid
+    }
+
+    pub(crate) fn document(&self) -> Document {
+        // The first chart shows what can be trusted. In an open loop, both servers have the same rate.
+        let is_limited = !self.bottlenecks().is_empty();
+        let is_open_loop = self.cases.iter().any(|case| case.rate.is_some());
+        let has_cpu = self
+            .cases
+            .iter()
+            .any(|case| !case.values(Measure::Cpu).contains(&None));
+        let (bars, html_bars) = self.bars(if has_cpu && (is_limited || is_open_loop) {
+            Measure::Cpu
+        } else {
+            Measure::Rate
+        });
+        let mut html_details = if is_limited {
+            html_bars + &self.latency_chart()
+        } else {
+            self.latency_chart() + &html_bars
+        };
+        let mut text_details = format!("\n{bars}");
+
+        let mut alerts = self.alerts.clone();
+        for case in self.cases {
+            alerts.extend(
+                case.failures
+                    .iter()
+                    .map(|why| format!("NOT COUNTED: {why} ({})", case.name)),
+            );
+            let Some(comparison) = &case.comparison else {
+                continue;
+            };
+            let details = self.details(comparison);
+            html_details += &format!("<h2>{}</h2>{}", escape(&case.name), details.html());
+            html_details += &self.round_charts(comparison);
+            if self.cases.len() == 1 {
+                text_details = details.text();
+            }
+        }
+
+        Document {
+            title: format!("{} on {}", self.workload, self.names.join(" and ")),
+            alerts,
+            answer: self.answer(),
+            conditions: self.conditions.clone(),
+            warnings: self.warnings(),
+            text_details,
+            html_details,
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The layout of every comparison and replay, in the terminal and as HTML.
+
+use std::path::Path;
+
+use reeve_cli::counted;
+use reeve_client::escape_controls;
+
+use super::html::{self, escape, paragraph};
+use super::number::number;
+use super::printer;
+use super::table::{figures, latency};
+use crate::environment::Environment;
+use crate::error::BenchResult;
+use crate::files::write;
+
+/// Figures within this ratio are reported as equal.
+pub(super) const TIE_RATIO: f64 = 1.02;
+
+/// A table of plain text.
+pub(crate) struct Grid {
+    pub(crate) header: Vec<String>,
+    pub(crate) rows: Vec<Vec<String>>,
+}
+
+impl Grid {
+    pub(crate) fn new(header: &[&str]) -> Self {
+        Self {
+            header: header.iter().map(|name| (*name).to_owned()).collect(),
+            rows: Vec::new(),
+        }
+    }
+
+    fn header(&self) -> Vec<&str> {
+        self.header.iter().map(String::as_str).collect()
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let rows = self
+            .rows
+            .iter()
+            .map(|row| row.iter().map(|cell| escape_controls(cell)));
+        figures(&self.header()).add_rows(rows).to_string()
+    }
+
+    pub(crate) fn html(&self) -> String {
+        html::table(&self.header(), &self.rows)
+    }
+}
+
+/// The parts of a report, in their order.
+pub(crate) struct Document {
+    pub(crate) title: String,
+    /// Reasons not to believe the answer.
+    pub(crate) alerts: Vec<String>,
+    pub(crate) answer: Grid,
+    pub(crate) conditions: Vec<String>,
+    /// One per cause.
+    pub(crate) warnings: Vec<String>,
+    pub(crate) text_details: String,
+    pub(crate) html_details: String,
+}
+
+impl Document {
+    /// Prints the report, and writes it to `page`.
+    pub(crate) fn publish(&self, page: Option<&Path>) -> BenchResult<()> {
+        let print = |text: &String| printer::line(escape_controls(text));
+        printer::line("");
+        self.alerts.iter().for_each(print);
+        printer::line(self.answer.text());
+        self.conditions.iter().for_each(print);
+        for warning in &self.warnings {
+            print(&format!("NOTE: {warning}"));
+        }
+        printer::line(&self.text_details);
+
+        if let Some(path) = page {
+            write(path, &self.page())?;
+            printer::line(format!("report: {}", path.display()));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn html(&self) -> String {
+        let conditions = Vec::from_iter(self.conditions.iter().map(|line| escape(line)));
+        let mut body = String::from_iter(self.alerts.iter().map(|text| paragraph("bad", text)));
+        body += &format!(
+            "<div class=answer>{}</div><p>{}</p>",
+            self.answer.html(),
+            conditions.join("<br>")
+        );
+        body.extend(self.warnings.iter().map(|text| paragraph("note", text)));
+        body + &self.html_details
+    }
+
+    pub(crate) fn page(&self) -> String {
+        html::page(&self.title, &self.html())
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Better {
+    Higher,
+    Lower,
+}
+
+/// Names the better server and the ratio of the two values.
+pub(crate) fn winner(labels: [&str; 2], values: [Option<f64>; 2], better: Better) -> String {
+    let [Some(a), Some(b)] = values.map(|value| value.filter(|value| *value > 0.0)) else {
+        return "-".to_owned();
+    };
+    let ratio = a.max(b) / a.min(b);
+    if ratio < TIE_RATIO {
+        return "equal".to_owned();
+    }
+    let side = usize::from((b > a) == (better == Better::Higher));
+    format!("{} {}x", labels[side], number(ratio))
+}
+
+/// The conditions in one line. `tls` says whether each of two servers uses TLS.
+pub(crate) fn conditions(members: &str, tls: Option<[bool; 2]>, host: &Environment) -> String {
+    let tls = match tls {
+        Some([true, true]) => "TLS",
+        Some([false, false]) => "no TLS",
+        Some([true, false]) => "TLS only on A",
+        Some([false, true]) => "TLS only on B",
+        None => "TLS unknown",
+    };
+    let fsync = match &host.flush {
+        Some(probe) => latency(probe.overwrite_p50_us),
+        None => "not measured (see --probe-dir)".to_owned(),
+    };
+    let cores = counted(host.processors, "local core");
+    format!("{members}, {tls}, fsync {fsync}, {cores}")
+}

@@ -1,0 +1,111 @@
+//! Limits on a run's figures, which set the exit code.
+
+use std::time::Duration;
+
+use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
+
+use crate::clock::parse_duration;
+use crate::options::Workload;
+use crate::report::table::latency;
+use crate::result::{Campaign, RunResult, UNANSWERED};
+
+/// A sentence for each threshold that was missed.
+pub(crate) type Breaches = Vec<String>;
+
+#[derive(Clone, Debug, Default, PartialEq, Args)]
+#[command(next_help_heading = "Thresholds (exit code 5; a comparison applies them to Reeve or B)")]
+pub(crate) struct Thresholds {
+    /// Fail if the 99th percentile of any operation exceeds this latency, as in 10ms
+    #[arg(long, value_parser = parse_duration)]
+    max_p99: Option<Duration>,
+    /// Fail if fewer requests per second succeed
+    #[arg(long)]
+    min_rate: Option<u32>,
+    /// Fail if there are more errors, including requests without a response
+    #[arg(long)]
+    max_errors: Option<u64>,
+}
+
+impl Thresholds {
+    pub(crate) fn add_to_workloads(parent: Command) -> Command {
+        parent.mut_subcommands(|command| {
+            if Workload::has_subcommand(command.get_name()) {
+                Self::augment_args(command)
+            } else {
+                command
+            }
+        })
+    }
+
+    /// There are no thresholds unless the subcommand of `parent` is a workload.
+    pub(crate) fn of_workload(parent: &ArgMatches) -> Result<Self, clap::Error> {
+        match parent.subcommand() {
+            Some((name, flags)) if Workload::has_subcommand(name) => Self::from_arg_matches(flags),
+            _ => Ok(Self::default()),
+        }
+    }
+
+    pub(crate) fn check(&self, run: &RunResult) -> Breaches {
+        let p99s = run
+            .operations
+            .iter()
+            .map(|one| (one.name.as_str(), one.latency_us.p99));
+        let unanswered = run.counters.get(UNANSWERED);
+        let errors = run.errors.values().chain(unanswered).sum();
+        let mut breaches = self.check_figures(p99s, run.request_rate(), errors);
+        // The percentiles omit these requests, so a server that hangs would pass.
+        breaches.extend(
+            self.max_p99
+                .and(unanswered)
+                .map(|count| format!("--max-p99 cannot be checked: {count} {UNANSWERED}")),
+        );
+        breaches
+    }
+
+    /// Checks every step. A search overloads the server on purpose, so only the rate that it found is checked.
+    pub(crate) fn check_campaign(&self, campaign: &Campaign) -> Breaches {
+        let is_search = campaign.limit_p99_us.is_some();
+        if is_search && campaign.highest_rate.is_none() && *self != Self::default() {
+            return vec!["the search found no rate to check the thresholds at".to_owned()];
+        }
+
+        let mut breaches = Breaches::new();
+        for (rate, run) in &campaign.runs {
+            if !is_search || campaign.highest_rate == Some(*rate) {
+                breaches.extend(
+                    self.check(run)
+                        .iter()
+                        .map(|text| format!("at {rate}/s: {text}")),
+                );
+            }
+        }
+        breaches
+    }
+
+    /// `p99s` has each operation's name and microseconds.
+    pub(crate) fn check_figures<'a>(
+        &self,
+        p99s: impl IntoIterator<Item = (&'a str, f64)>,
+        rate: f64,
+        errors: u64,
+    ) -> Breaches {
+        let mut breaches = Breaches::new();
+        for (name, p99) in p99s {
+            if let Some(limit) = self.max_p99.filter(|limit| p99 > limit.as_secs_f64() * 1e6) {
+                let p99 = latency(p99);
+                breaches.push(format!(
+                    "p99 of {name:?} is {p99}, above --max-p99 {limit:?}"
+                ));
+            }
+        }
+        if let Some(limit) = self.min_rate.filter(|limit| rate < f64::from(*limit)) {
+            breaches.push(format!("the rate is {rate:.1}/s, below --min-rate {limit}"));
+        }
+        if let Some(limit) = self.max_errors.filter(|limit| errors > *limit) {
+            breaches.push(format!(
+                "the error count is {errors}, above --max-errors {limit}"
+            ));
+        }
+        breaches
+    }
+}

@@ -1,0 +1,181 @@
+//! Tests of mix files, sizes, thresholds and output paths.
+
+use reeve_bench::result::RunResult;
+use reeve_bench::sizes::Sizes;
+use reeve_testing::certificates::{CertificateAuthority, Subject};
+
+use crate::calibration::run;
+use crate::etcd::Etcd;
+use crate::fake::{Fake, Fault};
+use crate::run::{bench, errors};
+
+fn run_mix(server: &Fake, operations: &str, flags: &str, code: i32) -> String {
+    let line = format!(
+        "mix mix --total=40 --key-space-size=3 --endpoints={} {flags}",
+        server.endpoint()
+    );
+    run(&line, &format!("operation = [{operations}]"), code).1
+}
+
+#[test]
+fn each_operation_writes_its_own_sizes() {
+    let server = Fake::start(Fault::None);
+    let operations = "{action = 'put', key-size = 40, val-size = 1024}, {action = 'put', key-size = '200', val-size = '1KB'},
+        {action = 'put', val-size = 7, weight = 0}, {action = 'get', consistency = 'serializable', val-size = '1 KiB'}";
+    let text = run_mix(&server, operations, "", 0);
+    assert!(!text.contains("WARNING"), "{text}");
+    assert_eq!(server.put_sizes(), [(40, 1024), (200, 1000)].into());
+}
+
+#[test]
+fn a_setting_without_effect_is_named() {
+    let server = Fake::start(Fault::None);
+    let operations = "{action = 'put', ttl = 5, txn-ops = 2, val-size = 1},
+        {action = 'get', val-size = 10}, {action = 'get', val-size = 20, keys-only = true}";
+    let text = run_mix(&server, operations, "--val-size=2KiB", 0);
+    let expected = [
+        "1 (put): ttl",
+        "1 (put): txn-ops",
+        "3 (get): val-size",
+        "3 (get): keys-only",
+        "--val-size has no",
+    ];
+    assert!(expected.iter().all(|part| text.contains(part)), "{text}");
+    assert_eq!(text.matches("WARNING").count(), expected.len(), "{text}");
+}
+
+#[test]
+fn a_refused_mix_lists_the_choices() {
+    let server = Fake::start(Fault::None);
+    for (operation, expected) in [
+        ("action = 'list'", "range, scan, pages"),
+        ("action = 'get', consistency = 'weak'", "serializable"),
+        ("action = 'get', key-order = 'random'", "uniform"),
+        ("action = 'put', value-size = 1", "val-size"),
+        ("action = 'put', val-size = '1 kilo'", "KiB"),
+        ("action = 'put', val-size = 1.000", "not a size"),
+        ("action = 'put', weight = 0", "a weight above zero"),
+        ("action = 'put', name = 'watch event'", "reserved"),
+    ] {
+        let text = run_mix(&server, &format!("{{{operation}}}"), "", 128);
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn every_form_of_sizes_takes_units() {
+    assert_eq!("1.5MiB".parse(), Ok(Sizes::Fixed(1536 << 10)));
+    assert_eq!("64B..2k".parse(), Ok(Sizes::Uniform(64, 2_000)));
+    assert_eq!("exp:1Ki".parse(), Ok(Sizes::Exponential(1_024)));
+    assert_eq!(
+        "1MB: 2".parse(),
+        Ok(Sizes::Weighted(vec![(1_000_000, 2.0)]))
+    );
+    for bad in ["65MiB", "-1kB", "kB", "inf", "1,024"] {
+        assert!(bad.parse::<Sizes>().is_err(), "{bad}");
+    }
+}
+
+#[test]
+fn a_missed_threshold_sets_the_exit_code_and_keeps_the_results() {
+    let server = Fake::start(Fault::Slow);
+    let slow = server.endpoint();
+    for command in [
+        format!("--endpoints={slow} put --total=20"),
+        format!("compare --rounds=1 --keep-data {slow} {slow} put --total=20"),
+    ] {
+        run(
+            &format!("{command} --max-p99=1h --min-rate=0 --max-errors=0"),
+            "",
+            0,
+        );
+        for threshold in ["--max-p99 4ms", "--min-rate 201"] {
+            let (json, text) = run(&format!("{command} {threshold}"), "", 5);
+            assert!(json.is_object() && text.contains(threshold), "{text}");
+        }
+    }
+
+    for (rates, expected) in [
+        ("--rate=10,20", "at 10/s: p99"),
+        ("--rate=20 --search-p99=1ms", "found no rate"),
+    ] {
+        let line =
+            format!("put --endpoints={slow} {rates} --duration=200ms --warm-up=0s --max-p99=4ms");
+        assert!(run(&line, "", 5).1.contains(expected));
+    }
+}
+
+#[test]
+fn errors_are_counted_against_their_threshold() {
+    for (limit, code) in [(1, 0), (0, 5)] {
+        let server = Fake::start(Fault::RefusesFirstPut);
+        run(
+            &format!(
+                "put --total=5 --max-errors={limit} --endpoints={}",
+                server.endpoint()
+            ),
+            "",
+            code,
+        );
+    }
+}
+
+#[test]
+fn a_dash_sends_only_the_json_to_standard_output() {
+    let server = Fake::start(Fault::None);
+    let output = bench(&[
+        "put",
+        "--total=3",
+        "--json",
+        "-",
+        "--endpoints",
+        &server.endpoint(),
+    ]);
+    let result: RunResult = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(result.operations[0].count, 3);
+    assert!(errors(&output).contains("p99"));
+}
+
+#[test]
+fn a_missing_client_certificate_is_explained() {
+    let folder = tempfile::tempdir().unwrap();
+    let authority = CertificateAuthority::new("ca");
+    let ca = authority.write(folder.path());
+    let files = authority.issue(folder.path(), "server", Subject::LOCAL);
+    let trace = folder.path().join("trace");
+    let [ca, certificate, key, trace] =
+        [&ca, &files.certificate, &files.key, &trace].map(|path| path.to_str().unwrap());
+    let flags = [
+        "--client-cert-auth",
+        "--trusted-ca-file",
+        ca,
+        "--cert-file",
+        certificate,
+        "--key-file",
+        key,
+    ];
+    let Some(etcd) = Etcd::start_with(
+        "a_missing_client_certificate_is_explained",
+        folder,
+        "https",
+        &flags,
+    ) else {
+        return;
+    };
+
+    for [command, argument] in [
+        ["put", "--total=1"],
+        ["put", "--user=a:b"],
+        ["record", trace],
+    ] {
+        let text = errors(&bench(&[
+            command,
+            argument,
+            "--cacert",
+            ca,
+            "--endpoints",
+            &etcd.endpoint,
+        ]));
+        assert!(text.contains("pass --cert and --key"), "{text}");
+    }
+}
