@@ -50,6 +50,17 @@ pub(crate) fn warn_of_ignored_settings(workload: &Workload) -> BenchResult<Vec<S
         }
     }
 
+    for watch in &file.watch {
+        let watched = watch.key_prefix.as_bytes();
+        let mut prefixes = mix.entries.iter().map(|entry| entry.keys.prefix());
+        if !prefixes.any(|prefix| prefix.starts_with(watched) || watched.starts_with(prefix)) {
+            warnings.push(format!(
+                "watch: no operation uses key-prefix {:?}, so its watchers are idle",
+                watch.key_prefix
+            ));
+        }
+    }
+
     for warning in &warnings {
         printer::error_line(format!("WARNING: {warning}"));
     }

@@ -107,7 +107,9 @@ fn a_mix_is_compared_at_several_rates_over_tls() {
     let Some(host) = Host::new("a_mix_is_compared_at_several_rates_over_tls") else {
         return;
     };
-    fs::write(host.path("<b>.toml"), WATCHED_MIX).unwrap();
+    // Small keys shorten the default prefix, which leaves the watchers of the usual one idle.
+    let mix = WATCHED_MIX.replace("watch = [", "watch = [{key-prefix = 'b/', watchers = 1}, ");
+    fs::write(host.path("<b>.toml"), mix).unwrap();
     let flags = "--tls --members=2 --json=- --key-size=7 mix <b>.toml --key-space-size=20 --rate=20,40 --duration=1s --warm-up=0s \
         --svg=v.svg --reeve-flag=--reactors=1 --min-rate=41";
     let output = host.versus(flags).output().unwrap();
@@ -126,6 +128,7 @@ fn a_mix_is_compared_at_several_rates_over_tls() {
         assert!(parts.map(|part| report.find(part).expect(part)).is_sorted());
         assert!(report.matches("host was the bottleneck").count() <= 1);
     }
+    assert_eq!(page.matches("watchers are idle").count(), 1);
     let svg = read(&host.path("v.svg"));
     assert!(svg.starts_with("<svg xmlns=") && svg.contains("etcd 3.7.5, p99.9"));
     assert_eq!(svg.matches("<circle").count(), 2 * 2 * 3);
