@@ -21,7 +21,7 @@ use reeve_engine::mvcc::State;
 use reeve_node::{LeaseRequest, LeaseResponse};
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
@@ -51,7 +51,7 @@ struct Stream {
     end: Option<Result<(), Status>>,
 }
 
-/// Serves one stream.
+/// Serves one stream. A shutdown ends it once the renewals in flight have their responses.
 pub(super) async fn keep_alive(
     handle: Rc<SequencerHandle>,
     context: RequestContext,
@@ -60,14 +60,16 @@ pub(super) async fn keep_alive(
 ) -> Result<(), Status> {
     check_leader(&handle, &context)?;
     let mut stream = Stream {
-        handle,
+        handle: Rc::clone(&handle),
         context,
         requests,
         sink,
         in_flight: VecDeque::new(),
         end: None,
     };
-    while let Some(renewed) = poll_fn(|cx| stream.poll_renewed(cx)).await {
+    let mut shutdown = pin!(handle.until_shutdown());
+
+    while let Some(renewed) = poll_fn(|cx| stream.poll_renewed(shutdown.as_mut(), cx)).await {
         let header = renewed.header;
         for (id, ttl) in renewed.leases {
             let response = pb::LeaseKeepAliveResponse { header, id, ttl };
@@ -87,7 +89,11 @@ pub(super) async fn keep_alive(
 impl Stream {
     /// Starts batches while there is capacity, and returns the result of the oldest batch when it is done. Returns `None` after the
     /// last batch.
-    fn poll_renewed(&mut self, cx: &mut Context<'_>) -> Poll<Option<RenewedBatch>> {
+    fn poll_renewed(
+        &mut self,
+        shutdown: Pin<&mut impl Future<Output = ()>>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<RenewedBatch>> {
         while self.end.is_none() && self.in_flight.len() < MAX_BATCHES {
             if is_planted(Bug::KeepAliveOneAtATime) && !self.in_flight.is_empty() {
                 break;
@@ -99,6 +105,10 @@ impl Stream {
             let batch = renew(Rc::clone(&self.handle), self.context.clone(), ids);
             self.in_flight.push_back(reactor::spawn(batch));
         }
+        if self.end.is_none() && shutdown.poll(cx).is_ready() {
+            self.end = Some(Err(errors::stopped()));
+        }
+
         match self.in_flight.front_mut() {
             Some(oldest) => {
                 let renewed = ready!(Pin::new(oldest).poll(cx));

@@ -1,6 +1,5 @@
 //! The Lease service.
 
-use super::failover::until_shutdown;
 use super::keep_alive::{header, keep_alive, leader_error, query_leader};
 use super::kv::unexpected;
 use super::require_leader::{check_leader, with_leader};
@@ -49,7 +48,7 @@ pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>, ids: &
                 with_leader(
                     &guard_handle,
                     &guard_context,
-                    until_shutdown(&guard_handle, keep_alive(handle, context, requests, sink)),
+                    keep_alive(handle, context, requests, sink),
                 )
                 .await
             }

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// many clients open a keepalive stream for a single renewal.
 const MIN_DRAIN_TIME: Duration = Duration::from_millis(300);
 
-/// How long endless streams get to send their last messages.
+/// How long endless streams get to send their last messages, even if the grace period is over.
 const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long their clients then get to close the connections.
@@ -123,8 +123,12 @@ impl Server {
         poll_until(end, || self.connections.open_calls() <= endless()).await;
         drained.fetch_add(1, Ordering::AcqRel);
         poll_until(end, || drained.load(Ordering::Acquire) >= servers).await;
+
+        // A lease renewal in flight gets the same grace period as any other request.
         self.end_endless_streams();
-        poll_until(Instant::now() + LAST_MESSAGE_TIMEOUT, || endless() == 0).await;
+        let streams_end = end.max(Instant::now() + LAST_MESSAGE_TIMEOUT);
+        poll_until(streams_end, || endless() == 0).await;
+
         let now = Instant::now();
         let end = end.clamp(now + POLL_INTERVAL, now + LINGER);
         poll_until(end, || self.connections.count() == 0).await;
