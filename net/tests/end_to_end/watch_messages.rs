@@ -148,3 +148,32 @@ fn catch_up_messages_stay_below_the_client_limit() {
         assert_eq!(events, [1, 3]);
     });
 }
+
+/// Some clients resume a watch after the revision in the last header.
+#[test]
+fn no_header_covers_events_that_are_still_to_come() {
+    let _permit = scheduler::shared();
+    let server = Launch::under_test().start();
+    run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        for _ in 2..=6 {
+            client
+                .put(b"a", &vec![b'v'; 600_000])
+                .await
+                .expect("put failed");
+        }
+        let current = client.put(b"b", b"").await.expect("put failed");
+
+        let request = WatchCreateRequest {
+            key: "a".into(),
+            start_revision: 2,
+            ..WatchCreateRequest::default()
+        };
+        let mut stream = WatchStream::begin(&mut client, request).await;
+        for message in read_until(&mut stream, 6).await {
+            let last = revisions(&message).pop().expect("no events");
+            let header = message.response.header.expect("missing header");
+            assert_eq!(header.revision, if last == 6 { current } else { last });
+        }
+    });
+}

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use prost::encoding::encode_varint;
 use reeve_api::etcdserverpb as pb;
+use std::borrow::Cow;
 use std::ops::Range;
 
 /// Tag of `WatchResponse.events`, a length-delimited field with number 11.
@@ -35,7 +36,11 @@ pub(super) fn event_length(event: &[u8], previous: &[u8]) -> usize {
 }
 
 /// The encoded header that several responses share.
-pub(super) struct Head(Vec<u8>);
+#[derive(Clone)]
+pub(super) struct Head {
+    header: pb::ResponseHeader,
+    encoded: Vec<u8>,
+}
 
 impl Head {
     pub(super) fn new(header: pb::ResponseHeader) -> Self {
@@ -43,13 +48,31 @@ impl Head {
             header: Some(header),
             ..pb::WatchResponse::default()
         };
-        Head(response.encode_to_vec())
+        Head {
+            header,
+            encoded: response.encode_to_vec(),
+        }
+    }
+
+    pub(super) fn revision(&self) -> i64 {
+        self.header.revision
+    }
+
+    /// The header for `part`. Some clients take its revision as their progress, so it must not cover events that are still to come.
+    pub(super) fn for_part(&self, part: Part) -> Cow<'_, Head> {
+        match part.continues_after {
+            Some(revision) => Cow::Owned(Head::new(pb::ResponseHeader {
+                revision,
+                ..self.header
+            })),
+            None => Cow::Borrowed(self),
+        }
     }
 
     /// Encodes the fields that precede the events, with capacity for `spare` more bytes.
     pub(super) fn encode(&self, watch_id: i64, is_fragment: bool, spare: usize) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(self.0.len() + 13 + spare);
-        bytes.extend_from_slice(&self.0);
+        let mut bytes = Vec::with_capacity(self.encoded.len() + 13 + spare);
+        bytes.extend_from_slice(&self.encoded);
         if watch_id != 0 {
             bytes.push(WATCH_ID_TAG);
             encode_varint(watch_id.cast_unsigned(), &mut bytes);
@@ -118,6 +141,9 @@ pub(super) struct Part {
     pub(super) bytes: usize,
     /// The next message continues this one.
     pub(super) is_fragment: bool,
+    /// The revision of the response's last event, if more past events may follow. All fragments of a response have the same value,
+    /// because the client that joins them keeps only one header.
+    continues_after: Option<i64>,
 }
 
 /// Divides a watcher's events into messages. Each has as many whole revisions as fit within a size limit, and at least one.
@@ -129,6 +155,10 @@ pub(super) struct Layout {
     revision_bytes: usize,
     /// Main revision of the last event.
     pub(super) revision: i64,
+    /// Main revision of the last event before that revision.
+    previous_revision: i64,
+    /// [`Part::continues_after`] of the last message.
+    continues_after: Option<i64>,
 }
 
 impl Layout {
@@ -141,10 +171,12 @@ impl Layout {
         fragment_bound: Option<usize>,
     ) {
         if revision != self.revision {
-            (self.revision, self.revision_bytes) = (revision, 0);
+            self.previous_revision = std::mem::replace(&mut self.revision, revision);
+            self.revision_bytes = 0;
         }
         if self.bytes + length > bound && self.bytes > self.revision_bytes {
             self.finish(self.bytes - self.revision_bytes, false);
+            self.end_response(self.previous_revision);
         }
         if self.bytes > 0 && fragment_bound.is_some_and(|bound| self.bytes + length > bound) {
             self.finish(self.bytes, true);
@@ -155,8 +187,26 @@ impl Layout {
     }
 
     fn finish(&mut self, bytes: usize, is_fragment: bool) {
-        self.finished.push(Part { bytes, is_fragment });
+        self.finished.push(Part {
+            bytes,
+            is_fragment,
+            continues_after: None,
+        });
         self.bytes -= bytes;
+    }
+
+    /// Records the last revision of the current response in those of its messages that are finished.
+    fn end_response(&mut self, revision: i64) {
+        let parts = self.finished.iter_mut().rev();
+        for part in parts.take_while(|part| part.continues_after.is_none()) {
+            part.continues_after = Some(revision);
+        }
+    }
+
+    /// Records that more past events may follow the last message. Call it after the last event.
+    pub(super) fn expect_more(&mut self) {
+        self.end_response(self.revision);
+        self.continues_after = Some(self.revision);
     }
 
     /// All messages, including the unfinished last one.
@@ -164,6 +214,7 @@ impl Layout {
         let last = Part {
             bytes: self.bytes,
             is_fragment: false,
+            continues_after: self.continues_after,
         };
         self.finished.iter().copied().chain([last])
     }
@@ -244,6 +295,34 @@ mod tests {
         assert_eq!(parts(30, None), whole(&[18, 18]));
         assert_eq!(parts(31, None), whole(&[31, 5]));
         assert_eq!(parts(36, None), whole(&[36]));
+    }
+
+    #[test]
+    fn a_response_that_more_follow_has_its_last_revision_in_every_fragment() {
+        let head = Head::new(pb::ResponseHeader {
+            revision: 9,
+            ..Default::default()
+        });
+        let revisions = |layout: &Layout| -> Vec<i64> {
+            layout
+                .parts()
+                .map(|part| head.for_part(part).revision())
+                .collect()
+        };
+        for (bound, fragment_bound, complete, incomplete) in [
+            (18, None, &[3, 9][..], &[3, 6][..]),
+            (0, Some(10), &[2, 2, 3, 5, 5, 9], &[2, 2, 3, 5, 5, 6]),
+            (100, Some(13), &[9; 4], &[6; 4]),
+        ] {
+            let mut layout = Layout::default();
+            for (revision, length) in EVENTS {
+                layout.push(revision, length, bound, fragment_bound);
+            }
+            assert_eq!(revisions(&layout), complete);
+
+            layout.expect_more();
+            assert_eq!(revisions(&layout), incomplete);
+        }
     }
 
     #[test]

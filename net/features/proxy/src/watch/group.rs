@@ -417,11 +417,9 @@ fn on_events(topic: &Topic, feed: &mut Feed, mut response: WatchResponse) {
     let block = EncodedEvents::new(&events);
     let last = block.last;
     feed.next = feed.next.max(last + 1);
-    // A response's header has the store's current revision, even for historical events. If that equals the last event's revision,
-    // the feed has caught up.
-    feed.is_synced |= response
-        .header
-        .is_some_and(|header| header.revision == last);
+    // The header of historical events may have just their last revision. So the feed has caught up only at the highest revision that
+    // any response has reported, including the one to its creation, or with a progress notification.
+    feed.is_synced |= last >= feed.header.revision;
     // The watchers of a client that expect the same events form one batch, so the events count once against its queue.
     let batch_of =
         |watcher: &Watcher| (Arc::as_ptr(&watcher.client), watcher.next.max(block.first));
@@ -601,6 +599,27 @@ mod tests {
         assert_eq!(group.deliver(0, reply), (NextStep::Continue, 0));
         assert_eq!(group.deliver(0, events(8)), (NextStep::Continue, 0));
         assert_eq!(next(&mut clients[0]).await.events, events(8).events);
+    }
+
+    #[tokio::test]
+    async fn no_watcher_moves_to_a_feed_that_still_delivers_history() {
+        for caught_up in [events(30), response(30)] {
+            let (group, clients) = group(&[5]);
+            group.deliver(
+                0,
+                WatchResponse {
+                    created: true,
+                    ..response(30)
+                },
+            );
+            add_feed(&group, 1, vec![watcher(&clients[0].0, 1, 31)]);
+
+            group.deliver(0, events(8));
+            assert_eq!(group.deliver(1, events(31)).0, NextStep::Continue);
+
+            group.deliver(0, caught_up);
+            assert_eq!(group.deliver(1, events(32)).0, NextStep::End);
+        }
     }
 
     #[tokio::test]

@@ -187,7 +187,10 @@ impl HubState {
         let Some(Stream { sink, .. }) = self.streams.get(&watcher.stream) else {
             return;
         };
-        if let Some(batch) = batch {
+        if let Some(mut batch) = batch {
+            if scanned.next <= head.revision() {
+                batch.layout.expect_more();
+            }
             send_timer.record(batch.count);
             watcher.last_sent = send_timer.started_at;
             match sink {
@@ -204,7 +207,7 @@ impl HubState {
                     })
                 }
                 _ => scanned.deliveries.messages(batch, |part, events| {
-                    sink.push_events(head, watcher.id, part.is_fragment, events)
+                    sink.push_events(&head.for_part(part), watcher.id, part.is_fragment, events)
                 }),
             }
         }

@@ -1,7 +1,7 @@
 //! Checks etcd's watch guarantees for one watcher, across reconnections.
 //!
-//! Each response must contain exactly the ledger's matching events from the watcher's next revision up to the response's last
-//! revision. That makes events ordered, unique, reliable, atomic and resumable.
+//! Each response must contain exactly the ledger's matching events from the watcher's next revision up to the revision in
+//! its header. That makes events ordered, unique, reliable, atomic and resumable.
 
 use crate::ledger::{contains, describe};
 use crate::{Ledger, Violation};
@@ -66,7 +66,7 @@ impl WatchCursor {
     /// Checks the events of one response, and advances past them. Events up to revision `compacted` may lack their `prev_kv`.
     ///
     /// # Errors
-    /// If they are not exactly the next events of the ledger, or are newer than the response's header.
+    /// If they are not exactly the next events of the ledger up to the revision in the response's header.
     pub fn check_events(
         &mut self,
         ledger: &Ledger,
@@ -77,7 +77,7 @@ impl WatchCursor {
         let Some(last) = events.last().map(revision_of) else {
             return Ok(());
         };
-        let expected: Vec<&Event> = self.pending(ledger, last).collect();
+        let expected: Vec<&Event> = self.pending(ledger, header_revision).collect();
         let matches = |(got, expected): (&Event, &&Event)| {
             let may_be_compacted = compacted >= revision_of(got);
             let has_previous = self.request.prev_kv && (got.prev_kv.is_some() || !may_be_compacted);
