@@ -41,7 +41,7 @@ pub(crate) use cluster::{Cluster, ClusterOptions};
 pub(crate) use delivery::spawn_delivery;
 pub(crate) use lease::LeaseIds;
 pub(crate) use peer::PeerService;
-pub(crate) use slow::log_slow_entry;
+pub(crate) use slow::{log_requests, log_slow_entry};
 pub(crate) use survey::Surveyor;
 pub(crate) use watch::{Hub, run as run_watches};
 

@@ -92,6 +92,9 @@ pub(crate) trait CallTransport {
     fn release_request(&self, _bytes: usize) {}
 }
 
+/// Receives the outcome of a unary call.
+type Observer = Box<dyn FnOnce(CallOutcome<'_>)>;
+
 /// The handle for responding to one unary call, at any later time on the same reactor.
 ///
 /// Dropping it without responding ends the call with [`Code::Internal`].
@@ -103,6 +106,7 @@ pub struct Responder {
     /// Replaces `request_bytes` once the request is parked.
     parked: Cell<Option<Charge>>,
     timer: Option<Timer>,
+    observer: Option<Observer>,
     counts: CallCounts,
 }
 
@@ -132,6 +136,7 @@ impl Responder {
             request_bytes: Cell::new(request_bytes),
             parked: Cell::new(None),
             timer: None,
+            observer: None,
             counts: counts.begin(),
         }
     }
@@ -139,6 +144,11 @@ impl Responder {
     /// Attaches a timer that runs until the response is sent.
     pub(super) fn set_timer(&mut self, timer: Timer) {
         self.timer = Some(timer);
+    }
+
+    /// Calls `observer` when the response begins, or the call ends without one.
+    pub(crate) fn observe(&mut self, observer: Observer) {
+        self.observer = Some(observer);
     }
 
     /// Records the duration of a stage of the call, for the slow request log.
@@ -169,6 +179,13 @@ impl Responder {
     fn stop_timer(&mut self, outcome: CallOutcome<'_>) {
         if let Some(timer) = self.timer.take() {
             timer.stop(outcome);
+        }
+        self.notify_observer(outcome);
+    }
+
+    fn notify_observer(&mut self, outcome: CallOutcome<'_>) {
+        if let Some(observer) = self.observer.take() {
+            observer(outcome);
         }
     }
 
@@ -264,6 +281,7 @@ impl Responder {
 impl Drop for Responder {
     fn drop(&mut self) {
         if let Some(transport) = self.transport.take() {
+            self.notify_observer(CallOutcome::Failure(Code::Internal));
             self.counts.end(Code::Internal);
             transport.release_request(self.request_bytes.get());
             transport.finish(

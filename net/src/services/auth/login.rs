@@ -17,6 +17,9 @@ use std::rc::Rc;
 /// How many times the password is checked if users or roles keep changing concurrently.
 const ATTEMPTS: usize = 10;
 
+/// Any client can send a name as long as a request.
+const MAX_LOGGED_NAME_BYTES: usize = 4 * 1024;
+
 /// Checks a password and issues a token.
 pub(super) async fn authenticate(
     handle: Rc<SequencerHandle>,
@@ -24,7 +27,7 @@ pub(super) async fn authenticate(
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
     check_leader(&handle, &context)?;
-    let login = unless_left_behind(&handle, log_in(&handle, request));
+    let login = unless_left_behind(&handle, log_in(&handle, &context, request));
     login.await.map_err(as_retryable)
 }
 
@@ -40,13 +43,14 @@ fn as_retryable(status: Status) -> Status {
 
 async fn log_in(
     handle: &SequencerHandle,
+    context: &RequestContext,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
     handle.linearizable().await?;
     let pb::AuthenticateRequest { name, password } = request;
     let password = Secret(password);
     for _ in 0..ATTEMPTS {
-        let auth_revision = check_password(handle, &name, &password).await?;
+        let auth_revision = check_password(handle, context, &name, &password).await?;
         let issued = match handle.access.authentication.generate_token_prefix() {
             Err(why) => return Err(Status::new(Code::Unknown, why)),
             Ok(Some(token_prefix)) => issue(handle, &name, auth_revision, &token_prefix).await?,
@@ -65,6 +69,7 @@ async fn log_in(
 /// Checks the password, and returns the auth revision at which it was valid.
 async fn check_password(
     handle: &SequencerHandle,
+    context: &RequestContext,
     name: &str,
     password: &Secret<String>,
 ) -> Result<u64, Status> {
@@ -83,6 +88,7 @@ async fn check_password(
         return Err(errors::auth_not_enabled());
     }
     if user.as_ref().is_some_and(|user| user.no_password) {
+        log_failure(context, name);
         return Err(no_password_user());
     }
     let (hash, password) = (user.map(|user| user.password), Secret(password.0.clone()));
@@ -92,10 +98,18 @@ async fn check_password(
         Err(_) => Err(errors::overloaded()),
         Ok(true) => Ok(state.revision),
         Ok(false) => {
-            crate::warn!("invalid authentication was requested", "user" => name.to_owned());
+            log_failure(context, name);
             Err(errors::auth_failed())
         }
     }
+}
+
+fn log_failure(context: &RequestContext, name: &str) {
+    crate::warn!(
+        "invalid authentication was requested",
+        "user" => &name[..name.floor_char_boundary(MAX_LOGGED_NAME_BYTES)],
+        "remote" => context.remote().to_string(),
+    );
 }
 
 /// Replicates a simple token to all members. Returns `None` if users or roles have changed since the password was checked.

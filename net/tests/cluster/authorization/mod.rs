@@ -1,5 +1,6 @@
 //! Authorization in a cluster: on members with a stale auth state, after restarts, and on the peer port.
 
+mod access_log;
 mod keep_alive;
 mod peer_port;
 mod root_password;
