@@ -634,3 +634,21 @@ fn passwords_do_not_reach_the_log() {
     assert_eq!(loaded.config.discovery.password, "secret");
     assert!(!format!("{:?}", loaded.notices).contains("secret"));
 }
+
+#[test]
+fn a_root_password_counts_as_ignored_unless_something_applies_it() {
+    for (other, is_ignored) in [
+        ("HOME", true),
+        ("REEVE_ROOT_PASSWORD", false),
+        ("ETCD_DAEMON_USER", false),
+    ] {
+        let Ok(Outcome::Run(loaded)) = load_with(&[], &[("ETCD_ROOT_PASSWORD", "a"), (other, "a")])
+        else {
+            panic!("{other}")
+        };
+        assert_eq!(
+            loaded.config.check_without_authentication().is_err(),
+            is_ignored
+        );
+    }
+}

@@ -55,11 +55,21 @@ pub(super) enum Refusal {
         ignored: String,
         used: String,
     },
-    #[error(
-        "ETCD_ROOT_PASSWORD{0} would be ignored, because only the image's default command reads it. Rename it to \
-         REEVE_ROOT_PASSWORD{0} to enable authentication, or remove it"
-    )]
-    RootPassword(&'static str),
+}
+
+/// `ETCD_ROOT_PASSWORD` with this suffix is set, but nothing applies it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "authentication is disabled, and ETCD_ROOT_PASSWORD{0} would be ignored, because only the image's default command reads it. \
+     Rename it to REEVE_ROOT_PASSWORD{0} to enable authentication, or remove it"
+)]
+pub(crate) struct IgnoredPassword(&'static str);
+
+impl Config {
+    /// Checks that a member may start on data in which authentication is disabled.
+    pub(crate) fn check_without_authentication(&self) -> Result<(), IgnoredPassword> {
+        self.settings().ignored_password.map_or(Ok(()), Err)
+    }
 }
 
 /// The letters of each guarded setting's name, and its flags for the client port and the peer port.
@@ -94,7 +104,6 @@ const MIN_LETTERS_FOR_TYPOS: usize = 8;
 pub(super) fn check(
     config: &Config,
     ignored: Vec<Ignored>,
-    environment: &BTreeMap<String, String>,
     notices: &mut Vec<Notice>,
 ) -> Result<(), Refusal> {
     let intended = with_ignored_listeners(config, &ignored);
@@ -130,7 +139,7 @@ pub(super) fn check(
             ));
         }
     }
-    check_root_password(environment)
+    Ok(())
 }
 
 fn has_data(directory: &Path) -> bool {
@@ -227,7 +236,8 @@ fn is_typo_of(written: &str, name: &str) -> bool {
     written.len().abs_diff(name.len()) <= 1 && strsim::osa_distance(written, name) <= 1
 }
 
-fn check_root_password(environment: &BTreeMap<String, String>) -> Result<(), Refusal> {
+/// Finds an ignored root password. It is harmless if authentication is already enabled, which only the data shows.
+pub(super) fn root_password(environment: &BTreeMap<String, String>) -> Option<IgnoredPassword> {
     let suffix_after = |prefix: &str| {
         ["", "_FILE"].into_iter().find(|suffix| {
             let value = environment.get(&format!("{prefix}_ROOT_PASSWORD{suffix}"));
@@ -237,8 +247,7 @@ fn check_root_password(environment: &BTreeMap<String, String>) -> Result<(), Ref
     // Bitnami's scripts set this variable, and enable authentication themselves.
     let is_honored =
         suffix_after("REEVE").is_some() || environment.contains_key("ETCD_DAEMON_USER");
-    match suffix_after("ETCD") {
-        Some(suffix) if !is_honored => Err(Refusal::RootPassword(suffix)),
-        _ => Ok(()),
-    }
+    suffix_after("ETCD")
+        .filter(|_| !is_honored)
+        .map(IgnoredPassword)
 }

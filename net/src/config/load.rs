@@ -101,7 +101,8 @@ pub fn load(
     } else {
         apply_environment(&mut config, &line.given, environment, &mut notices)?;
     }
-    ignored::check(&config, ignored, environment, &mut notices)
+    config.settings_mut().ignored_password = ignored::root_password(environment);
+    ignored::check(&config, ignored, &mut notices)
         .map_err(|refusal| ConfigError::Invalid(refusal.to_string()))?;
     retired::complete(&mut config, &mut notices);
     validate::complete(&mut config, is_from_file, &mut notices);

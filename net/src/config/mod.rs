@@ -38,6 +38,7 @@ pub use defaults::{ClusterState, Config, Discovery};
 pub use described::Field;
 pub(crate) use flags::parse_bool;
 pub use gates::FeatureGates;
+pub(crate) use ignored::IgnoredPassword;
 pub use io::Io;
 pub use load::{ConfigError, Loaded, Notice, Outcome, load, without_secrets};
 pub(crate) use resolve::{WaitingResolver, urls_equivalent};

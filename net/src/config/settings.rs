@@ -1,6 +1,7 @@
 //! The values of the flags that have no field in [`Config`].
 
 use super::defaults::Config;
+use super::ignored::IgnoredPassword;
 use super::origins::Origins;
 use reeve_import::access::WiderAccess;
 use std::collections::BTreeSet;
@@ -17,6 +18,7 @@ pub(crate) struct Settings {
     pub(crate) watch_progress_on_read: bool,
     /// `--accept-wider-access`: the cases in which a migration may give clients access that etcd refused.
     pub(crate) accepted_access: BTreeSet<WiderAccess>,
+    pub(super) ignored_password: Option<IgnoredPassword>,
     pub(super) origins: Origins,
 }
 
@@ -27,6 +29,7 @@ impl Default for Settings {
             self_repair: false,
             watch_progress_on_read: true,
             accepted_access: BTreeSet::new(),
+            ignored_password: None,
             origins: Origins::default(),
         }
     }

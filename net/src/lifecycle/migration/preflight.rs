@@ -90,6 +90,12 @@ fn v2_clients(config: &Config) -> V2Clients {
 
 /// Checks that neither the settings nor the import of the v2 store grant anything that etcd refused.
 fn check_access(config: &Config, switch: &Switch, v2: &V2Summary) -> Result<(), Failure> {
+    if !switch.has_authentication() {
+        config
+            .check_without_authentication()
+            .map_err(|error| Failure::Source(error.to_string()))?;
+    }
+
     let mut found = WiderAccess::of_v2_store(v2, v2_clients(config));
     if let Some(release) = switch.etcd_release() {
         found.extend(config.access_beyond(release));

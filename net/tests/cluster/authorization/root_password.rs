@@ -166,3 +166,37 @@ fn an_unusable_root_password_stops_the_server() {
         assert!(!exit.stderr.contains(PASSWORD), "{}", exit.stderr);
     }
 }
+
+#[test]
+fn an_ignored_root_password_is_refused_only_while_authentication_is_disabled() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("an_ignored_root_password") {
+        return;
+    }
+    let assert_refused = |launch: &Launch| {
+        for suffix in ["", "_FILE"] {
+            let variable = format!("ETCD_ROOT_PASSWORD{suffix}");
+            let exit = launch
+                .clone()
+                .environment(&variable, PASSWORD)
+                .run_until_exit();
+            assert_eq!(exit.code, Some(1), "{}", exit.stderr);
+            assert!(
+                exit.stderr.contains(&format!("{VARIABLE}{suffix} ")),
+                "{}",
+                exit.stderr
+            );
+            assert!(!exit.stderr.contains(PASSWORD) && !exit.stderr.contains("ready to serve"));
+        }
+    };
+    let launch = Launch::under_test();
+    assert_refused(&launch);
+    assert!(!launch.folder().join("member").exists());
+
+    launch.clone().start().kill();
+    assert_refused(&launch);
+
+    // After a crash, only the WAL shows that authentication is enabled.
+    with_password(launch.clone(), PASSWORD).start().kill();
+    assert_only_root_is_served(&launch.environment("ETCD_ROOT_PASSWORD", PASSWORD).start());
+}

@@ -83,14 +83,6 @@ fn an_ignored_restriction_is_refused() {
         let remedy = format!("Set {flag} in");
         assert!(error.contains(&remedy), "{file} {settings}: {error}");
     }
-    for suffix in ["", "_FILE"] {
-        let error = refusal("", &format!("ETCD_ROOT_PASSWORD{suffix}=secret")).unwrap_or_default();
-        let remedy = format!("REEVE_ROOT_PASSWORD{suffix} ");
-        assert!(
-            error.contains(&remedy) && !error.contains("secret"),
-            "{error}"
-        );
-    }
 }
 
 #[test]
@@ -108,8 +100,6 @@ fn an_ignored_setting_that_changes_no_restriction_is_accepted() {
         ("host-whitelist: a\nenable-grpc-gateway: false", "--host-whitelist=a,b --console=off"),
         ("client-transport-security: {ca-file: '', unknown: 1}", "--console=write --cors=* --name=a"),
         ("", "ETCD_CA_FILE=ca ETCD_CLIENT_CERT_PATH=c ETCD_CORE=1 ETCD_TLS_SERVICE_PORT=1"),
-        ("", "ETCD_ROOT_PASSWORD=a REEVE_ROOT_PASSWORD=a"),
-        ("", "ETCD_ROOT_PASSWORD=a ETCD_DAEMON_USER=etcd"),
     ];
     for (file, settings) in cases {
         assert_eq!(refusal_with_tls(file, settings), None, "{file} {settings}");

@@ -1,5 +1,6 @@
 //! The errors between the opening of the data directory and the first client.
 
+use crate::config::IgnoredPassword;
 use crate::replica::storage::FatalError;
 use reeve_datadir::failure::Failure;
 use std::io;
@@ -14,6 +15,8 @@ pub(super) enum SetupError {
     Failed(String),
     #[error("{0}")]
     RootPassword(String),
+    #[error(transparent)]
+    IgnoredPassword(#[from] IgnoredPassword),
     #[error("cannot serve metrics: {error}")]
     Metrics { error: io::Error },
     #[error("failed to record --force-new-cluster in the data directory: {error}")]
