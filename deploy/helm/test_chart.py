@@ -345,6 +345,23 @@ def force_with_late_survivor(cluster: Cluster) -> None:
     cluster.start(1)
 
 
+def replace_volume_of_forced_pod(cluster: Cluster) -> None:
+    """The value is still set, and must not take effect on the pod's new member."""
+    wait_until("the pods are ready", lambda: all(is_ready(pod) for pod in range(3)))
+    old = cluster.voters()["db-1"]
+    cluster.kill(1)
+    shutil.rmtree(cluster.root / "db-1")
+    cluster.start(1)
+    wait_until("the forced pod has replaced its member", lambda: cluster.voters().get("db-1", old) != old)
+
+    lose_volumes(cluster, [])
+    log = cluster.root / "db-1.log"
+    log.unlink()
+    cluster.start(1)
+    wait_until("it restarts alone", lambda: "restarting local member" in log.read_text())
+    assert "--force-new-cluster is ignored" in log.read_text()
+
+
 def recover(cluster: Cluster) -> None:
     """The procedures of docs/operating/kubernetes.md."""
     lose_volumes(cluster, [])
@@ -364,6 +381,8 @@ def recover(cluster: Cluster) -> None:
     force_with_late_survivor(cluster)
     wait_until("the survivor's cluster has three voters", lambda: len(cluster.voters()) == 3)
     assert cluster.ctl("get key --print-value-only") == "precious\n"
+
+    replace_volume_of_forced_pod(cluster)
 
     lose_volumes(cluster, [0, 1, 2])
     # What a rollback to revision 1 restores.

@@ -10,6 +10,7 @@ use crate::replica::sequencer::SequencerHandle;
 use reeve_engine::mvcc::State;
 use reeve_import::origin::Origin;
 use reeve_node::MemberRecord;
+use reeve_raft::LogPoint;
 use std::rc::Rc;
 
 pub(crate) struct PeerService {
@@ -114,6 +115,14 @@ impl PeerSource for PeerService {
                     text: unprefixed_message(&status),
                 }),
             }
+        })
+    }
+
+    fn last_entry(&self) -> PeerOutcome<LogPoint> {
+        let cluster = Rc::clone(&self.cluster);
+        Box::pin(async move {
+            let entry = cluster.handle().last_entry().await;
+            entry.map_err(|failure| refusal(&failure.into()))
         })
     }
 

@@ -69,13 +69,11 @@ all_founders_resolve() {
 }
 
 is_recovering || rm -f "$recovery_file" || true
+# On an empty volume, this spends the flag.
+[ "${FORCE_NEW_CLUSTER:-}" != "$POD_NAME" ] || export ETCD_FORCE_NEW_CLUSTER=true
 
 if [ -e "$ETCD_DATA_DIR/member/reeve.pages" ] || [ -e "$ETCD_DATA_DIR/member/snap/db" ]; then
-    if [ "${FORCE_NEW_CLUSTER:-}" = "$POD_NAME" ]; then
-        log "forceNewCluster names this pod: removing all other members"
-        export ETCD_FORCE_NEW_CLUSTER=true
-        start existing "$founders"
-    fi
+    [ "${FORCE_NEW_CLUSTER:-}" != "$POD_NAME" ] || start existing "$founders"
     # Only a quorum can confirm that this member was removed.
     until members=$(ctl member list 2>/dev/null); do
         # Old members that do not reach the forced cluster would elect a leader of their own, and lose its writes later.

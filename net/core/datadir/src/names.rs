@@ -40,8 +40,10 @@ pub const RECORD: &str = "reeve.entrance";
 pub const JOURNAL: &str = "reeve.journal";
 /// The file in [`MEMBER`] that marks a member which failed a corruption check.
 pub const FENCED: &str = "reeve.fenced";
-/// The file in [`MEMBER`] that records that `--force-new-cluster` has taken effect.
+/// The file in [`MEMBER`] that records that `--force-new-cluster` is spent or, if the file is empty, was refused.
 pub const FORCED: &str = "reeve.forced";
+/// The file in [`MEMBER`] that records that the member was removed from its cluster.
+pub const REMOVED: &str = "reeve.removed";
 /// The file in [`MEMBER`] that records that self-repair found another process serving as this member.
 pub const DUPLICATE: &str = "reeve.duplicate";
 /// The file in [`MEMBER`] that makes a learner request its own promotion, because it was a voter in etcd.

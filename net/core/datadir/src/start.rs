@@ -1,8 +1,8 @@
 //! Decides how a server starts on a data directory.
 
 use crate::names::{
-    FENCED, FORCED, IMPORTED, MIGRATING, PENDING_PROMOTION, REBUILD_PLAN, RECORD, RESTORING,
-    etcd_segment_name,
+    FENCED, FORCED, IMPORTED, MIGRATING, PENDING_PROMOTION, REBUILD_PLAN, RECORD, REMOVED,
+    RESTORING, etcd_segment_name,
 };
 use crate::plan::{Plan, Step};
 use crate::refusal::{DataDirectoryError, Reason, Refusal};
@@ -75,7 +75,8 @@ impl State {
         if has_pages {
             return Err(wal.refuse(Reason::LostWal(self.pages().path.clone())));
         }
-        let is_stale = |name: &str| [FENCED, PENDING_PROMOTION, FORCED, IMPORTED].contains(&name);
+        let is_stale =
+            |name: &str| [FENCED, PENDING_PROMOTION, FORCED, REMOVED, IMPORTED].contains(&name);
         let stale = self.member.remove_files(is_stale);
         Ok(Start::New(stale.then(self.unmark_restored())))
     }

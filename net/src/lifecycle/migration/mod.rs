@@ -33,12 +33,15 @@ pub(super) use joining::JoiningMember;
 pub use rehearsal::rehearse;
 
 use crate::config::Config;
+use crate::lifecycle::bootstrap::force_new_cluster::markers::{self, Flag, Markers};
+use crate::lifecycle::bootstrap::force_new_cluster::{ForceError, Refusal};
 use crate::lifecycle::bootstrap::{Bootstrap, RecordError};
 use crate::replica::peer::http::PeerClient;
 use crate::replica::storage::FatalError;
 use crate::runtime::reactor;
 use importing::Importer;
 use obstacles::{Obstacle, Obstacles};
+use reeve_datadir::names::FORCED;
 use reeve_import::election::{Imported, Report, Stage, Step};
 use reeve_import::failure::Failure;
 use reeve_import::layout::{Kind, Layout};
@@ -106,6 +109,10 @@ enum SwitchError {
          without the flag, or use it on that member"
     )]
     VotedForPeer(u64),
+    #[error("{0}. Until then it stays refused, unless you delete member/{FORCED}")]
+    Recorded(Box<SwitchError>),
+    #[error(transparent)]
+    Force(#[from] ForceError),
 }
 
 impl From<SwitchError> for FatalError {
@@ -115,6 +122,7 @@ impl From<SwitchError> for FatalError {
             SwitchError::AlreadyJoined(_) | SwitchError::Diverged(_) => {
                 FatalError::NeedsRepair(reason)
             }
+            SwitchError::Force(error) => error.into(),
             _ => FatalError::Other(reason),
         }
     }
@@ -133,6 +141,10 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
         // Another process completed the migration while this one waited for the lock.
         return Ok(());
     }
+    if Markers::at_start(config.force_new_cluster, layout.member())?.flag == Flag::Refused {
+        return Err(ForceError::from(Refusal::RefusedEarlier).into());
+    }
+
     let (client, standby) = preflight::start(config)?;
     crate::info!("found an etcd data directory", "path" => layout.member().display().to_string());
     let mut switch = Switch::open(layout.clone())?;
@@ -147,6 +159,12 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
         Err(error @ SwitchError::Files(_)) => {
             switch.abandon()?;
             return Err(error);
+        }
+        Err(error @ (SwitchError::StillServing | SwitchError::PeersHaveQuorum)) => {
+            let recorded = markers::record_refusal(layout.member());
+            switch.discard()?;
+            recorded.map_err(ForceError::Unrecorded)?;
+            return Err(SwitchError::Recorded(Box::new(error)));
         }
         Err(error) => {
             switch.discard()?;

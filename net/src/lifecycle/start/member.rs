@@ -11,7 +11,9 @@ mod v2;
 mod warm_up;
 
 use super::control::Control;
-use super::launch::{LaunchError, ReactorSetup, Service, launch_with, request_timeout};
+use super::launch::{
+    LaunchError, ReactorSetup, STOP_REMOVED, Service, launch_with, request_timeout,
+};
 use super::waiting;
 use crate::config::Config;
 use crate::lifecycle::bootstrap::{
@@ -38,6 +40,7 @@ use crate::services::{
 };
 use error::SetupError;
 use reeve_datadir::layout::Layout;
+use reeve_engine::auth::AuthState;
 use reeve_engine::btree::Reader;
 use reeve_engine::lease::minimum_ttl;
 use std::collections::hash_map::RandomState;
@@ -213,6 +216,12 @@ impl Member {
         if let Some(control) = control {
             control.set_member(self.identity.member, &self.published);
         }
+        // This precedes the recovery, so that corrupt data cannot lead to a self-repair.
+        if self.stays_removed() {
+            self.report_removal();
+            return Ok(STOP_REMOVED);
+        }
+
         let on_bound = |listeners: &[UrlListener]| {
             if let Some(joining) = &self.joining {
                 joining.share_listeners(listeners);
@@ -318,7 +327,8 @@ impl Member {
             }
             crate::services::require_authentication(&handle, is_first)
                 .await
-                .map_err(SetupError::RootPassword)
+                .map_err(SetupError::RootPassword)?;
+            self.check_ignored_password(&handle).await
         };
         let stopped = async {
             while setup.stop.reason().is_none() {
@@ -328,6 +338,18 @@ impl Member {
         };
         futures_lite::future::or(ready, stopped).await?;
         Ok(service)
+    }
+
+    /// Call this once the member has caught up: only then does it know whether the cluster has authentication.
+    async fn check_ignored_password(&self, handle: &SequencerHandle) -> Result<(), SetupError> {
+        let Err(ignored) = self.config.check_without_authentication() else {
+            return Ok(());
+        };
+        match handle.read(|reader| AuthState::load(&reader.view())).await {
+            Ok(state) if state.enabled => Ok(()),
+            Ok(_) => Err(ignored.into()),
+            Err(failure) => Err(SetupError::Failed(failure.to_string())),
+        }
     }
 
     /// Enters the cluster. During a migration from etcd, clients are forwarded to other members in the meantime.
@@ -353,7 +375,7 @@ impl Member {
         let report = async { waiting::report(&self.published).await };
         futures_lite::future::or(self.until_serving(handle), report).await?;
         if self.forces_new_cluster.load(Ordering::Acquire) {
-            let marked = force_new_cluster::mark_done(self.directory());
+            let marked = force_new_cluster::markers::spend_flag(self.directory());
             marked.map_err(|error| SetupError::ForceMarker { error })?;
         }
         let (member, own_cluster) = (Arc::clone(self), Rc::clone(&cluster));
@@ -450,7 +472,10 @@ impl Member {
             &handle,
             ClusterOptions::new(&self.config, &self.credentials),
         );
-        let (router, mut endpoints) = serve(&handle, &hub, &cluster, LeaseIds::new(random()));
+        let (mut router, mut endpoints) = serve(&handle, &hub, &cluster, LeaseIds::new(random()));
+        if self.config.log_level == reeve_log::Level::Debug {
+            crate::services::log_requests(&mut router, &handle);
+        }
         endpoints.options = HttpOptions::new(&self.config);
         endpoints.v2 = self.v2_api(index, &handle);
         let surveyor = Surveyor::new(&cluster, &self.config, &self.credentials);

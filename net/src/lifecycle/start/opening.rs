@@ -1,6 +1,7 @@
 //! Locks the data directory and determines the member's identity.
 
 use crate::config::{ClusterState, Config};
+use crate::lifecycle::bootstrap::force_new_cluster::markers;
 use crate::lifecycle::bootstrap::{Bootstrap, BootstrapError, Wiped, find_by_srv};
 use crate::lifecycle::open_error::OpenError;
 use crate::lifecycle::{migration, notify};
@@ -68,7 +69,20 @@ pub(super) fn open_directory(config: &Config) -> Result<Opened, FatalError> {
     if let (Some(wiped), Some(successor)) = (wiped, &new_member) {
         wiped.check_successor(successor, layout.member())?;
     }
+    if new_member
+        .as_ref()
+        .is_some_and(|member| !member.founders.is_empty())
+    {
+        config
+            .check_without_authentication()
+            .map_err(|error| error.to_string())?;
+    }
+
     let directory = DataDirectory::open_to_serve(layout, fresh)?;
+    if fresh && config.force_new_cluster {
+        // The flag was not meant for the log that this start creates, so it must not take effect at the next start.
+        markers::spend_flag(directory.member())?;
+    }
     let bootstrap = match new_member {
         Some(bootstrap) => {
             let recorded = bootstrap.save(directory.member());

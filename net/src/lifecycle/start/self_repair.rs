@@ -10,7 +10,7 @@ use crate::replica::storage::FatalError;
 use crate::runtime::log;
 use crate::runtime::reactor;
 use reeve_datadir::files;
-use reeve_datadir::names::{DUPLICATE, Layout, MEMBER};
+use reeve_datadir::names::{DUPLICATE, Layout, MEMBER, REMOVED};
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -33,6 +33,12 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub fn restart_for_repair(config: &Config, cause: &FatalError) {
     // Missing data can mean a wrong path or a cloned host, and a hash that differs from one peer's can be the right one.
     if !config.settings().self_repair || !matches!(cause, FatalError::Corrupt(_)) {
+        return;
+    }
+    if config.data_directory().join(MEMBER).join(REMOVED).exists() {
+        crate::error!(
+            "not repairing this member, because it has been removed from its cluster; to rejoin, run reeve rebuild"
+        );
         return;
     }
     let marker = duplicate_marker(config);

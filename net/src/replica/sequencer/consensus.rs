@@ -7,7 +7,7 @@ use crate::runtime::reactor::Priority;
 use reeve_engine::command::{Refusal, RequestId};
 use reeve_engine::disk::Disk;
 use reeve_node::{MemberAction, MemberChange, Node, ProposalRefusal};
-use reeve_raft::{ProposeError, TransferError};
+use reeve_raft::{LogPoint, ProposeError, TransferError};
 use std::time::Instant;
 
 /// A request for Raft that does not append to the log.
@@ -17,6 +17,8 @@ pub(crate) enum ConsensusQuery {
     TransferTo(u64),
     /// Report the replication progress of the member with this ID. Only the leader tracks it.
     Progress(u64),
+    /// Report the end of this member's Raft log.
+    LastEntry,
 }
 
 /// A member's replication progress, as seen by the leader.
@@ -69,6 +71,14 @@ impl SequencerHandle {
         match self.query(ConsensusQuery::Progress(member)).await? {
             Reply::Progress(progress) => Ok(progress),
             _ => unreachable!("a progress query must get a progress reply"),
+        }
+    }
+
+    /// Returns the term and index of the last entry in this member's Raft log. Needs no leader.
+    pub(crate) async fn last_entry(&self) -> Result<LogPoint, Failure> {
+        match self.query(ConsensusQuery::LastEntry).await? {
+            Reply::LastEntry(entry) => Ok(entry),
+            _ => unreachable!("a query for the last entry must get that entry"),
         }
     }
 
@@ -125,6 +135,7 @@ pub(super) fn handle_query<D: Disk>(
     query: ConsensusQuery,
 ) -> Result<Reply, Failure> {
     match query {
+        ConsensusQuery::LastEntry => Ok(Reply::LastEntry(node.consensus().last_point())),
         ConsensusQuery::TransferTo(to) => match node.transfer_leadership(to) {
             // A transfer from the leader to itself succeeds trivially.
             Ok(()) | Err(TransferError::AlreadyLeader { .. }) => Ok(Reply::Begun),

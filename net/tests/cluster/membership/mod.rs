@@ -5,6 +5,8 @@ mod joining;
 mod lagging;
 mod leaving;
 mod lost_quorum;
+mod mistaken_starts;
+mod slow_renewal;
 mod snapshot_count;
 mod upgrade;
 

@@ -490,7 +490,24 @@ fn the_last_member_of_a_lost_cluster_continues_with_force_new_cluster() {
     );
     cluster.kill(1);
     cluster.kill(2);
+
+    super::assert_exits(forced.clone(), "refused at an earlier start");
+    std::fs::remove_file(forced.folder().join("member/reeve.forced")).expect("no marker");
     let reeve = forced.start();
     assert_eq!(ctl(&oracle, &reeve, "get a"), "a\n1\n");
     assert_eq!(ctl(&oracle, &reeve, "member list").lines().count(), 1);
+}
+
+#[test]
+fn an_ignored_root_password_is_refused_while_etcd_can_still_start() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle("switch::ignored_password") else {
+        return;
+    };
+    let mut cluster = etcd_cluster(&oracle, 1);
+    cluster.kill(0);
+
+    let reeve = as_reeve(&cluster.members[0]).environment("ETCD_ROOT_PASSWORD", "secret");
+    super::assert_exits(reeve, "Rename it to REEVE_ROOT_PASSWORD");
+    cluster.restart(0);
 }

@@ -100,7 +100,11 @@ pub fn last_known_others(
                     member.peer_urls = peer_urls;
                 }
             }
-            MemberAction::Promote => {}
+            MemberAction::Promote => {
+                if let Some(member) = members.get_mut(&change.member) {
+                    member.learner = false;
+                }
+            }
         }
     })?;
     members.remove(&own_id);

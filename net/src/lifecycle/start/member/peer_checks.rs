@@ -1,6 +1,8 @@
 //! The checks that a restarting member runs against its peers before it serves.
 
 use super::Member;
+use crate::lifecycle::bootstrap::force_new_cluster::markers::Markers;
+use crate::lifecycle::bootstrap::force_new_cluster::survey::Surveyor;
 use crate::lifecycle::bootstrap::force_new_cluster::{self, ForceError};
 use crate::lifecycle::bootstrap::initial_check::{self, CheckError};
 use crate::metrics::TimedDisk;
@@ -9,30 +11,45 @@ use crate::replica::storage::Storage;
 use reeve_engine::btree::OpenedStore;
 use reeve_engine::mvcc::KvHash;
 use reeve_node::{MemberRecord, MemberTable, Node, last_known_others};
+use reeve_raft::LogPoint;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Member {
+    /// Whether a recorded removal ends this start. An unreadable marker fails it later, when the flag is decided.
+    pub(super) fn stays_removed(&self) -> bool {
+        Markers::at_start(self.config.force_new_cluster, self.directory())
+            .is_ok_and(Markers::stays_removed)
+    }
+
     /// Decides whether `--force-new-cluster` takes effect. Blocks while it queries the peers.
     pub(super) fn decide_force_new_cluster(&self, storage: &mut Storage) -> Result<(), ForceError> {
         let Storage { disk, log, store } = storage;
-        let own = self.identity.member;
         let client = PeerClient {
             // Peers without a leader respond only after their request timeout.
             timeout: self.settings.timeout + Duration::from_secs(1),
             credentials: Arc::clone(&self.credentials),
         };
-        let others = || {
-            let space = store.store.space();
-            let table = space.with_pages(|| MemberTable::load(&store.store));
-            let applied = store.checkpoint.applied_index;
-            Ok(last_known_others(own, table?, applied, &mut log.wal, disk)?)
+        let index = log.wal.last_index();
+        let term = log.wal.term_of(index).unwrap_or_default();
+        let surveyor = Surveyor {
+            cluster: self.identity.cluster,
+            member: self.identity.member,
+            last_entry: LogPoint { index, term },
+            client,
         };
-        let is_wanted = self.config.force_new_cluster && !log.created;
-        let cluster = self.identity.cluster;
-        let is_due =
-            force_new_cluster::should_apply(is_wanted, self.directory(), cluster, &client, others)?;
+
+        let survey = |flag| {
+            let space = store.store.space();
+            let table = space.with_pages(|| MemberTable::load(&store.store))?;
+            let applied = store.checkpoint.applied_index;
+            // No member has the ID 0, so the list includes this one.
+            let members = last_known_others(0, table, applied, &mut log.wal, disk)?;
+            Ok(surveyor.survey(&members, flag))
+        };
+        let flag_is_set = self.config.force_new_cluster;
+        let is_due = force_new_cluster::should_apply(flag_is_set, self.directory(), survey)?;
         self.forces_new_cluster.store(is_due, Ordering::Release);
         Ok(())
     }

@@ -76,6 +76,10 @@ impl PeerSource for Source {
         })))
     }
 
+    fn last_entry(&self) -> PeerOutcome<reeve_raft::LogPoint> {
+        Box::pin(async { Ok(reeve_raft::LogPoint::default()) })
+    }
+
     fn downgrade_enabled(&self) -> PeerOutcome<bool> {
         Box::pin(ready(Ok(false)))
     }

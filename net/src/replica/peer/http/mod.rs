@@ -5,6 +5,7 @@
 //! POST /members/promote/<id>  promote a learner (decimal ID); needs root's token in `Authorization` if auth is enabled
 //! GET  /members/hashkv        the hash of the history up to the revision in the JSON body
 //! GET  /members/report        status, metrics and certificate expiry for the console (Reeve only)
+//! GET  /members/last-entry    the term and index of the last Raft entry (Reeve only)
 //! GET  /version               the server, cluster and storage versions
 //! GET  /downgrade/enabled     whether a downgrade is in progress
 //! GET  /raft/stream/...       410 for an etcd process whose member has been migrated to Reeve, otherwise 404
@@ -25,6 +26,7 @@ use crate::protocols::endpoints::Versions;
 use crate::protocols::http::{Request, Response};
 use reeve_import::origin::Origin;
 use reeve_node::MemberRecord;
+use reeve_raft::LogPoint;
 use std::future::Future;
 use std::pin::Pin;
 
@@ -99,12 +101,17 @@ pub(crate) trait PeerSource {
     fn check_promotion(&self, id: u64) -> PeerOutcome<()>;
     /// The hash up to `revision`, or up to the current revision if it is 0.
     fn hash(&self, revision: i64) -> PeerOutcome<PeerHash>;
+    /// The end of the Raft log, committed or not.
+    fn last_entry(&self) -> PeerOutcome<LogPoint>;
     /// Whether a downgrade is in progress, determined by a linearizable read.
     fn downgrade_enabled(&self) -> PeerOutcome<bool>;
 }
 
 /// The path of a member's report for the console.
 pub(crate) const REPORT: &str = "/members/report";
+
+/// The path of the term and index of a member's last Raft entry.
+pub(crate) const LAST_ENTRY: &str = "/members/last-entry";
 
 const PROMOTE: &str = "/members/promote/";
 
@@ -135,6 +142,7 @@ async fn respond(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Res
         "/members" => require_method("GET", request, members(source)).await,
         "/members/hashkv" => require_method("GET", request, hash(source, request, body)).await,
         REPORT => require_method("GET", request, report(source)).await,
+        LAST_ENTRY => require_method("GET", request, last_entry(source)).await,
         "/version" => require_method("GET", request, async { source.versions().respond() }).await,
         "/downgrade/enabled" => require_method("GET", request, downgrade(source)).await,
         path => match path.strip_prefix(PROMOTE) {
@@ -166,6 +174,16 @@ async fn require_method(
 async fn report(source: &dyn PeerSource) -> Response {
     match source.report().await {
         Ok(report) => with_cluster_id(Response::new(200, JSON, report), source),
+        Err(refusal) => refused(&refusal),
+    }
+}
+
+async fn last_entry(source: &dyn PeerSource) -> Response {
+    match source.last_entry().await {
+        Ok(LogPoint { index, term }) => {
+            let body = format!(r#"{{"term":{term},"index":{index}}}"#);
+            with_cluster_id(Response::new(200, JSON, body), source)
+        }
         Err(refusal) => refused(&refusal),
     }
 }

@@ -1,0 +1,167 @@
+//! Starts that would lose writes: a mistaken `--force-new-cluster`, and the restart of a removed member.
+
+use super::{CHANGE_TIMEOUT, id_of, list, remove};
+use crate::data_directory::reeveutl;
+use crate::members::{Cluster, Plan};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::{built_program, only_for_reeve};
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{run, scheduler, wait};
+use std::fs;
+
+const FORCE: &str = "--force-new-cluster";
+const REMOVAL_RECORD: &str = "member/reeve.removed";
+
+/// Retries during an election.
+fn put(server: &Server) {
+    wait::until_ok(CHANGE_TIMEOUT, || {
+        let put = run(async {
+            Client::connect(&server.endpoint())
+                .await
+                .put(b"key", b"")
+                .await
+        });
+        put.map_err(|status| status.to_string())
+    });
+}
+
+fn has_key(server: &Server) -> bool {
+    let found = run(async { Client::connect(&server.endpoint()).await.get(b"key").await });
+    found.expect("get failed").count == 1
+}
+
+fn assert_exits(launch: Launch, code: i32, text: &str) {
+    let exit = launch.run_until_exit();
+    assert_eq!(exit.code, Some(code), "{}", exit.stderr);
+    assert!(exit.stderr.contains(text), "{}", exit.stderr);
+}
+
+fn forced(cluster: &Cluster, member: usize) -> Launch {
+    cluster.members[member].launch().argument(FORCE)
+}
+
+#[test]
+fn a_refused_flag_does_not_take_effect_when_the_peers_restart() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("mistaken_starts::refused_flag") {
+        return;
+    }
+    let mut cluster = Plan::new(3).without_proxies().start();
+    cluster.kill(0);
+    put(&cluster.members[1]);
+    assert_exits(forced(&cluster, 0), 1, "still have a quorum");
+
+    for peer in [1, 2] {
+        cluster.kill(peer);
+        assert_exits(forced(&cluster, 0), 1, "refused at an earlier start");
+    }
+
+    cluster.respawn(1);
+    cluster.restart(0);
+    assert!(has_key(&cluster.members[0]));
+}
+
+#[test]
+fn creating_a_log_spends_the_flag() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("mistaken_starts::new_log") {
+        return;
+    }
+    let mut cluster = Plan::new(3)
+        .without_proxies()
+        .start_with(|_, launch| launch.argument(FORCE));
+    (0..3).for_each(|member| cluster.kill(member));
+
+    cluster.respawn(0);
+    let is_recovered = |lines: &[String]| lines.concat().contains("restarting local member");
+    assert!(cluster.members[0].stderr.wait(CHANGE_TIMEOUT, is_recovered));
+
+    cluster.restart(1);
+    assert_eq!(list(&cluster.members[1].endpoint()).len(), 3);
+}
+
+#[test]
+fn a_stale_member_is_forced_only_after_the_newer_peer_is_stopped() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("mistaken_starts::newer_peer") {
+        return;
+    }
+    let mut cluster = Plan::new(3).without_proxies().start();
+    let newer = id_of(
+        &list(&cluster.members[1].endpoint()),
+        cluster.members[1].name(),
+    );
+    cluster.kill(0);
+    put(&cluster.members[1]);
+
+    // After a restart without a quorum, the peer has never served clients.
+    (1..3).for_each(|member| cluster.kill(member));
+    cluster.respawn(1);
+    let is_recovered = |lines: &[String]| lines.concat().contains("entries-to-apply");
+    assert!(cluster.members[1].stderr.wait(CHANGE_TIMEOUT, is_recovered));
+    assert_exits(
+        forced(&cluster, 0),
+        1,
+        &format!("{FORCE}: member {newer:x}"),
+    );
+
+    cluster.kill(1);
+    assert!(!has_key(&forced(&cluster, 0).start()));
+}
+
+#[test]
+fn members_that_were_removed_by_force_form_no_second_cluster() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("mistaken_starts::removed_by_force") {
+        return;
+    }
+    let mut cluster = Plan::new(3).without_proxies().start();
+    put(&cluster.members[1]);
+    (0..3).for_each(|member| cluster.kill(member));
+    let mut survivor = forced(&cluster, 0).start();
+    for member in &cluster.members[1..] {
+        assert_exits(member.launch(), 0, "permanently removed");
+    }
+
+    survivor.kill();
+    for member in &cluster.members[1..] {
+        assert_exits(member.launch(), 0, REMOVAL_RECORD);
+    }
+
+    // The survivor is lost, so a removed member has the last copy.
+    forced(&cluster, 1).start().kill();
+    cluster.restart(1);
+    assert!(has_key(&cluster.members[1]));
+
+    let rebuild = cluster.members[2].launch().subcommand("rebuild");
+    assert_exits(rebuild, 0, "rebuilt");
+    cluster.restart(2);
+}
+
+#[test]
+fn the_data_of_a_member_that_has_applied_its_removal_can_be_restored() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("mistaken_starts::applied_removal") {
+        return;
+    }
+    let Some(tool) = built_program("reeveutl") else {
+        return;
+    };
+    let mut cluster = Plan::new(2).without_proxies().start();
+    let removed = &mut cluster.members[0];
+    let endpoint = removed.endpoint();
+    put(removed);
+    remove(&endpoint, id_of(&list(&endpoint), removed.name()));
+    assert_eq!(removed.wait_for_exit().code, Some(0));
+    cluster.kill(1);
+
+    let data = cluster.members[0].data_dir();
+    assert_exits(forced(&cluster, 0), 1, "--skip-hash-check");
+    assert!(fs::exists(data.join(REMOVAL_RECORD)).expect("stat failed"));
+
+    let restore = "snapshot restore member/snap/db --skip-hash-check --data-dir=restored";
+    reeveutl(&tool, data, restore);
+    assert!(has_key(
+        &Launch::under_test().data_dir(data.join("restored")).start()
+    ));
+}
