@@ -2,9 +2,11 @@
 //!
 //! Only the sizes of values are logged, never their contents. The contents of auth requests are not logged at all.
 
+mod access;
 mod entries;
 mod stages;
 
+pub(crate) use access::log_requests;
 pub(crate) use entries::log_slow_entry;
 
 use crate::metrics::{self, Count};

@@ -174,6 +174,8 @@ pub(crate) enum Reply {
     Begun,
     /// A member's replication progress.
     Progress(MemberProgress),
+    /// The end of this member's Raft log.
+    LastEntry(reeve_raft::LogPoint),
 }
 
 /// The result of a proposal.

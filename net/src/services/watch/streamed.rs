@@ -38,7 +38,10 @@ impl StreamedEvents {
         let mut scan = self.scan_from(self.first);
         let mut partial = None;
         for part in self.layout.parts() {
-            let head = self.head.encode(self.watch_id, part.is_fragment, 0);
+            let head = self
+                .head
+                .for_part(part)
+                .encode(self.watch_id, part.is_fragment, 0);
             sink.begin(head.len() + part.bytes, head.into())?;
             let mut missing = part.bytes;
             while missing > 0 {

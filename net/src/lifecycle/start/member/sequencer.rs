@@ -3,6 +3,7 @@
 use super::error::SetupError;
 use super::{Member, random};
 use crate::config::REEVE_VERSION;
+use crate::lifecycle::bootstrap::force_new_cluster::{Refusal, markers};
 use crate::lifecycle::start::launch::{STOP_CORRUPT, STOP_FAILED, STOP_REMOVED};
 use crate::metrics::TimedDisk;
 use crate::replica::peer::{HttpHandler, LinkOptions, Links, PeerPort};
@@ -110,9 +111,9 @@ impl Member {
             let is_stopping = || stop.reason().is_some();
             let ended = || member.serving.load(Ordering::Acquire) == 0;
             let on_removal = || {
-                report_own_removal(member.identity.member);
                 member.published.stop();
                 stop.raise(STOP_REMOVED);
+                member.record_removal();
             };
             if let Err(error) = sequencer.run(is_stopping, ended, on_removal).await {
                 member.fence_if_diverged(&error);
@@ -154,6 +155,18 @@ impl Member {
                 crate::error!("the other members refuse this member", "error" => reason);
             }
         }
+    }
+
+    fn record_removal(&self) {
+        if let Err(failure) = markers::record_removal(self.directory()) {
+            crate::warn!("failed to record the removal in the data directory; do not restart this member", "error" => DisplayValue(failure));
+        }
+        self.report_removal();
+    }
+
+    pub(super) fn report_removal(&self) {
+        report_own_removal(self.identity.member);
+        crate::warn!(Refusal::Removed.to_string(), "member-dir" => self.directory());
     }
 
     /// Fences a member that has diverged from its peers, so that it never serves this data again.
