@@ -26,11 +26,27 @@ pub enum ConnectError {
 #[error("{DEADLINE_EXCEEDED} ({0})")]
 pub(crate) struct Unreachable(pub(crate) String);
 
-/// Whether the request failed because the server was unreachable or unavailable.
+/// Every endpoint responded with the wrong protocol or certificate.
+#[derive(Debug, thiserror::Error)]
+#[error("the handshake failed")]
+pub(crate) struct Incompatible;
+
+/// tonic's errors for a response that was cut off. They have no cause to match on.
+const TRUNCATIONS: [&str; 2] = [
+    "protocol error: missing grpc-status trailer",
+    "Unexpected EOF decoding stream",
+];
+
+/// Whether the request failed because the server was unreachable or unavailable, or because the connection broke.
 #[must_use]
 pub fn is_unavailable(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Cancelled)
         || is_caused_by::<Unreachable>(status)
+        || is_caused_by::<hyper::Error>(status)
+        || is_caused_by::<tonic::transport::Error>(status)
+        || TRUNCATIONS
+            .iter()
+            .any(|text| status.message().starts_with(text))
 }
 
 /// Formats a status as etcd's client does: etcd's own errors verbatim, and others with their gRPC code.

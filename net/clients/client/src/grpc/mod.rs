@@ -3,13 +3,17 @@
 mod address;
 mod deprecated;
 mod dial;
+mod duplex;
 mod endpoint;
 mod error_text;
+mod lease;
 mod no_proxy;
 mod preface;
 mod race;
 mod raw;
+mod retry;
 mod tls;
+mod watch;
 
 pub use address::{Address, with_default_host};
 #[allow(deprecated)]
@@ -17,14 +21,16 @@ pub use deprecated::{anybody, comes_from, described, harmless, is_lost, plain};
 #[doc(hidden)]
 pub use dial::dial_tcp;
 pub use error_text::{ConnectError, describe_status, is_caused_by, is_unavailable};
+pub use lease::{LeaseError, LeaseKeeper};
 #[doc(hidden)]
 pub use no_proxy::is_direct;
 pub use raw::Raw;
+pub use watch::{Watch, WatchStream};
 
 use crate::Connection;
 use bytes::Bytes;
 use endpoint::Endpoint;
-use error_text::Unreachable;
+use error_text::{Incompatible, Unreachable};
 use prost::Message;
 use reeve_api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, auth_methods};
 use std::cell::{Cell, RefCell};
@@ -39,7 +45,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-/// How long [`Client::call_with_retry`] keeps retrying. It retries only if the cluster has responded to this client before.
+/// How long temporary failures are retried by default.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Delay between connection attempts.
@@ -60,6 +66,13 @@ const OLD_AUTH_REVISION: &str = "etcdserver: revision of auth store is old";
 /// The maximum number of retries of a request that fails with [`OLD_AUTH_REVISION`]. Each retry can race with another change.
 const MAX_AUTH_REVISION_RETRIES: usize = 10;
 
+/// Whether a member without a leader may serve a stream.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Leader {
+    Optional,
+    Required,
+}
+
 /// A client of one cluster. It connects on first use and reconnects when a connection fails.
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -76,6 +89,9 @@ pub struct Client {
     request_timeout: Duration,
     /// Timeout for connecting to any of the endpoints.
     connect_timeout: Duration,
+    retry_timeout: Duration,
+    warn: Option<fn(&str)>,
+    warned_at: Cell<Option<Instant>>,
     largest_request: usize,
     largest_answer: usize,
 }
@@ -109,6 +125,9 @@ impl Client {
             token: RefCell::new(connection.token.clone()),
             request_timeout: connection.limit,
             connect_timeout: connection.limit,
+            retry_timeout: RETRY_TIMEOUT,
+            warn: None,
+            warned_at: Cell::new(None),
             largest_request: connection.largest_request,
             largest_answer: connection.largest_answer,
         })
@@ -135,7 +154,8 @@ impl Client {
         if self.is_logged_in.get() {
             return Ok(());
         }
-        self.token.replace(None);
+
+        // The old token stays until there is a new one, so that a concurrent request is never sent without a user.
         let request = AuthenticateRequest { name, password }.encode_to_vec();
         let path = auth_methods::AUTHENTICATE;
         match self.send(path, request.into(), self.largest_answer).await {
@@ -143,7 +163,9 @@ impl Client {
                 let response = AuthenticateResponse::decode(response).map_err(decode_error)?;
                 self.token.replace(Some(response.token));
             }
-            Err(status) if status.message().contains(AUTH_NOT_ENABLED) => {}
+            Err(status) if status.message().contains(AUTH_NOT_ENABLED) => {
+                self.token.replace(None);
+            }
             Err(status) => return Err(status),
         }
         self.is_logged_in.set(true);
@@ -194,22 +216,11 @@ impl Client {
         request: &impl Message,
         max_response_bytes: usize,
     ) -> Result<Bytes, Status> {
-        let end = Instant::now() + RETRY_TIMEOUT;
-        loop {
-            let outcome = self
-                .call_with_size_limit(path, request, max_response_bytes)
-                .await;
-            match outcome {
-                Err(status)
-                    if is_transient(&status)
-                        && self.has_responded.get()
-                        && Instant::now() < end =>
-                {
-                    sleep(RETRY_DELAY).await;
-                }
-                outcome => return outcome,
-            }
-        }
+        self.retry(async || {
+            self.call_with_size_limit(path, request, max_response_bytes)
+                .await
+        })
+        .await
     }
 
     async fn call_with_size_limit(
@@ -260,7 +271,7 @@ impl Client {
             let (index, grpc) = self.ready().await?;
             let mut grpc =
                 grpc.max_decoding_message_size(max_response_bytes.min(self.largest_answer));
-            let exchange = grpc.unary(self.request(request.clone())?, method.clone(), Raw);
+            let exchange = grpc.unary(self.request(path, request.clone())?, method.clone(), Raw);
             match self.await_response(index, end, exchange).await {
                 // Reconnecting failed, so the server has not seen the request and it is safe to retry.
                 Err(status) if is_unsent(&status) && Instant::now() < end => {}
@@ -298,17 +309,34 @@ impl Client {
         path: &'static str,
         requests: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Result<Streaming<Bytes>, Status> {
+        let (_, responses) = self.open_stream(path, requests, Leader::Optional).await?;
+        Ok(responses)
+    }
+
+    /// Also returns the index of the stream's endpoint.
+    async fn open_stream(
+        &self,
+        path: &'static str,
+        requests: impl Stream<Item = Bytes> + Send + 'static,
+        leader: Leader,
+    ) -> Result<(usize, Streaming<Bytes>), Status> {
         self.log_in().await?;
         let end = Instant::now() + self.request_timeout;
         let (index, mut grpc) = self.ready().await?;
-        let request = self.request(requests)?;
+        let mut request = self.request(path, requests)?;
+        if leader == Leader::Required {
+            request
+                .metadata_mut()
+                .insert("hasleader", MetadataValue::from_static("true"));
+        }
+
         let opened = grpc.streaming(request, PathAndQuery::from_static(path), Raw);
         let response = self.await_response(index, end, opened).await;
         if response.as_ref().is_err_and(needs_login) {
             // The request stream has been consumed, so this call cannot be retried. The next call authenticates again.
             self.is_logged_in.set(false);
         }
-        Ok(response?.into_inner())
+        Ok((index, response?.into_inner()))
     }
 
     /// Waits for a response until `end`. If the endpoint fails or times out, the next request goes to another one.
@@ -347,23 +375,29 @@ impl Client {
                 let (current, count) = (self.current.get(), self.endpoints.len());
                 let all = (current..current + count).map(|index| attempt(index % count));
                 match race::first(all).await {
-                    Ok(connection) => return Some(connection),
+                    Ok(connection) => return Ok(connection),
                     Err(is_retryable) if self.waits_for_server && is_retryable.contains(&true) => {
                         sleep(RETRY_DELAY).await;
                     }
-                    Err(_) => return None,
+                    Err(is_retryable) => return Err(is_retryable.contains(&true)),
                 }
             }
         };
         match timeout(self.connect_timeout, connect_to_any).await {
-            Ok(Some((index, grpc))) => {
+            Ok(Ok((index, grpc))) => {
                 self.current.set(index);
                 let grpc = grpc
                     .max_decoding_message_size(self.largest_answer)
                     .max_encoding_message_size(usize::MAX);
                 Ok((index, grpc))
             }
-            Ok(None) => Err(Status::unavailable(last_error.take())),
+            Ok(Err(is_retryable)) => {
+                let mut status = Status::unavailable(last_error.take());
+                if !is_retryable {
+                    status.set_source(Arc::new(Incompatible));
+                }
+                Err(status)
+            }
             Err(_) => {
                 let mut reason = last_error.take();
                 if reason.is_empty() {
@@ -385,9 +419,11 @@ impl Client {
         }
     }
 
-    fn request<T>(&self, message: T) -> Result<Request<T>, Status> {
+    fn request<T>(&self, path: &str, message: T) -> Result<Request<T>, Status> {
         let mut request = Request::new(message);
-        if let Some(token) = &*self.token.borrow() {
+        if let Some(token) = &*self.token.borrow()
+            && path != auth_methods::AUTHENTICATE
+        {
             let token = MetadataValue::try_from(token.as_str());
             let token = token
                 .map_err(|_| Status::invalid_argument("the token contains invalid characters"))?;
@@ -414,7 +450,7 @@ fn needs_login(rejection: &Status) -> bool {
 
 /// Whether the failure is caused by the endpoint rather than the request, so that another endpoint may succeed.
 fn is_endpoint_failure(status: &Status) -> bool {
-    is_transient(status)
+    retry::is_temporary(status)
         || status.message() == NOT_FOR_LEARNER
         || matches!(
             status.code(),
@@ -422,12 +458,9 @@ fn is_endpoint_failure(status: &Status) -> bool {
         )
 }
 
-/// Whether the server was unavailable or timed out.
-fn is_transient(status: &Status) -> bool {
-    is_unavailable(status) || status.code() == Code::DeadlineExceeded
-}
-
 #[cfg(test)]
 mod client_test;
+#[cfg(test)]
+mod resume_test;
 #[cfg(test)]
 mod test_server;
