@@ -2,15 +2,17 @@
 
 use crate::failure::Failure;
 use crate::options::Globals;
+use crate::output::print_stderr;
 use bytes::Bytes;
 use prost::Message;
+use reeve_api::journalpb::{RevisionTimesRequest, RevisionTimesResponse, journal_methods};
 use reeve_cli::client::{self, ConnectError, Connection};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
-pub(crate) use reeve_cli::client::{UNLIMITED, is_unavailable};
+pub(crate) use reeve_cli::client::UNLIMITED;
 
 /// An encoded response.
 #[derive(Clone, Debug)]
@@ -42,13 +44,14 @@ impl Client {
     pub(crate) async fn new(globals: &Globals, endpoints: &[String]) -> Result<Self, Failure> {
         globals.check_files()?;
         let client = client::Client::connect(&connection(globals)?, endpoints).await;
-        Ok(Client(client.map_err(|error| match error {
+        let client = client.map_err(|error| match error {
             ConnectError::Settings(text) => Failure::arguments(text),
             error @ ConnectError::NoEndpoint => {
                 Failure::error(error.to_string()).into_connection_error()
             }
             ConnectError::Login(status) => Failure::from(status).into_connection_error(),
-        })?))
+        })?;
+        Ok(Client(client.with_warnings(print_stderr)))
     }
 
     /// A client that connects on first use and fails at once if no endpoint is up. A `token` overrides the flags' credentials.
@@ -62,6 +65,11 @@ impl Client {
         connection.waits_for_server = false;
         let client = client::Client::new(&connection, endpoints);
         client.map_err(|error| Failure::arguments(error.to_string()))
+    }
+
+    /// Waits out an outage of any length, for a command that runs until it is stopped.
+    pub(crate) fn retrying_forever(self) -> Self {
+        Client(self.0.retrying_forever())
     }
 
     /// Removes the request timeout.
@@ -123,6 +131,17 @@ impl Client {
             .call_with_retry(path, request, max_response_bytes)
             .await?;
         Ok(RawResponse { path, bytes })
+    }
+
+    /// The random number that a cluster got when it was created, restored or imported. `None` for etcd, for a cluster with members
+    /// of release 0.2.0, and after an error.
+    pub(crate) async fn cluster_identity(&self) -> Option<u64> {
+        let request = RevisionTimesRequest::default();
+        let call = self
+            .0
+            .call_decoded(journal_methods::REVISION_TIMES, &request);
+        let response: RevisionTimesResponse = call.await.ok()?;
+        Some(response.cluster_identity).filter(|identity| *identity != 0)
     }
 
     /// Opens a stream.

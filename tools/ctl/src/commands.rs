@@ -22,6 +22,7 @@ mod member;
 mod mirror;
 mod offline;
 mod pages;
+mod queue;
 mod rates;
 mod records;
 mod removal;

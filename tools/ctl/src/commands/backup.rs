@@ -1,6 +1,5 @@
 //! `backup`: scheduled snapshots. Scheduling, verification and storage are implemented in `reeve-backup`.
 
-use super::continuous::cluster_identity;
 use super::snapshot::download_snapshot;
 use super::{Context, current_member};
 use crate::client::Client;
@@ -63,7 +62,7 @@ async fn fetch_unnamed(
 }
 
 pub(super) async fn label(context: &Context, client: &Client) -> Result<ClusterLabel, Failure> {
-    if let Some(identity) = cluster_identity(client).await {
+    if let Some(identity) = client.cluster_identity().await {
         return Ok(ClusterLabel(identity));
     }
     let status = client.call(maintenance_methods::STATUS, &StatusRequest {});

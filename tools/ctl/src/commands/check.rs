@@ -291,7 +291,9 @@ async fn clean(context: &Context, client: &Client, check: &Check) -> Result<(), 
         range_end,
         ..pb::DeleteRangeRequest::default()
     };
-    let deleted = client.call(kv_methods::DELETE_RANGE, &request).await?;
+    let deleted = client
+        .call_with_retry(kv_methods::DELETE_RANGE, &request, usize::MAX)
+        .await?;
     if check.auto_compact {
         let deleted: pb::DeleteRangeResponse = deleted.read()?;
         let revision = deleted.header.map_or(0, |header| header.revision);

@@ -11,7 +11,7 @@ use crate::output::{columns, print, print_stderr, terminal};
 use reeve_api::clientspb::{self as pb, clients_methods};
 use reeve_cli::{human_bytes, join_all};
 use std::time::Duration;
-use tonic::Code;
+use tonic::{Code, Status};
 
 /// The server's limits on a sample.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
@@ -201,41 +201,54 @@ pub(super) async fn clients(context: &Context, top: &Top) -> Result<(), Failure>
     Ok(())
 }
 
-/// Samples all members at once. Fails only if none responds.
+/// Samples all members at once. If none responds, tries again unless every failure is final.
 async fn sample_all(
     members: &[(String, Client)],
     request: pb::SampleRequest,
 ) -> Result<Round<'_>, Failure> {
-    let samples = members.iter().map(|(_, client)| sample(client, request));
-    let (mut round, mut failures) = (Round::default(), Vec::new());
-    for ((endpoint, _), sample) in members.iter().zip(join_all(samples).await) {
-        match sample {
-            Ok(response) => round.add(endpoint, response),
-            Err(failure) => failures.push(failure.with_context(endpoint)),
+    loop {
+        let samples = members.iter().map(|(_, client)| sample(client, request));
+        let mut round = Round::default();
+        let mut failures = Vec::new();
+        let mut should_retry = false;
+        for ((endpoint, client), sample) in members.iter().zip(join_all(samples).await) {
+            match sample {
+                Ok(response) => round.add(endpoint, response),
+                Err(status) => {
+                    should_retry |= client.inner().should_retry(&status);
+                    failures.push(describe(status).with_context(endpoint));
+                }
+            }
         }
+
+        let has_sample = failures.len() < members.len();
+        let fatal = failures.pop_if(|_| !has_sample && !should_retry);
+        for failure in failures {
+            print_stderr(&failure.text);
+        }
+        if has_sample || !should_retry {
+            return fatal.map_or(Ok(round), Err);
+        }
+        tokio::time::sleep(Duration::from_millis(request.milliseconds.into())).await;
     }
-    let fatal = failures.len() == members.len();
-    let last = if fatal { failures.pop() } else { None };
-    for failure in failures {
-        print_stderr(&failure.text);
-    }
-    last.map_or(Ok(round), Err)
 }
 
-async fn sample(
-    client: &Client,
-    request: pb::SampleRequest,
-) -> Result<pb::SampleResponse, Failure> {
+async fn sample(client: &Client, request: pb::SampleRequest) -> Result<pb::SampleResponse, Status> {
     let timeout = Duration::from_millis(request.milliseconds.into()) + RESPONSE_TIMEOUT;
-    let call = client.try_call(clients_methods::SAMPLE, &request);
-    match tokio::time::timeout(timeout, call).await {
-        Ok(Ok(response)) => response.read(),
-        Ok(Err(status)) if status.code() == Code::Unimplemented => Err(Failure::error(
+    let call = client
+        .inner()
+        .call_decoded(clients_methods::SAMPLE, &request);
+    let response = tokio::time::timeout(timeout, call).await;
+    response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))
+}
+
+fn describe(status: Status) -> Failure {
+    if status.code() == Code::Unimplemented {
+        return Failure::error(
             "this endpoint does not report its clients: it is etcd, a proxy or an older Reeve",
-        )),
-        Ok(Err(status)) => Err(status.into()),
-        Err(_) => Err(Failure::error("timed out waiting for the sample")),
+        );
     }
+    status.into()
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! `history`: prints the uncompacted versions of a key and the differences between them.
 
-use super::watch::WatchStream;
 use super::{Context, single_argument};
 use crate::client::Client;
 use crate::colour::{Colour, Paint};
@@ -14,6 +13,7 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_api::lease_to_hex;
 use reeve_api::mvccpb::{Event, KeyValue, event::EventType};
+use reeve_client::Watch;
 use similar::{ChangeTag, TextDiff};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -73,7 +73,9 @@ async fn get_at(
         revision,
         ..pb::RangeRequest::default()
     };
-    let response = client.call(kv_methods::RANGE, &request).await?;
+    let response = client
+        .call_with_retry(kv_methods::RANGE, &request, usize::MAX)
+        .await?;
     let found: pb::RangeResponse = response.read()?;
     let newest = found.header.map_or(0, |header| header.revision);
     Ok((newest, found.kvs.into_iter().next()))
@@ -95,11 +97,11 @@ async fn print_changes(
         start_revision: from,
         ..pb::WatchCreateRequest::default()
     };
-    let mut watch_stream = WatchStream::open(client, super::watch::create(request)).await?;
+    let mut watch = Watch::new(client.inner(), request);
     loop {
         // The server ignores progress requests while it still has past events to send.
-        watch_stream.request_progress();
-        while let Ok(update) = timeout(PROGRESS_INTERVAL, watch_stream.next()).await {
+        watch.request_progress();
+        while let Ok(update) = timeout(PROGRESS_INTERVAL, watch.next()).await {
             let update = update?;
             if update.compact_revision != 0 {
                 return Ok(Some(update.compact_revision));
@@ -107,7 +109,7 @@ async fn print_changes(
             if update.canceled {
                 return Err(Failure::interrupted(super::watch::reason(&update)));
             }
-            let is_progress = update.events.is_empty() && !update.created;
+            let is_progress = update.events.is_empty();
             let revision = update.header.map_or(0, |header| header.revision);
             if is_progress && revision >= newest {
                 return Ok(None);

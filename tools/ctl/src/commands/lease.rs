@@ -1,20 +1,18 @@
 //! The `lease` commands.
 
 use super::{Context, lease_id, single_argument};
-use crate::client::{Client, RawResponse};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::go_json::OrderedObject;
 use crate::go_text::quoted;
 use crate::options::{Format, LeaseCommand};
 use crate::output::{Display, Text, header, lease_id as shown_id, print};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, lease_methods};
 use reeve_api::lease_to_hex;
 use reeve_api::schema::{Kind, Message, method};
-use std::time::Duration;
-use tokio_stream::wrappers::UnboundedReceiverStream;
+use reeve_client::{LeaseError, LeaseKeeper};
 
 pub(super) async fn run(context: &Context, command: LeaseCommand) -> Result<(), Failure> {
     match command {
@@ -204,20 +202,20 @@ async fn keep_alive(context: &Context, once: bool, args: &[String]) -> Result<()
     let word = single_argument(args, "lease keep-alive command needs lease ID as argument")?;
     let id = read_id(word)?;
     let (client, display) = context.connect().await?;
+    let mut keeper = LeaseKeeper::new(client.inner(), id);
     loop {
-        let response = renew(&client, id)
-            .await
-            .map_err(Failure::into_connection_error)?;
-        if response.ttl <= 0 {
-            if once {
-                let text = "etcdserver: requested lease not found";
-                return Err(Failure::error(text).into_connection_error());
+        let response = match keeper.renew().await {
+            Ok(response) => response,
+            // Revoking the lease is the usual way to end this command, so etcdctl does not treat it as an error.
+            Err(LeaseError::NotFound) if !once => {
+                if display.format == Format::Simple {
+                    print(format!("lease {} expired or revoked.", lease_to_hex(id)));
+                }
+                return Ok(());
             }
-            if display.format == Format::Simple {
-                print(format!("lease {} expired or revoked.", lease_to_hex(id)));
-            }
-            return Ok(());
-        }
+            Err(error) => return Err(Failure::error(error.to_string()).into_connection_error()),
+        };
+
         let ttl = response.ttl;
         show(
             &display,
@@ -232,20 +230,5 @@ async fn keep_alive(context: &Context, once: bool, args: &[String]) -> Result<()
         if once {
             return Ok(());
         }
-        tokio::time::sleep(Duration::from_secs(ttl.unsigned_abs()) / 3).await;
     }
-}
-
-/// Renews a lease once.
-pub(super) async fn renew(client: &Client, id: i64) -> Result<pb::LeaseKeepAliveResponse, Failure> {
-    let path = lease_methods::LEASE_KEEP_ALIVE;
-    let (requests, receiver) = tokio::sync::mpsc::unbounded_channel();
-    let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
-    let _ = requests.send(Bytes::from(request));
-    let requests_stream = UnboundedReceiverStream::new(receiver);
-    let mut responses = client.stream(path, requests_stream).await?;
-    let bytes = responses.message().await?;
-    let bytes = bytes.ok_or_else(|| Failure::error("the server has ended the stream"))?;
-    drop(requests);
-    RawResponse { path, bytes }.read()
 }

@@ -1,15 +1,19 @@
 //! `make-mirror`: copies the keys under a prefix to another cluster, then replicates each change.
 
+mod destination;
+
 use super::pages::Pages;
-use super::watch::ResumingWatch;
+use super::watch::{by_revision, reason};
 use super::{Context, prefix_end};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::options::{Globals, Mirror};
 use crate::output::print;
 use bytes::Bytes;
-use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request};
-use reeve_api::mvccpb::{Event, KeyValue, event::EventType};
+use destination::{Destination, Write};
+use reeve_api::etcdserverpb::{self as pb, kv_methods};
+use reeve_api::mvccpb::{Event, event::EventType};
+use reeve_client::Watch;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -37,11 +41,11 @@ pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Fail
         ..context.globals.clone()
     };
     let copy = Replicator {
-        destination: Client::new(&globals, &[destination.to_owned()]).await?,
+        destination: Destination::new(Client::new(&globals, &[destination.to_owned()]).await?),
         total: Cell::new(0),
         mirror: &mirror,
     };
-    let (source, _) = context.connect().await?;
+    let source = context.connect().await?.0.retrying_forever();
     tokio::select! {
         outcome = copy.run(&source) => outcome,
         () = copy.report(mirror.report_interval.0) => Ok(()),
@@ -49,7 +53,7 @@ pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Fail
 }
 
 struct Replicator<'a> {
-    destination: Client,
+    destination: Destination,
     total: Cell<u64>,
     mirror: &'a Mirror,
 }
@@ -78,19 +82,17 @@ impl Replicator<'_> {
             start_revision: revision,
             ..pb::WatchCreateRequest::default()
         };
-        let mut watcher = ResumingWatch::new(source, request);
+        let mut watcher = Watch::new(source.inner(), request);
         loop {
             let update = watcher.next().await?;
-            if update.compact_revision != 0 {
-                let text = "etcdserver: mvcc: required revision has been compacted";
-                return Err(Failure::error(text));
+            if update.canceled {
+                return Err(Failure::error(reason(&update)));
             }
-            for events in update
-                .events
-                .chunk_by(|one, other| revision_of(one) == revision_of(other))
-            {
+
+            for events in by_revision(&update.events) {
                 for events in events.chunks(self.mirror.max_txn_ops.max(1)) {
-                    self.apply(events).await?;
+                    let writes: Vec<_> = events.iter().map(|event| self.write(event)).collect();
+                    self.apply(&writes).await?;
                 }
             }
         }
@@ -105,7 +107,9 @@ impl Replicator<'_> {
             count_only: true,
             ..pb::RangeRequest::default()
         };
-        let response = source.call(kv_methods::RANGE, &request).await?;
+        let response = source
+            .call_with_retry(kv_methods::RANGE, &request, usize::MAX)
+            .await?;
         let found: pb::RangeResponse = response.read()?;
         let revision = found.header.map_or(0, |header| header.revision);
         let mut pages = Pages::new(source, range, revision).with_short_pages();
@@ -114,42 +118,27 @@ impl Replicator<'_> {
             if page.is_empty() {
                 return Ok(revision);
             }
-            for kv in &page {
-                let request = self.put(kv);
-                self.destination.call(kv_methods::PUT, &request).await?;
-                self.total.set(self.total.get() + 1);
+            for kv in page {
+                let write = Write {
+                    key: self.destination_key(&kv.key),
+                    value: Some(kv.value),
+                };
+                self.apply(&[write]).await?;
             }
         }
     }
 
-    async fn apply(&self, events: &[Event]) -> Result<(), Failure> {
-        let operation = |event: &Event| {
-            let kv = event.kv.clone().unwrap_or_default();
-            let request = match event.r#type() {
-                EventType::Put => Request::RequestPut(self.put(&kv)),
-                EventType::Delete => Request::RequestDeleteRange(pb::DeleteRangeRequest {
-                    key: self.destination_key(&kv.key),
-                    ..pb::DeleteRangeRequest::default()
-                }),
-            };
-            pb::RequestOp {
-                request: Some(request),
-            }
-        };
-        let request = pb::TxnRequest {
-            success: events.iter().map(operation).collect(),
-            ..pb::TxnRequest::default()
-        };
-        self.destination.call(kv_methods::TXN, &request).await?;
-        self.total.set(self.total.get() + events.len() as u64);
+    async fn apply(&self, writes: &[Write]) -> Result<(), Failure> {
+        self.destination.apply(writes).await?;
+        self.total.set(self.total.get() + writes.len() as u64);
         Ok(())
     }
 
-    fn put(&self, kv: &KeyValue) -> pb::PutRequest {
-        pb::PutRequest {
+    fn write(&self, event: &Event) -> Write {
+        let kv = event.kv.clone().unwrap_or_default();
+        Write {
             key: self.destination_key(&kv.key),
-            value: kv.value.clone(),
-            ..pb::PutRequest::default()
+            value: (event.r#type() == EventType::Put).then_some(kv.value),
         }
     }
 
@@ -168,8 +157,4 @@ impl Replicator<'_> {
             _ => key.clone(),
         }
     }
-}
-
-fn revision_of(event: &Event) -> i64 {
-    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }

@@ -1,7 +1,6 @@
 //! `top`: shows current write rates by key prefix.
 
 use super::groups::{Groups, prefix_label};
-use super::watch::ResumingWatch;
 use super::{Context, interval};
 use crate::failure::Failure;
 use crate::go_json::{OrderedObject, escaped};
@@ -11,6 +10,7 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb as pb;
 use reeve_api::mvccpb::{Event, event::EventType};
 use reeve_cli::human_bytes;
+use reeve_client::Watch;
 use std::collections::HashMap;
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -97,35 +97,34 @@ pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
         range_end,
         ..pb::WatchCreateRequest::default()
     };
-    let mut watcher = ResumingWatch::new(&client, request.clone());
+    let client = client.retrying_forever();
+    let mut watcher = Watch::new(client.inner(), request.clone());
     let groups = Groups::new(&top.grouping);
     let (mut round, mut rounds) = (IntervalWrites::default(), 0);
     let mut started = Instant::now();
     let mut ticks = interval_at(started + every, every);
     loop {
-        let update = {
-            let next = watcher.next();
-            tokio::pin!(next);
-            loop {
-                tokio::select! {
-                    update = &mut next => break update?,
-                    _ = ticks.tick() => {}
-                }
+        let update = tokio::select! {
+            update = watcher.next() => update?,
+            _ = ticks.tick() => {
                 show(&round, started.elapsed(), top, display.format);
-                (round, started) = (IntervalWrites::default(), Instant::now());
+                round = IntervalWrites::default();
+                started = Instant::now();
                 rounds += 1;
                 if rounds == top.rounds {
                     return Ok(());
                 }
+                continue;
             }
         };
+
         update
             .events
             .iter()
             .for_each(|event| round.add(&groups, event));
         if update.compact_revision != 0 {
             print_stderr("Some changes were compacted before they were counted.");
-            watcher = ResumingWatch::new(&client, request.clone());
+            watcher = Watch::new(client.inner(), request.clone());
         } else if update.canceled {
             return Err(Failure::interrupted(super::watch::reason(&update)));
         }

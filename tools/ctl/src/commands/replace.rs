@@ -195,7 +195,7 @@ async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Fail
                         .any(|error| status.message().starts_with(error)) => {}
                 // Another client may have promoted it, or an election is in progress. The next poll will show which.
                 Err(status) if status.message().starts_with("etcdserver: can only promote") => {}
-                Err(status) if crate::client::is_unavailable(&status) => {}
+                Err(status) if client.inner().should_retry(&status) => {}
                 Err(status) => return Err(status.into()),
             }
         }

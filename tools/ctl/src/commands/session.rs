@@ -2,23 +2,21 @@
 //! keeps alive.
 
 use super::Context;
-use super::lease::renew;
+use super::queue::Queue;
 use crate::client::{Client, RawResponse};
 use crate::failure::Failure;
-use crate::output::Display;
-use bytes::Bytes;
+use crate::output::{Display, print_stderr};
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
-use reeve_api::v3electionpb::{self, election_methods};
-use reeve_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, lock_methods};
 use reeve_cli::client::describe_io_error;
+use reeve_client::{LeaseError, LeaseKeeper};
 use signal_hook::consts::{SIGINT, SIGKILL, SIGTERM};
 use std::io::ErrorKind;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout_at};
+use tonic::Code;
 
 /// The TTL of an election's lease, in seconds.
 const ELECTION_TTL: i64 = 60;
@@ -35,57 +33,148 @@ pub(super) fn stop_signal() -> Result<oneshot::Receiver<()>, Failure> {
     Ok(receiver)
 }
 
+/// If the request is repeated, the spare lease expires unused.
 async fn grant(client: &Client, ttl: i64) -> Result<i64, Failure> {
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let response = client.call(lease_methods::LEASE_GRANT, &request).await?;
+    let response = client
+        .call_with_retry(lease_methods::LEASE_GRANT, &request, usize::MAX)
+        .await?;
     Ok(response.read::<pb::LeaseGrantResponse>()?.id)
 }
 
-/// Keeps renewing a lease. Returns an error if the lease expires or no renewal succeeds within the TTL, because another client may
-/// then hold the lock.
-async fn keep_alive(client: &Client, lease: i64, ttl: i64) -> Failure {
-    let ttl_duration = |ttl: i64| Duration::from_secs(ttl.unsigned_abs());
-    let mut end = Instant::now() + ttl_duration(ttl);
-    loop {
-        let sent = Instant::now();
-        match timeout_at(end, renew(client, lease)).await {
-            Ok(Ok(response)) if response.ttl > 0 => {
-                end = sent + ttl_duration(response.ttl);
-                sleep(ttl_duration(ttl) / 3).await;
+/// A client's place in a queue, and the lease that keeps it.
+struct Session<'a> {
+    queue: Queue<'a>,
+    lease: i64,
+    ttl: i64,
+    keeper: LeaseKeeper<'a>,
+    stop_signal: oneshot::Receiver<()>,
+    /// etcdctl's error for a lost lease.
+    expiry_text: &'static str,
+}
+
+impl<'a> Session<'a> {
+    fn new(
+        queue: Queue<'a>,
+        lease: i64,
+        ttl: i64,
+        expiry_text: &'static str,
+    ) -> Result<Self, Failure> {
+        Ok(Session {
+            keeper: LeaseKeeper::new(queue.client.inner(), lease),
+            stop_signal: stop_signal()?,
+            queue,
+            lease,
+            ttl,
+            expiry_text,
+        })
+    }
+
+    fn failure(&self, error: &LeaseError) -> Failure {
+        match error {
+            LeaseError::Failed(status) => {
+                Failure::from(status.clone()).with_context(self.expiry_text)
             }
-            Ok(Err(_)) if Instant::now() < end => sleep(Duration::from_millis(500)).await,
-            _ => return Failure::error("session expired"),
+            _ => Failure::error(self.expiry_text),
         }
     }
-}
 
-async fn revoke(client: &Client, id: i64) -> Result<(), Failure> {
-    let request = pb::LeaseRevokeRequest { id };
-    client.call(lease_methods::LEASE_REVOKE, &request).await?;
-    Ok(())
-}
+    /// Waits until the session's key is the oldest and its lease is sure to be alive. Returns a read of the key.
+    async fn acquire(&mut self, value: &str) -> Result<RawResponse, Failure> {
+        let mut acquiring = Box::pin(self.queue.acquire(self.lease, value));
+        let mut acquired = None;
 
-/// Bounds a cleanup request by the lease's TTL, so that an unreachable cluster cannot block exiting.
-async fn within_ttl(
-    ttl: i64,
-    cleanup: impl Future<Output = Result<(), Failure>>,
-) -> Result<(), Failure> {
-    let limit = Duration::from_secs(ttl.clamp(1, ELECTION_TTL).unsigned_abs());
-    let ended = tokio::time::timeout(limit, cleanup).await;
-    ended.unwrap_or_else(|_| Err(Failure::error("context deadline exceeded")))
-}
+        let failure = loop {
+            if let Some(response) = acquired.take_if(|_| self.keeper.is_alive()) {
+                return Ok(response);
+            }
+            tokio::select! {
+                outcome = &mut acquiring, if acquired.is_none() => match outcome {
+                    Ok(Some(response)) => acquired = Some(response),
+                    Ok(None) => break self.failure(&LeaseError::NotFound),
+                    Err(failure) => break failure,
+                },
+                renewed = self.keeper.renew() => match renewed {
+                    // Nothing relies on the lease yet, and it may outlive the outage.
+                    Ok(_) | Err(LeaseError::Overdue(_)) => {}
+                    Err(error) => break self.failure(&error),
+                },
+                _ = &mut self.stop_signal => break Failure::error("context canceled"),
+            }
+        };
 
-async fn show_key(client: &Client, display: &Display, key: &Bytes) -> Result<bool, Failure> {
-    let request = pb::RangeRequest {
-        key: key.clone(),
-        ..pb::RangeRequest::default()
-    };
-    let response = client.call(kv_methods::RANGE, &request).await?;
-    let exists = !response.read::<pb::RangeResponse>()?.kvs.is_empty();
-    if exists {
-        display.show::<pb::RangeResponse>(&response)?;
+        let _ = self.release().await;
+        Err(failure)
     }
-    Ok(exists)
+
+    /// Prints the key, and keeps it until a signal arrives.
+    async fn hold(&mut self, display: &Display, key: &RawResponse) -> Result<(), Failure> {
+        if let Err(failure) = display.show::<pb::RangeResponse>(key) {
+            let _ = self.release().await;
+            return Err(failure);
+        }
+
+        loop {
+            let renewed = tokio::select! {
+                renewed = self.keeper.renew() => renewed,
+                _ = &mut self.stop_signal => return self.release().await,
+            };
+            // Scripts take this process for the holder while it runs, so no cleanup may delay its exit.
+            renewed.map_err(|error| self.failure(&error))?;
+        }
+    }
+
+    /// Keeps the key while a command runs. As with etcdctl, losing the lease does not stop the command.
+    async fn hold_during(
+        &mut self,
+        command: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Failure> {
+        tokio::pin!(command);
+        let mut is_overdue = false;
+        let outcome = loop {
+            let renewed = tokio::select! {
+                outcome = &mut command => break outcome,
+                renewed = self.keeper.renew() => renewed,
+            };
+            match renewed {
+                Ok(_) => is_overdue = false,
+                Err(LeaseError::Overdue(_)) if is_overdue => {}
+                Err(error) => {
+                    print_stderr(&format!(
+                        "Warning: the command may be running without the lock: {error}"
+                    ));
+                    is_overdue = matches!(error, LeaseError::Overdue(_));
+                    if !is_overdue {
+                        return command.await.and(Err(self.failure(&error)));
+                    }
+                }
+            }
+        };
+
+        // A lease that still exists has held the lock all along. The command's own error takes precedence.
+        if !self.keeper.is_alive()
+            && let Err(error) = self.keeper.renew().await
+        {
+            return outcome.and(Err(self.failure(&error)));
+        }
+        outcome.and(self.release().await)
+    }
+
+    /// Revokes the lease, which deletes the key. It waits for at most the TTL, so that an unreachable cluster cannot block exiting.
+    async fn release(&self) -> Result<(), Failure> {
+        let request = pb::LeaseRevokeRequest { id: self.lease };
+        let revoked =
+            self.queue
+                .client
+                .call_with_retry(lease_methods::LEASE_REVOKE, &request, usize::MAX);
+        let limit = Duration::from_secs(self.ttl.clamp(1, ELECTION_TTL).unsigned_abs());
+
+        match tokio::time::timeout(limit, revoked).await {
+            Ok(Err(status)) if status.code() != Code::NotFound => Err(status.into()),
+            Ok(_) => Ok(()),
+            Err(_) => Err(Failure::error("context deadline exceeded")),
+        }
+    }
 }
 
 pub(super) async fn lock(context: &Context, ttl: i64, args: Vec<String>) -> Result<(), Failure> {
@@ -97,55 +186,23 @@ pub(super) async fn lock(context: &Context, ttl: i64, args: Vec<String>) -> Resu
     let ttl = if ttl > 0 { ttl } else { ELECTION_TTL };
     let (client, display) = context.connect().await?;
     let lease = grant(&client, ttl).await?;
-    let client = client.without_timeout();
-    let mut stop_signal = stop_signal()?;
-    let expired = keep_alive(&client, lease, ttl);
-    tokio::pin!(expired);
-    let request = LockRequest {
-        name: name.clone().into(),
-        lease,
-    };
-    let locked = tokio::select! {
-        locked = client.call(lock_methods::LOCK, &request) => locked,
-        failure = &mut expired => Err(failure),
-        _ = &mut stop_signal => Err(Failure::error("context canceled")),
-    };
-    let outcome = async {
-        let locked: LockResponse = locked?.read()?;
-        if !command.is_empty() {
-            let revision = locked.header.map_or(0, |header| header.revision);
-            let running_command = run(command, &locked.key, revision);
-            tokio::pin!(running_command);
-            let command_result = tokio::select! {
-                result = &mut running_command => result,
-                // The command keeps running after the lock is lost, as with etcdctl.
-                _ = &mut expired => running_command.await,
-            };
-            // The command's error takes precedence over an unlock error, because the lease would expire anyway.
-            let unlocked = within_ttl(ttl, unlock(&client, locked.key.clone())).await;
-            return command_result.and(unlocked);
-        }
-        if !show_key(&client, &display, &locked.key).await? {
-            return Err(Failure::error("lock lost on init"));
-        }
-        tokio::select! {
-            failure = &mut expired => Err(failure),
-            _ = &mut stop_signal => within_ttl(ttl, unlock(&client, locked.key)).await,
-        }
-    };
-    let outcome = outcome.await;
-    let _ = within_ttl(ttl, revoke(&client, lease)).await;
-    outcome
-}
+    let client = &client.retrying_forever();
 
-async fn unlock(client: &Client, key: Bytes) -> Result<(), Failure> {
-    let request = UnlockRequest { key };
-    client.call(lock_methods::UNLOCK, &request).await?;
-    Ok(())
+    let mut session = Session::new(Queue { client, name }, lease, ttl, "session expired")?;
+    let acquired = session.acquire("").await?;
+    if command.is_empty() {
+        return session.hold(&display, &acquired).await;
+    }
+
+    let key = session.queue.key(lease);
+    let header = acquired.read::<pb::RangeResponse>()?.header;
+    session
+        .hold_during(run(command, &key, header.unwrap_or_default().revision))
+        .await
 }
 
 /// Runs a command on another thread, so that renewals continue. Its exit code becomes that of `reevectl`.
-async fn run(command: &[String], key: &[u8], revision: i64) -> Result<(), Failure> {
+async fn run(command: &[String], key: &str, revision: i64) -> Result<(), Failure> {
     let Some((program, arguments)) = command.split_first() else {
         return Ok(());
     };
@@ -154,7 +211,7 @@ async fn run(command: &[String], key: &[u8], revision: i64) -> Result<(), Failur
         .args(arguments)
         // As with etcdctl, the command cannot consume the calling script's stdin.
         .stdin(Stdio::null())
-        .env("ETCD_LOCK_KEY", String::from_utf8_lossy(key).as_ref())
+        .env("ETCD_LOCK_KEY", key)
         .env("ETCD_LOCK_REV", revision.to_string());
     let (sender, ended) = oneshot::channel();
     std::thread::spawn(move || {
@@ -202,100 +259,36 @@ pub(super) async fn elect(context: &Context, listen: bool, args: &[String]) -> R
         }
     };
     let (client, display) = context.connect().await?;
-    let name = Bytes::from(name.clone());
-    match proposal {
-        None => observe(&client.without_timeout(), &display, name).await,
-        Some(value) => campaign(client, &display, name, value.clone().into()).await,
-    }
+    let Some(proposal) = proposal else {
+        let client = &client.retrying_forever();
+        return observe(Queue { client, name }, &display).await;
+    };
+
+    let lease = grant(&client, ELECTION_TTL).await?;
+    let client = &client.retrying_forever();
+    let queue = Queue { client, name };
+    let mut session = Session::new(queue, lease, ELECTION_TTL, "elect: session expired")?;
+    let acquired = session.acquire(proposal).await?;
+    session.hold(&display, &acquired).await
 }
 
 /// Prints each new leader until interrupted.
-async fn observe(client: &Client, display: &Display, name: Bytes) -> Result<(), Failure> {
-    let mut stop_signal = stop_signal()?;
-    let request = v3electionpb::LeaderRequest { name }.encode_to_vec();
-    let requests = tokio_stream::once(Bytes::from(request));
-    let mut leaders = client.stream(election_methods::OBSERVE, requests).await?;
-    loop {
-        let next = tokio::select! {
-            next = leaders.message() => next?,
-            _ = &mut stop_signal => return Ok(()),
-        };
-        let Some(bytes) = next else {
-            return Err(Failure::error("elect: observer lost"));
-        };
-        let leader = v3electionpb::LeaderResponse::decode(bytes);
-        let leader = leader.map_err(|error| Failure::error(error.to_string()))?;
+async fn observe(queue: Queue<'_>, display: &Display) -> Result<(), Failure> {
+    let stop_signal = stop_signal()?;
+    let observing = queue.observe(|header, leader| {
         let shown = pb::RangeResponse {
-            header: leader.header,
-            kvs: leader.kv.into_iter().collect(),
+            header: Some(header),
+            kvs: vec![leader.clone()],
             ..pb::RangeResponse::default()
         };
         display.show::<pb::RangeResponse>(&RawResponse {
             path: kv_methods::RANGE,
             bytes: shown.encode_to_vec().into(),
-        })?;
-    }
-}
+        })
+    });
 
-async fn campaign(
-    client: Client,
-    display: &Display,
-    name: Bytes,
-    value: Bytes,
-) -> Result<(), Failure> {
-    let lease = grant(&client, ELECTION_TTL).await?;
-    let client = client.without_timeout();
-    let mut stop_signal = stop_signal()?;
-    let expired = keep_alive(&client, lease, ELECTION_TTL);
-    tokio::pin!(expired);
-    let request = v3electionpb::CampaignRequest { name, lease, value };
-    let elected = tokio::select! {
-        elected = client.call(election_methods::CAMPAIGN, &request) => elected,
-        failure = &mut expired => Err(failure),
-        _ = &mut stop_signal => Err(Failure::error("context canceled")),
-    };
-    let outcome = async {
-        let leader = elected?.read::<v3electionpb::CampaignResponse>()?.leader;
-        let key = leader.as_ref().map(|leader| leader.key.clone());
-        show_key(&client, display, &key.unwrap_or_default()).await?;
-        tokio::select! {
-            _ = &mut expired => return Err(Failure::error("elect: session expired")),
-            _ = &mut stop_signal => {}
-        }
-        let request = v3electionpb::ResignRequest { leader };
-        let resigned = async {
-            client.call(election_methods::RESIGN, &request).await?;
-            Ok::<(), Failure>(())
-        };
-        within_ttl(ELECTION_TTL, resigned).await
-    };
-    let outcome = outcome.await;
-    let _ = within_ttl(ELECTION_TTL, revoke(&client, lease)).await;
-    outcome
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::options::{Options, read};
-
-    #[test]
-    fn session_expires_when_the_cluster_is_unreachable() {
-        // Accepts connections but never responds.
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let args = ["reevectl", "lock", "name"].map(str::to_owned);
-        let globals = read::<Options>(args).unwrap().globals;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .unwrap();
-        let ended = runtime.block_on(async {
-            let client = Client::new(&globals, &[address]).await.ok().unwrap();
-            let client = client.without_timeout();
-            let limit = Duration::from_secs(20);
-            tokio::time::timeout(limit, keep_alive(&client, 1, 1)).await
-        });
-        assert_eq!(ended, Ok(Failure::error("session expired")));
+    tokio::select! {
+        outcome = observing => outcome,
+        _ = stop_signal => Ok(()),
     }
 }

@@ -1,26 +1,25 @@
 //! `watch`: watches one key range, or several that are read from stdin.
 
 use super::{Context, txn};
-use crate::client::{Client, RawResponse, is_unavailable};
-use crate::failure::{self, Failure};
+use crate::client::RawResponse;
+use crate::failure::Failure;
 use crate::go_json::{self, OrderedObject};
 use crate::go_text::quoted;
 use crate::key_range::argument_bytes;
 use crate::options::{Format, Watch, read, usage_error};
 use crate::output::{Display, print, print_stderr};
-use bytes::Bytes;
 use clap::Parser;
 use prost::Message as _;
-use reeve_api::etcdserverpb::{self as pb, watch_methods, watch_request::RequestUnion};
+use reeve_api::etcdserverpb::{self as pb, watch_methods};
 use reeve_api::mvccpb::{Event, event::EventType};
 use reeve_api::schema::{Kind, method};
 use reeve_cli::client::describe_io_error;
-use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::future::poll_fn;
 use std::io::BufRead as _;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::Streaming;
+use std::task::Poll;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tonic::Status;
 
 const NO_COMMANDS: &str = "bad number of arguments (found separator --, but no commands)";
 const CANCELED_BY_SERVER: &str = "watch is canceled by the server";
@@ -46,7 +45,8 @@ pub(super) async fn watch(context: &Context, watch: Watch) -> Result<(), Failure
     }
     let request = request(&watch, &env_range)?;
     let (client, display) = context.connect().await?;
-    let mut watcher = ResumingWatch::new(&client, request);
+    let client = client.retrying_forever();
+    let mut watcher = reeve_client::Watch::new(client.inner(), request);
     loop {
         let update = watcher.next().await?;
         show(&display, &update, &watch.command)?;
@@ -92,114 +92,10 @@ fn request(watch: &Watch, env_range: &[OsString]) -> Result<pb::WatchCreateReque
     })
 }
 
-pub(super) fn create(request: pb::WatchCreateRequest) -> Bytes {
-    let request = pb::WatchRequest {
-        request_union: Some(RequestUnion::CreateRequest(request)),
-    };
-    request.encode_to_vec().into()
-}
-
-fn progress() -> Bytes {
-    let request = pb::WatchRequest {
-        request_union: Some(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})),
-    };
-    request.encode_to_vec().into()
-}
-
-/// A watch stream.
-pub(super) struct WatchStream {
-    requests: UnboundedSender<Bytes>,
-    responses: Streaming<Bytes>,
-}
-
-impl WatchStream {
-    /// Opens the stream with its first request, because servers send no headers before that.
-    pub(super) async fn open(client: &Client, first: Bytes) -> Result<Self, tonic::Status> {
-        let (requests, receiver) = unbounded_channel();
-        let _ = requests.send(first);
-        let stream = UnboundedReceiverStream::new(receiver);
-        let responses = client.stream(watch_methods::WATCH, stream).await?;
-        Ok(WatchStream {
-            requests,
-            responses,
-        })
-    }
-
-    /// Requests a progress notification, which the server sends after all events up to its revision.
-    pub(super) fn request_progress(&self) {
-        let _ = self.requests.send(progress());
-    }
-
-    pub(super) async fn next(&mut self) -> Result<pb::WatchResponse, tonic::Status> {
-        let bytes = self.responses.message().await?;
-        let bytes = bytes.ok_or_else(|| tonic::Status::unavailable("the stream has ended"))?;
-        pb::WatchResponse::decode(bytes).map_err(|error| tonic::Status::internal(error.to_string()))
-    }
-}
-
-/// A watch that reconnects and resumes after its last event when the server fails.
-pub(super) struct ResumingWatch<'a> {
-    client: &'a Client,
-    request: pb::WatchCreateRequest,
-    watch_stream: Option<WatchStream>,
-    /// Whether the user has been notified that no server is reachable.
-    is_waiting: bool,
-}
-
-impl<'a> ResumingWatch<'a> {
-    pub(super) fn new(client: &'a Client, request: pb::WatchCreateRequest) -> Self {
-        ResumingWatch {
-            client,
-            request,
-            watch_stream: None,
-            is_waiting: false,
-        }
-    }
-
-    /// The next response, other than a successful `created`.
-    pub(super) async fn next(&mut self) -> Result<pb::WatchResponse, Failure> {
-        loop {
-            let update = match &mut self.watch_stream {
-                Some(watch_stream) => watch_stream.next().await,
-                None => {
-                    let first = create(self.request.clone());
-                    match WatchStream::open(self.client, first).await {
-                        Ok(watch_stream) => {
-                            self.watch_stream = Some(watch_stream);
-                            continue;
-                        }
-                        Err(status) => Err(status),
-                    }
-                }
-            };
-            match update {
-                Ok(update) => {
-                    self.is_waiting = false;
-                    let revision = update.header.as_ref().map_or(0, |header| header.revision);
-                    let next = update.events.iter().filter_map(|event| event.kv.as_ref());
-                    let next = next.map(|kv| kv.mod_revision + 1).max();
-                    if let Some(next) = next {
-                        self.request.start_revision = next;
-                    } else if update.created && self.request.start_revision == 0 {
-                        self.request.start_revision = revision + 1;
-                    }
-                    if !update.created || update.canceled {
-                        return Ok(update);
-                    }
-                }
-                Err(status) if is_unavailable(&status) => {
-                    if self.watch_stream.take().is_none() && !self.is_waiting {
-                        print_stderr(&format!(
-                            "{}: waiting for the server",
-                            failure::describe_status(&status)
-                        ));
-                        self.is_waiting = true;
-                    }
-                }
-                Err(status) => return Err(status.into()),
-            }
-        }
-    }
+/// Splits events into those of each revision.
+pub(super) fn by_revision(events: &[Event]) -> impl Iterator<Item = &[Event]> {
+    let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
+    events.chunk_by(move |one, other| revision(one) == revision(other))
 }
 
 /// One line of interactive input.
@@ -209,47 +105,64 @@ struct Line {
     watch: Watch,
 }
 
+/// A watch of an interactive session. Each has its own stream, because a stream keeps the token that it was opened with.
+struct Watcher<'a> {
+    watch: reeve_client::Watch<'a>,
+    command: Vec<String>,
+}
+
 async fn interactive(context: &Context, env_range: &[OsString]) -> Result<(), Failure> {
     let (client, display) = context.connect().await?;
+    let client = client.retrying_forever();
     let mut lines = input();
-    let mut watch_stream: Option<WatchStream> = None;
-    let mut commands: BTreeMap<i64, Vec<String>> = BTreeMap::new();
-    let mut count = 0;
+    let mut watchers: Vec<Watcher<'_>> = Vec::new();
+
     loop {
-        let line = match &mut watch_stream {
-            None => lines.recv().await,
-            Some(watch_stream) => tokio::select! {
-                line = lines.recv() => line,
-                update = watch_stream.next() => {
-                    let update = update?;
-                    if !update.created || update.canceled {
-                        let command = commands.get(&update.watch_id);
-                        show(&display, &update, command.map_or(&[], Vec::as_slice))?;
-                    }
-                    continue;
+        let line = tokio::select! {
+            line = lines.recv() => line,
+            (index, update) = next_update(&mut watchers) => {
+                let update = update?;
+                // The watcher moves to the end, so that a busy one cannot starve the others.
+                let watcher = watchers.remove(index);
+                show(&display, &update, &watcher.command)?;
+                if !update.canceled {
+                    watchers.push(watcher);
                 }
-            },
-        };
-        let Some(line) = line else {
-            return Err(Failure::input("error reading watch request line: EOF"));
-        };
-        let Some(request) = parse_line(&line, env_range)? else {
-            continue;
-        };
-        let bytes = match request {
-            InteractiveRequest::Progress => progress(),
-            InteractiveRequest::Watch(mut request, command) => {
-                count += 1;
-                request.watch_id = count;
-                commands.insert(count, command);
-                create(*request)
+                continue;
             }
         };
-        match &watch_stream {
-            Some(watch_stream) => drop(watch_stream.requests.send(bytes)),
-            None => watch_stream = Some(WatchStream::open(&client, bytes).await?),
+
+        let line = line.ok_or_else(|| Failure::input("error reading watch request line: EOF"))?;
+        match parse_line(&line, env_range)? {
+            Some(InteractiveRequest::Watch(request, command)) => {
+                let watch = reeve_client::Watch::new(client.inner(), *request);
+                watchers.push(Watcher { watch, command });
+            }
+            Some(InteractiveRequest::Progress) => {
+                for watcher in &mut watchers {
+                    watcher.watch.request_progress();
+                }
+            }
+            None => {}
         }
     }
+}
+
+/// The next response of any watcher, and that watcher's index.
+async fn next_update(watchers: &mut [Watcher<'_>]) -> (usize, Result<pb::WatchResponse, Status>) {
+    let mut updates: Vec<_> = watchers
+        .iter_mut()
+        .map(|watcher| Box::pin(watcher.watch.next()))
+        .collect();
+    poll_fn(|context| {
+        for (index, update) in updates.iter_mut().enumerate() {
+            if let Poll::Ready(update) = update.as_mut().poll(context) {
+                return Poll::Ready((index, update));
+            }
+        }
+        Poll::Pending
+    })
+    .await
 }
 
 /// Reads stdin on a separate thread, because a blocking read cannot be used in `select!`.

@@ -2,7 +2,7 @@
 
 use super::members::Source;
 use super::{Archiver, Interruption};
-use crate::commands::watch::{self, WatchStream};
+use crate::commands::watch;
 use crate::failure::describe_status;
 use crate::output::print_stderr;
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use reeve_api::etcdserverpb::WatchCreateRequest;
 use reeve_api::journalpb::{ClockChange, Entry, JournalRequest, JournalResponse};
 use reeve_api::mvccpb::Event;
 use reeve_backup::archive::{Change, Position, Tail, describe_step};
+use reeve_client::WatchStream;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -247,8 +248,7 @@ impl Archiver {
             fragment: true,
             ..WatchCreateRequest::default()
         };
-        let stream =
-            WatchStream::open(self.members.client(source.endpoint), watch::create(request)).await;
+        let stream = WatchStream::open(self.members.client(source.endpoint).inner(), request).await;
         Ok(Events {
             stream: stream.map_err(|status| self.members.failure(source.endpoint, &status))?,
             buffer: VecDeque::new(),

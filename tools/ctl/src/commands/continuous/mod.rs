@@ -9,12 +9,10 @@ mod resume;
 
 use super::Context;
 use super::session::stop_signal;
-use crate::client::Client;
 use crate::failure::Failure;
 use crate::options::Backup;
 use crate::output::print_stderr;
 use members::{Members, Source};
-use reeve_api::journalpb::{RevisionTimesRequest, RevisionTimesResponse, journal_methods};
 use reeve_backup::archive::{ArchiveError, HistoryId, Tail, Writer};
 use reeve_backup::{Job, Options};
 use std::cell::{Cell, RefCell};
@@ -119,18 +117,6 @@ impl FailureLog {
             ));
         }
     }
-}
-
-/// The random number that a cluster got when it was created, restored or imported. `None` for etcd, for a cluster with members of
-/// release 0.2.0, and after an error.
-pub(super) async fn cluster_identity(client: &Client) -> Option<u64> {
-    let request = RevisionTimesRequest::default();
-    let response = client
-        .inner()
-        .call_decoded(journal_methods::REVISION_TIMES, &request)
-        .await;
-    let response: RevisionTimesResponse = response.ok()?;
-    Some(response.cluster_identity).filter(|identity| *identity != 0)
 }
 
 pub(super) async fn run(

@@ -151,7 +151,10 @@ async fn current_header(client: &Client, scope: &Scope) -> Result<pb::ResponseHe
         count_only: true,
         ..pb::RangeRequest::default()
     };
-    let response: pb::RangeResponse = client.call(kv_methods::RANGE, &request).await?.read()?;
+    let response: pb::RangeResponse = client
+        .call_with_retry(kv_methods::RANGE, &request, usize::MAX)
+        .await?
+        .read()?;
     Ok(response.header.unwrap_or_default())
 }
 

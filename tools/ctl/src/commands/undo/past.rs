@@ -5,7 +5,6 @@ use super::scope::Scope;
 use super::time::{USE_ARCHIVE, revision_at, warn_if_clock_is_ahead};
 use super::{current_header, current_revision};
 use crate::client::Client;
-use crate::commands::continuous::cluster_identity;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::options::{Time, Undo};
@@ -162,7 +161,7 @@ impl Past {
             .or(options.to_time.map(|time| Target::Time(time.0)));
         let mut target = target.unwrap_or(Target::Latest);
         let cluster_id = current_header(client, scope).await?.cluster_id;
-        let identity = cluster_identity(client).await.unwrap_or(0);
+        let identity = client.cluster_identity().await.unwrap_or(0);
         let history = archive.select_history_preferring(target, identity).await?;
         if options.read.history.is_none() {
             check_is_own(&history, cluster_id, identity)?;

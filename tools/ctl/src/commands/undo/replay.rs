@@ -1,10 +1,11 @@
 //! Reads past events from the cluster's uncompacted history.
 
 use crate::client::Client;
-use crate::commands::watch::{self, WatchStream};
+use crate::commands::watch;
 use crate::failure::Failure;
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
 use reeve_api::mvccpb::Event;
+use reeve_client::Watch;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -41,7 +42,7 @@ pub(super) async fn replay<T: Default>(
     observe: impl Fn(&mut T, &Event),
 ) -> Result<(T, i64), Failure> {
     'compacted: loop {
-        let mut stream = WatchStream::open(client, watch::create(request.clone())).await?;
+        let mut stream = Watch::new(client.inner(), request.clone());
         let (mut state, mut deadline) = (T::default(), Instant::now() + PROGRESS_INTERVAL);
         loop {
             // The server ignores progress requests while it still has past events to send.
@@ -58,7 +59,7 @@ pub(super) async fn replay<T: Default>(
             if update.canceled {
                 return Err(Failure::error(watch::reason(&update)));
             }
-            let is_progress = update.events.is_empty() && !update.created;
+            let is_progress = update.events.is_empty();
             if is_progress && update.header.unwrap_or_default().revision >= revision {
                 return Ok((state, request.start_revision));
             }
