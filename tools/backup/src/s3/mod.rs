@@ -63,6 +63,12 @@ fn bucket_error(error: &dyn std::error::Error) -> BackupError {
     BackupError::Bucket(describe(error))
 }
 
+/// Whether a read needs other settings. S3 responds with 403 to a wrong SSE-C key, and with 400 to a missing or needless one.
+fn is_refusal(error: &Error) -> bool {
+    // `object_store` exposes the status 400 only as text.
+    matches!(error, Error::PermissionDenied { .. }) || error.to_string().contains("400 Bad Request")
+}
+
 impl Bucket {
     /// Opens `BUCKET` or `BUCKET/PREFIX`.
     pub(crate) async fn open(location: &str, settings: &Settings) -> Result<Self, BackupError> {
@@ -126,6 +132,10 @@ impl Bucket {
         match self.store.get_range(&self.key(name), range).await {
             Ok(bytes) => Ok(Some(bytes)),
             Err(Error::NotFound { .. }) => Ok(None),
+            Err(error) if is_refusal(&error) => Err(BackupError::Settings(format!(
+                "S3: {}. Reading needs s3:GetObject, and the SSE-C or KMS key that the file was stored with",
+                describe(&error)
+            ))),
             Err(error) => Err(bucket_error(&error)),
         }
     }

@@ -8,7 +8,10 @@ use super::members::Source;
 use super::{Archiver, Interruption, RETRY_DELAY};
 use crate::output::{print, print_stderr};
 use reeve_api::journalpb::{JournalRequest, JournalResponse};
-use reeve_backup::archive::{Catalog, History, HistoryId, Keys, Position, Tail, Writer};
+use reeve_backup::BackupError;
+use reeve_backup::archive::{
+    ArchiveError, Catalog, History, HistoryId, Keys, Position, Tail, Writer,
+};
 use reeve_cli::join_all;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -106,8 +109,19 @@ impl Archiver {
         let Some(history) = history.filter(|_| self.tail.get().is_none()) else {
             return Ok(());
         };
+
+        let keys = match self.writer.compare_keys(history).await {
+            // A restore reads with one SSE-C key, so an archive with two could not be restored.
+            Err(ArchiveError::Storage(BackupError::Settings(reason))) => {
+                return Err(Interruption::Refused(format!(
+                    "cannot continue the archive: {reason}. To change the SSE-C key, use another destination"
+                )));
+            }
+            keys => keys?,
+        };
+
         let refusal = "the archive is encrypted: pass --encrypt-to, or use another destination";
-        match self.writer.compare_keys(history).await? {
+        match keys {
             Keys::Same => {}
             Keys::Changed => self.wants_snapshot.store(true, Ordering::Relaxed),
             Keys::Dropped => return Err(Interruption::Refused(refusal.to_owned())),
