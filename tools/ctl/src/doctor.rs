@@ -24,19 +24,25 @@ pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Fai
     if !matches!(display.format, Format::Simple | Format::Json) {
         return Err(display.unsupported());
     }
-    let cluster_state = survey::survey(context).await?;
+
+    let (client, _) = context.connect().await?;
+    // Without a quorum, both wait for a timeout.
+    let (cluster_state, identity) =
+        tokio::join!(survey::survey(context, &client), client.cluster_identity());
+    let cluster_state = cluster_state?;
+
     let findings = reeve_doctor::findings(&cluster_state);
     match display.format {
-        Format::Json => print(json(&cluster_state, &findings)),
-        _ => report(&cluster_state, &findings, Paint::new()).print(),
+        Format::Json => print(json(&cluster_state, identity, &findings)),
+        _ => report(&cluster_state, identity, &findings, Paint::new()).print(),
     }
     if let Some(path) = &doctor.bundle {
-        let report = report(&cluster_state, &findings, Paint::none());
+        let report = report(&cluster_state, identity, &findings, Paint::none());
         bundle::write(
             path,
             &cluster_state,
             &report,
-            &json(&cluster_state, &findings),
+            &json(&cluster_state, identity, &findings),
         )
         .map_err(Failure::file)?;
         // Use stderr, so that JSON output stays valid.
@@ -100,11 +106,20 @@ const HEADER: [&str; 9] = [
     "ID", "ROLE", "VERSION", "IN USE", "QUOTA", "BEHIND", "CLOCK", "FSYNC", "NAME",
 ];
 
-fn report(cluster_state: &ClusterState, findings: &[Finding], paint: Paint) -> Text {
+fn report(
+    cluster_state: &ClusterState,
+    identity: Option<u64>,
+    findings: &[Finding],
+    paint: Paint,
+) -> Text {
     let members = cluster_state.members.iter();
     let rows: Vec<_> = members.map(|member| row(cluster_state, member)).collect();
     let mut text = columns(HEADER, &rows);
     text.line("");
+    if let Some(identity) = identity {
+        text.line(format!("Cluster identity in backups: {identity:016x}"));
+    }
+
     for finding in findings {
         let (colour, severity) = match finding.severity {
             Severity::Problem => (Colour::Red, "problem"),
@@ -127,7 +142,7 @@ fn report(cluster_state: &ClusterState, findings: &[Finding], paint: Paint) -> T
     text
 }
 
-fn json(cluster_state: &ClusterState, findings: &[Finding]) -> String {
+fn json(cluster_state: &ClusterState, identity: Option<u64>, findings: &[Finding]) -> String {
     let text = |text: &str| escaped(&text.into());
     let number =
         |number: Option<f64>| number.map_or("null".to_owned(), |value| format!("{value:.3}"));
@@ -179,5 +194,9 @@ fn json(cluster_state: &ClusterState, findings: &[Finding]) -> String {
             list(cluster_state.members.iter().map(member).collect()),
         )
         .with("findings", list(findings.iter().map(finding).collect()))
+        .with(
+            "cluster_identity",
+            identity.map_or("null".to_owned(), |identity| format!("\"{identity:016x}\"")),
+        )
         .to_string()
 }

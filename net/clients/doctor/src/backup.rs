@@ -44,6 +44,23 @@ pub(crate) fn finding(cluster: &ClusterState, now: f64) -> Option<Finding> {
     } else {
         return None;
     };
+
+    // An archiver reports only to the voter that it reads from. The others keep the last report that they got.
+    let unread = cluster
+        .members
+        .iter()
+        .find(|member| member.status.is_ok() && !member.is_learner && member.metrics().is_none());
+    if let Some(member) = unread {
+        return Some(Finding {
+            severity: Severity::Note,
+            text: format!(
+                "cannot check the continuous backup: its archiver may report to {}, whose metrics are unreadable",
+                member.display_name()
+            ),
+            advice: "Run `reevectl backup status --max-age=60s` on the archive.".to_owned(),
+        });
+    }
+
     Some(Finding {
         severity,
         text,
@@ -55,6 +72,24 @@ pub(crate) fn finding(cluster: &ClusterState, now: f64) -> Option<Finding> {
 mod tests {
     use super::*;
     use crate::state::Member;
+
+    #[test]
+    fn an_old_report_proves_nothing_if_a_running_member_has_no_metrics() {
+        let report = "reeve_backup_archived_timestamp_seconds 100\n".to_owned();
+        let mut cluster = ClusterState {
+            members: vec![Member::new(1, "m1", false), Member::new(2, "m2", false)],
+            ..ClusterState::default()
+        };
+        cluster.members[0].http_responses = vec![("metrics", Ok(report))];
+        assert_eq!(
+            finding(&cluster, 500.0).unwrap().severity,
+            Severity::Problem
+        );
+
+        cluster.members[1].status = Ok(Default::default());
+        assert_eq!(finding(&cluster, 500.0).unwrap().severity, Severity::Note);
+        assert!(finding(&cluster, 110.0).is_none());
+    }
 
     #[test]
     fn the_most_recent_report_counts() {

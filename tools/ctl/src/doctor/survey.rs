@@ -10,8 +10,7 @@ use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
 use reeve_doctor::{ClusterState, Member};
 use std::time::{Duration, Instant, SystemTime};
 
-pub(super) async fn survey(context: &Context) -> Result<ClusterState, Failure> {
-    let (client, _) = context.connect().await?;
+pub(super) async fn survey(context: &Context, client: &Client) -> Result<ClusterState, Failure> {
     // A serializable request, so that a cluster without a leader can respond.
     let request = pb::MemberListRequest::default();
     let response = client.call(cluster_methods::MEMBER_LIST, &request).await;
