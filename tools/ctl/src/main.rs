@@ -62,7 +62,7 @@ fn main() -> ExitCode {
 /// Parses the command line. `help member add` is equivalent to `member add --help`.
 fn read(words: Vec<OsString>) -> Result<Options, clap::Error> {
     let program = words.first().cloned();
-    match options::read::<Options>(words)? {
+    match options::read_options(words)? {
         Options {
             command: Command::Help { args: path },
             ..

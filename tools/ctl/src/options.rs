@@ -279,6 +279,19 @@ pub(crate) fn read<T: CommandFactory + FromArgMatches>(
     T::from_arg_matches(&matches)
 }
 
+/// Parses the program's command line. `backup a DIR` abbreviates `backup adopt DIR`, but in `backup a` the word is a directory.
+pub(crate) fn read_options(args: Vec<OsString>) -> Result<Options, clap::Error> {
+    read(args.clone()).or_else(|error| {
+        // clap cannot turn abbreviations off for one command, so make them ambiguous. No argument can contain a NUL.
+        let rivals = ["status\0", "verify\0", "adopt\0"].map(clap::Command::new);
+        program()
+            .mut_subcommand("backup", |backup| backup.subcommands(rivals))
+            .try_get_matches_from(args)
+            .and_then(|matches| Options::from_arg_matches(&matches))
+            .map_err(|_| error)
+    })
+}
+
 fn customize(command: clap::Command) -> clap::Command {
     with_go_conventions(examples::with_examples(command))
 }

@@ -223,7 +223,8 @@ pub struct Cluster {
     pub(crate) cluster_id: Option<u64>,
     bytes: u64,
     pub(super) first_ms: i64,
-    pub(super) last_ms: i64,
+    /// The time of its last backup.
+    pub last_ms: i64,
     pub(super) last_revision: i64,
     pub succession: Succession,
     /// It was restored as a drill, and has not been adopted.

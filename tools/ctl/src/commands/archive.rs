@@ -29,6 +29,8 @@ pub(super) async fn run(context: &Context, backup: Backup) -> Result<(), Failure
             ));
         }
     };
+    check_not_a_slip(&options.place)?;
+
     let recipients = Recipients::parse(&backup.encrypt_to);
     let job = Job {
         recipients: recipients.map_err(|error| Failure::arguments(error.to_string()))?,
@@ -44,6 +46,43 @@ pub(super) async fn run(context: &Context, backup: Backup) -> Result<(), Failure
         ));
     }
     backup::run(context, options.clone(), &job).await
+}
+
+/// Refuses to create a directory whose name was probably meant as a subcommand.
+fn check_not_a_slip(place: &str) -> Result<(), Failure> {
+    if place.contains('/') || Path::new(place).is_dir() {
+        return Ok(());
+    }
+
+    let is_similar = |name: &&str| strsim::osa_distance(name, place) == 1;
+    let meant = match (place, BackupCommand::NAMES.into_iter().find(is_similar)) {
+        ("list", _) => "reevectl backup status".to_owned(),
+        ("restore", _) => "reeveutl snapshot restore".to_owned(),
+        (_, Some(name)) => format!("reevectl backup {name}"),
+        (_, None) => return Ok(()),
+    };
+    Err(Failure::arguments(format!(
+        "unknown backup command {place:?}: did you mean `{meant}`? To back up into a new directory of that name, use ./{}",
+        escape_controls(place)
+    )))
+}
+
+/// A cluster with a daily or more frequent backup has one within the last day.
+fn warn_if_in_service(cluster: &Cluster) {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let age = now
+        .as_secs()
+        .saturating_sub(cluster.last_ms.unsigned_abs() / 1000);
+    let age = match age {
+        ..120 => counted(age, "second"),
+        120..7200 => counted(age / 60, "minute"),
+        7200..=86_400 => counted(age / 3600, "hour"),
+        _ => return,
+    };
+    print_stderr(&format!(
+        "Warning: cluster {:016x} was backed up {age} ago, so it may still be in service. `reevectl doctor` shows a running cluster's identity.",
+        cluster.identity
+    ));
 }
 
 async fn adopt(context: &Context, options: &Adopt) -> Result<(), Failure> {
@@ -89,6 +128,8 @@ async fn adopt(context: &Context, options: &Adopt) -> Result<(), Failure> {
             "The {kind} {identity:016x} will become the production cluster, whose backups restores and checks use."
         ));
     }
+
+    replaced.iter().copied().for_each(warn_if_in_service);
     if !options.yes {
         undo::confirm()?;
     }

@@ -62,6 +62,10 @@ pub(crate) enum BackupCommand {
     Adopt(Adopt),
 }
 
+impl BackupCommand {
+    pub(crate) const NAMES: [&str; 3] = ["status", "verify", "adopt"];
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct BackupCheck {
     /// A directory, or s3://BUCKET/PREFIX
