@@ -1,0 +1,176 @@
+//! Long-running commands that cannot go on, or that do not know whether a write took effect.
+
+use crate::cluster::{Store, launch};
+use crate::tools::{assert_contains, directory, has_programs, reevectl, succeeds, wait_until};
+use reeve_testing::command::{Running, Signal};
+use reeve_testing::server::Server;
+use std::io::{self, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::spawn;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn command(server: &Server, line: &str) -> Command {
+    reevectl([server], &Vec::from_iter(line.split(' ')))
+}
+
+fn start(server: &Server, line: &str) -> Running {
+    Running::start(&mut command(server, line))
+}
+
+#[track_caller]
+fn assert_fails(running: &mut Running, text: &str) {
+    let output = running.finish(TIMEOUT);
+    assert!(output.code.is_some_and(|code| code != 0), "{output:?}");
+    assert_contains(&output.stderr, &[text]);
+}
+
+/// Forwards connections. One that carries a response while the flag is set never forwards a response again.
+fn relay(target: String, loses_responses: Arc<AtomicBool>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+
+    spawn(move || -> io::Result<()> {
+        loop {
+            let (mut client, _) = listener.accept()?;
+            let mut server = TcpStream::connect(&target)?;
+            let mut requests = client.try_clone()?;
+            let mut forwarded = server.try_clone()?;
+            spawn(move || io::copy(&mut requests, &mut forwarded));
+
+            let loses_responses = Arc::clone(&loses_responses);
+            spawn(move || {
+                let mut buffer = [0; 4096];
+                while let Ok(count @ 1..) = server.read(&mut buffer)
+                    && !loses_responses.load(Ordering::SeqCst)
+                    && client.write_all(&buffer[..count]).is_ok()
+                {}
+            });
+        }
+    });
+    address
+}
+
+#[test]
+fn a_mirror_applies_a_write_once_although_its_response_is_lost() {
+    if !has_programs() {
+        return;
+    }
+    let servers = [launch().start(), launch().start()];
+    let [source, copy] = servers.each_ref().map(Store::new);
+    let loses_responses = Arc::new(AtomicBool::new(false));
+    let address = relay(servers[1].endpoint(), Arc::clone(&loses_responses));
+
+    copy.put("a", "foreign");
+    source.put("a", "1");
+    let mirror = start(
+        &servers[0],
+        &format!("make-mirror {address} --command-timeout=2s --report-interval=50ms"),
+    );
+    mirror.next_stdout_line(|line| line == "1");
+
+    loses_responses.store(true, Ordering::SeqCst);
+    source.put("b", "2");
+    mirror.wait_for_log("waiting for the server");
+    loses_responses.store(false, Ordering::SeqCst);
+
+    mirror.next_stdout_line(|line| line == "2");
+    assert_eq!(copy.contents(), ["a=1", "b=2"]);
+    assert_eq!(copy.range(0).kvs[1].version, 1);
+}
+
+#[test]
+fn a_mirror_writes_without_the_read_permission_and_ends_when_its_watch_is_refused() {
+    if !has_programs() {
+        return;
+    }
+    let mut server = launch().start();
+    for line in [
+        "user add root:secret",
+        "user add mirror:secret",
+        "role add mirror",
+        "user grant-role mirror mirror",
+        "role grant-permission mirror read from/ --prefix",
+        "role grant-permission mirror write to/ --prefix",
+        "put from/a 1",
+        "auth enable",
+    ] {
+        succeeds(command(&server, line));
+    }
+
+    let flags = "--user=mirror:secret --dest-user=mirror:secret --prefix=from/ --dest-prefix=to/";
+    let mut mirror = start(
+        &server,
+        &format!(
+            "make-mirror {} {flags} --report-interval=50ms",
+            server.endpoint()
+        ),
+    );
+    let store = Store::new(&server);
+    mirror.next_stdout_line(|line| line == "1");
+    assert_eq!(store.contents(), ["from/a=1", "to/a=1"]);
+    store.delete_prefix("from/");
+    mirror.next_stdout_line(|line| line == "2");
+    assert!(store.contents().is_empty());
+
+    succeeds(command(&server, "--user=root:secret role delete mirror"));
+    server.terminate();
+    server.restart();
+    assert_fails(&mut mirror, "permission denied");
+}
+
+#[test]
+fn an_outage_beyond_the_ttl_ends_holders_but_not_waiters() {
+    if !has_programs() {
+        return;
+    }
+    let mut server = launch().start();
+    let store = Store::new(&server);
+    let mut blocker = start(&server, "lock --ttl=600 taken");
+    let mut holder = start(&server, "lock --ttl=8 held");
+    let mut keeper = start(&server, &format!("lease keep-alive {:x}", store.grant(12)));
+    for running in [&blocker, &holder, &keeper] {
+        running.next_stdout_line(|_| true);
+    }
+    let mut waiter = start(&server, "lock --ttl=8 taken echo acquired");
+    wait_until("the waiter's key", || store.contents().len() == 3);
+
+    server.kill();
+    assert_fails(&mut holder, "session expired");
+    assert_fails(&mut keeper, "may have expired");
+
+    server.restart();
+    blocker.process.signal(Signal::TERM);
+    let output = waiter.finish(TIMEOUT);
+    assert_eq!(
+        (output.code, &*output.stdout),
+        (Some(0), "acquired\n"),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn a_command_that_loses_its_lock_is_reported() {
+    if !has_programs() {
+        return;
+    }
+    let server = launch().start();
+    let store = Store::new(&server);
+    let gate = directory();
+    let script = r#"echo started; while [ -d "$0" ]; do sleep 0.2; done"#;
+    let mut lock = Running::start(
+        command(&server, "lock name -- /bin/sh -c")
+            .arg(script)
+            .arg(gate.path()),
+    );
+    lock.next_stdout_line(|_| true);
+
+    store.revoke(store.range(0).kvs[0].lease);
+    lock.wait_for_log("running without the lock");
+    drop(gate);
+    assert_fails(&mut lock, "session expired");
+}
