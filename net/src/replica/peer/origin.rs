@@ -207,6 +207,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_flags_are_encoded_as_in_0_5_0() {
+        let log = [1; 40];
+        for (flags, byte) in [(SENDER_NEVER_RAN, 1), (RECIPIENT_HAS_STARTED, 2)] {
+            let released = [&log[..], &[byte, 0, 0, 0, 0, 0, 0, 0]].concat();
+            let stated = LogOrigin::from_bytes(&log).map(|log| StatedOrigin { log, flags });
+            assert_eq!(encode(stated), released);
+            assert_eq!(StatedOrigin::from_bytes(&released), stated);
+        }
+    }
+
+    #[test]
     fn a_restored_member_refuses_only_a_log_in_which_it_has_started() {
         let log = LogOrigin::from_bytes(&[1; 40]);
         let stated = |never_ran, started: &[MemberId], peer| {

@@ -1,4 +1,4 @@
-//! Clusters with members of release 0.3.0, which state no origin, and of 0.4.0.
+//! Clusters with members of release 0.3.0, which state no origin, and of later releases.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,11 @@ fn a_restored_cluster_is_upgraded_and_rolled_back() {
     let Some(operator) = Operator::new("origin::upgrade") else {
         return;
     };
-    let releases = [old_server(), programs::fetched("released/04166ff7/reeve")];
+    let releases = [
+        old_server(),
+        programs::fetched("released/04166ff7/reeve"),
+        programs::fetched("released/402ec8fb/reeve"),
+    ];
     for old in releases.into_iter().flatten() {
         upgrade_and_roll_back(&operator, old);
     }

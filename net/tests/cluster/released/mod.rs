@@ -26,12 +26,13 @@ use reeve_testing::server::{Launch, Membership};
 use reeve_testing::{programs, run, scheduler};
 
 /// Each release with its fixtures. The first release had no separate layout for large stores, and only the second changed it.
-const RELEASES: [(&str, &[(&str, usize)]); 6] = [
+const RELEASES: [(&str, &[(&str, usize)]); 7] = [
     ("694e89e", FIXTURES.split_at(3).0),
     ("c491ea5", &FIXTURES),
     (OLD_LAYOUT, FIXTURES.split_at(3).0),
     ("dc5831dd", FIXTURES.split_at(3).0),
     ("ccc0ad4e", FIXTURES.split_at(3).0),
+    ("04166ff7", FIXTURES.split_at(3).0),
     (PREVIOUS, FIXTURES.split_at(3).0),
 ];
 
@@ -39,10 +40,10 @@ const RELEASES: [(&str, &[(&str, usize)]); 6] = [
 const OLD_LAYOUT: &str = "5540004e";
 
 /// The latest release.
-const PREVIOUS: &str = "04166ff7";
+const PREVIOUS: &str = "402ec8fb";
 
 /// The releases with packed values, v2 keys and in-place migration from etcd.
-const RECENT: [&str; 4] = [OLD_LAYOUT, "dc5831dd", "ccc0ad4e", PREVIOUS];
+const RECENT: [&str; 5] = [OLD_LAYOUT, "dc5831dd", "ccc0ad4e", "04166ff7", PREVIOUS];
 
 /// Each fixture and its number of members:
 ///

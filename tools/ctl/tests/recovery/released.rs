@@ -1,4 +1,4 @@
-//! Archives, archivers and members of releases 0.2.0 to 0.4.0.
+//! Archives, archivers and members of releases 0.2.0 to 0.5.0.
 
 use crate::cluster::{Store, launch, three_members_from};
 use crate::identity::archive_once;
@@ -17,6 +17,7 @@ use std::time::Duration;
 const RELEASE_0_2: &str = "dc5831dd";
 const RELEASE_0_3: &str = "ccc0ad4e";
 const RELEASE_0_4: &str = "04166ff7";
+const RELEASE_0_5: &str = "402ec8fb";
 
 /// `reeve` and `reevectl` of a release.
 fn released(commit: &str) -> Option<(PathBuf, PathBuf)> {
@@ -39,6 +40,26 @@ fn assert_restores(archive: &Archive, flags: &[&str], revision: i64) {
     let args = ["snapshot", "restore", &archive.place, "--dry-run"];
     let output = succeeds(reeveutl(&[&args, flags].concat()));
     assert_contains(&output, &[&format!("would restore revision {revision} ")]);
+}
+
+/// The archive has a cluster, a successor that was restored from an earlier state and has adopted it, and a drill of the successor.
+#[test]
+fn an_archive_of_0_5_0_restores() {
+    if !has_programs() {
+        return;
+    }
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recovery");
+    let archive = Archive::at(&fixtures.join(RELEASE_0_5));
+    for marker in ["successor", "replaces", "drill"] {
+        assert_eq!(archive.files(marker).len(), 1, "{marker}");
+    }
+    succeeds(archive.ctl(&["backup", "verify"], &[]));
+
+    let store_of = |flags| Store::new(&archive.restore(flags).0).contents();
+    assert_eq!(store_of(&[]), ["a=3", "b=1"]);
+    assert_eq!(store_of(&["--to-time=2027-01-03T15:14:07.053Z"]), ["a=2"]);
+    // Both clusters wrote this revision, so only the adoption selects one.
+    assert_eq!(store_of(&["--to-revision=5"]), ["a=3", "b=1"]);
 }
 
 /// The archive has a cluster, and the successor that was restored from its latest state.
@@ -166,6 +187,11 @@ fn a_rolling_upgrade_from_0_3_0_under_load_loses_no_write_in_the_members_or_the_
 #[test]
 fn a_rolling_upgrade_from_0_4_0_under_load_loses_no_write_in_the_members_or_the_archive() {
     upgrade_under_load(RELEASE_0_4);
+}
+
+#[test]
+fn a_rolling_upgrade_from_0_5_0_under_load_loses_no_write_in_the_members_or_the_archive() {
+    upgrade_under_load(RELEASE_0_5);
 }
 
 fn upgrade_under_load(commit: &str) {
