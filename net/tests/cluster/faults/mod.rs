@@ -1,6 +1,7 @@
 //! Process, network and disk faults under client load. Afterwards, the clients' history must be linearizable and complete.
 
 mod backups;
+mod cold_cache;
 mod disk_full;
 mod failover;
 mod kills;
