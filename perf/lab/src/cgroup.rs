@@ -3,11 +3,12 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use nix::sys::stat::{major, minor};
 
 use crate::error::{LabError, LabResult};
-use crate::files;
+use crate::{command, files};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
@@ -68,6 +69,14 @@ impl Cgroup {
             files::write(&file, &format!("{device} {key}{limit}"))?;
         }
         Ok(group)
+    }
+
+    /// A command that enters the group before it runs `program`, which may read its limits at once.
+    pub(crate) fn command(&self, program: &Path) -> Command {
+        let mut shell = command::new("sh", "-c");
+        shell.arg(r#"echo $$ > "$0" && exec "$@""#);
+        shell.arg(self.path.join("cgroup.procs")).arg(program);
+        shell
     }
 
     /// Moves a process into the group.

@@ -46,10 +46,13 @@ pub(crate) struct LabArguments {
     #[arg(long, env = "REEVE_LAB_ETCD")]
     etcd: Option<PathBuf>,
     /// A reeve binary, with reeveutl next to it [default: built from this tree]
-    #[arg(long, env = "REEVE_LAB_REEVE")]
-    pub(crate) reeve: Option<PathBuf>,
-    /// The command that built that binary, for the performance page
-    #[arg(long, value_name = "COMMAND", requires = "reeve")]
+    #[arg(long, env = "REEVE_LAB_REEVE", group = "prebuilt")]
+    reeve: Option<PathBuf>,
+    /// A directory with reeve, reeveutl and reeve-bench, instead of --reeve and --bench
+    #[arg(long, value_name = "DIRECTORY", group = "prebuilt")]
+    programs: Option<PathBuf>,
+    /// The command that built Reeve, for the performance page
+    #[arg(long, value_name = "COMMAND", requires = "prebuilt")]
     built_with: Option<String>,
     /// A reeve-bench binary [default: built from this tree]
     #[arg(long, env = "REEVE_LAB_BENCH")]
@@ -93,12 +96,12 @@ impl Lab {
         }
         Ok(Self {
             is_quick: arguments.quick,
-            build: match arguments.reeve {
+            build: match arguments.reeve() {
                 Some(_) => arguments.built_with.clone(),
                 None => Some("cargo build --release".to_owned()),
             },
             data: existing(&arguments.data)?,
-            generator: given_or(&arguments.bench, || build_workspace("reeve-bench"))?,
+            generator: given_or(&arguments.bench(), || build_workspace("reeve-bench"))?,
             binaries,
             cluster_tests: None,
             kube_apiserver: arguments
@@ -116,12 +119,25 @@ impl Lab {
 }
 
 impl LabArguments {
+    /// The prebuilt server, if there is one.
+    pub(crate) fn reeve(&self) -> Option<PathBuf> {
+        self.reeve.clone().or_else(|| self.program("reeve"))
+    }
+
+    fn bench(&self) -> Option<PathBuf> {
+        self.bench.clone().or_else(|| self.program("reeve-bench"))
+    }
+
+    fn program(&self, name: &str) -> Option<PathBuf> {
+        Some(self.programs.as_ref()?.join(name))
+    }
+
     fn binary(&self, product: Product) -> LabResult<PathBuf> {
         let peers = || given_or(&self.peers, || build("perf/peers/build", "", "peers"));
         match product {
             Product::Etcd => given_or(&self.etcd, || build("perf/etcd/build", "", "oracle/etcd")),
             // The sweep finds reeveutl next to reeve.
-            Product::Reeve => given_or(&self.reeve, || {
+            Product::Reeve => given_or(&self.reeve(), || {
                 build_workspace("reeveutl").and(build_workspace("reeve"))
             }),
             Product::Baseline => existing(&self.baseline.clone().unwrap_or_default()),

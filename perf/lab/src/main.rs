@@ -6,6 +6,8 @@
 mod bench;
 mod benchmarks;
 mod cgroup;
+mod cloud_disk;
+mod cold_store;
 mod command;
 mod delay;
 mod disk_settle;
@@ -13,6 +15,7 @@ mod error;
 mod files;
 mod lab;
 mod large_store;
+mod latency_chart;
 mod page;
 mod profile;
 mod results;
@@ -81,6 +84,14 @@ enum Command {
         #[command(flatten)]
         run: PublishArguments,
     },
+    /// Measure and generate only that page's part on latency over load, reboots and large stores
+    PublishLatency {
+        /// Only generate the part, from the results in this directory
+        #[arg(long, value_name = "DIRECTORY")]
+        render: Option<PathBuf>,
+        #[command(flatten)]
+        run: PublishArguments,
+    },
     /// Take a store that is larger than memory through a restart, a compaction, a snapshot and a new member
     LargeStore(large_store::LargeStoreArguments),
     /// Make a flame graph of a server under a workload
@@ -135,6 +146,10 @@ fn execute(command: Command) -> LabResult<()> {
         Command::Publish { render, run } => match render {
             Some(directory) => page::render(&results::Run::read(&directory)?),
             None => runner::publish(&run),
+        },
+        Command::PublishLatency { render, run } => match render {
+            Some(directory) => page::render_latency(&results::Run::read(&directory)?),
+            None => runner::publish_latency(&run),
         },
         Command::LargeStore(arguments) => large_store::run(&arguments),
         Command::Profile {

@@ -1,9 +1,10 @@
 //! Generates the performance page and the README's Performance section from the results of one run.
 //!
 //! In the page's template, a line `$NAME NAME...` becomes the table and the methods of those benchmarks. `$summary`, `$host` and
-//! `$etcd_wins` are computed from the whole run.
+//! `$etcd_wins` are computed from the whole run. The part on latency has its own template and its own run, so that it can be measured alone.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::Path;
 
 use reeve_bench::report::number::number;
@@ -14,14 +15,20 @@ use crate::error::{LabError, LabResult};
 use crate::lab::Product;
 use crate::results::Run;
 use crate::table::{self, Row};
-use crate::{files, print_line};
+use crate::{files, latency_chart, print_line};
 
-const TEMPLATE: &str = "perf/page.md.in";
+pub(crate) const TEMPLATE: &str = "perf/page.md.in";
+pub(crate) const LATENCY_TEMPLATE: &str = "perf/latency.md.in";
+pub(crate) const RESULTS: &str = "perf/results";
+pub(crate) const LATENCY_RESULTS: &str = "perf/results/latency";
+const LATENCY_START: &str = "<!-- perf/run publish-latency generates this part. -->\n";
+const LATENCY_END: &str = "<!-- End of that part. -->";
 const PAGE: &str = "docs/performance.md";
 const README: &str = "README.md";
 const README_HEADING: &str = "\n## Performance\n";
 const SUMMARY: &str = "$summary";
 const HOST: &str = "$host";
+const CHART: &str = "$chart";
 const ETCD_WINS: &str = "$etcd_wins";
 
 /// The rows of the README and of the page's summary: the benchmark, the figure, and its title there.
@@ -34,14 +41,14 @@ const HEADLINES: [(&str, &str, &str); 10] = [
     ("watchers", "Kubernetes at 100 writes/s, 4 reactors: CPU per write, all members, µs", "Kubernetes at 100 writes/s, with watches: CPU per write on three members, µs"),
     ("floods", "Small flood: bystander's put p50, ms", "One client's put during another's flood of small puts, p50, ms"),
     ("failover", "Leader killed: median time to the next acknowledged write, ms", "Time from a crash of the leader's process to the next write, median, ms"),
-    ("million", "1 million keys: time from a restart after SIGKILL to the first read, ms", "Restart after a crash with 1 million keys, ms"),
+    ("million", "1 million keys: time from a restart after SIGKILL to the first read, ms", "Restart after a crash with 1 million keys and a warm page cache, ms"),
     ("cluster", "Idle: CPU per member, ms/s", "Idle cluster with 18 MB of data: CPU per member, ms/s"),
     ("cluster", "Idle: anonymous memory per member, MB", "The same: anonymous memory per member, MB"),
 ];
 
-/// The benchmarks that the page shows, in the order of measurement.
-pub(crate) fn benchmarks() -> LabResult<Vec<&'static Benchmark>> {
-    published(&files::read(Path::new(TEMPLATE))?)
+/// The benchmarks that the template at this path shows, in the order of measurement.
+pub(crate) fn benchmarks(template: &str) -> LabResult<Vec<&'static Benchmark>> {
+    published(&files::read(Path::new(template))?)
 }
 
 /// Whether the README repeats a figure of this benchmark.
@@ -52,7 +59,7 @@ pub(crate) fn is_headline(benchmark: &str) -> bool {
 fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
     let lines = template
         .lines()
-        .filter(|line| ![SUMMARY, HOST, ETCD_WINS].contains(line));
+        .filter(|line| ![SUMMARY, HOST, CHART, ETCD_WINS].contains(line));
     let names = lines
         .filter_map(|line| line.strip_prefix('$'))
         .flat_map(str::split_whitespace);
@@ -67,7 +74,10 @@ pub(crate) fn render(run: &Run) -> LabResult<()> {
         files::read(Path::new(TEMPLATE))?,
         files::read(Path::new(README))?,
     );
-    let (page, readme) = generate(run.clone(), &template, &readme)?;
+    let (mut page, readme) = generate(run.clone(), &template, &readme)?;
+    let old = files::read(Path::new(PAGE))?;
+    page.replace_range(latency_part(&page)?, &old[latency_part(&old)?]);
+
     let paths = if run.is_quick {
         ["performance.md", README].map(|name| run.directory.join(name))
     } else {
@@ -78,6 +88,73 @@ pub(crate) fn render(run: &Run) -> LabResult<()> {
         print_line(format!("wrote {}", path.display()));
     }
     Ok(())
+}
+
+/// Replaces only the page's part on latency. For a smoke test, it writes a copy of the page into the run's directory instead.
+pub(crate) fn render_latency(run: &Run) -> LabResult<()> {
+    let template = files::read(Path::new(LATENCY_TEMPLATE))?;
+    let chart = latency_chart::markdown(&run.directory, &link(run, LATENCY_RESULTS))?;
+    let page = with_latency(
+        files::read(Path::new(PAGE))?,
+        run.clone(),
+        &template,
+        &chart,
+    )?;
+
+    let path = if run.is_quick {
+        run.directory.join("performance.md")
+    } else {
+        PAGE.into()
+    };
+    files::write(&path, &page)?;
+    print_line(format!("wrote {}", path.display()));
+    Ok(())
+}
+
+fn with_latency(mut page: String, mut run: Run, template: &str, chart: &str) -> LabResult<String> {
+    run.measurements
+        .retain(|one| one.product != Product::Baseline);
+    let host = host(
+        &run,
+        "The figures of this section come from a separate run",
+        LATENCY_RESULTS,
+    );
+    let part = expand(&run, template, &[(HOST, &host), (CHART, chart)])?;
+
+    page.replace_range(latency_part(&page)?, &format!("\n{part}\n"));
+    Ok(page)
+}
+
+fn latency_part(page: &str) -> LabResult<Range<usize>> {
+    match (page.find(LATENCY_START), page.find(LATENCY_END)) {
+        (Some(start), Some(end)) if start < end => Ok(start + LATENCY_START.len()..end),
+        _ => Err(LabError::Unsupported(format!(
+            "{PAGE} and its template need the lines {LATENCY_START:?} and {LATENCY_END:?}"
+        ))),
+    }
+}
+
+/// Replaces the lines that name a variable or benchmarks.
+fn expand(run: &Run, template: &str, variables: &[(&str, &str)]) -> LabResult<String> {
+    let mut text = String::new();
+    for line in template.lines() {
+        if let Some((_, value)) = variables.iter().find(|(name, _)| *name == line) {
+            text += value;
+        } else if let Some(names) = line.strip_prefix('$') {
+            let names = Vec::from_iter(names.split_whitespace());
+            text += &section(run, &benchmarks::select(&names)?);
+        } else {
+            text += line;
+        }
+        text.push('\n');
+    }
+    Ok(text)
+}
+
+/// The path from the page to a run that is published under `parent`.
+fn link(run: &Run, parent: &str) -> String {
+    let name = run.directory.file_name().unwrap_or_default();
+    format!("../{parent}/{}", name.display())
 }
 
 /// Returns the page, and `readme` with a new Performance section.
@@ -91,20 +168,22 @@ fn generate(mut run: Run, template: &str, readme: &str) -> LabResult<(String, St
             "the run has no figure of both Reeve and etcd".into(),
         ));
     }
-    let mut page = String::new();
-    for line in template.lines() {
-        page += &match (line, line.strip_prefix('$')) {
-            (HOST, _) => host(&run),
-            (SUMMARY, _) => headline_table(&run),
-            (ETCD_WINS, _) => ranking.summary(),
-            (_, Some(names)) => section(
-                &run,
-                &benchmarks::select(&Vec::from_iter(names.split_whitespace()))?,
-            ),
-            (_, None) => line.to_owned(),
-        };
-        page.push('\n');
-    }
+
+    let host = host(
+        &run,
+        "Unless a section names its own, all figures come from one run",
+        RESULTS,
+    );
+    let page = expand(
+        &run,
+        template,
+        &[
+            (HOST, &host),
+            (SUMMARY, &headline_table(&run)),
+            (ETCD_WINS, &ranking.summary()),
+        ],
+    )?;
+
     let parts = readme.split_once(README_HEADING);
     let parts = parts.and_then(|(before, rest)| Some((before, &rest[rest.find("\n## ")?..])));
     let missing = || LabError::Unsupported(format!("{README} has no Performance section"));
@@ -168,7 +247,7 @@ fn rounds(run: &Run, is_selected: fn(&str) -> bool) -> String {
     }
 }
 
-fn host(run: &Run) -> String {
+fn host(run: &Run, opening: &str, parent: &str) -> String {
     let (host, date) = (&run.environment, &run.date);
     let rounds = rounds(run, |_| true);
     let commit = run
@@ -179,14 +258,14 @@ fn host(run: &Run) -> String {
     others.remove(&Product::Reeve);
     let others =
         Vec::from_iter(others.into_iter().map(|product| versioned(run, product))).join(", ");
-    let directory = run.directory.file_name().unwrap_or_default().display();
+    let directory = link(run, parent);
     let build = run
         .build
         .as_ref()
         .map(|command| format!("built with `{command}`"));
     let build = build.unwrap_or_else(|| "as a prebuilt binary".to_owned());
     let mut text = format!(
-        "All figures come from one run on {date}, with {rounds} ([results](../perf/results/{directory}/results.json)).\n\
+        "{opening} on {date}, with {rounds} ([results]({directory}/results.json)).\n\
          It measured {} at commit {commit}, {build}.\n\
          Compared with: {others}. Host: {}, {} cores, {} of memory, Linux {}.",
         versioned(run, Product::Reeve),
@@ -314,6 +393,35 @@ mod tests {
                 && readme.ends_with(".\n\n## Limits\n")
         );
         assert!(!readme.contains("old"));
+    }
+
+    #[test]
+    fn the_part_on_latency_names_its_own_run_and_replaces_nothing_else() {
+        let publish = |page, date: &str| {
+            let measured = |product, value| ("reboot", product, 1, vec![lower("requests", value)]);
+            let mut run = run_of(vec![
+                measured(Etcd, 400.0),
+                measured(Reeve, 200.0),
+                measured(Baseline, 555.0),
+            ]);
+            run.date = date.to_owned();
+            with_latency(page, run, include_str!("../../latency.md.in"), "the chart").unwrap()
+        };
+        let empty = include_str!("../../page.md.in");
+        let mut page = publish(publish(empty.to_owned(), "Monday"), "Friday");
+
+        for text in [
+            "run on Friday",
+            "commit abc",
+            "the chart",
+            "| requests | 400 | 200 | 0.50 |\n",
+        ] {
+            assert!(page.contains(text), "{text}: {page}");
+        }
+        assert!(!page.contains("Monday"));
+
+        page.replace_range(latency_part(&page).unwrap(), "");
+        assert_eq!(page, empty);
     }
 
     #[test]

@@ -9,9 +9,8 @@ use crate::benchmarks::{self, Benchmark};
 use crate::error::{LabError, LabResult};
 use crate::lab::{Lab, LabArguments, Product};
 use crate::results::{Measurement, Run};
-use crate::{command, disk_settle, files, page, print_line, table};
+use crate::{command, disk_settle, files, latency_chart, page, print_line, table};
 
-const PUBLISHED_RESULTS: &str = "perf/results";
 const OTHER_RESULTS: &str = "perf/out/results";
 
 #[derive(Debug, clap::Args)]
@@ -81,28 +80,52 @@ pub(crate) fn measure(
 
 /// Measures what the run lacks for the performance page, and generates the page even if some measurements have failed.
 pub(crate) fn publish(arguments: &PublishArguments) -> LabResult<()> {
-    let LabArguments { quick, reeve, .. } = &arguments.rounds.lab;
+    publish_part(arguments, page::TEMPLATE, page::RESULTS, |_, run| {
+        page::render(run)
+    })
+}
+
+/// Like [`publish`], for the page's part on latency.
+pub(crate) fn publish_latency(arguments: &PublishArguments) -> LabResult<()> {
+    publish_part(
+        arguments,
+        page::LATENCY_TEMPLATE,
+        page::LATENCY_RESULTS,
+        |lab, run| {
+            latency_chart::measure(lab, &run.directory)?;
+            page::render_latency(run)
+        },
+    )
+}
+
+fn publish_part(
+    arguments: &PublishArguments,
+    template: &str,
+    results: &str,
+    render: fn(&Lab, &Run) -> LabResult<()>,
+) -> LabResult<()> {
+    let quick = arguments.rounds.lab.quick;
+    let reeve = arguments.rounds.lab.reeve();
     let changes = "status --porcelain --untracked-files=no -- :!*.md :!perf";
     if !quick && reeve.is_none() && !command::run(&mut command::new("git", changes))?.is_empty() {
         let text = "the working tree has changes; commit them first, so that the page can name the measured commit";
         return Err(LabError::Unsupported(text.into()));
     }
-    let (benchmarks, again) = (page::benchmarks()?, benchmarks::select(&arguments.again)?);
+    let (benchmarks, again) = (
+        page::benchmarks(template)?,
+        benchmarks::select(&arguments.again)?,
+    );
     let plan = arguments.rounds.plan(&benchmarks, |benchmark, product| {
         product != Product::Baseline || benchmark.guards_regressions
     })?;
     let lab = arguments.rounds.lab(&plan)?;
-    let parent = if *quick {
-        OTHER_RESULTS
-    } else {
-        PUBLISHED_RESULTS
-    };
+    let parent = if quick { OTHER_RESULTS } else { results };
     let mut run = Run::open(Path::new(parent), &lab)?;
     forget(&mut run, &again);
     let rounds = &arguments.rounds;
     rounds.measure(&plan, page::is_headline, &lab, &mut run)?;
     print_table(&run, &benchmarks);
-    page::render(&run)?;
+    render(&lab, &run)?;
     check_failures(&run, &plan)
 }
 

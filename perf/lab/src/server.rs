@@ -16,9 +16,6 @@ use crate::command::{self, Job};
 use crate::error::{LabError, LabResult};
 use crate::{delay, files};
 
-/// Time allowed for all members to serve their first read.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
-
 /// The settings of a cluster.
 pub(crate) struct Setup {
     pub(crate) members: usize,
@@ -37,6 +34,8 @@ pub(crate) struct Setup {
     pub(crate) learner_volume: Option<PathBuf>,
     /// Time allowed for one request, and for one run of the load generator.
     pub(crate) timeout: Duration,
+    /// Time allowed for all members to serve their first read.
+    pub(crate) start_timeout: Duration,
 }
 
 impl Setup {
@@ -51,6 +50,7 @@ impl Setup {
             cgroup: None,
             learner_volume: None,
             timeout: Duration::from_secs(240),
+            start_timeout: Duration::from_secs(120),
         }
     }
 
@@ -114,16 +114,17 @@ impl Server {
     /// Starts the members that have no process.
     fn launch(&mut self) -> LabResult<()> {
         for index in self.members.len()..self.ports.len() {
-            let mut command = command::new(&self.binary, "--log-level=error");
+            let mut command = match &self.setup.cgroup {
+                Some(cgroup) => cgroup.command(&self.binary),
+                None => command::new(&self.binary, ""),
+            };
+            command.arg("--log-level=error");
             command.args(self.flags(index)).args(&self.setup.flags);
             command.envs(self.setup.variables.clone());
             let job = Job::start(
                 &mut command,
                 &self.directory().join(format!("m{index}.log")),
             )?;
-            if let Some(cgroup) = &self.setup.cgroup {
-                cgroup.add(job.process.pid())?;
-            }
             self.members.push(job);
         }
         Ok(())
@@ -170,6 +171,25 @@ impl Server {
         self.launch()
     }
 
+    /// Like [`Self::join`], for a member that does not share the limits of the others.
+    pub(crate) fn join_outside_cgroup(&mut self, peer: u16) -> LabResult<()> {
+        let cgroup = self.setup.cgroup.take();
+        let joined = self.join(peer);
+        self.setup.cgroup = cgroup;
+        joined
+    }
+
+    /// Stops all members with SIGTERM.
+    pub(crate) fn terminate(&mut self) -> LabResult<()> {
+        for mut job in self.members.drain(..) {
+            job.process.signal(reeve_launch::Signal::TERM);
+            if job.process.wait(self.setup.timeout).is_none() {
+                return Err(LabError::Server("a member did not stop".into()));
+            }
+        }
+        Ok(())
+    }
+
     /// Kills all members with SIGKILL and starts them again. Returns the time from that start until they have served a read.
     pub(crate) fn kill_and_restart(&mut self) -> LabResult<Duration> {
         self.members.clear();
@@ -185,7 +205,7 @@ impl Server {
         for member in 0..self.members.len() {
             while let Err(error) = self.count(member, b"x") {
                 self.check_running()?;
-                if start.elapsed() > START_TIMEOUT {
+                if start.elapsed() > self.setup.start_timeout {
                     return Err(LabError::Server(format!("m{member} is not ready: {error}")));
                 }
                 std::thread::sleep(Duration::from_millis(5));
@@ -266,6 +286,12 @@ impl Server {
     pub(crate) fn database_mb(&self) -> LabResult<f64> {
         const DB_SIZE: u32 = 3;
         Ok(self.status(0, DB_SIZE)? / 1e6)
+    }
+
+    /// The first member's metrics, in the Prometheus text format.
+    pub(crate) fn metrics(&self) -> LabResult<String> {
+        let request = format!("-fsS --noproxy * http://{}/metrics", self.endpoint_of(0));
+        command::run(&mut command::new("curl", &request))
     }
 
     /// A field of a member's status.

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::{Benchmark, DEFAULTS};
 use crate::bench::{Bench, completed};
 use crate::cgroup::Cgroup;
-use crate::error::LabResult;
+use crate::error::{LabError, LabResult};
 use crate::results::{Figure, higher, lower, neutral};
 use crate::server::{Server, Setup};
 use crate::volume::Volume;
@@ -40,6 +40,17 @@ pub(super) const IOPS: Benchmark = Benchmark {
         values of 560 bytes, and then receives 3,000 puts/s for 25 s.",
     seconds: 41,
     measure: limited_iops,
+    ..DEFAULTS
+};
+
+pub(super) const IOPS_STALLS: Benchmark = Benchmark {
+    name: "iops-stalls",
+    aliases: &["volume"],
+    title: "stalled commits on a volume of 500 IOPS",
+    method: "An empty member on the volume of `iops` receives 3,000 puts/s. Its fsync histogram counts the slow commits in the 45 s that \
+        follow the first second, in which Reeve detects the limit.",
+    seconds: 50,
+    measure: iops_stalls,
     ..DEFAULTS
 };
 
@@ -78,7 +89,7 @@ fn distance(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
     );
     let result = bench.run(&start(80)?, &workload)?;
     let latency = completed(&result, "put")?.latency_us;
-    // About half of the puts go to the leader, so the median would be one round trip or two by chance.
+    // A third of the puts go to the leader and take one round trip. The tail shows those that a follower forwards.
     let name = "80 ms round trip, 100 puts/s of 10 KB: p99, ms";
     figures.push(lower(name, latency.p99 / 1e3));
     Ok(figures)
@@ -155,6 +166,48 @@ fn limited_iops(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
         lower("3,000 puts/s on 500 IOPS: p50, ms", latency.p50 / 1e3),
         lower("3,000 puts/s on 500 IOPS: p99, ms", latency.p99 / 1e3),
     ])
+}
+
+fn iops_stalls(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
+    // A cgroup enforces its limit in time slices. The emulated cloud disk delays requests evenly, which causes no stalls.
+    let volume = Volume::new(&bench.lab.data)?;
+    let setup = Setup {
+        cgroup: Some(Cgroup::write_limit(&volume.mount_point(), 500)?),
+        ..Setup::members(1)
+    };
+    let server = Server::start(
+        bench.lab.binary(bench.product)?,
+        &volume.mount_point(),
+        setup,
+    )?;
+
+    let workload =
+        "put --rate=3000 --conns=3 --clients=3000 --threads=1 --val-size=560 --timeout=60s";
+    let seconds = bench.seconds(45);
+    let (stalls, puts) =
+        bench.during_load(&server, (&server.endpoints(), workload), (100, 1), || {
+            let before = commits_over_32_ms(&server)?;
+            bench.sleep(seconds);
+            Ok(commits_over_32_ms(&server)? - before)
+        })?;
+
+    let name = "3,000 puts/s on 500 IOPS for 45 s";
+    Ok(vec![
+        lower(format!("{name}: commits over 32 ms"), stalls),
+        neutral(format!("{name}: achieved puts/s"), puts / seconds as f64),
+    ])
+}
+
+fn commits_over_32_ms(server: &Server) -> LabResult<f64> {
+    let metrics = server.metrics()?;
+    let bucket = |bound: &str| {
+        let name = format!("etcd_disk_wal_fsync_duration_seconds_bucket{{le=\"{bound}\"}} ");
+        metrics
+            .lines()
+            .find_map(|line| line.strip_prefix(&name)?.parse::<f64>().ok())
+            .ok_or_else(|| LabError::WrongResult(format!("the metrics lack {name}")))
+    };
+    Ok(bucket("+Inf")? - bucket("0.032")?)
 }
 
 fn slow_follower(bench: Bench<'_>) -> LabResult<Vec<Figure>> {

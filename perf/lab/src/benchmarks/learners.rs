@@ -101,13 +101,7 @@ fn join(
     let mut load = bench.spawn(&server, &server.endpoint_of(0), &workload)?;
     bench.sleep(2);
 
-    let port = free_port()?;
-    let etcdctl = bench.lab.binary(Product::Etcd)?.with_file_name("etcdctl");
-    let add = format!(
-        "--endpoints={} --command-timeout=60s member add m1 --learner --peer-urls=http://127.0.0.1:{port}",
-        server.endpoint_of(0)
-    );
-    command::run(&mut command::new(etcdctl, &add))?;
+    let port = add(bench, &server)?;
     server.setup.learner_volume = volume.map(|(path, _)| path.to_owned());
     let first_index = server.status(0, RAFT_INDEX)?;
     let start = Instant::now();
@@ -137,8 +131,20 @@ fn join(
     ])
 }
 
+/// Adds a learner to the membership, and returns its peer port.
+pub(super) fn add(bench: Bench<'_>, server: &Server) -> LabResult<u16> {
+    let port = free_port()?;
+    let etcdctl = bench.lab.binary(Product::Etcd)?.with_file_name("etcdctl");
+    let add = format!(
+        "--endpoints={} --command-timeout=60s member add m1 --learner --peer-urls=http://127.0.0.1:{port}",
+        server.endpoint_of(0)
+    );
+    command::run(&mut command::new(etcdctl, &add))?;
+    Ok(port)
+}
+
 /// Waits for the learner. Returns false after the timeout.
-fn catches_up(server: &mut Server) -> LabResult<bool> {
+pub(super) fn catches_up(server: &mut Server) -> LabResult<bool> {
     let start = Instant::now();
     while start.elapsed() < CATCH_UP_TIMEOUT {
         server.check_running()?;
@@ -155,9 +161,8 @@ fn catches_up(server: &mut Server) -> LabResult<bool> {
 }
 
 /// The transfers that the voter has begun, whatever their outcome.
-fn snapshots_sent(server: &Server) -> LabResult<f64> {
-    let request = format!("-fsS --noproxy * http://{}/metrics", server.endpoint_of(0));
-    let metrics = command::run(&mut command::new("curl", &request))?;
+pub(super) fn snapshots_sent(server: &Server) -> LabResult<f64> {
+    let metrics = server.metrics()?;
     let counts = metrics.lines().filter_map(|line| {
         let (name, rest) = line
             .strip_prefix("etcd_network_snapshot_send_")?

@@ -1,6 +1,7 @@
 //! The benchmarks. Each starts its own servers, and returns the figures of one product.
 
 mod cluster_tests;
+mod cold;
 mod everyday;
 mod interference;
 mod kubernetes;
@@ -20,7 +21,7 @@ pub(crate) use lists::LISTS;
 
 pub(crate) struct Benchmark {
     pub(crate) name: &'static str,
-    /// The row numbers and scenario names of earlier releases.
+    /// The names of its groups, and the row numbers and scenario names of earlier releases.
     aliases: &'static [&'static str],
     /// What it measures, as a phrase.
     pub(crate) title: &'static str,
@@ -55,7 +56,7 @@ const DEFAULTS: Benchmark = Benchmark {
 };
 
 /// All benchmarks in the order of measurement. A time limit cuts off the last ones.
-pub(crate) const ALL: [&Benchmark; 24] = [
+pub(crate) const ALL: [&Benchmark; 33] = [
     &everyday::CLUSTER,
     &everyday::WATCHERS,
     &interference::DISTANCE,
@@ -77,6 +78,15 @@ pub(crate) const ALL: [&Benchmark; 24] = [
     &lists::LISTS,
     &saturation::MEMBERS,
     &sweep::SWEEP,
+    &cold::REBOOT,
+    &cold::LIST,
+    &cold::BEYOND_MEMORY,
+    &cold::READERS,
+    &cold::COMPACTION,
+    &cold::COMPACTION_IN_256_MIB,
+    &cold::COMPACTION_NEAR_QUOTA,
+    &cold::SNAPSHOT,
+    &interference::IOPS_STALLS,
     &interference::SLOW_FOLLOWER,
     &learners::SLOW_VOLUME,
     &learners::UNDER_LOAD,
