@@ -11,6 +11,7 @@ mod etcd;
 mod fake;
 mod login;
 mod profile;
+mod released;
 mod replay;
 mod replay_cost;
 mod report;
