@@ -83,6 +83,8 @@ release_upgrades() {
 release_artifacts() {
     deploy/release/build
     deploy/release/test
+    deploy/release/test-sbom amd64
+    deploy/release/test-sbom arm64
 }
 
 # Needs the programs that release_artifacts has built.
