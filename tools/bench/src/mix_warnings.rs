@@ -96,36 +96,22 @@ fn unused_keys(from: &OperationEntry) -> impl Iterator<Item = &'static str> {
 /// Warnings for the flags that every operation overrides.
 fn overridden_flags(file: &MixFile, data: &DataOptions) -> BenchResult<Vec<String>> {
     let default = default_run_options()?.data;
-    let mut warnings = Vec::new();
-    let mut check = |flag: &str, is_set: bool, overrides: fn(&OperationEntry) -> bool| {
-        if is_set && file.enabled().all(|(_, operation)| overrides(operation)) {
-            warnings.push(format!(
-                "--{flag} has no effect, because every operation of the mix overrides it"
-            ));
-        }
-    };
+    let all = |is_set: fn(&OperationEntry) -> bool| file.enabled().all(|(_, from)| is_set(from));
 
-    check(
-        "key-prefix",
-        data.key_prefix != default.key_prefix,
-        |from| from.key_prefix.is_some(),
-    );
-    check(
-        "key-space-size",
-        data.key_space_size != default.key_space_size,
-        |from| from.key_space_size.is_some(),
-    );
-    check("key-size", data.key_size != default.key_size, |from| {
-        from.key_size.is_some()
-    });
-    check("val-size", data.val_size != default.val_size, |from| {
-        from.val_size.is_some()
-    });
-    check("key-order", data.key_order != default.key_order, |from| {
-        from.key_order.is_some()
-    });
-    check("sequential-keys", data.sequential_keys, |from| {
-        from.key_order.is_some()
-    });
-    Ok(warnings)
+    #[rustfmt::skip]
+    let flags = [
+        ("key-prefix", data.key_prefix != default.key_prefix && all(|from| from.key_prefix.is_some())),
+        ("key-space-size", data.key_space_size != default.key_space_size && all(|from| from.key_space_size.is_some())),
+        ("key-size", data.key_size != default.key_size && all(|from| from.key_size.is_some())),
+        ("val-size", data.val_size != default.val_size && all(|from| from.val_size.is_some())),
+        ("key-order", data.key_order != default.key_order && all(|from| from.key_order.is_some())),
+        ("sequential-keys", data.sequential_keys && all(|from| from.key_order.is_some())),
+    ];
+    let warnings = flags
+        .into_iter()
+        .filter(|(_, is_overridden)| *is_overridden)
+        .map(|(flag, _)| {
+            format!("--{flag} has no effect, because every operation of the mix overrides it")
+        });
+    Ok(warnings.collect())
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::charts::{Axes, Line, lines};
-use super::table::{cores, cost, latency, size, steps};
+use super::table::{LATENCIES, cores, cost, latency, operations, search_result, size, steps};
 use crate::result::{Campaign, OperationResult, Point, RunResult};
 
 const STYLE: &str = "body{font:15px/1.45 sans-serif;max-width:1000px;margin:2em auto;padding:0 1em;\
@@ -23,7 +23,8 @@ pub fn run(result: &RunResult) -> String {
 pub(crate) fn run_with(result: &RunResult, answer: &str, sections: &str) -> String {
     let busy = Vec::from_iter(result.operations.iter().filter(|one| one.count > 0));
     let curves = Vec::from_iter(busy.iter().map(|one| percentile_curve(&one.name, one)));
-    let mut body = answer.to_owned() + &operation_table(result) + &costs(result) + &head(result);
+    let mut body = answer.to_owned() + &operations(result, &LATENCIES).html();
+    body += &(costs(result) + &head(result));
     body += &format!("<div class=columns>{}</div>{sections}", time_charts(&busy));
     body += &lines("Latency by percentile", &PERCENTILES, &curves);
 
@@ -45,14 +46,7 @@ pub(crate) fn campaign_with(campaign: &Campaign, sections: &str) -> String {
     let Some((_, first)) = campaign.runs.first() else {
         return page("nothing was run", "");
     };
-    let mut body = String::new();
-    if let (Some(limit), Some(rate)) = (campaign.limit_p99_us, campaign.highest_rate) {
-        let _ = write!(
-            body,
-            "<p class=note>Highest rate with a 99th percentile within {}: <b>{rate:.0}/s</b></p>",
-            latency(limit)
-        );
-    }
+    let mut body = String::from_iter(search_result(campaign).map(|text| paragraph("note", &text)));
     if let Some(why) = &campaign.ended_early {
         let _ = write!(body, "<p class=bad>Ended early: {}</p>", escape(why));
     }
@@ -166,40 +160,6 @@ fn shown_arguments(arguments: &[String]) -> String {
         .replace("http://", "")
 }
 
-fn operation_table(result: &RunResult) -> String {
-    let mut text = "<table><tr><th>operation<th>count<th>rate/s<th>mean<th>p50<th>p90<th>p99\
-                    <th>p99.9<th>p99.99<th>max<th>failed</tr>"
-        .to_owned();
-    for operation in &result.operations {
-        let latency_us = operation.latency_us;
-        let _ = write!(
-            text,
-            "<tr><td>{}<td>{}<td>{:.0}",
-            escape(&operation.name),
-            operation.count,
-            operation.rate
-        );
-        let values = [
-            latency_us.mean,
-            latency_us.p50,
-            latency_us.p90,
-            latency_us.p99,
-            latency_us.p999,
-            latency_us.p9999,
-            latency_us.max,
-        ];
-        for value in values {
-            let displayed = match operation.count {
-                0 => "-".to_owned(),
-                _ => latency(value),
-            };
-            let _ = write!(text, "<td>{displayed}");
-        }
-        let _ = write!(text, "<td>{}</tr>", operation.failures);
-    }
-    text + "</table>"
-}
-
 fn time_charts(busy: &[&OperationResult]) -> String {
     let rate = Axes {
         x: "seconds",
@@ -304,21 +264,11 @@ fn costs(result: &RunResult) -> String {
 }
 
 fn remarks(result: &RunResult) -> String {
-    let mut text = format!(
-        "<h2>Remarks</h2><ul><li>Longest time without a response: {}",
-        escape(&result.longest_response_gaps())
-    );
-    if let Some((p50, p99)) = result.lateness_us {
-        let _ = write!(
-            text,
-            "<li>Send delay: p50 {}, p99 {}",
-            latency(p50),
-            latency(p99)
-        );
+    let mut text = "<h2>Remarks</h2><ul>".to_owned();
+    for remark in super::table::remarks(result, usize::MAX) {
+        let _ = write!(text, "<li>{}", escape(&remark));
     }
-    for (name, count) in result.counters.iter().chain(&result.errors) {
-        let _ = write!(text, "<li>{count} &times; {}", escape(name));
-    }
+
     let machine = &result.environment;
     let _ = write!(
         text,

@@ -6,7 +6,7 @@ use comfy_table::presets::UTF8_BORDERS_ONLY;
 use comfy_table::{CellAlignment, Table};
 
 use super::document::Grid;
-use crate::result::{Campaign, RunResult};
+use crate::result::{Campaign, OperationResult, RunResult};
 
 /// Formats a latency given in microseconds, in a suitable unit.
 #[must_use]
@@ -70,74 +70,73 @@ pub fn figures(header: &[&str]) -> Table {
 /// The report of a run.
 #[must_use]
 pub fn run(result: &RunResult) -> String {
-    let mut text = String::new();
-    let mut push = |line: String| {
-        text += &line;
-        text.push('\n');
-    };
-    push(format!(
-        "{} on {} ({}): {} connections, {} clients, {:.1} s",
-        result.workload,
-        result.endpoints.join(","),
-        result.server_name(),
-        result.shape.conns,
-        result.shape.clients,
-        result.seconds
-    ));
-    let mut table = figures(&[
-        "operation",
-        "count",
-        "rate/s",
-        "mean",
-        "p50",
-        "p90",
-        "p99",
-        "p99.9",
-        "max",
-        "failed",
-    ]);
-    for operation in &result.operations {
-        let stats = operation.latency_us;
-        let times = [
-            stats.mean, stats.p50, stats.p90, stats.p99, stats.p999, stats.max,
-        ];
-        let mut row = vec![
-            operation.name.clone(),
-            operation.count.to_string(),
-            format!("{:.0}", operation.rate),
-        ];
-        row.extend(times.map(|time| match operation.count {
+    let mut lines = vec![
+        format!(
+            "{} on {} ({}): {} connections, {} clients, {:.1} s",
+            result.workload,
+            result.endpoints.join(","),
+            result.server_name(),
+            result.shape.conns,
+            result.shape.clients,
+            result.seconds
+        ),
+        operations(result, &["mean", "p50", "p90", "p99", "p99.9", "max"]).text(),
+    ];
+    costs(result, &mut |line| lines.push(line));
+    lines.extend(remarks(result, 10));
+    lines.extend(
+        result
+            .ended_early
+            .iter()
+            .map(|why| format!("ENDED EARLY: {why}")),
+    );
+    lines.join("\n") + "\n"
+}
+
+pub(super) const LATENCIES: [&str; 7] = ["mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
+
+/// The latencies that `columns` selects from [`LATENCIES`], and then the failures.
+fn cells(operation: &OperationResult, columns: &[&str]) -> impl Iterator<Item = String> {
+    let us = operation.latency_us;
+    let values = [us.mean, us.p50, us.p90, us.p99, us.p999, us.p9999, us.max];
+    std::iter::zip(LATENCIES, values)
+        .filter(|(name, _)| columns.contains(name))
+        .map(|(_, micros)| match operation.count {
             0 => "-".to_owned(),
-            _ => latency(time),
-        }));
-        row.push(operation.failures.to_string());
-        table.add_row(row);
+            _ => latency(micros),
+        })
+        .chain([operation.failures.to_string()])
+}
+
+pub(super) fn operations(result: &RunResult, columns: &[&str]) -> Grid {
+    let mut grid = Grid::new(&[&["operation", "count", "rate/s"], columns, &["failed"]].concat());
+    for operation in &result.operations {
+        let mut row = vec![operation.name.clone(), operation.count.to_string()];
+        row.push(format!("{:.0}", operation.rate));
+        row.extend(cells(operation, columns));
+        grid.rows.push(row);
     }
-    push(table.to_string());
-    costs(result, &mut push);
-    push(format!(
-        "longest time without a response: {}",
-        result.longest_response_gaps()
-    ));
-    if let Some((p50, p99)) = result.lateness_us {
-        push(format!(
-            "send delay: p50 {}, p99 {}",
-            latency(p50),
-            latency(p99)
-        ));
+    grid
+}
+
+/// The stalls, the counters and the most frequent errors.
+pub(super) fn remarks(result: &RunResult, max_errors: usize) -> Vec<String> {
+    let gaps = result.longest_response_gaps();
+    let mut lines = vec![format!("longest time without a response: {gaps}")];
+    if let Some(delays) = result.lateness_us {
+        let [p50, p99] = <[f64; 2]>::from(delays).map(latency);
+        lines.push(format!("send delay: p50 {p50}, p99 {p99}"));
     }
     for (name, count) in &result.counters {
-        push(format!("{name}: {count}"));
+        lines.push(format!("{name}: {count}"));
     }
+
     let mut errors: Vec<_> = result.errors.iter().collect();
     errors.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-    for (error, count) in errors.into_iter().take(10) {
-        push(format!("{count} x {error}"));
+    for (error, count) in errors.into_iter().take(max_errors) {
+        lines.push(format!("{count} x {error}"));
     }
-    if let Some(why) = &result.ended_early {
-        push(format!("ENDED EARLY: {why}"));
-    }
-    text
+    lines
 }
 
 fn costs(result: &RunResult, push: &mut impl FnMut(String)) {
@@ -204,17 +203,9 @@ pub(super) fn steps(campaign: &Campaign) -> Grid {
         .first()
         .map_or("request", |(_, run)| run.cost_unit());
     let cpu = format!("server CPU/{unit}");
-    let mut grid = Grid::new(&[
-        "target/s",
-        "achieved/s",
-        &cpu,
-        "operation",
-        "p50",
-        "p99",
-        "p99.9",
-        "max",
-        "failed",
-    ]);
+    let columns = ["p50", "p99", "p99.9", "max"];
+    let header = ["target/s", "achieved/s", &cpu, "operation"];
+    let mut grid = Grid::new(&[&header[..], &columns, &["failed"]].concat());
 
     for (rate, result) in &campaign.runs {
         let mut totals = [
@@ -223,18 +214,9 @@ pub(super) fn steps(campaign: &Campaign) -> Grid {
             cost(result.server_cpu_us().unwrap_or(0.0)),
         ];
         for operation in &result.operations {
-            let stats = operation.latency_us;
-            let time = |micros| {
-                if operation.count > 0 {
-                    latency(micros)
-                } else {
-                    "-".to_owned()
-                }
-            };
             let mut row = Vec::from(std::mem::take(&mut totals));
             row.push(operation.name.clone());
-            row.extend([stats.p50, stats.p99, stats.p999, stats.max].map(time));
-            row.push(operation.failures.to_string());
+            row.extend(cells(operation, &columns));
             grid.rows.push(row);
         }
     }
@@ -244,19 +226,14 @@ pub(super) fn steps(campaign: &Campaign) -> Grid {
 /// The summary table of a stepped rate or search.
 #[must_use]
 pub fn campaign(campaign: &Campaign) -> String {
-    let mut text = steps(campaign).text();
-    if let Some(limit) = campaign.limit_p99_us {
-        let found = match campaign.highest_rate {
-            Some(rate) => format!(
-                "\nhighest rate with p99 within {}: {rate:.0}/s",
-                latency(limit)
-            ),
-            None => format!(
-                "\nnone of the tested rates kept p99 within {}",
-                latency(limit)
-            ),
-        };
-        text += &found;
-    }
-    text
+    let found = search_result(campaign).map(|text| format!("\n{text}"));
+    steps(campaign).text() + &found.unwrap_or_default()
+}
+
+pub(super) fn search_result(campaign: &Campaign) -> Option<String> {
+    let limit = latency(campaign.limit_p99_us?);
+    Some(match campaign.highest_rate {
+        Some(rate) => format!("highest rate with p99 within {limit}: {rate:.0}/s"),
+        None => format!("none of the tested rates kept p99 within {limit}"),
+    })
 }
