@@ -264,10 +264,10 @@ fn has_default_endpoints(matches: &ArgMatches) -> bool {
 /// The options of `kubernetes --nodes`, if that is the subcommand.
 fn control_plane(matches: &ArgMatches) -> Result<Option<ControlPlaneOptions>, clap::Error> {
     let flags = matches.subcommand_matches(KUBERNETES);
-    let options = flags
-        .map(ControlPlaneOptions::from_arg_matches)
-        .transpose()?;
-    Ok(options.filter(|options| options.nodes.is_some()))
+    flags
+        .filter(|flags| flags.contains_id("nodes"))
+        .map(ControlPlaneOptions::parse)
+        .transpose()
 }
 
 fn execute(

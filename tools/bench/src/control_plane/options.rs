@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, FromArgMatches, ValueEnum};
 
 use crate::clock::parse_duration;
 use crate::error::{BenchError, BenchResult};
 use crate::options::RunOptions;
+use crate::report::printer;
 
 /// The API server's default compaction interval.
 pub(super) const COMPACTION_INTERVAL: Duration = Duration::from_secs(300);
@@ -82,6 +84,17 @@ pub(crate) struct ControlPlaneOptions {
 }
 
 impl ControlPlaneOptions {
+    /// Warns of the general flags that the model of the cluster overrides.
+    pub(crate) fn parse(flags: &ArgMatches) -> Result<Self, clap::Error> {
+        let unused = "conns threads warm-up key-size val-size key-space-size sequential-keys key-order zipf-exponent probe-dir";
+        for flag in unused.split(' ') {
+            if flags.value_source(&flag.replace('-', "_")) == Some(ValueSource::CommandLine) {
+                printer::error_line(format!("WARNING: --{flag} has no effect with --nodes"));
+            }
+        }
+        Self::from_arg_matches(flags)
+    }
+
     pub(super) fn node_count(&self) -> u32 {
         self.nodes.unwrap_or(1)
     }

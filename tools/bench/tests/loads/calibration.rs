@@ -8,7 +8,10 @@ use std::time::Instant;
 use reeve_bench::clock::SECOND;
 use reeve_bench::collector::Collector;
 use reeve_bench::meter::{Meter, Report, Schedule};
+use reeve_bench::process::ProcessSample;
 use reeve_bench::result::{Latency, RunResult};
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::Launch;
 use serde_json::Value;
 
 use crate::etcd::Etcd;
@@ -180,10 +183,12 @@ fn the_control_plane_counts_its_writes_and_events() {
         return;
     };
     let line = format!(
-        "kubernetes --nodes=2 --heartbeats-only --api-servers=2 --rate=20 --duration=3s --min-rate=21 --endpoints={}",
+        "kubernetes --nodes=2 --heartbeats-only --api-servers=2 --rate=20 --duration=3s --min-rate=21 --val-size=9 --endpoints={}",
         etcd.endpoint
     );
-    let (json, _) = run(&line, "", 5);
+    let (json, text) = run(&line, "", 5);
+    assert!(text.contains("--val-size has no effect"), "{text}");
+    assert_eq!(text.matches("has no effect").count(), 1);
     let figure = |name: &str| json[name].as_f64().unwrap();
     assert!((1.0..=61.0).contains(&figure("writes")), "{json}");
     assert_eq!(
@@ -341,4 +346,76 @@ fn pinned_pages_do_not_read_at_the_revision_of_another_operation() {
         result.counters["keys read by ranges"],
         10 * result.operations[0].count
     );
+}
+
+#[test]
+fn the_control_plane_reports_the_cpu_time_of_its_writes_and_of_its_list() {
+    let Some(oracle) =
+        Oracle::find("the_control_plane_reports_the_cpu_time_of_its_writes_and_of_its_list")
+    else {
+        return;
+    };
+    let etcd = Launch::program(oracle.etcd()).start_serving();
+    let cpu_seconds = || ProcessSample::read(etcd.pid()).unwrap().cpu_seconds;
+    // The share of etcd's CPU time during the whole command that a cost and its count account for.
+    let share = |flags: &str, factors: [&str; 2]| {
+        let before = cpu_seconds();
+        let line = format!("kubernetes {flags} --endpoints={}", etcd.endpoint());
+        let (json, _) = run(&line, "", 0);
+        let [cost, count] = factors.map(|name| json[name].as_f64().unwrap());
+        cost * count / (cpu_seconds() - before)
+    };
+    let per_write = ["server_cpu_us_per_write", "writes"];
+
+    let writes = share(
+        "--nodes=20 --heartbeats-only --key-prefix=a --duration=2s --rate=500",
+        per_write,
+    ) / 1e6;
+    assert!((0.6..1.001).contains(&writes), "{writes}");
+
+    // Loading 2,000 pods costs far more than these few writes, and is not counted.
+    let after_load = share("--nodes=100 --duration=1s --rate=5", per_write) / 1e6;
+    assert!(after_load < 0.5, "{after_load}");
+
+    // The rest is the wait for an idle server.
+    let list = share(
+        "--nodes=100 --no-load",
+        ["server_cpu_s_per_gb_listed", "pods_gb"],
+    );
+    assert!((0.3..1.001).contains(&list), "{list}");
+}
+
+#[test]
+fn the_bystander_reports_a_planted_stall_and_the_puts_that_the_server_received() {
+    let server = Fake::start(Fault::Stalls);
+    let line = format!(
+        "bystander --floods=small --duration=1500ms --endpoints={}",
+        server.endpoint()
+    );
+    let (json, _) = run(&line, "", 0);
+    let received = server.puts_by_connection();
+    let mut reported = 0.0;
+
+    // The first of at most 51 puts stalls.
+    for phase in ["bystander_alone", "bystander_during_flood"] {
+        let [puts, p50, p99] =
+            ["puts", "p50_ms", "p99_ms"].map(|name| json[0][phase][name].as_f64().unwrap());
+        assert!(received.contains(&(puts as usize)), "{json}: {received:?}");
+        assert!(
+            (1.0..60.0).contains(&(p99 / 1e3 / STALL.as_secs_f64())),
+            "{json}"
+        );
+        assert!(puts < 3.0 || p50 < p99, "{json}");
+        reported += puts;
+    }
+
+    // The stall fills the warm-up, so only the 4,000 puts in flight at the end of each flood may be missing.
+    for flood in ["flood_alone", "flood_with_bystander"] {
+        reported += 1.5
+            * json[0][format!("{flood}_puts_per_second")]
+                .as_f64()
+                .unwrap();
+    }
+    let missing = received.iter().sum::<usize>() as f64 - reported.round();
+    assert!((0.0..=8_000.0).contains(&missing), "{json}: {missing}");
 }
