@@ -42,6 +42,14 @@ impl Measure {
     ];
 
     fn of(self, run: &RunResult, requests: Option<Latency>) -> Option<f64> {
+        // A server that only fell behind has a true rate and cost, but its percentiles omit the slowest requests.
+        let was_serving =
+            run.ended_early.is_none() && run.errors.is_empty() && run.request_rate() > 0.0;
+        let is_latency = !matches!(self, Self::Rate | Self::Cpu | Self::Memory);
+        if run.failure().is_some() && (is_latency || !was_serving) {
+            return None;
+        }
+
         let events = run.operations.iter().find(|one| one.name == WATCH_EVENT);
         let value = match self {
             Self::Rate => run.request_rate(),
@@ -127,8 +135,7 @@ impl Case {
         let median_of = |side: usize, measure: Measure| {
             let rounds = comparison.rounds.iter().enumerate();
             let values = rounds.filter_map(|(round, (a, b))| {
-                let is_valid = [a, b].map(|run| run.failure().is_none());
-                let counts = is_valid[side] && (is_valid[1 - side] || !has_pairs);
+                let counts = !has_pairs || a.failure().or(b.failure()).is_none();
                 let requests = latencies.get(round).map(|pair| pair[side]);
                 measure.of([a, b][side], requests).filter(|_| counts)
             });
@@ -163,6 +170,11 @@ impl Case {
         rounds.map(move |(a, b)| [a, b][side])
     }
 
+    /// A case that could not start is not the failure of a particular server.
+    pub(crate) fn has_failed(&self, side: usize) -> bool {
+        self.comparison.is_some() && self.summary[side].is_empty()
+    }
+
     pub(crate) fn values(&self, measure: Measure) -> [Option<f64>; 2] {
         [0, 1].map(|side| self.summary[side].get(&measure).copied())
     }
@@ -189,9 +201,9 @@ pub(crate) fn run_rounds(
         match pair {
             Ok(((a, _), (b, threads))) => {
                 let rates = [(names[0], &a.result), (names[1], &b.result)].map(|(name, run)| {
-                    match run.failure() {
-                        Some(_) => format!("{name} failed"),
-                        None => format!("{name} {:.0}/s", run.request_rate()),
+                    match Measure::Rate.of(run, None) {
+                        Some(rate) => format!("{name} {rate:.0}/s"),
+                        None => format!("{name} failed"),
                     }
                 });
                 printer::line(format!("round {}: {}", rounds.len() + 1, rates.join(", ")));

@@ -9,7 +9,7 @@ use super::table::{latency, size};
 use crate::campaign::MIN_ACHIEVED_SHARE;
 use crate::error::{BenchError, BenchResult};
 use crate::metrics::product;
-use crate::result::{Comparison, RunResult, counted_rounds};
+use crate::result::{Comparison, RunResult, WATCH_EVENT, counted_rounds};
 use crate::rounds::{Bottleneck, Case, Measure};
 use crate::sessions::mix::{KEYS_READ, MISSED_DELETIONS, MISSED_GETS};
 use crate::thresholds::{Breaches, Thresholds};
@@ -123,23 +123,45 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// The answer must fit on one screen, but never by omitting a figure that etcd wins.
+    fn headline_figures(&self, case: &Case) -> Vec<(String, Measure, [Option<f64>; 2])> {
+        let first_wins =
+            |values: [Option<f64>; 2]| matches!(values, [Some(a), Some(b)] if b >= a * TIE_RATIO);
+        let mut figures = Vec::new();
+        for measure in Measure::ALL {
+            let values = case.values(measure);
+            let is_shown = match measure {
+                Measure::Rate => true,
+                Measure::P50 | Measure::P999 | Measure::Memory if self.cases.len() > 1 => {
+                    first_wins(values)
+                }
+                _ => values != [None; 2],
+            };
+            figures.extend(is_shown.then(|| (self.label(measure), measure, values)));
+        }
+
+        // The percentiles of all requests together can hide an operation, such as a rare list.
+        for figure in case.comparison.iter().flat_map(|all| &all.figures) {
+            let values = [Some(figure.a), Some(figure.b)];
+            if let Some(operation) = figure.name.strip_suffix(" p99 us")
+                && operation != WATCH_EVENT
+                && first_wins(values)
+                && !first_wins(case.values(Measure::P99))
+            {
+                figures.push((format!("{operation} p99"), Measure::P99, values));
+            }
+        }
+        figures
+    }
+
     fn answer(&self) -> Grid {
         let mut grid = Grid::new(&["", "", &self.names[0], &self.names[1], "better"]);
         for case in self.cases {
             let mut name = case.name.clone();
-            for measure in Measure::ALL {
-                let values = case.values(measure);
-                // Several cases must fit on one screen, but never by omitting a figure that etcd wins.
-                let is_minor = self.cases.len() > 1
-                    && matches!(measure, Measure::P50 | Measure::P999 | Measure::Memory);
-                let first_wins = matches!(values, [Some(a), Some(b)] if b >= a * TIE_RATIO);
-                if (is_minor && !first_wins) || (values == [None; 2] && measure != Measure::Rate) {
-                    continue;
-                }
-
+            for (label, measure, values) in self.headline_figures(case) {
                 let [a, b] = [0, 1].map(|side| match values[side] {
                     Some(value) => format_figure(measure, value),
-                    None if case.summary[side].is_empty() => "failed".to_owned(),
+                    None if case.has_failed(side) => "failed".to_owned(),
                     None => "-".to_owned(),
                 });
                 let better = if measure == Measure::Rate {
@@ -148,13 +170,8 @@ impl<'a> Report<'a> {
                     Better::Lower
                 };
                 let verdict = winner(self.labels(), values, better);
-                grid.rows.push(vec![
-                    std::mem::take(&mut name),
-                    self.label(measure),
-                    a,
-                    b,
-                    verdict,
-                ]);
+                grid.rows
+                    .push(vec![std::mem::take(&mut name), label, a, b, verdict]);
             }
         }
         grid
@@ -184,9 +201,11 @@ impl<'a> Report<'a> {
     }
 
     pub(crate) fn overloads(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let skipped = self.scope(|case| case.comparison.is_none());
+        let mut warnings =
+            Vec::from_iter(skipped.map(|scope| format!("No round completed{scope}.")));
         for (side, name) in self.names.iter().enumerate() {
-            let failed = self.scope(|case| case.summary[side].is_empty());
+            let failed = self.scope(|case| case.has_failed(side));
             warnings.extend(
                 failed.map(|scope| format!("{name} failed{scope}, and has no figures there.")),
             );
@@ -195,7 +214,7 @@ impl<'a> Report<'a> {
                 let rates = case.values(Measure::Rate)[side].zip(case.rate);
                 rates.is_some_and(|(achieved, target)| achieved < target * MIN_ACHIEVED_SHARE)
             });
-            warnings.extend(overloaded.map(|scope| format!("{name} fell behind the target rate{scope}, so its latency includes the backlog.")));
+            warnings.extend(overloaded.map(|scope| format!("{name} fell behind the target rate{scope}, so its latency includes the backlog, or is omitted if the backlog remained.")));
         }
         warnings
     }

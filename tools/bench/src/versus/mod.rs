@@ -15,7 +15,7 @@ use serde::Serialize;
 use self::options::VersusWorkload;
 use self::testbed::Testbed;
 use crate::campaign::{once, once_with_threads, validate};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, temporary_directory};
 use crate::compactions::compact;
 use crate::compare::Side;
 use crate::error::{BenchError, BenchResult, check_stop};
@@ -26,7 +26,6 @@ use crate::mix_warnings::warn_of_ignored_settings;
 use crate::options::Workload;
 use crate::profile::{Recording, flame_graph};
 use crate::report::comparison::Report;
-
 use crate::report::{charts, printer};
 use crate::rounds::{Case, run_rounds};
 use crate::thresholds::Breaches;
@@ -90,7 +89,7 @@ fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchRe
 
 fn run_benchmarks(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<()> {
     let testbed = Testbed::new(options, stop)?;
-    let clusters = testbed.start_both(stop)?;
+    let clusters = testbed.start_both(testbed.directory.path(), stop)?;
     let mut cases = Vec::new();
     for benchmark in &BENCHMARKS {
         cases.push(measure(benchmark, &clusters, options, stop));
@@ -116,36 +115,24 @@ fn run_workload(
     let notes = warn_of_ignored_settings(workload)?;
 
     let testbed = Testbed::new(options, stop)?;
-    let clusters = testbed.start_both(stop)?;
-    let [etcd, reeve] = clusters.each_ref().map(|cluster| {
-        let mut workload = workload.clone();
-        cluster.set_target(&mut workload.run_options_mut().target);
-        workload
-    });
-    let sides = [Side::temporary(&etcd)?, Side::temporary(&reeve)?];
-    sides.iter().try_for_each(|side| side.write_keys(stop))?;
-
     let run = workload.run_options();
-    let names = clusters.each_ref().map(|cluster| cluster.name.as_str());
-    let closed_loop = run.rate.0.is_empty().then_some(None);
     let mut cases = Vec::new();
-    for rate in run.rate.0.iter().copied().map(Some).chain(closed_loop) {
-        let case = run_rounds(options.rounds.into(), names, |side| {
-            sides[side].run(rate, stop)
-        });
+    // A failure can outlast its rate, as a NOSPACE alarm or a crash does, so the remaining rates get new clusters.
+    while cases.len() < run.rate.0.len().max(1) {
+        let outcome = measure_until_failure(&testbed, workload, &mut cases, stop);
         check_stop(stop)?;
-        let case = if cases.is_empty() {
-            case?
-        } else {
-            case.unwrap_or_else(Case::failed)
-        };
-        let label = rate.map_or(name.clone(), |rate| format!("at {rate}/s"));
-        cases.push(Case {
-            name: label,
-            command: name.clone(),
-            rate,
-            ..case
-        });
+        match outcome {
+            Ok(()) => {}
+            Err(error) if cases.is_empty() => return Err(error),
+            Err(error) => cases.push(Case::failed(error)),
+        }
+    }
+    for (index, case) in cases.iter_mut().enumerate() {
+        case.rate = run.rate.0.get(index).copied();
+        case.name = case
+            .rate
+            .map_or(name.clone(), |rate| format!("at {rate}/s"));
+        case.command.clone_from(&name);
     }
 
     let mut report = testbed.report(&name, &cases);
@@ -172,6 +159,36 @@ fn run_workload(
     }
     report.check()?;
     Ok(report.breaches(&options.thresholds))
+}
+
+/// Starts both clusters, and continues with the rates that `cases` lacks.
+fn measure_until_failure(
+    testbed: &Testbed<'_>,
+    workload: &Workload,
+    cases: &mut Vec<Case>,
+    stop: &Arc<AtomicBool>,
+) -> BenchResult<()> {
+    let directory = temporary_directory(testbed.directory.path())?;
+    let clusters = testbed.start_both(directory.path(), stop)?;
+    let [etcd, reeve] = clusters.each_ref().map(|cluster| {
+        let mut workload = workload.clone();
+        cluster.set_target(&mut workload.run_options_mut().target);
+        workload
+    });
+    let sides = [Side::temporary(&etcd)?, Side::temporary(&reeve)?];
+    sides.iter().try_for_each(|side| side.write_keys(stop))?;
+
+    let names = clusters.each_ref().map(|cluster| cluster.name.as_str());
+    let rates = &workload.run_options().rate.0;
+    loop {
+        let run = |side: usize| sides[side].run(rates.get(cases.len()).copied(), stop);
+        let case = run_rounds(testbed.options.rounds.into(), names, run)?;
+        let has_failed = !case.failures.is_empty();
+        cases.push(case);
+        if has_failed || cases.len() >= rates.len() {
+            return Ok(());
+        }
+    }
 }
 
 fn publish(testbed: &Testbed<'_>, report: &Report<'_>, page: Option<&Path>) -> BenchResult<()> {

@@ -103,7 +103,7 @@ impl VersusOptions {
     pub(crate) fn add_to(command: clap::Command) -> clap::Command {
         let hide = |flag: clap::Arg| {
             let is_foreign = FOREIGN_FLAGS.contains(&flag.get_id().as_str());
-            flag.hide(is_foreign)
+            if is_foreign { flag.hide(true) } else { flag }
         };
         Thresholds::add_to_workloads(Self::augment_args(command))
             .mut_subcommands(|workload| workload.mut_args(hide))

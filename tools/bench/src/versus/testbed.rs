@@ -20,7 +20,7 @@ use crate::report::printer;
 use crate::rounds::Case;
 
 pub(super) struct Testbed<'a> {
-    options: &'a VersusOptions,
+    pub(super) options: &'a VersusOptions,
     /// etcd and Reeve.
     pub(super) binaries: [Binary; 2],
     pub(super) directory: TempDir,
@@ -69,15 +69,19 @@ impl<'a> Testbed<'a> {
         Cluster::start(&self.binaries[side], directory, &ports, &flags, tls, stop)
     }
 
-    pub(super) fn start_both(&self, stop: &AtomicBool) -> BenchResult<[Cluster; 2]> {
+    pub(super) fn start_both(
+        &self,
+        directory: &Path,
+        stop: &AtomicBool,
+    ) -> BenchResult<[Cluster; 2]> {
         let profiling = self
             .options
             .flame_graph
             .as_ref()
             .map(|_| "--enable-pprof".to_owned());
         Ok([
-            self.start(0, self.directory.path(), &[], stop)?,
-            self.start(1, self.directory.path(), profiling.as_slice(), stop)?,
+            self.start(0, directory, &[], stop)?,
+            self.start(1, directory, profiling.as_slice(), stop)?,
         ])
     }
 

@@ -286,3 +286,33 @@ fn ranges_of_unequal_size_are_reported() {
         assert!(text.contains("per request: A 1.0, B 0.0\n"), "{text}");
     }
 }
+
+#[test]
+fn the_answer_shows_a_slower_operation_and_the_rate_of_a_server_that_fell_behind() {
+    let server = Fake::start(Fault::None);
+    let endpoint = server.endpoint();
+    let line =
+        format!("compare {endpoint} {endpoint} --rounds=1 --keep-data ycsb a --no-load --total=20");
+    let mut comparison: Comparison =
+        serde_json::from_value(crate::calibration::run(&line, "", 0).0).unwrap();
+    let answer = |comparison: &mut Comparison| {
+        comparison.figures = figures_of(&comparison.rounds);
+        let page = reeve_bench::report::compare_html::comparison(comparison);
+        page.split_once("</table>").unwrap().0.to_owned()
+    };
+
+    let (a, b) = &mut comparison.rounds[0];
+    for (run, rate, p99) in [(a, 100.0, 20.0), (b, 300.0, 80.0)] {
+        run.operations.iter_mut().for_each(|one| one.rate = rate);
+        run.operations[1].latency_us.p99 = p99;
+    }
+    assert!(answer(&mut comparison).contains(" p99<td>20 us<td>80 us<td>A 4.00x"));
+
+    let unanswered = "requests that were due but had no response when the run ended";
+    comparison.rounds[0].0.counters.insert(unanswered.into(), 9);
+    let text = answer(&mut comparison);
+    assert!(text.contains("<td>200<td>600<td>B 3.00x"), "{text}");
+
+    comparison.rounds[0].0.errors.insert("no space".into(), 9);
+    assert!(answer(&mut comparison).contains("<td>failed<td>600<td>-"));
+}

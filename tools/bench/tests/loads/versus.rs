@@ -337,3 +337,22 @@ fn another_cluster_at_the_advertised_url_of_the_leader_is_refused() {
     let text = outputs.each_ref().map(errors).concat();
     assert!(text.contains("another server responds there"), "{text}");
 }
+
+#[test]
+fn a_failure_at_one_rate_does_not_fail_the_next() {
+    let Some(host) = Host::new("a_failure_at_one_rate_does_not_fail_the_next") else {
+        return;
+    };
+    let flags = "--members=1 --json=- --etcd-flag=--quota-backend-bytes=2000000 put --val-size=50kB --clients=1 --rate=60,2 \
+        --duration=2s --warm-up=0s";
+    let output = host.versus(flags).output().unwrap();
+    let text = errors(&output);
+    assert_eq!(output.status.code(), Some(3), "{text}");
+    assert!(text.contains("etcd 3.7.5 failed (at 60/s), "), "{text}");
+    host.assert_nothing_is_left();
+
+    let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    for (step, side) in [(0, 1), (1, 0), (1, 1)] {
+        assert!(json["benchmarks"][step]["summary"][side]["cpu_us"].is_number());
+    }
+}
