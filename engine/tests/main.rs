@@ -6,6 +6,7 @@ mod btree_end;
 mod btree_model;
 mod btree_room;
 mod btree_support;
+mod cold;
 mod compaction_cost;
 mod effort;
 mod forge;

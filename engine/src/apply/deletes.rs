@@ -7,7 +7,7 @@ use super::Context;
 use crate::btree::{TreeId, View};
 use crate::command::Interval;
 use crate::lease;
-use crate::mvcc::{BatchedDelete, KeyValues, Tombstones};
+use crate::mvcc::{BatchedDelete, KeyValues, Tombstones, with_delete_prefetch};
 use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
 use std::ops::Range;
@@ -76,7 +76,14 @@ impl Deletes {
                     row: gathered.row.clone().map(|row| &batch.bytes[row]),
                     tombstones: &mut batch.tombstones,
                 };
-                let existed = context.delete(key, Some(batched), previous.as_deref_mut())?;
+                let existed = context
+                    .delete(key, Some(batched), previous.as_deref_mut())
+                    .map_err(|error| {
+                        let rest = batch.keys[batch.next..].iter();
+                        let keys = rest.map(|gathered| &batch.bytes[gathered.key.clone()]);
+                        let reads_values = previous.is_some() && context.response.is_wanted();
+                        with_delete_prefetch(context.store, keys, reads_values, error)
+                    })?;
                 self.deleted += i64::from(existed);
                 batch.next += 1;
             }

@@ -9,7 +9,7 @@ use super::record::Entry;
 use super::root::TreeRoot;
 use super::search::{child_index, find, malformed};
 use crate::pages::node::{Node, Slot};
-use crate::pages::{Outcome, PageAccessError, Pages};
+use crate::pages::{Outcome, PageAccessError, PageFault, Pages};
 
 /// The number of leaves to request together when a cursor hits one that is not in memory.
 const READ_AHEAD: usize = 8;
@@ -27,7 +27,7 @@ struct Level<'v> {
 /// The path from the root to a leaf. Element 0 is the leaf.
 type Levels<'v> = [Option<Level<'v>>; DEPTH_LIMIT];
 
-/// Whether a descent follows the first or the last child.
+/// Whether a descent follows the first or the last child. A scan moves away from that side.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Side {
     First,
@@ -79,7 +79,7 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// [`PageAccessError::NeedPages`](crate::pages::PageAccessError::NeedPages) or corruption, as for all cursor movements.
     pub fn seek(&mut self, key: &[u8]) -> Outcome<Option<Entry<'v>>> {
-        let Some((levels, _)) = self.descend(key)? else {
+        let Some((levels, _)) = self.descend(key, Side::First)? else {
             return Ok(None);
         };
         let leaf = self.leaf(&levels)?;
@@ -94,7 +94,7 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// As [`Cursor::seek`].
     pub fn seek_at_or_before(&mut self, key: &[u8]) -> Outcome<Option<Entry<'v>>> {
-        let Some((levels, is_exact)) = self.descend(key)? else {
+        let Some((levels, is_exact)) = self.descend(key, Side::Last)? else {
             return Ok(None);
         };
         if is_exact {
@@ -108,7 +108,7 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// As [`Cursor::seek`].
     pub fn seek_live(&mut self, key: &[u8]) -> Outcome<Option<Entry<'v>>> {
-        let Some((levels, _)) = self.descend(key)? else {
+        let Some((levels, _)) = self.descend(key, Side::First)? else {
             return Ok(None);
         };
         let index = self.leaf(&levels)?.index;
@@ -232,7 +232,7 @@ impl<'v> Cursor<'v> {
     }
 
     /// Returns the path to the position of `key`, and whether the key exists.
-    fn descend(&self, key: &[u8]) -> Outcome<Option<(Levels<'v>, bool)>> {
+    fn descend(&self, key: &[u8], side: Side) -> Outcome<Option<(Levels<'v>, bool)>> {
         if self.root.is_empty() {
             return Ok(None);
         }
@@ -249,7 +249,7 @@ impl<'v> Cursor<'v> {
             levels[usize::from(level) + 1] = Some(above);
             // Read ahead only for long scans, which seek again whenever they resume. Other seeks may be point lookups.
             node = if self.read_ahead == LONG_READ_AHEAD {
-                self.open_child(&above, level.into())?
+                self.open_child(&above, level.into(), side)?
             } else {
                 open(&self.pages, &child(&node, index)?, self.tree, level)?
             };
@@ -290,7 +290,7 @@ impl<'v> Cursor<'v> {
             let Some(above) = levels[level + 1] else {
                 unreachable!("the parent level is missing from the cursor path")
             };
-            let node = self.open_child(&above, level)?;
+            let node = self.open_child(&above, level, side)?;
             levels[level] = Some(Level {
                 node,
                 index: side_index(&node, side),
@@ -299,25 +299,35 @@ impl<'v> Cursor<'v> {
         Ok(levels)
     }
 
-    fn open_child(&self, above: &Level<'v>, level: usize) -> Outcome<Node<'v>> {
+    fn open_child(&self, above: &Level<'v>, level: usize, side: Side) -> Outcome<Node<'v>> {
         let reference = child(&above.node, above.index)?;
         let opened = open(&self.pages, &reference, self.tree, level as u8);
         match opened {
             Err(PageAccessError::NeedPages(mut faults)) => {
-                self.read_ahead(above, &mut faults);
+                self.read_ahead(above, side, &mut faults);
                 Err(PageAccessError::NeedPages(faults))
             }
             opened => opened,
         }
     }
 
-    /// Adds faults for the following sibling leaves that are not in memory, because the scan will need them next.
-    fn read_ahead(&self, above: &Level<'v>, faults: &mut Vec<crate::pages::PageFault>) {
+    /// Adds faults for the next leaves after the cursor's position that are not in memory.
+    pub(crate) fn collect_next_leaves(&self, faults: &mut Vec<PageFault>) {
+        if let Some(above) = &self.levels[1] {
+            self.read_ahead(above, Side::First, faults);
+        }
+    }
+
+    /// Adds faults for the sibling leaves that the scan will need next, and that are not in memory.
+    fn read_ahead(&self, above: &Level<'v>, side: Side, faults: &mut Vec<PageFault>) {
         if above.node.level() != 1 {
             return;
         }
-        let end = above.node.count().min(above.index + self.read_ahead);
-        for index in above.index + 1..end {
+        let siblings = (1..self.read_ahead).map_while(|distance| match side {
+            Side::First => Some(above.index + distance).filter(|next| *next < above.node.count()),
+            Side::Last => above.index.checked_sub(distance),
+        });
+        for index in siblings {
             let Ok(reference) = child(&above.node, index) else {
                 return;
             };
@@ -396,7 +406,7 @@ impl<'v> Cursor<'v> {
                 Some(index) => {
                     let above = Level { index, ..position };
                     levels[level] = Some(above);
-                    let node = self.open_child(&above, level - 1)?;
+                    let node = self.open_child(&above, level - 1, Side::First)?;
                     if level == 1 {
                         levels[0] = Some(Level { node, index: 0 });
                         return Ok(Some(levels));

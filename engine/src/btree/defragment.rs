@@ -46,6 +46,10 @@ struct RunToMove {
 /// One call of `move_down` stops moving runs once it has moved this many run pages.
 const RUN_PAGES: u32 = 64;
 
+/// After a page fault, the runs of this many records are checked for further missing pages, up to this many bytes.
+const PREFETCH_RECORDS: usize = 256;
+const PREFETCH_BYTES: u64 = 2 << 20;
+
 /// The result of processing one leaf.
 #[derive(Clone, Copy, Debug, Default)]
 struct LeafMoveResult {
@@ -101,8 +105,13 @@ impl DefragmentTask {
     /// number of moves. The store must be published before the first slice and after each one.
     ///
     /// # Errors
-    /// [`PageAccessError`](crate::pages::PageAccessError). The task can be resumed.
+    /// [`PageAccessError`]. The task can be resumed.
     pub fn step(&mut self, store: &mut Store, pages: u32) -> Outcome<Option<u64>> {
+        self.scan(store, pages)
+            .map_err(|error| error.in_full_scan(TreeId::ALL[self.tree]))
+    }
+
+    fn scan(&mut self, store: &mut Store, pages: u32) -> Outcome<Option<u64>> {
         let (mut left, mut search_cache) = (pages, RunSearchCache::default());
         while left > 0 {
             let Some(tree) = TreeId::ALL.get(self.tree) else {
@@ -139,7 +148,7 @@ impl Editor<'_> {
         let last = leaf.count().checked_sub(1);
         let last = last.and_then(|last| Entry::of(&pages, &leaf, last));
         let last = last.ok_or_else(|| malformed(&leaf, "a cell is malformed"))?;
-        let mut cursor = Cursor::new(pages, *self.root, self.tree);
+        let mut cursor = Cursor::new(pages, *self.root, self.tree).for_full_scan();
         cursor.seek(&last.key()?)?;
         match cursor.next()? {
             Some(entry) => Ok(Some(entry.key()?.into_owned())),
@@ -160,7 +169,9 @@ impl Editor<'_> {
         }
         let mut path = find_path(self.workspace, self.root, self.tree, key)?;
         let found = self.runs_to_move(&path, limits, search_cache)?;
-        let runs = self.copy_runs(&found.to_move)?;
+        let runs = self
+            .copy_runs(&found.to_move)
+            .map_err(|error| self.with_next_runs(key, limits, error))?;
         let mut steps = path.steps[..=path.top].iter();
         let mut is_high = |page| {
             self.workspace
@@ -197,6 +208,38 @@ impl Editor<'_> {
             has_more: found.has_more && moved_run_pages > 0,
             run_pages: found.in_leaf,
         })
+    }
+
+    /// Adds to a page fault the missing runs from `key` on that are beyond their limit, so that all are loaded together.
+    fn with_next_runs(
+        &self,
+        key: &[u8],
+        limits: (PageNumber, PageNumber),
+        error: PageAccessError,
+    ) -> PageAccessError {
+        let PageAccessError::NeedPages(mut faults) = error else {
+            return error;
+        };
+
+        let mut cursor = Cursor::new(self.workspace.pages(), *self.root, self.tree);
+        let first = cursor.seek(key).ok().flatten();
+        let entries = std::iter::successors(first, |_| cursor.next().ok().flatten());
+        let mut bytes = 0;
+        for record in entries.take(PREFETCH_RECORDS).map(|entry| entry.record()) {
+            if let Err(PageAccessError::NeedPages(missing)) = record.blob() {
+                for run in missing {
+                    let limit = if run.count == 1 { limits.0 } else { limits.1 };
+                    if run.page >= limit && !faults.contains(&run) {
+                        faults.push(run);
+                    }
+                }
+            }
+            bytes += record.blob_length().unwrap_or(0);
+            if bytes >= PREFETCH_BYTES {
+                break;
+            }
+        }
+        PageAccessError::NeedPages(faults)
     }
 
     /// Copies the contents of these runs.

@@ -11,7 +11,7 @@ use super::search::malformed;
 use super::store::Store;
 use super::view::View;
 use crate::pages::cell::CAPACITY;
-use crate::pages::{Outcome, TreeId};
+use crate::pages::{Outcome, PageAccessError, TreeId};
 
 /// The maximum number of passes over one tree. A pass merges only leaves with the same parent. If it shrinks the tree a lot, parents
 /// merge too, and another pass can merge more leaves.
@@ -35,20 +35,28 @@ impl RepackTask {
     /// Visits up to `leaves` leaves. Returns true when the task is complete.
     ///
     /// # Errors
-    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The call
+    /// [`PageAccessError`] if pages must be loaded, the file must grow or data is corrupt. The call
     /// can be retried.
     pub fn step(&mut self, store: &mut Store, leaves: u32) -> Outcome<bool> {
+        self.scan(store, leaves)
+            .map_err(|error| error.in_full_scan(TreeId::KEY_INDEXES[self.tree]))
+    }
+
+    fn scan(&mut self, store: &mut Store, leaves: u32) -> Outcome<bool> {
         for _ in 0..leaves {
             let tree = TreeId::KEY_INDEXES.get(self.tree);
             let Some(&tree) = tree.filter(|_| store.root.has_dense_layout) else {
                 return Ok(true);
             };
-            let Some(entry) = store.cursor(tree).seek(&self.resume)? else {
+            let Some(entry) = store.cursor(tree).for_full_scan().seek(&self.resume)? else {
                 self.end_pass();
                 continue;
             };
             let key = entry.key()?.into_owned();
-            if let Some(last) = store.editor(tree).repack(&key)? {
+            let repacked = store.editor(tree).repack(&key);
+            if let Some(last) =
+                repacked.map_err(|error| with_next_leaves(store, tree, &key, error))?
+            {
                 self.resume = last.max(key);
                 self.resume.push(0);
                 self.kept += 1;
@@ -67,6 +75,22 @@ impl RepackTask {
             ..RepackTask::default()
         };
     }
+}
+
+/// Adds the missing leaves after that of `key` to a page fault, so that all are loaded together.
+fn with_next_leaves(
+    store: &Store,
+    tree: TreeId,
+    key: &[u8],
+    mut error: PageAccessError,
+) -> PageAccessError {
+    let mut cursor = store.cursor(tree).for_full_scan();
+    if let PageAccessError::NeedPages(faults) = &mut error
+        && cursor.seek(key).is_ok()
+    {
+        cursor.collect_next_leaves(faults);
+    }
+    error
 }
 
 impl Editor<'_> {

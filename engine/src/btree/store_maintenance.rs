@@ -6,7 +6,8 @@
 use super::store::Store;
 use crate::disk::DiskError;
 use crate::pages::{
-    CheckpointJob, CheckpointSummary, Meta, PinInfo, SpaceRequest, WriteOutSummary, WritePlan, lock,
+    CheckpointJob, CheckpointSummary, Meta, PinInfo, SpaceRequest, WarmUp, WriteOutSummary,
+    WritePlan, lock,
 };
 
 impl Store {
@@ -209,6 +210,13 @@ impl Store {
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.workspace.used_bytes()
+    }
+
+    /// Plans to read the pages of the newest checkpoint into the page cache. Returns `None` if they do not fit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn warm_up(&self) -> Option<WarmUp> {
+        self.workspace.warm_up()
     }
 
     /// All pins, oldest first, each with the size of the freed pages that it keeps from being reused.

@@ -35,7 +35,7 @@ pub struct TreeStats {
 struct Walk<'a> {
     pages: Pages<'a>,
     space: &'a PageSpace,
-    tree: u8,
+    tree: TreeId,
     stats: TreeStats,
     seen: BTreeSet<PageNumber>,
 }
@@ -63,13 +63,13 @@ impl Store {
         let mut walk = Walk {
             pages,
             space,
-            tree: 0,
+            tree: TreeId::Keys,
             stats,
             seen,
         };
         for tree in TreeId::ALL {
             let root = self.tree_root(tree);
-            walk.tree = tree as u8;
+            walk.tree = tree;
             if !root.is_empty() {
                 let live = walk.page(
                     &root.reference,
@@ -104,7 +104,9 @@ fn check_count(reference: &Reference, live: u64) -> Result<(), Corruption> {
 
 impl<'a> Walk<'a> {
     fn blocking_read<T>(&self, read: impl Fn(&Pages<'a>) -> Outcome<T>) -> Result<T, Corruption> {
-        blocking_read(self.space, || read(&self.pages))
+        blocking_read(self.space, || {
+            read(&self.pages).map_err(|error| error.in_full_scan(self.tree))
+        })
     }
 
     fn mark_seen(&mut self, first: PageNumber, count: u32) -> Result<(), Corruption> {
@@ -140,7 +142,7 @@ impl<'a> Walk<'a> {
     ) -> Result<u64, Corruption> {
         self.mark_seen(reference.page, 1)?;
         self.stats.tree_pages += 1;
-        let tree = self.tree;
+        let tree = self.tree as u8;
         let node = self.blocking_read(|pages| open(pages, reference, tree, level))?;
         validate_tree_page(node.page()).map_err(|what| malformed(&node, what))?;
         if level == 0 {

@@ -273,7 +273,7 @@ impl LessorLoad {
         now_ms: u64,
         budget: &mut Budget,
     ) -> Outcome<Step<()>> {
-        let mut cursor = view.cursor(TreeId::Leases);
+        let mut cursor = view.cursor(TreeId::Leases).for_full_scan();
         let mut entry = cursor.seek(&self.resume)?;
         while let Some(current_entry) = entry {
             let key = &*current_entry.key()?;

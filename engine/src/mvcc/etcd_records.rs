@@ -58,6 +58,16 @@ impl EtcdRecordsTask {
         budget: &mut Budget,
         sink: &mut dyn FnMut(EtcdRecord<'_>) -> bool,
     ) -> Outcome<Step<()>> {
+        self.scan(view, budget, sink)
+            .map_err(|error| error.in_full_scan(TreeId::Revisions))
+    }
+
+    fn scan<V: View>(
+        &mut self,
+        view: &V,
+        budget: &mut Budget,
+        sink: &mut dyn FnMut(EtcdRecord<'_>) -> bool,
+    ) -> Outcome<Step<()>> {
         let state = State::load(view)?;
         let superseded = &mut self.superseded;
         if !superseded.gather(view, &state, state.compacted, budget)? {

@@ -2,6 +2,7 @@
 
 use super::history::{Version, found_in};
 use super::key_value::KeyValue;
+use super::pieces::with_missing_pieces;
 use super::prefetch::{PREFETCH_ROWS, add_prefetch_faults, collect_faults_of, has_enough_faults};
 use super::revision::Revision;
 use crate::btree::{BATCH_KEYS, TreeId, View, get_batch};
@@ -226,6 +227,7 @@ impl FoundQueue {
             &wanted,
             key_of,
             |&(revision, length), record| {
+                let record = record.map_err(|error| with_missing_pieces(view, revision, error));
                 versions.push(record.and_then(|record| {
                     let blob = record.and_then(|record| record.blob_in_leaf());
                     prefetch_lines(blob.unwrap_or_default());

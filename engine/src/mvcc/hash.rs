@@ -19,7 +19,7 @@ use super::import::load_bump;
 use super::key_row::with_value;
 use super::key_value::KeyValue;
 use super::pieces::{is_piece, next_change, seek_change, whole_blob, whole_row};
-use super::prefetch::with_blob_prefetch;
+use super::prefetch::{with_blob_prefetch, with_row_prefetch};
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, RevisionRow};
 use super::state::{CompactionProgress, State};
@@ -89,6 +89,11 @@ impl HashKvTask {
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<KvHash>> {
+        self.scan(view, budget)
+            .map_err(|error| error.in_full_scan(TreeId::Revisions))
+    }
+
+    fn scan<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<KvHash>> {
         let state = State::load(view)?;
         let at = match self.requested {
             0 => state.revision,
@@ -276,6 +281,11 @@ impl HashTask {
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<(u32, i64)>> {
+        self.scan(view, budget)
+            .map_err(|error| error.in_full_scan(self.scanned_tree()))
+    }
+
+    fn scan<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<(u32, i64)>> {
         let state = State::load(view)?;
         let is_fully_compacted = CompactionProgress::load(view)?.finished >= state.compacted;
         let superseded = &mut self.superseded;
@@ -297,6 +307,14 @@ impl HashTask {
         crc = crc32c_append(crc, &state.revision.to_be_bytes());
         crc = crc32c_append(crc, &state.compacted.to_be_bytes());
         Ok(Step::Done((crc, state.revision)))
+    }
+
+    /// Before the first tree is hashed, the task scans the history for superseded changes.
+    fn scanned_tree(&self) -> TreeId {
+        match self.resume {
+            Some(_) => HASHED_TREES[self.tree],
+            None => TreeId::Revisions,
+        }
     }
 
     /// Returns false if the budget ran out first.
@@ -321,12 +339,18 @@ impl HashTask {
             let record = current_entry.record();
             let is_skipped =
                 tree == TreeId::Revisions && (is_piece(key) || self.dead.contains(view, key)?);
+            let with_prefetch = |error| match tree {
+                TreeId::Keys => with_row_prefetch(cursor.clone(), error, &|key, record| {
+                    hashed_key_row(view, key, record).map(drop)
+                }),
+                _ => with_blob_prefetch(cursor.clone(), error, &mut |_| true),
+            };
             if !is_skipped
                 && (is_fully_compacted
-                    || row_survives_compaction(view, tree, key, record, state, &self.superseded)?)
+                    || row_survives_compaction(view, tree, key, record, state, &self.superseded)
+                        .map_err(with_prefetch)?)
             {
-                let [inline, blob] = hashed_form(view, tree, key, record)
-                    .map_err(|error| with_blob_prefetch(cursor.clone(), error, &mut |_| true))?;
+                let [inline, blob] = hashed_form(view, tree, key, record).map_err(with_prefetch)?;
                 budget.take_bytes(blob.len() as u64);
                 for part in [key, &inline, &blob] {
                     self.crc = crc32c_append(self.crc, &(part.len() as u64).to_le_bytes());

@@ -198,7 +198,9 @@ impl<'v> Version<'v> {
                 });
             }
             ValueLocation::InRevisions { .. } => {
-                let Some((record, change)) = revision_row(view, self.modified)? else {
+                let row = revision_row(view, self.modified)
+                    .map_err(|error| pieces::with_missing_pieces(view, self.modified, error))?;
+                let Some((record, change)) = row else {
                     return missing(self.modified);
                 };
                 Blob::of(record, &change)

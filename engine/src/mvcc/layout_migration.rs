@@ -181,7 +181,7 @@ impl LayoutMigrationTask {
     fn gather(&mut self, view: &impl View, last_key: &[u8]) -> Outcome<bool> {
         self.keys.clear();
         self.done = 0;
-        let mut cursor = view.cursor(TreeId::Keys);
+        let mut cursor = view.cursor(TreeId::Keys).for_full_scan();
         let mut next = || -> Outcome<bool> {
             let mut entry = cursor.seek(last_key)?;
             while let Some(current_entry) = entry

@@ -104,7 +104,7 @@ pub(crate) use compact::DeadRowLookup;
 pub(crate) use digest::Mixer;
 pub(crate) use history::{ReadPoint, Version, common_key_row};
 pub(crate) use pieces::{append_whole, is_piece, whole_blob, whole_row};
-pub(crate) use prefetch::with_blob_prefetch;
+pub(crate) use prefetch::{with_blob_prefetch, with_delete_prefetch, with_row_prefetch};
 pub(crate) use response::ResponseBudget;
 pub(crate) use txn::TxnProgress;
 pub(crate) use walk::single_version;

@@ -11,7 +11,7 @@
 use super::revision::Revision;
 use super::revision_row::RevisionRow;
 use crate::btree::{Cursor, Entry, RECORD_INLINE_LIMIT, Record, TreeEnd, TreeId, View};
-use crate::pages::Outcome;
+use crate::pages::{Outcome, PageAccessError};
 use crate::rows::{Writer, bad_record};
 use std::borrow::Cow;
 
@@ -139,6 +139,27 @@ pub(super) fn remove_change<W: Writer>(store: &mut W, revision: Revision) -> Out
         };
     }
     Ok(())
+}
+
+/// Adds the leaves with the pieces of a change to a page fault, if they are missing. The inner pages show which leaves those are,
+/// and they are mostly neighbours in the file, so the whole value takes one disk request.
+#[cold]
+pub(super) fn with_missing_pieces(
+    view: &impl View,
+    revision: Revision,
+    error: PageAccessError,
+) -> PageAccessError {
+    let PageAccessError::NeedPages(mut faults) = error else {
+        return error;
+    };
+    for number in [1, u8::MAX] {
+        let piece = view.get(TreeId::Revisions, &piece_key(revision, number));
+        if let Err(PageAccessError::NeedPages(missing)) = piece {
+            faults.extend(missing);
+        }
+    }
+    faults.dedup_by_key(|fault| fault.page);
+    PageAccessError::NeedPages(faults)
 }
 
 /// Joins `first` and the pieces that follow it, which total `length` bytes.

@@ -1,8 +1,9 @@
 //! Page prefetching: predicts the rows that an operation will read, and finds the pages that are *missing*, that is, not in memory.
 //! [`warm_cache`] does the same for the CPU's cache.
 
+use super::history::{current_version, stored_key_row};
 use super::key_metadata;
-use crate::btree::{Cursor, Entry, INTERLEAVED_KEYS, Store, TreeId, View};
+use crate::btree::{Cursor, Entry, INTERLEAVED_KEYS, Record, Store, TreeId, View};
 use crate::command::{
     Body, Command, CommandError, LeaseGrant, LeaseRevoke, Operation, Put, Txn, first_key,
 };
@@ -14,7 +15,7 @@ pub(crate) const PREFETCH_ROWS: u32 = 64;
 
 /// The limit on the size of the blobs that a scan checks for missing pages. Checking a blob that is in memory may verify its
 /// checksum.
-const PREFETCH_BLOB_BYTES: u64 = 2 << 20;
+pub(super) const PREFETCH_BLOB_BYTES: u64 = 2 << 20;
 
 /// Reports the rows that a command will read first, so that their pages can be loaded during the WAL fsync. Rows that are
 /// discovered only later, such as old values, are not included.
@@ -142,6 +143,58 @@ pub(crate) fn with_blob_prefetch<'v>(
             if is_wanted(&entry) {
                 collect_faults_of(entry.record().blob(), faults);
                 bytes += entry.record().blob_length().unwrap_or(0);
+            }
+            if has_enough_faults(faults) || bytes >= PREFETCH_BLOB_BYTES {
+                return;
+            }
+        }
+    })
+}
+
+/// Looks ahead of the cursor, and adds to `error` the pages that `read` misses for each key and its record.
+pub(crate) fn with_row_prefetch<'v>(
+    mut cursor: Cursor<'v>,
+    error: PageAccessError,
+    read: &dyn Fn(&[u8], Record<'v>) -> Outcome<()>,
+) -> PageAccessError {
+    add_prefetch_faults(error, |faults| {
+        for _ in 0..PREFETCH_ROWS {
+            let next = cursor.next();
+            let Ok(Some(entry)) = next else {
+                return collect_faults_of(next, faults);
+            };
+            collect_faults_of(
+                entry.key().and_then(|key| read(&key, entry.record())),
+                faults,
+            );
+        }
+    })
+}
+
+/// Adds to `error` the missing pages that deleting `keys` needs: their rows, their attachments to leases, and perhaps their values.
+pub(crate) fn with_delete_prefetch<'k>(
+    view: &impl View,
+    keys: impl Iterator<Item = &'k [u8]>,
+    reads_values: bool,
+    error: PageAccessError,
+) -> PageAccessError {
+    add_prefetch_faults(error, |faults| {
+        let mut attachment = Vec::new();
+        let mut bytes = 0;
+        for key in keys {
+            let row = stored_key_row(view, key);
+            let Ok(Some(row)) = row else {
+                collect_faults_of(row, faults);
+                continue;
+            };
+
+            if row.lease != 0 {
+                lease::lease_key(row.lease, key, &mut attachment);
+                collect_faults(view, TreeId::LeaseKeys, &attachment, faults);
+            }
+            if reads_values && let Some(version) = current_version(&row) {
+                collect_faults_of(version.stored(view), faults);
+                bytes += version.value_length();
             }
             if has_enough_faults(faults) || bytes >= PREFETCH_BLOB_BYTES {
                 return;

@@ -5,10 +5,10 @@
 
 use super::history::{Search, Version, decode_inline_key_row, row_in_slot, slot_of};
 use super::key_metadata;
-use super::prefetch::{add_prefetch_faults, collect_faults_of};
+use super::prefetch::{PREFETCH_BLOB_BYTES, add_prefetch_faults, collect_faults_of};
 use super::revision::Revision;
 use crate::btree::{Entry, TreeId, View, get_batch};
-use crate::pages::Outcome;
+use crate::pages::{Outcome, PageAccessError};
 use std::ops::Range;
 
 /// A batch is full once its keys are this long in total.
@@ -133,6 +133,27 @@ impl<'v> RowBatch<'v> {
 
     pub(super) fn key(&self, index: usize) -> &[u8] {
         &self.keys[self.rows[index].key.clone()]
+    }
+
+    /// Adds the missing pages of the values after row `index` to `error`, so that all are loaded together.
+    #[cold]
+    pub(super) fn with_later_values(
+        &self,
+        view: &'v impl View,
+        index: usize,
+        error: PageAccessError,
+    ) -> PageAccessError {
+        add_prefetch_faults(error, |faults| {
+            let mut bytes = 0;
+            for row in &self.rows[index + 1..] {
+                if let Ok(Some(version)) = &row.version
+                    && bytes < PREFETCH_BLOB_BYTES
+                {
+                    collect_faults_of(version.stored(view), faults);
+                    bytes += version.value_length();
+                }
+            }
+        })
     }
 
     /// Takes the version of a row. A page fault includes the missing pages of the later rows, so that all are loaded together.

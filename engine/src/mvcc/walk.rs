@@ -7,6 +7,9 @@ use crate::command::Interval;
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
 
+/// After this many rows, a walk reads as far ahead as a full scan.
+const LONG_WALK_ROWS: u64 = 2048;
+
 /// Whether a walk continues after a visit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
@@ -74,6 +77,9 @@ impl Walk {
             return Ok(Step::Done(Flow::Continue));
         }
         let mut cursor = view.cursor(TreeId::Keys);
+        if self.rows >= LONG_WALK_ROWS {
+            cursor = cursor.for_full_scan();
+        }
         let mut entry = self.begin(&mut cursor, spec)?;
         let at = if spec.reads_current() {
             i64::MAX
@@ -97,8 +103,13 @@ impl Walk {
                     if self.reads_values {
                         bytes += version.value_length();
                     }
-                    if visit(view, key, version)? == Flow::Stop {
-                        return Ok(Step::Done(Flow::Stop));
+                    match visit(view, key, version) {
+                        Ok(Flow::Continue) => {}
+                        Ok(Flow::Stop) => return Ok(Step::Done(Flow::Stop)),
+                        Err(error) if self.reads_values => {
+                            return Err(batch.with_later_values(view, index, error));
+                        }
+                        Err(error) => return Err(error),
                     }
                     budget.take_bytes(bytes);
                 }

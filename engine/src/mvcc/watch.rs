@@ -14,6 +14,9 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::rows::{Budget, Refusal, Step, bad_record};
 use std::ops::ControlFlow;
 
+/// With this many revisions left, a scan reads as far ahead as a full scan.
+const LONG_SCAN_REVISIONS: i64 = 256;
+
 /// Reads the events of a key range between two main revisions, in order.
 ///
 /// Several watchers can share one scan whose range covers all of theirs. A scan runs in slices (bounded steps), and later slices
@@ -124,6 +127,9 @@ impl<'r> WatchScan<'r> {
         }
         let last = self.last.min(state.revision);
         let mut cursor = view.cursor(TreeId::Revisions);
+        if last.saturating_sub(self.next.main) >= LONG_SCAN_REVISIONS {
+            cursor = cursor.for_full_scan();
+        }
         let mut entry = seek_change(&mut cursor, self.next)?;
         while let Some(current_entry) = entry {
             let key = &*current_entry.key()?;

@@ -33,6 +33,7 @@ mod paging;
 mod pin_budget;
 mod pins;
 mod prefetch;
+mod read_plan;
 mod recycle;
 mod relocate;
 mod residency;
@@ -45,6 +46,7 @@ mod table;
 mod tree_id;
 mod used_map;
 mod validate;
+mod warm_up;
 mod workspace;
 mod write_out;
 mod written;
@@ -65,6 +67,8 @@ pub use source::{MappedSource, PageSource, SimulatedSource, exit_on_bus_error};
 pub use space::PageSpace;
 pub use tree_id::TreeId;
 pub use write_out::WriteOutSummary;
+#[doc(hidden)]
+pub use {read_plan::ReadPlan, warm_up::WarmUp};
 
 pub(crate) use allocator::Allocator;
 pub(crate) use epoch::{EpochCell, EpochGuard, Participant};

@@ -7,6 +7,7 @@ use super::check::check_page;
 use super::epoch::Participant;
 use super::fault::{Corruption, CorruptionKind, Outcome, PageAccessError, PageFault};
 use super::identity::{Generation, PAGE_BYTES, PageNumber};
+use super::read_plan::{length, merge};
 use super::residency::{BLOCK_BYTES, BLOCK_PAGES, Presence};
 use super::space::{PageSpace, lock};
 use crate::sync::Ordering;
@@ -15,8 +16,8 @@ use std::collections::{BTreeMap, VecDeque};
 /// Extra blocks evicted per eviction pass, so that not every page load needs such a pass.
 const EXTRA_EVICTED_BLOCKS: u64 = 16;
 
-/// Reads separated by at most this many pages are merged. Reading the gap is faster than starting another read.
-const GAP_PAGES: u32 = 4;
+/// The limit on the [cost](super::ReadPlan) of the reads that a blocking load has in flight.
+const BLOCKING_LOAD_COST: u32 = 64;
 
 /// Pending evictions. Its lock serializes loads with evictions.
 #[derive(Debug)]
@@ -71,6 +72,19 @@ impl PageSpace {
     /// # Errors
     /// The first corrupt page. The pages before it are loaded.
     pub fn load_pages(&self, faults: &[PageFault]) -> Result<(), Corruption> {
+        let mut plan = self.plan_reads(faults);
+        while !plan.is_done() {
+            plan.read(BLOCKING_LOAD_COST);
+        }
+        self.finish_load(faults)
+    }
+
+    /// Maps and verifies the pages that a [`ReadPlan`](super::ReadPlan) has read. Blocks if they are no longer cached.
+    ///
+    /// # Errors
+    /// As for [`PageSpace::load_pages`].
+    #[doc(hidden)]
+    pub fn finish_load(&self, faults: &[PageFault]) -> Result<(), Corruption> {
         let wanted: Vec<&PageFault> = faults
             .iter()
             .filter(|fault| self.is_wanted(fault))
@@ -79,13 +93,13 @@ impl PageSpace {
         let evictions = self.evictions.load(Ordering::Acquire);
         let populated = match (&self.source, &wanted[..]) {
             (Some(source), [_, _, ..]) => {
-                for (first, count) in coalesce_reads(&wanted, GAP_PAGES) {
-                    source.prefetch(first, count);
-                }
                 // Populate only the requested pages, without the gaps between them, because pages in the gaps may be in use.
-                let mut ranges = coalesce_reads(&wanted, 0).into_iter();
-                let all_populated =
-                    ranges.all(|(first, count)| source.populate(first, count).is_ok());
+                let ranges = merge(wanted.iter().map(|fault| fault.pages()).collect(), 0);
+                let all_populated = ranges.iter().all(|pages| {
+                    source
+                        .populate(PageNumber(pages.start), length(pages))
+                        .is_ok()
+                });
                 all_populated.then_some(evictions)
             }
             _ => None,
@@ -135,7 +149,7 @@ impl PageSpace {
     }
 
     /// Whether the fault is valid and its pages still need loading or verification.
-    fn is_wanted(&self, fault: &PageFault) -> bool {
+    pub(super) fn is_wanted(&self, fault: &PageFault) -> bool {
         fault.generation != Generation::NONE
             && self.is_in_range(fault)
             && self.residency.touch_run(fault.page, fault.count) != Presence::Checked
@@ -171,7 +185,7 @@ impl PageSpace {
         } else {
             self.check_populated(fault, populated)
         };
-        let is_stale = || fault.write_out != self.write_outs.load(Ordering::Acquire);
+        let is_stale = || fault.write_outs() != self.write_outs.load(Ordering::Acquire);
         if checked.is_err() && !is_stale() {
             // The bit flip may be in memory only, so read the page from disk again.
             source.forget(fault.page, fault.count);
@@ -186,6 +200,7 @@ impl PageSpace {
         }
         checked?;
         self.residency.set_run(fault.page, fault.count, true);
+        self.repay_read_around(fault);
         self.probe_cache_queries(fault);
         Ok(())
     }
@@ -283,61 +298,5 @@ impl PageSpace {
     /// Sets the approximate memory limit for clean pages.
     pub fn set_cache_bytes(&self, bytes: u64) {
         self.cache_bytes.store(bytes, Ordering::Relaxed);
-    }
-}
-
-/// Merges requested pages that are at most `gap` pages apart into ranges to read. History scans mostly request neighbouring pages.
-fn coalesce_reads(wanted: &[&PageFault], gap: u32) -> Vec<(PageNumber, u32)> {
-    let mut pages: Vec<(u32, u32)> = wanted
-        .iter()
-        .map(|fault| (fault.page.0, fault.count))
-        .collect();
-    pages.sort_unstable();
-    let mut ranges: Vec<(PageNumber, u32)> = Vec::new();
-    for (first, count) in pages {
-        match ranges.last_mut() {
-            Some((start, length)) if first.saturating_sub(start.0 + *length) <= gap => {
-                *length = (*length).max(first + count - start.0);
-            }
-            _ => ranges.push((PageNumber(first), count)),
-        }
-    }
-    ranges
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn neighbours_are_read_in_one_piece() {
-        let fault = |&(page, count): &(u32, u32)| PageFault {
-            page: PageNumber(page),
-            count,
-            checksum: 0,
-            generation: Generation(1),
-            write_out: 0,
-        };
-        let faults = [
-            (9, 1),
-            (100, 20),
-            (2, 3),
-            (110, 1),
-            (14, 1),
-            (20, 1),
-            (124, 1),
-        ];
-        let faults: Vec<PageFault> = faults.iter().map(fault).collect();
-        let faults: Vec<&PageFault> = faults.iter().collect();
-        let ranges = |gap| {
-            let ranges = coalesce_reads(&faults, gap).into_iter();
-            ranges
-                .map(|(first, count)| (first.0, count))
-                .collect::<Vec<_>>()
-        };
-        // The gap between 14 and 20 is too large.
-        assert_eq!(ranges(GAP_PAGES), [(2, 13), (20, 1), (100, 25)]);
-        let adjacent = [(2, 3), (9, 1), (14, 1), (20, 1), (100, 20), (124, 1)];
-        assert_eq!(ranges(0), adjacent);
     }
 }

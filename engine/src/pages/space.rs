@@ -39,6 +39,10 @@ pub struct PageSpace {
     pub(super) evictions: AtomicU64,
     /// Whether the source's page cache queries are known to work.
     pub(super) can_query_cache: AtomicBool,
+    /// The pages that were read around and not yet paid for; see [`super::read_plan`].
+    pub(super) read_around_debt: AtomicU64,
+    /// The size of the used pages as of the last write-out.
+    pub(super) used_bytes: AtomicU64,
     /// A write-out is running.
     pub(super) is_writing: AtomicBool,
     /// The page number at which the file was last truncated. No page from here on may be accessed. It is lowered only under the
@@ -73,6 +77,8 @@ impl PageSpace {
             epochs,
             cache_bytes: AtomicU64::new(u64::MAX),
             write_outs: AtomicU64::new(0),
+            read_around_debt: AtomicU64::new(0),
+            used_bytes: AtomicU64::new(0),
             is_writing: AtomicBool::new(false),
             truncated_at: AtomicU32::new(u32::MAX),
             published: AtomicU64::new(published),

@@ -88,6 +88,9 @@ impl Workspace {
     /// Creates the writer for `space`.
     pub(crate) fn new(space: Arc<PageSpace>, allocator: Allocator, reserve: u64) -> Workspace {
         let published = space.published.load(Ordering::Acquire);
+        space
+            .used_bytes
+            .store(allocator.used() * PAGE_BYTES as u64, Ordering::Relaxed);
         Workspace {
             participant: space.epochs.participant(),
             space,

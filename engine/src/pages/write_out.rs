@@ -172,6 +172,9 @@ impl Workspace {
         &mut self,
         mut job: CheckpointJob,
     ) -> Result<WriteOutSummary, DiskError> {
+        self.space
+            .used_bytes
+            .store(self.used_bytes(), Ordering::Relaxed);
         while !self.mark_clean_batch(&mut job, usize::MAX) {}
         let Some(pin) = self.on_disk.job_pin.take() else {
             unreachable!("a job must be finished only once")

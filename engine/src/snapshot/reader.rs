@@ -5,7 +5,7 @@ use super::{StreamHasher, StreamSummary};
 use crate::btree::{TreeId, View};
 use crate::mvcc::{
     DeadRowLookup, LayoutMigrationTask, common_key_row, is_piece, whole_blob, whole_row,
-    with_blob_prefetch,
+    with_blob_prefetch, with_row_prefetch,
 };
 use crate::pages::Outcome;
 
@@ -35,6 +35,11 @@ impl SnapshotReader {
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError). The records appended before the error remain part of the stream.
     pub fn step(&mut self, view: &impl View, limit: usize, into: &mut Vec<u8>) -> Outcome<bool> {
+        self.scan(view, limit, into)
+            .map_err(|error| error.in_full_scan(TreeId::ALL[self.tree]))
+    }
+
+    fn scan(&mut self, view: &impl View, limit: usize, into: &mut Vec<u8>) -> Outcome<bool> {
         while let Some(&tree) = TreeId::ALL[..TreeId::SNAPSHOT_COUNT].get(self.tree) {
             let mut cursor = view.cursor(tree).for_full_scan();
             let mut entry = cursor.seek(&self.resume)?;
@@ -53,7 +58,11 @@ impl SnapshotReader {
                 if is_included {
                     let start = into.len();
                     let inline = match tree {
-                        TreeId::Keys => common_key_row(view, key, record)?,
+                        TreeId::Keys => common_key_row(view, key, record).map_err(|error| {
+                            with_row_prefetch(cursor.clone(), error, &|key, record| {
+                                common_key_row(view, key, record).map(drop)
+                            })
+                        })?,
                         TreeId::Revisions => whole_row(key, record),
                         _ => record.inline().into(),
                     };

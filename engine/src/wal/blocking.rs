@@ -4,8 +4,8 @@ use crate::disk::{
     AlignedBuffer, BLOCK_BYTES, Completion, Disk, DiskError, FileHandle, Operation, Outcome,
 };
 
-/// Bytes per read.
-const CHUNK_BYTES: u64 = 1 << 20;
+/// Bytes per read. Common devices accept 254 or 127 scattered memory pages per request, so a whole MiB would take one more.
+const CHUNK_BYTES: u64 = 254 * BLOCK_BYTES as u64;
 
 /// Runs operations to completion, one at a time.
 pub(super) struct Blocking<'a> {

@@ -11,7 +11,7 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// As [`Cursor::seek`].
     pub fn seek_live_at_or_before(&mut self, key: &[u8]) -> Outcome<Option<Entry<'v>>> {
-        let Some((levels, is_exact)) = self.descend(key)? else {
+        let Some((levels, is_exact)) = self.descend(key, Side::Last)? else {
             return Ok(None);
         };
         let end = self.leaf(&levels)?.index + usize::from(is_exact);
@@ -72,7 +72,7 @@ impl<'v> Cursor<'v> {
                 continue;
             };
             let above = Level { index, ..position };
-            let node = self.open_child(&above, level - 1)?;
+            let node = self.open_child(&above, level - 1, Side::Last)?;
             levels[level] = Some(above);
             let index = node.count();
             levels[level - 1] = Some(Level { node, index });

@@ -16,6 +16,12 @@ use std::ptr::NonNull;
 /// Granularity for dropping pages from the page cache. It must cover the kernel's largest folio.
 const DROP_CACHE_BYTES: usize = 2 << 20;
 
+/// The kernel's default readahead size. A single `MADV_WILLNEED` reads at least this much.
+const MIN_READAHEAD_BYTES: usize = 128 << 10;
+
+/// The buffer size of a sequential read.
+const SEQUENTIAL_READ_BYTES: usize = 2 << 20;
+
 /// If the mapping has to be reduced to fit the address space, it still lets the file grow by at least this much.
 const MIN_GROWTH_BYTES: u64 = 64 << 20;
 
@@ -45,6 +51,7 @@ impl MappedSource {
             .map_raw_read_only(&file)?;
         // Disable readahead: scans do their own prefetching.
         mapping.advise(Advice::Random)?;
+        set_readahead(&file, libc::POSIX_FADV_RANDOM);
         // Exempt the mapping from `mlockall`, because the file may be larger than memory. If nothing is locked, an error does not
         // matter.
         drop(mapping.unlock());
@@ -170,6 +177,26 @@ impl MappedSource {
     }
 }
 
+fn set_readahead(file: &File, advice: libc::c_int) {
+    // SAFETY: the call affects only the readahead of this handle.
+    unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, advice) };
+}
+
+/// The offsets and lengths of the `MADV_WILLNEED` calls that read `length` bytes.
+///
+/// The kernel silently cuts each call down to a limit of the device. So the whole range is followed by its second half, its second
+/// and fourth quarter, and so on. A call does nothing if an earlier one has covered it, so requests are as large as the limit allows.
+fn prefetch_hints(length: usize) -> impl Iterator<Item = (usize, usize)> {
+    let sizes = std::iter::successors(Some(length.next_power_of_two() / 2), |size| Some(size / 2));
+    let parts = sizes
+        .take_while(|size| *size >= MIN_READAHEAD_BYTES)
+        .flat_map(move |size| {
+            let starts = (size..length).step_by(2 * size);
+            starts.map(move |start| (start, size.min(length - start)))
+        });
+    std::iter::once((0, length)).chain(parts)
+}
+
 /// The kernel's page size.
 fn kernel_page_bytes() -> usize {
     // SAFETY: `sysconf` only reads a system constant.
@@ -214,8 +241,37 @@ unsafe impl PageSource for MappedSource {
 
     fn prefetch(&self, first: PageNumber, count: u32) {
         let (offset, length) = self.range(first, count);
-        // This is only a hint. `populate` reports errors.
-        drop(self.mapping.advise_range(Advice::WillNeed, offset, length));
+        for (start, bytes) in prefetch_hints(length) {
+            // This is only a hint. `populate` reports errors.
+            drop(
+                self.mapping
+                    .advise_range(Advice::WillNeed, offset + start, bytes),
+            );
+        }
+    }
+
+    fn await_prefetch(&self, first: PageNumber, count: u32) {
+        let (offset, length) = self.range(first, count);
+        // A read waits for the request that covers its byte, and a large prefetch may consist of several.
+        for at in (offset..offset + length).step_by(MIN_READAHEAD_BYTES) {
+            drop(self.file.read_at(&mut [0], at as u64));
+        }
+    }
+
+    fn read_sequentially(&self, first: PageNumber, count: u32) {
+        let (offset, length) = self.range(first, count);
+        // Unlike the heap, a mapping returns its memory at once.
+        let Ok(mut buffer) = MmapOptions::new().len(SEQUENTIAL_READ_BYTES).map_anon() else {
+            return self.prefetch(first, count);
+        };
+
+        // Only the kernel's own readahead allocates large folios, without which a device's limit on segments splits the requests.
+        set_readahead(&self.file, libc::POSIX_FADV_NORMAL);
+        for start in (0..length).step_by(SEQUENTIAL_READ_BYTES) {
+            let part = &mut buffer[..SEQUENTIAL_READ_BYTES.min(length - start)];
+            drop(self.file.read_at(part, (offset + start) as u64));
+        }
+        set_readahead(&self.file, libc::POSIX_FADV_RANDOM);
     }
 
     fn is_cached(&self, first: PageNumber, count: u32) -> bool {
@@ -290,6 +346,24 @@ mod mapped_test {
     use crate::pages::residency::Presence;
     use crate::pages::space::PageSpace;
     use std::process::Command;
+
+    #[test]
+    fn a_prefetch_takes_the_fewest_requests_under_any_limit_of_the_device() {
+        for pages in 1..300 {
+            for limit in [16, 32, 128, 512] {
+                let mut is_read = vec![false; pages];
+                let mut requests = 0;
+                for (start, bytes) in prefetch_hints(pages * PAGE_BYTES) {
+                    let part =
+                        &mut is_read[start / PAGE_BYTES..][..(bytes / PAGE_BYTES).min(limit)];
+                    requests += usize::from(part.contains(&false));
+                    part.fill(true);
+                }
+                assert!(!is_read.contains(&false));
+                assert_eq!(requests, pages.div_ceil(limit));
+            }
+        }
+    }
 
     #[test]
     fn external_write_expires_verifications() {
