@@ -232,6 +232,7 @@ impl Findings {
         }
         self.check_space(member, status);
         self.check_disk(member);
+        self.0.extend(super::paging::findings(member));
         self.check_elections(member);
         if let Some((_, Err(error))) = member
             .http_responses

@@ -8,6 +8,7 @@ mod finding;
 mod history;
 pub mod metrics;
 mod origin;
+mod paging;
 #[doc(hidden)]
 pub mod reported;
 mod state;

@@ -34,6 +34,7 @@ pub fn needed_metrics(text: &str) -> String {
             .iter()
             .chain(&crate::CATCH_UP_METRICS)
             .chain(&crate::HISTORY_METRICS)
+            .chain(&crate::paging::METRICS)
             .any(|name| line.starts_with(name))
     };
     text.split_inclusive('\n').filter(is_needed).collect()
