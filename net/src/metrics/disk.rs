@@ -4,6 +4,8 @@ use super::{DurationHistogram, Gauge, PutTracePoint, adjust_gauge, observe, reco
 use reeve_engine::disk::{Completion, Disk, Operation, Outcome};
 use std::{
     os::fd::{AsFd, BorrowedFd},
+    sync::Arc,
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
@@ -22,6 +24,7 @@ pub(crate) struct TimedDisk {
     /// The operation token, target histogram and start time of each fsync in flight. There are only a few, so a `Vec` is enough.
     fsyncs: Vec<(u64, DurationHistogram, Instant)>,
     has_warned_of_zeroing: bool,
+    wal_writes: Arc<AtomicU64>,
 }
 
 impl TimedDisk {
@@ -31,7 +34,13 @@ impl TimedDisk {
             disk: disk.into(),
             fsyncs: Vec::new(),
             has_warned_of_zeroing: false,
+            wal_writes: Arc::default(),
         }
+    }
+
+    /// The number of WAL writes so far, for a thread that yields the disk to them.
+    pub(crate) fn wal_writes(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.wal_writes)
     }
 
     fn record(&mut self, completions: &[Completion]) {
@@ -73,6 +82,7 @@ impl Disk for TimedDisk {
         // The WAL writes and fsyncs a batch of records in one operation. The page file uses a separate fsync.
         let histogram = match &operation {
             Operation::WriteDurable { buffer, .. } => {
+                self.wal_writes.fetch_add(1, Ordering::Relaxed);
                 adjust_gauge(Gauge::WalBytes, buffer.len() as i64);
                 record_trace_point(PutTracePoint::WalWriteStarted);
                 Some(DurationHistogram::WalFsync)

@@ -27,6 +27,7 @@ mod requests;
 mod snapshots;
 mod streams;
 mod text;
+mod waits;
 
 pub(crate) use applied::record_applied;
 pub(crate) use cells::{adjust_gauge, count, observe, observe_all};
@@ -45,6 +46,10 @@ pub(crate) use puts::{
 pub(crate) use snapshots::{begin_transfer, end_transfer, record_catch_ups};
 pub(crate) use streams::count_failed_stream;
 pub(crate) use text::{Exposition, Kind};
+#[allow(unused_imports)]
+pub(crate) use waits::{
+    Wait, is_warming_up, record_sweep_delay, record_wait, record_warm_up, waited_within,
+};
 
 use cells::Sums;
 use names::{COUNTS, GAUGES, TIMES};
@@ -74,6 +79,7 @@ pub(crate) fn expose(readings: String) -> String {
     snapshots::write(&mut readings);
     streams::write(&mut readings);
     checkpoints::write(&mut readings);
+    waits::write(&mut readings);
     checks::write(&mut readings);
     features::write(&mut readings);
     process::write(&mut readings);

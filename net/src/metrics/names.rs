@@ -81,6 +81,7 @@ table! {
         V2Expiries => ("etcd_debugging_store_expires_total", "Expired v2 keys and directories that this member has deleted."),
         LeasesRenewed => ("etcd_debugging_lease_renewed_total", "Lease renewals served by this member."),
         WatchEvents => ("etcd_debugging_mvcc_events_total", "Events sent to watchers."),
+        PageMisses => ("reeve_page_misses_total", "Pages of 8 KiB that were needed and had to be read from disk."),
         CompactedChanges => ("etcd_debugging_mvcc_db_compaction_keys_total", "Key revisions removed by compaction."),
     }
 }
@@ -110,6 +111,8 @@ table! {
         Defragmentation => ("etcd_disk_backend_defrag_duration_seconds", "Duration of defragmentations.", bounds(0.1, 13)),
         Snapshot => ("etcd_disk_backend_snapshot_duration_seconds", "Time to create a snapshot and send it to a client.", bounds(0.01, 17)),
         WriteQueue => ("reeve_write_queue_duration_seconds", "Time that a write waited for the scheduler before it entered the Raft log.", bounds(0.0005, 14)),
+        PageReadWait => ("reeve_page_read_wait_duration_seconds", "Time that a read waited for one batch of pages from disk.", bounds(0.00025, 16)),
+        PageApplyWait => ("reeve_page_apply_wait_duration_seconds", "Time that applying, and so every write, waited for one batch of pages from disk.", bounds(0.00025, 16)),
         Hash => ("etcd_mvcc_hash_duration_seconds", "Duration of Hash requests.", bounds(0.01, 15)),
         HashKv => ("etcd_mvcc_hash_rev_duration_seconds", "Duration of HashKV requests.", bounds(0.01, 15)),
         LeaseTtl => ("etcd_debugging_lease_ttl_total", "TTLs of granted leases, in seconds.", bounds(1.0, 24)),

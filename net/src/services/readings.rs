@@ -27,6 +27,12 @@ pub(super) async fn collect(
     member(published, own, &mut to);
     peers(published, own, &mut to);
     client_memory(&mut to);
+    to.single(
+        Kind::Gauge,
+        "reeve_warm_up_limit_bytes",
+        "Size of the largest store that this member reads into the page cache after a start.",
+        handle.store().reader().space().page_cache_bytes() as f64,
+    );
     certificate_expiries(certificates, &mut to).await;
     // The store's metrics are omitted if it cannot be read.
     let states = handle.read(|reader| {

@@ -3,18 +3,20 @@
 //! Only the sizes of values are logged, never their contents. The contents of auth requests are not logged at all.
 
 mod access;
+mod cause;
 mod entries;
 mod stages;
 
 pub(crate) use access::log_requests;
 pub(crate) use entries::log_slow_entry;
 
-use crate::metrics::{self, Count};
+use crate::metrics::{self, Count, Wait};
 use crate::protocols::grpc::{CallOutcome, SlowCall, SlowCalls, decode};
 use crate::protocols::traces::Tracer;
 use crate::replica::sequencer::RequestSettings;
 use crate::runtime::log::TimeValue;
 use bytes::Bytes;
+use cause::log_with_cause;
 use prost::Message;
 use reeve_api::etcdserverpb as pb;
 use reeve_api::etcdserverpb::kv_methods;
@@ -48,14 +50,17 @@ struct Stats {
 
 fn report(call: &SlowCall<'_>, limit: Duration) {
     let stats = Stats::of(call);
+    let cause = cause::find(cause::waits_of(call.context.path()), call.took);
     if call.took > stages::TRACE_THRESHOLD {
-        stages::log_trace(call, &stats);
+        stages::log_trace(call, &stats, cause);
     }
     if call.took <= limit {
         return;
     }
     let began = SystemTime::now().checked_sub(call.took);
-    crate::warn!(
+    log_with_cause!(
+        warn,
+        cause,
         "request stats",
         "start time" => TimeValue(began.unwrap_or(SystemTime::UNIX_EPOCH)),
         "time spent" => call.took,
@@ -284,7 +289,9 @@ pub(super) fn log_slow_range(
     let response = found.map_or_else(String::new, |(count, bytes)| {
         format!("range_response_count:{count} size:{bytes}")
     });
-    crate::warn!(
+    log_with_cause!(
+        warn,
+        cause::find(&[Wait::ReadPages], took),
         "apply request took too long",
         "took" => took,
         "expected-duration" => settings.slow_apply,

@@ -571,7 +571,6 @@ impl From<PagerError> for Failure {
             PagerError::Corrupt(damage) => Failure::Corrupt(damage.to_string().into()),
             PagerError::Busy => Failure::Overloaded,
             PagerError::Panicked => Failure::TimedOut,
-            PagerError::Stopped => Failure::Stopped,
         }
     }
 }

@@ -40,6 +40,7 @@ mod task;
 mod ticks;
 mod undelivered;
 mod watch_filter;
+mod write_watch;
 
 pub(crate) use consensus::{ConsensusQuery, MemberProgress};
 pub(crate) use event_ring::{EventBatch, EventRing};

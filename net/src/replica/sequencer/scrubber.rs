@@ -4,8 +4,10 @@
 //! member stops, as it does when a read finds corruption.
 
 use super::Pager;
+use super::write_watch::WriteWatch;
 use reeve_engine::btree::{Reader, Scrub};
 use reeve_engine::pages::{Corruption, PageSpace};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -24,6 +26,9 @@ const MAX_PASS_DURATION: Duration = Duration::from_secs(60);
 /// How often to check whether another process has written to the page file, while any page counts as verified. Until the next
 /// check, a modified page may still be served.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The interval of that check while inotify reports no write, and the time for which a report restores [`POLL_INTERVAL`].
+const QUIET_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The minimum time for which a page's verification stays valid. After it expires, the page is verified again before use, even if
 /// no write to the file was detected. The kernel may have reread the page from disk, and this member's own writes mask those of
@@ -58,39 +63,73 @@ impl ScrubTarget {
 struct Shared {
     target: Mutex<ScrubTarget>,
     has_ended: AtomicBool,
+    /// Whether inotify watches the page file, and whether it has reported a write that the thread has not seen yet.
+    is_watched: AtomicBool,
+    was_written: AtomicBool,
 }
 
 /// The scrubber thread. It stops when this is dropped.
 pub(super) struct Scrubber {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
+    page_file: PathBuf,
+    /// `None` if inotify is unavailable, for example at its limit of instances.
+    watch: Option<WriteWatch>,
 }
 
 impl Scrubber {
     /// Starts scrubbing the store of `reader`. Corruption is reported to `pager`.
-    pub(super) fn start(reader: Reader, pager: Pager) -> std::io::Result<Self> {
+    pub(super) fn start(reader: Reader, pager: Pager, page_file: PathBuf) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
             target: Mutex::new(ScrubTarget::new(reader, pager)),
             has_ended: AtomicBool::new(false),
+            is_watched: AtomicBool::new(false),
+            was_written: AtomicBool::new(false),
         });
         #[cfg(feature = "simulation")]
         if crate::runtime::simulation::host().is_some() {
-            let thread = None;
-            return Ok(Scrubber { shared, thread });
+            return Ok(Scrubber {
+                shared,
+                thread: None,
+                page_file,
+                watch: None,
+            });
         }
         let to_thread = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("scrub".to_owned())
             .spawn(crate::runtime::scope::inherit(move || run(&to_thread)))?;
-        Ok(Scrubber {
+
+        let to_watch = Arc::clone(&shared);
+        let to_wake = thread.thread().clone();
+        // The interval is shorter than a report lasts, so the thread polls without a break while writes continue.
+        let watch = WriteWatch::start(QUIET_POLL_INTERVAL - POLL_INTERVAL, move || {
+            to_watch.was_written.store(true, Ordering::Release);
+            to_wake.unpark();
+        });
+
+        let scrubber = Scrubber {
             shared,
             thread: Some(thread),
-        })
+            page_file,
+            watch: watch.ok(),
+        };
+        scrubber.watch_page_file();
+        Ok(scrubber)
+    }
+
+    fn watch_page_file(&self) {
+        let is_watched = self
+            .watch
+            .as_ref()
+            .is_some_and(|watch| watch.add(&self.page_file).is_ok());
+        self.shared.is_watched.store(is_watched, Ordering::Release);
     }
 
     /// Switches to another store.
     pub(super) fn switch_store(&self, reader: Reader, pager: Pager) {
         *lock(&self.shared) = ScrubTarget::new(reader, pager);
+        self.watch_page_file();
         if let Some(thread) = &self.thread {
             thread.thread().unpark();
         }
@@ -129,6 +168,8 @@ struct Schedule {
     expiry: Option<Instant>,
     /// The next check for external writes, and the next step of a running pass.
     poll: Instant,
+    /// Until this time, the file may be written without another report.
+    written_until: Instant,
     pass_start: Instant,
     is_scrubbing: bool,
 }
@@ -158,7 +199,13 @@ impl Schedule {
             space.detect_external_writes();
             self.is_scrubbing = self.is_scrubbing && !target.scrub.step(PAGES_PER_STEP)?;
         }
-        Ok(expiry.min(self.poll))
+
+        let is_quiet = !self.is_scrubbing && now >= self.written_until;
+        Ok(expiry.min(if is_quiet {
+            now + QUIET_POLL_INTERVAL
+        } else {
+            self.poll
+        }))
     }
 }
 
@@ -167,6 +214,7 @@ fn run(shared: &Shared) {
     let mut schedule = Schedule {
         expiry: None,
         poll: start,
+        written_until: start,
         pass_start: start,
         is_scrubbing: true,
     };
@@ -177,6 +225,11 @@ fn run(shared: &Shared) {
             // From now on, no verification goes unnoticed.
             schedule.expiry = Some(Instant::now() + time_to_expiry(&target.space));
         }
+        if shared.was_written.swap(false, Ordering::AcqRel)
+            || !shared.is_watched.load(Ordering::Acquire)
+        {
+            schedule.written_until = Instant::now() + QUIET_POLL_INTERVAL;
+        }
         let next = match schedule.run_due(&mut target, Instant::now()) {
             Ok(next) => next,
             // The sequencer notices the report and stops the member.
@@ -184,5 +237,39 @@ fn run(shared: &Shared) {
         };
         drop(target);
         std::thread::park_timeout(next.saturating_duration_since(Instant::now()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use reeve_engine::btree::{Store, StoreOptions};
+
+    /// The wakeups in one second with verified pages, if the file may be written for the first part of it.
+    fn wakeups(written_for: Duration) -> u32 {
+        let store = Store::in_memory(StoreOptions::default());
+        let mut target = ScrubTarget::new(store.reader(), Pager::start(store.space(), 0).unwrap());
+        let mut now = Instant::now();
+        let end = now + Duration::from_secs(1);
+        let mut schedule = Schedule {
+            expiry: Some(end),
+            poll: now,
+            written_until: now + written_for,
+            pass_start: now,
+            is_scrubbing: false,
+        };
+
+        let mut wakeups = 0;
+        while now < end {
+            now = schedule.run_due(&mut target, now).unwrap();
+            wakeups += 1;
+        }
+        wakeups
+    }
+
+    #[test]
+    fn the_thread_polls_often_only_while_the_file_is_written() {
+        assert_eq!(wakeups(Duration::ZERO), 4);
+        assert_eq!(wakeups(Duration::from_secs(1)), 50);
     }
 }

@@ -9,7 +9,7 @@ use super::leadership_transfer::TransferState;
 use super::lease_batches::LeaseBatches;
 use super::load::{LoadMonitor, Progress};
 use super::measured::{CompactionTimer, record_measurements, turn_with_measurements};
-use super::pager::PagerError;
+use super::pager::{Lane, PagerError};
 use super::parked::ParkedProposals;
 use super::peers::PeerWarnings;
 use super::quota::QuotaMonitor;
@@ -62,6 +62,8 @@ pub(crate) struct SequencerSetup {
     pub(crate) events: Arc<EventRing>,
     /// The page loader.
     pub(crate) pager: Pager,
+    /// The path of the page file.
+    pub(crate) page_file: std::path::PathBuf,
     /// Passes a new store to the reactors.
     pub(crate) replacements: Arc<StoreReplacements>,
     /// Connections to the peers.
@@ -141,6 +143,7 @@ impl Sequencer {
             published,
             events,
             pager,
+            page_file,
             replacements,
             links,
             authentication,
@@ -156,7 +159,7 @@ impl Sequencer {
         reactor::spawn(watch_clock(Rc::clone(&wakeup))).detach();
         reactor::spawn(wake_later(Rc::clone(&wakeup))).detach();
         let start = Instant::now();
-        let scrubber = Scrubber::start(node.reader(), pager.clone())?;
+        let scrubber = Scrubber::start(node.reader(), pager.clone(), page_file)?;
         Ok(Sequencer {
             turn: turn_with_measurements(),
             submissions,
@@ -456,18 +459,22 @@ impl Sequencer {
     fn load_pages(&mut self) {
         if !self.turn.faults.is_empty() {
             let (pager, faults) = (self.pager.clone(), std::mem::take(&mut self.turn.faults));
-            self.page_wait = Some(Box::pin(async move { pager.load(faults).await }));
+            self.page_wait = Some(Box::pin(
+                async move { pager.load_in(Lane::Apply, faults).await },
+            ));
         }
         if !self.turn.early_faults.is_empty() {
             let faults = std::mem::take(&mut self.turn.early_faults);
             let pager = self.pager.clone();
             // Errors are reported when the pages are actually needed.
-            reactor::spawn(async move { pager.load(faults).await }).detach();
+            reactor::spawn(async move { pager.load_in(Lane::Prefetch, faults).await }).detach();
         }
         if !self.turn.background_faults.is_empty() {
             let faults = std::mem::take(&mut self.turn.background_faults);
             let pager = self.pager.clone();
-            self.snapshot_wait = Some(Box::pin(async move { pager.load(faults).await }));
+            self.snapshot_wait = Some(Box::pin(async move {
+                pager.load_in(Lane::Background, faults).await
+            }));
         }
     }
 
@@ -613,7 +620,7 @@ impl Sequencer {
             match outcome {
                 // Committed entries cannot be applied, so the next turn fails with this error.
                 Err(PagerError::Corrupt(corruption)) => self.corruption = Some(corruption),
-                // The loader queue, which is shared with client reads, is full. The node retries on the next tick.
+                // The node retries on the next tick.
                 Err(error) => {
                     crate::warn!("failed to load pages", "error" => error.to_string());
                     self.retry_page_loads = true;

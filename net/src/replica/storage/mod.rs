@@ -9,6 +9,7 @@ mod log_size;
 mod old_layout;
 mod open;
 mod small_volume;
+mod warm_up;
 
 #[allow(deprecated, reason = "kept for programs that use it")]
 pub use crate::deprecated::asks_for_repair;

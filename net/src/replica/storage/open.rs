@@ -3,6 +3,7 @@
 use super::cache_size::{page_cache_bytes, recovered_bytes};
 use super::lock::Locks;
 use super::small_volume::volume_of;
+use super::warm_up::warm_up_in_background;
 use crate::config::Config;
 use crate::metrics::TimedDisk;
 use crate::metrics::process::open_file_limit;
@@ -166,11 +167,16 @@ pub(crate) fn open_storage(
     }
     let store = open_pages(&mut disk, pages, &log.wal, identity)?;
     if store.store.used_bytes() <= FULL_VERIFY_MAX_BYTES {
+        if let Some(warm_up) = store.store.warm_up() {
+            warm_up.finish();
+        }
         let checked = store.store.verify();
         checked.map_err(|damage| StorageError::Damaged {
             path: pages.to_path_buf(),
             damage,
         })?;
+    } else {
+        warm_up_in_background(&store.store, disk.wal_writes());
     }
     Ok(Storage { disk, log, store })
 }

@@ -1,5 +1,6 @@
 //! Logs Raft entries that were slow to apply, in etcd's format.
 
+use super::cause::{self, WRITE_WAITS, log_with_cause};
 use super::{CONTENT_BYTES, bool_field, bytes, close, message_field, number};
 use crate::metrics::{self, Count};
 use reeve_api::lease_to_hex;
@@ -18,7 +19,9 @@ pub(crate) fn log_slow_entry(limit: Duration, took: Duration, command: &[u8]) {
         body(&command.body, &mut text);
     }
     text.truncate(text.floor_char_boundary(CONTENT_BYTES));
-    crate::warn!(
+    log_with_cause!(
+        warn,
+        cause::find(WRITE_WAITS, took),
         "apply request took too long",
         "took" => took,
         "expected-duration" => limit,

@@ -1,6 +1,7 @@
 //! Logs the duration of each stage of a slow request, in the format of etcd's traces.
 
 use super::Stats;
+use super::cause::{Cause, log_with_cause};
 use crate::protocols::grpc::SlowCall;
 use crate::runtime::log::TimeValue;
 use reeve_api::etcdserverpb::kv_methods;
@@ -34,13 +35,15 @@ fn steps(
 }
 
 /// Logs the stages of a key-value request.
-pub(super) fn log_trace(call: &SlowCall<'_>, stats: &Stats) {
+pub(super) fn log_trace(call: &SlowCall<'_>, stats: &Stats, cause: Option<Cause>) {
     static NUMBER: AtomicU32 = AtomicU32::new(1);
     let Some((operation, steps)) = steps(call.context.path(), call.took, call.stages) else {
         return;
     };
     let end = SystemTime::now();
-    crate::info!(
+    log_with_cause!(
+        info,
+        cause,
         "trace",
         "trace_id" => NUMBER.fetch_add(1, Ordering::Relaxed),
         "operation" => operation,

@@ -26,8 +26,8 @@ const ENTRIES_BYTES: u64 = 64 << 20;
 /// The rate at which checkpoints write pages while clients are writing, in bytes per millisecond.
 const CHECKPOINT_BYTES_PER_MS: u64 = 64 << 10;
 
-/// The number of page loader threads. They mostly wait for the disk, which serves several concurrent reads about as fast as one.
-const PAGE_LOADER_THREADS: usize = 8;
+/// The number of threads with which each lane of the page loader starts.
+const PAGE_LOADER_THREADS: usize = 1;
 
 /// A store with at least this many keys keeps key metadata in a separate tree. At that size, the `keys` tree no longer fits
 /// within the dirty-page limit.

@@ -92,6 +92,7 @@ impl Member {
             published: Arc::clone(&self.published),
             events: Arc::clone(&self.events),
             pager,
+            page_file: self.pages.clone(),
             replacements: Arc::clone(&self.replacements),
             links,
             authentication: Arc::clone(&self.authentication),
