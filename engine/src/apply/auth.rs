@@ -1,38 +1,66 @@
 //! Authorization of commands at apply time, and the commands that change users and roles.
 
+use super::parsed::{ParsedCommand, parse_again};
 use super::{Applied, Applier, Context};
 use crate::auth::{AuthChange, Caller, Need, PermissionCheck};
 use crate::btree::View;
-use crate::command::{Body, Command};
+use crate::command::{Body, Header};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step, Writer};
+use bytes::Bytes;
+
+type Needs<'a> = Vec<Need<'a>>;
+
+self_cell::self_cell!(
+    /// A command and the permissions that it requires.
+    struct ParsedNeeds {
+        owner: ParsedCommand,
+        #[covariant]
+        dependent: Needs,
+    }
+
+    impl {Debug}
+);
 
 /// The progress of one command's permission check, kept between slices (bounded steps).
 #[derive(Debug, Default)]
 pub(super) struct CommandAuthorization {
     check: PermissionCheck,
+    /// Set only if the check takes several slices, because it costs allocations.
+    parsed: Option<ParsedNeeds>,
 }
 
 impl CommandAuthorization {
     /// Runs one slice: as much of the work as `budget` allows. Refuses the command if the caller lacks a permission.
     pub(super) fn step(
         &mut self,
-        command: &[u8],
+        command: &Bytes,
         applier: &mut Applier,
         view: &impl View,
         budget: &mut Budget,
     ) -> Outcome<Step<()>> {
-        let Ok(Command { header, body }) = Command::parse(command) else {
-            unreachable!("a command that parsed once must parse again");
+        let mut check = |header: &Header<'_>, needs: &[Need<'_>]| {
+            let caller = Caller {
+                user: header.user,
+                revision: header.auth_revision,
+            };
+            let cache = &mut applier.permission_cache;
+            self.check
+                .step(view, cache, &applier.auth, &caller, needs, budget)
         };
-        let caller = Caller {
-            user: header.user,
-            revision: header.auth_revision,
-        };
-        let (permission_cache, state) = (&mut applier.permission_cache, &applier.auth);
-        let needs = Need::of(&body);
-        self.check
-            .step(view, permission_cache, state, &caller, &needs, budget)
+        if let Some(parsed) = &self.parsed {
+            return parsed
+                .with_dependent(|command, needs| check(&command.borrow_dependent().header, needs));
+        }
+
+        let parsed = parse_again(command);
+        let step = check(&parsed.header, &Need::of(&parsed.body));
+        if matches!(step, Ok(Step::Yield) | Err(_)) {
+            self.parsed = Some(ParsedNeeds::new(ParsedCommand::of(command), |command| {
+                Need::of(&command.borrow_dependent().body)
+            }));
+        }
+        step
     }
 }
 
@@ -43,8 +71,8 @@ impl<W: Writer> Context<'_, W> {
         change: &mut AuthChange,
         index: u64,
     ) -> Outcome<Step<Applied>> {
-        let Ok(Body::Auth(command)) = Command::parse(command).map(|parsed| parsed.body) else {
-            unreachable!("a command that parsed once must parse again");
+        let Body::Auth(command) = parse_again(command).body else {
+            unreachable!("the command must change users or roles");
         };
         let state = self.applier.auth;
         let changed = match change.step(self.store, state, &command, self.budget)? {

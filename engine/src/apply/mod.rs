@@ -9,6 +9,7 @@ mod cluster;
 mod deletes;
 mod guarded_put;
 mod outcome;
+mod parsed;
 mod put;
 mod txn;
 

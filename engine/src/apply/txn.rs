@@ -1,15 +1,31 @@
 //! Transactions that write.
 
 use super::deletes::Deletes;
+use super::parsed::ParsedCommand;
 use super::{Applied, Context};
-use crate::command::{Body, Command, DeleteRange};
+use crate::command::DeleteRange;
 use crate::mvcc::{FlatOperation, KeyValues, OperationResult, TxnProgress, TxnResult};
 use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
+use bytes::Bytes;
+
+type FlatOperations<'a> = Vec<FlatOperation<'a>>;
+
+self_cell::self_cell!(
+    /// A transaction and, once its compares are evaluated, the operations of the chosen branches.
+    struct ParsedTxn {
+        owner: ParsedCommand,
+        #[covariant]
+        dependent: FlatOperations,
+    }
+
+    impl {Debug}
+);
 
 /// The progress of a writing transaction, kept between slices (bounded steps).
 #[derive(Debug, Default)]
 pub(super) struct TxnWork {
+    parsed: Option<ParsedTxn>,
     progress: TxnProgress,
     /// A deletion that takes several slices.
     deletion: Option<(Deletes, KeyValues)>,
@@ -19,24 +35,24 @@ impl TxnWork {
     /// `command` must hold a transaction that has already been parsed successfully.
     pub(super) fn step<W: Writer>(
         &mut self,
-        command: &[u8],
+        command: &Bytes,
         context: &mut Context<'_, W>,
     ) -> Outcome<Step<Applied>> {
-        let Ok(Command {
-            body: Body::Txn(txn),
-            ..
-        }) = Command::parse(command)
-        else {
-            unreachable!("a command that parsed once must parse again");
-        };
+        let parsed = self
+            .parsed
+            .get_or_insert_with(|| ParsedTxn::new(ParsedCommand::of(command), |_| Vec::new()));
         let progress = &mut self.progress;
         let before = context.applier.read_point(0);
-        match progress.decide_and_check(context.store, &txn, before, context.budget)? {
+        let checked = parsed.with_dependent_mut(|command, flat| {
+            progress.decide_and_check(context.store, command.txn(), flat, before, context.budget)
+        });
+        match checked? {
             Step::Done(()) => {}
             Step::Refused(refusal) => return Ok(Step::Refused(refusal)),
             Step::Yield => return Ok(Step::Yield),
         }
-        let flat = progress.flatten(&txn);
+
+        let flat = parsed.borrow_dependent();
         while let Some(operation) = flat.get(progress.next) {
             if !context.budget.take() {
                 return Ok(Step::Yield);
@@ -52,7 +68,7 @@ impl TxnWork {
         }
         Ok(Step::Done(Applied::Txn {
             revision: context.read_point().current,
-            result: progress.take_result(&flat),
+            result: progress.take_result(flat),
         }))
     }
 }

@@ -97,11 +97,13 @@ pub(crate) struct TxnProgress {
 }
 
 impl TxnProgress {
-    /// Runs the first two stages: evaluates the compares and validates the chosen operations.
-    pub(crate) fn decide_and_check<V: View>(
+    /// Runs the first two stages: evaluates the compares and validates the chosen operations. It puts those into `flat`, in
+    /// execution order and without an entry for the outermost transaction. All slices must get the same `flat`.
+    pub(crate) fn decide_and_check<'a, V: View>(
         &mut self,
         view: &V,
-        txn: &Txn<'_>,
+        txn: &'a Txn<'a>,
+        flat: &mut Vec<FlatOperation<'a>>,
         before: ReadPoint,
         budget: &mut Budget,
     ) -> Outcome<Step<()>> {
@@ -110,10 +112,11 @@ impl TxnProgress {
                 return Ok(Step::Yield);
             }
             self.decided = true;
+            *flat = self.flatten(txn);
         }
+
         let current = self.as_of.unwrap_or(before.current);
         let before = ReadPoint { current, ..before };
-        let flat = self.flatten(txn);
         while let Some(operation) = flat.get(self.checked) {
             if !budget.take() {
                 return Ok(Step::Yield);
@@ -162,8 +165,7 @@ impl TxnProgress {
         Ok(Step::Done(()))
     }
 
-    /// The operations of the chosen branches in execution order, without an entry for the outermost transaction.
-    pub(crate) fn flatten<'a>(&self, txn: &'a Txn<'a>) -> Vec<FlatOperation<'a>> {
+    fn flatten<'a>(&self, txn: &'a Txn<'a>) -> Vec<FlatOperation<'a>> {
         let mut flat = Vec::with_capacity(txn.success.len().max(txn.failure.len()));
         let mut decisions = self.decisions.iter().copied();
         let succeeded = decisions.next().unwrap_or(false);
@@ -301,6 +303,7 @@ fn validate_operation<V: View>(
 #[derive(Debug)]
 pub struct BranchTask<'r> {
     txn: &'r Txn<'r>,
+    flat: Vec<FlatOperation<'r>>,
     progress: TxnProgress,
 }
 
@@ -312,7 +315,11 @@ impl<'r> BranchTask<'r> {
             as_of: Some(revision),
             ..TxnProgress::default()
         };
-        Self { txn, progress }
+        Self {
+            txn,
+            flat: Vec::new(),
+            progress,
+        }
     }
 
     /// Runs one slice. When done, returns whether the outermost compares held, and the chosen operations. `state` is that of `view`.
@@ -330,7 +337,13 @@ impl<'r> BranchTask<'r> {
         if progress.as_of < Some(compacted) {
             return Ok(Step::Refused(Refusal::Compacted { compacted }));
         }
-        let step = progress.decide_and_check(view, self.txn, ReadPoint::of(state), budget)?;
+        let step = progress.decide_and_check(
+            view,
+            self.txn,
+            &mut self.flat,
+            ReadPoint::of(state),
+            budget,
+        )?;
         let succeeded = progress.decisions.first() == Some(&true);
         Ok(match step {
             Step::Done(()) => Step::Done((succeeded, progress.flatten(self.txn))),
@@ -345,6 +358,7 @@ impl<'r> BranchTask<'r> {
 #[derive(Debug)]
 pub struct ReadTxnTask<'r> {
     txn: &'r Txn<'r>,
+    flat: Vec<FlatOperation<'r>>,
     progress: TxnProgress,
     response: ResponseBudget,
 }
@@ -359,6 +373,7 @@ impl<'r> ReadTxnTask<'r> {
         assert!(txn.is_read_only(), "the transaction must be read-only");
         Self {
             txn,
+            flat: Vec::new(),
             progress: TxnProgress::default(),
             response: ResponseBudget::new(ResponseMode::Wanted),
         }
@@ -374,7 +389,7 @@ impl<'r> ReadTxnTask<'r> {
         let point = ReadPoint::of(&state);
         let progress = &mut self.progress;
         Ok(
-            match progress.decide_and_check(view, self.txn, point, budget)? {
+            match progress.decide_and_check(view, self.txn, &mut self.flat, point, budget)? {
                 Step::Done(()) => {
                     Step::Done((state.revision, progress.decisions.first() == Some(&true)))
                 }
@@ -395,12 +410,12 @@ impl<'r> ReadTxnTask<'r> {
         let state = State::load(view)?;
         let point = ReadPoint::of(&state);
         let progress = &mut self.progress;
-        match progress.decide_and_check(view, self.txn, point, budget)? {
+        match progress.decide_and_check(view, self.txn, &mut self.flat, point, budget)? {
             Step::Done(()) => {}
             Step::Refused(refusal) => return Ok(Step::Refused(refusal)),
             Step::Yield => return Ok(Step::Yield),
         }
-        let flat = progress.flatten(self.txn);
+        let flat = &self.flat;
         while let Some(operation) = flat.get(progress.next) {
             let FlatOperation::Range(range) = operation else {
                 unreachable!("a read-only transaction must contain only ranges");
@@ -415,7 +430,7 @@ impl<'r> ReadTxnTask<'r> {
             }
             progress.next += 1;
         }
-        let result = progress.take_result(&flat);
+        let result = progress.take_result(flat);
         Ok(Step::Done((state.revision, result)))
     }
 }
