@@ -156,6 +156,14 @@ impl DeadRows {
         })
     }
 
+    /// Reads the pages that [`load`](Self::load) needs, without decoding the list.
+    pub(super) fn touch(view: &impl View, stretch: Stretch) -> Outcome<()> {
+        match view.get(TreeId::Dead, &stretch.key())? {
+            Some(record) => record.blob().map(drop),
+            None => stretch.measure(view).map(drop),
+        }
+    }
+
     pub(super) fn of_entry(entry: &Entry<'_>) -> Outcome<Self> {
         Self::decode(Stretch::from_key(&entry.key()?)?, entry.record())
     }

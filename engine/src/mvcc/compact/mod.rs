@@ -12,6 +12,7 @@
 //! ignore which rows are still stored.
 
 mod dead_rows;
+mod page_batch;
 mod superseded;
 mod sweep;
 
@@ -22,6 +23,7 @@ use super::state::{CompactionProgress, State};
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step, Writer};
+use page_batch::PageBatch;
 use superseded::SupersededScan;
 use sweep::Sweep;
 
@@ -46,6 +48,8 @@ pub struct CompactTask {
     sweep: Sweep,
     /// Changes discarded since the last call of `take_compacted_count`.
     compacted_count: u64,
+    /// Bytes of history scanned since the last call of `take_scanned_bytes`.
+    scanned_bytes: u64,
 }
 
 impl CompactTask {
@@ -75,6 +79,12 @@ impl CompactTask {
     /// Returns the number of changes discarded since the last call, and resets it.
     pub fn take_compacted_count(&mut self) -> u64 {
         std::mem::take(&mut self.compacted_count)
+    }
+
+    /// Returns the approximate bytes of history scanned since the last call, and resets them.
+    #[doc(hidden)]
+    pub fn take_scanned_bytes(&mut self) -> u64 {
+        std::mem::take(&mut self.scanned_bytes)
     }
 
     /// Runs one slice: as much of the work as `budget` allows. The task is done when it has reclaimed as much up to `compacted` as
@@ -109,7 +119,7 @@ impl CompactTask {
             progress.save(store)?;
             self.saved = self.progress;
         }
-        outcome
+        outcome.map_err(PageBatch::limit)
     }
 
     fn work<W: Writer>(
@@ -133,11 +143,13 @@ impl CompactTask {
                 // The scan will add dead rows, which makes the sweep's cached list stale.
                 self.sweep = Sweep::default();
             }
-            if !self.superseded.find(store, progress.target, budget)?
-                || !self.superseded.discard(store, progress.target, budget)?
-            {
+
+            let is_collected = self.superseded.find(store, progress.target, budget);
+            self.scanned_bytes += self.superseded.take_scanned_bytes();
+            if !is_collected? || !self.superseded.discard(store, progress.target, budget)? {
                 return Ok(Step::Yield);
             }
+
             self.compacted_count += self.superseded.count();
             progress.next = self.superseded.next();
             if self.superseded.reached_target() {

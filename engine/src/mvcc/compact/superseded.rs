@@ -13,15 +13,17 @@
 
 use super::Budget;
 use super::dead_rows::{DeadRows, Stretch, can_be_listed, row_bytes};
-use crate::btree::{BATCH_KEYS, Record, TreeId, View, get_batch};
+use super::page_batch::{MAX_STRETCHES, PageBatch};
+use crate::btree::{BATCH_KEYS, Entry, Record, TreeId, View, get_batch};
 use crate::mvcc::history::{changed_key, decode_revision_row, stored_key_row};
 use crate::mvcc::pieces::{next_change, remove_change, seek_change};
-use crate::mvcc::prefetch::{add_prefetch_faults, collect_faults};
+use crate::mvcc::prefetch::with_blob_prefetch;
 use crate::mvcc::revision_row::{ChangeKind, RevisionRow};
 use crate::mvcc::{Revision, key_metadata};
 use crate::pages::{Outcome, PAGE_BYTES, PageAccessError};
 use crate::rows::{Writer, bad_record};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
 
 /// Changes read per batch. Batches are needed because the tree cannot be modified while a cursor is open.
 const BATCH_CHANGES: usize = 128;
@@ -115,10 +117,11 @@ pub(super) struct SupersededScan {
     /// The number of changes that were added to `obsolete`.
     collected: usize,
     current: ObsoleteStretch,
-    /// Listed changes that must also be removed immediately.
-    removals: Vec<Revision>,
+    /// Listed changes that must also be removed immediately, in revision order.
+    removals: VecDeque<Revision>,
     /// The number of obsolete changes found.
     count: u64,
+    scanned_bytes: u64,
 }
 
 impl From<Revision> for SupersededScan {
@@ -147,6 +150,10 @@ impl SupersededScan {
         self.reached_target
     }
 
+    pub(super) fn take_scanned_bytes(&mut self) -> u64 {
+        std::mem::take(&mut self.scanned_bytes)
+    }
+
     /// Scans until enough obsolete changes are collected or the target is reached. Returns false if the budget ran out first.
     pub(super) fn find<W: Writer>(
         &mut self,
@@ -156,7 +163,7 @@ impl SupersededScan {
     ) -> Outcome<bool> {
         while !self.is_full {
             let classified = self.classify(store, target, budget);
-            if !classified.map_err(|error| self.with_pages_of_batch(store, error))? {
+            if !classified.map_err(|error| self.with_pages_to_classify(store, error))? {
                 return Ok(false);
             }
             self.gather(store, target)?;
@@ -192,7 +199,10 @@ impl SupersededScan {
             let change = decode_revision_row(revision, record)?;
             let is_put = change.kind != ChangeKind::Delete;
             let dropped_key = if !is_put && revision.main < target {
-                Some(changed_key(view, revision, record, &change)?.into())
+                let key = changed_key(view, revision, record, &change).map_err(|error| {
+                    with_blob_prefetch(cursor.clone(), error, &mut is_tombstone)
+                })?;
+                Some(key.into())
             } else {
                 None
             };
@@ -245,6 +255,7 @@ impl SupersededScan {
                 self.collected += 1;
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
+            self.scanned_bytes += change.bytes;
             self.changes_done += 1;
         }
         Ok(true)
@@ -258,10 +269,33 @@ impl SupersededScan {
         target: i64,
         budget: &mut Budget,
     ) -> Outcome<bool> {
+        let is_recorded = self.record(store, target, budget);
+        if !is_recorded.map_err(|error| self.with_pages_to_record(store, error))? {
+            return Ok(false);
+        }
+
+        while let Some(revision) = self.removals.front() {
+            if !budget.take() {
+                return Ok(false);
+            }
+            remove_change(store, *revision)
+                .map_err(|error| self.with_pages_to_remove(store, error))?;
+            self.removals.pop_front();
+        }
+        Ok(true)
+    }
+
+    /// Lists the collected changes as dead, or removes them if they cannot be listed. Returns false if the budget ran out first.
+    fn record<W: Writer>(
+        &mut self,
+        store: &mut W,
+        target: i64,
+        budget: &mut Budget,
+    ) -> Outcome<bool> {
         loop {
             if self.current.recorded == self.current.changes.len() {
                 let Some((_, changes)) = self.obsolete.pop_first() else {
-                    break;
+                    return Ok(true);
                 };
                 self.current = ObsoleteStretch::new(changes);
             }
@@ -282,14 +316,6 @@ impl SupersededScan {
                 self.count += u64::from(first.bytes.is_some());
             }
         }
-        while let Some(revision) = self.removals.last() {
-            if !budget.take() {
-                return Ok(false);
-            }
-            remove_change(store, *revision)?;
-            self.removals.pop();
-        }
-        Ok(true)
     }
 
     /// Lists the next changes of the current stretch as dead, up to the first one that cannot be listed.
@@ -314,7 +340,7 @@ impl SupersededScan {
             // Remove changes at the compacted revision immediately. A watch may start exactly there, and must not see changes that
             // were superseded within that revision.
             if revision.main == target || bytes > LARGE_ROW {
-                self.removals.push(revision);
+                self.removals.push_back(revision);
             }
             self.count += 1;
         }
@@ -322,19 +348,46 @@ impl SupersededScan {
         Ok(())
     }
 
-    /// Extends `error` with the missing pages for the rest of the batch.
-    fn with_pages_of_batch(&self, view: &impl View, error: PageAccessError) -> PageAccessError {
-        add_prefetch_faults(error, |faults| {
+    fn with_pages_to_classify(&self, view: &impl View, error: PageAccessError) -> PageAccessError {
+        PageBatch::extend(error, |batch| {
             for change in self.changes.iter().skip(self.changes_done) {
                 if let Some(previous) = change.previous.filter(|_| !change.is_put) {
-                    collect_faults(view, TreeId::Revisions, &previous.key(), faults);
+                    batch.add(view.get(TreeId::Revisions, &previous.key()))?;
                 }
                 if let Some(key) = &change.dropped_key {
-                    collect_faults(view, TreeId::Keys, key, faults);
+                    batch.add_key(view, key)?;
                 }
             }
+            ControlFlow::Continue(())
         })
     }
+
+    fn with_pages_to_record(&self, view: &impl View, error: PageAccessError) -> PageAccessError {
+        PageBatch::extend(error, |batch| {
+            let changes = self.current.changes.iter().skip(self.current.recorded);
+            for change in changes.filter(|change| !can_be_listed(change.revision)) {
+                batch.add_removal(view, change.revision)?;
+            }
+            let mut stretches = self.obsolete.keys().take(MAX_STRETCHES);
+            stretches.try_for_each(|stretch| batch.add(DeadRows::touch(view, *stretch)))
+        })
+    }
+
+    fn with_pages_to_remove(&self, view: &impl View, error: PageAccessError) -> PageAccessError {
+        PageBatch::extend(error, |batch| {
+            self.removals
+                .iter()
+                .try_for_each(|revision| batch.add_removal(view, *revision))
+        })
+    }
+}
+
+/// Whether the entry is the row of a delete. Such a row has a blob only if its key is long.
+fn is_tombstone(entry: &Entry<'_>) -> bool {
+    let revision = entry.key().ok().and_then(|key| Revision::from_key(&key));
+    revision
+        .and_then(|revision| RevisionRow::decode(revision, entry.record().inline()))
+        .is_some_and(|row| row.kind == ChangeKind::Delete)
 }
 
 /// The probable size of the previous change's row, or `None` if it has already been removed. A put is assumed to be as large as the

@@ -2,16 +2,14 @@
 //! so that each page is copied only once, no matter how many of its rows are dead.
 
 use super::dead_rows::{DeadRows, Stretch, StretchStats};
+use super::page_batch::{MAX_STRETCHES, PageBatch};
 use super::{Budget, Step, SweepMode};
-use crate::btree::{TreeId, View};
+use crate::btree::{Entry, TreeId, View};
 use crate::mvcc::Revision;
 use crate::mvcc::pieces::change_of;
-use crate::mvcc::prefetch::{add_prefetch_faults, collect_faults};
-use crate::pages::{Outcome, PageAccessError};
+use crate::pages::Outcome;
 use crate::rows::{Writer, bad_record};
-
-/// After a page fault, this many of the following dead rows are checked for further missing pages.
-const PREFETCH_ROWS: usize = 256;
+use std::ops::ControlFlow;
 
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
@@ -50,6 +48,16 @@ impl Sweep {
         sweep_mode: SweepMode,
         budget: &mut Budget,
     ) -> Outcome<Step<bool>> {
+        self.work(store, sweep_mode, budget)
+            .map_err(|error| PageBatch::extend(error, |batch| self.look_ahead(store, batch)))
+    }
+
+    fn work<W: Writer>(
+        &mut self,
+        store: &mut W,
+        sweep_mode: SweepMode,
+        budget: &mut Budget,
+    ) -> Outcome<Step<bool>> {
         self.is_full_sweep &= sweep_mode == SweepMode::Everything;
         loop {
             if let Some(current) = &mut self.current {
@@ -77,7 +85,46 @@ impl Sweep {
         }
     }
 
-    /// Finds the next stretch that is mostly dead according to its recorded sizes. In the second pass, any stretch qualifies.
+    /// Adds the pages for the rest of the current stretch and for the following ones, each of which may have only a few dead rows.
+    fn look_ahead(&self, view: &impl View, batch: &mut PageBatch<'_>) -> ControlFlow<()> {
+        let mut next = self.next;
+        if let Some(current) = &self.current {
+            for revision in current.rows.iter().skip(current.removed_count) {
+                batch.add_removal(view, *revision)?;
+            }
+            next = current.stretch.next();
+        }
+
+        let mut cursor = view.cursor(TreeId::Dead);
+        let mut lookup = cursor.seek(&next.key());
+        for _ in 0..MAX_STRETCHES {
+            let Ok(Some(entry)) = lookup else {
+                return batch.add(lookup);
+            };
+            match self.rows_to_sweep(&entry) {
+                Ok(Some(dead)) => {
+                    if !self.is_full_sweep {
+                        batch.add(dead.stretch().measure(view))?;
+                    }
+                    for revision in dead.revisions() {
+                        batch.add_removal(view, revision)?;
+                    }
+                }
+                other => batch.add(other)?,
+            }
+            lookup = cursor.next();
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// The dead rows of a stretch, if it is mostly dead according to its recorded sizes. In the second pass, any stretch qualifies.
+    fn rows_to_sweep(&self, entry: &Entry<'_>) -> Outcome<Option<DeadRows>> {
+        let qualifies = self.is_full_sweep
+            || StretchStats::read(&entry.key()?, entry.record())?.is_mostly_dead();
+        qualifies.then(|| DeadRows::of_entry(entry)).transpose()
+    }
+
+    /// Finds the next stretch that has rows to sweep.
     fn find_stretch(&mut self, view: &impl View, budget: &mut Budget) -> Outcome<Search> {
         let mut cursor = view.cursor(TreeId::Dead);
         let mut entry = cursor.seek(&self.next.key())?;
@@ -85,14 +132,11 @@ impl Sweep {
             if !budget.take() {
                 return Ok(Search::BudgetSpent);
             }
-            let key = &*current_entry.key()?;
-            if self.is_full_sweep
-                || StretchStats::read(key, current_entry.record())?.is_mostly_dead()
-            {
-                return Ok(Search::Found(DeadRows::of_entry(&current_entry)?));
+            if let Some(dead) = self.rows_to_sweep(&current_entry)? {
+                return Ok(Search::Found(dead));
             }
             self.has_dead_rows = true;
-            self.next = Stretch::from_key(key)?.next();
+            self.next = Stretch::from_key(&current_entry.key()?)?.next();
             entry = cursor.next()?;
         }
         Ok(Search::End)
@@ -126,8 +170,7 @@ impl StretchRemoval {
             if !budget.take() {
                 return Ok(false);
             }
-            let removed = self.remove_next(store);
-            let passed = removed.map_err(|error| self.with_page_prefetch(store, error))?;
+            let passed = self.remove_next(store)?;
             self.removed_count += passed;
             budget.take_up_to(passed.saturating_sub(1) as u32);
         }
@@ -163,18 +206,5 @@ impl StretchRemoval {
             return bad_record(TreeId::Revisions, &key, "the row is in the wrong leaf");
         }
         Ok(passed)
-    }
-
-    fn with_page_prefetch(&self, view: &impl View, error: PageAccessError) -> PageAccessError {
-        add_prefetch_faults(error, |faults| {
-            let next_rows = self
-                .rows
-                .iter()
-                .skip(self.removed_count + 1)
-                .take(PREFETCH_ROWS);
-            for revision in next_rows.step_by(4) {
-                collect_faults(view, TreeId::Revisions, &revision.key(), faults);
-            }
-        })
     }
 }
