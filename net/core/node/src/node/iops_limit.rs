@@ -5,9 +5,9 @@
 //! as often as possible therefore makes most writes wait for the next slice. A *cycle* is a series of fast commits and the stall that
 //! ends it. After a few cycles, the commits per cycle give the allowance, and an interval between commits keeps the WAL below it.
 //!
-//! While the interval applies, nothing shows whether the limit still exists. So the interval expires, at first quickly, and later
-//! each time that the stalls return at once. A CPU quota or a busy disk can cause cycles too. The interval does not remove those, and
-//! is then abandoned.
+//! While the interval applies, nothing shows whether the limit still exists. So the interval expires, at first quickly. If it has
+//! removed the stalls and one returns at once, that single stall renews it for much longer. A CPU quota or a busy disk can cause
+//! cycles too. The interval does not remove those, and is then abandoned.
 
 use super::Turn;
 use reeve_engine::disk::BLOCK_BYTES;
@@ -33,7 +33,7 @@ const WRITE_CHARGE_PER_INTERVAL_MS: u64 = 32 << 10;
 /// For how long the interval applies: at first, and after repeated detections.
 const MIN_DURATION_MS: u64 = 2000;
 const MAX_DURATION_MS: u64 = 128_000;
-const DURATION_FACTOR: u64 = 4;
+const DURATION_FACTOR: u64 = 32;
 
 /// The interval is abandoned after this many stalls, unless it has halved their frequency. Detection then pauses.
 const MIN_STALLS_TO_ABANDON: u64 = 10;
@@ -68,13 +68,27 @@ struct Spacing {
     start: Sample,
     /// The commits per stall before the period.
     commits_per_cycle: u64,
-    /// The stalls during the period.
+    /// The commits and the stalls during the period.
+    commits: u64,
     stalls: u64,
 }
 
 impl Spacing {
     fn expiry_ms(&self) -> u64 {
         self.start.now_ms + self.duration_ms
+    }
+
+    fn next_duration_ms(&self) -> u64 {
+        (self.duration_ms * DURATION_FACTOR).min(MAX_DURATION_MS)
+    }
+
+    /// Whether a stall that ends after the period shows that the limit is unchanged. The period can end anywhere in a slice, so the
+    /// stall may take two cycles to come.
+    fn is_confirmed_by(&self, stall_end: Sample) -> bool {
+        let later_commits = stall_end.commits - self.start.commits - self.commits;
+        self.stalls < MIN_STALLS_TO_ABANDON
+            && stall_end.now_ms <= self.expiry_ms() + MAX_CYCLE_MS
+            && later_commits <= 2 * self.commits_per_cycle
     }
 }
 
@@ -139,22 +153,29 @@ impl IopsLimit {
         }
         self.is_in_flight = false;
         let took_ms = now.now_ms.saturating_sub(self.commit_start.now_ms);
-        if took_ms < STALL_MS {
-            return;
-        }
-        if let Some(spacing) = self
-            .spacing
-            .as_mut()
-            .filter(|spacing| now.now_ms < spacing.expiry_ms())
-        {
-            spacing.stalls += 1;
-            let stalls_without_interval =
-                (now.commits - spacing.start.commits) / spacing.commits_per_cycle;
-            if spacing.stalls >= MIN_STALLS_TO_ABANDON.max(stalls_without_interval / 2) {
-                (self.spacing, self.backoff_until_ms) = (None, now.now_ms + BACKOFF_MS);
+        let is_stall = took_ms >= STALL_MS;
+
+        match &mut self.spacing {
+            Some(spacing) if now.now_ms < spacing.expiry_ms() => {
+                spacing.commits = now.commits - spacing.start.commits;
+                spacing.stalls += u64::from(is_stall);
+                let stalls_without_interval = spacing.commits / spacing.commits_per_cycle;
+                if spacing.stalls >= MIN_STALLS_TO_ABANDON.max(stalls_without_interval / 2) {
+                    self.spacing = None;
+                    self.backoff_until_ms = now.now_ms + BACKOFF_MS;
+                }
             }
-        } else if now.now_ms >= self.backoff_until_ms {
-            self.end_cycle(now, took_ms);
+            Some(spacing) if is_stall && spacing.is_confirmed_by(now) => {
+                *spacing = Spacing {
+                    duration_ms: spacing.next_duration_ms(),
+                    start: now,
+                    commits: 0,
+                    stalls: 0,
+                    ..*spacing
+                };
+            }
+            _ if is_stall && now.now_ms >= self.backoff_until_ms => self.end_cycle(now, took_ms),
+            _ => {}
         }
     }
 
@@ -184,7 +205,7 @@ impl IopsLimit {
             // Writes to the page file make the allowance look smaller than it is, so the interval grows only slowly.
             Some(previous) => (
                 estimate_ms.min(previous.interval_ms + 1),
-                (previous.duration_ms * DURATION_FACTOR).min(MAX_DURATION_MS),
+                previous.next_duration_ms(),
             ),
         };
         self.spacing = Some(Spacing {
@@ -192,6 +213,7 @@ impl IopsLimit {
             duration_ms,
             start: now,
             commits_per_cycle: commits / u64::from(CYCLES),
+            commits: 0,
             stalls: 0,
         });
     }
@@ -277,6 +299,30 @@ mod tests {
                 "allowance {allowance}: p99 of {p99} ms"
             );
         }
+    }
+
+    #[test]
+    fn one_stall_renews_the_interval() {
+        for allowance in [15, 25, 50] {
+            let mut disk = limited_disk(allowance);
+            let mut stalls = Vec::new();
+            latencies(&mut IopsLimit::default(), 0..300_000, |now_ms| {
+                let end_ms = disk(now_ms);
+                if now_ms > 1000 && end_ms - now_ms >= STALL_MS {
+                    stalls.push(now_ms / 1000);
+                }
+                end_ms
+            });
+            assert_eq!(stalls, [2, 66, 194], "allowance {allowance}");
+        }
+    }
+
+    #[test]
+    fn a_raised_limit_is_measured_again() {
+        let mut limit = IopsLimit::default();
+        latencies(&mut limit, 0..1000, limited_disk(15));
+        latencies(&mut limit, 1000..5000, limited_disk(50));
+        assert_eq!(limit.spacing.unwrap().interval_ms, 4);
     }
 
     /// A token bucket of 250 requests per second that holds `burst` tokens. If it is empty, it is checked again after `retry_ms`.
