@@ -48,6 +48,8 @@ pub(crate) struct Limits {
     pub(crate) budget: Budget,
     /// Entries that may start.
     pub(crate) entries: usize,
+    /// No entry starts while the store uses more bytes than this.
+    pub(crate) used_bytes: Option<u64>,
     /// If at least this many pages are free, an entry starts without an estimate of the space that it needs.
     pub(crate) estimate_threshold_pages: u64,
     /// Start the next entry even if too few pages are free.
@@ -330,7 +332,12 @@ impl Pipeline {
         loop {
             if self.current.is_none() {
                 let has_yielded = std::mem::take(&mut self.has_yielded);
-                let must_yield = has_yielded || limits.entries == 0 || limits.budget.left() == 0;
+                let must_yield = has_yielded
+                    || limits.entries == 0
+                    || limits.budget.left() == 0
+                    || limits
+                        .used_bytes
+                        .is_some_and(|limit| store.used_bytes() > limit);
                 if must_yield && !self.entries.is_empty() {
                     // Publish the finished entries and respond before the next one starts.
                     return Ok(Pause::Budget);

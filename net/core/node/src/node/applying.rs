@@ -71,10 +71,16 @@ impl Applying {
         if self.waits_for_pages {
             return Ok(());
         }
+
+        // The sweep runs only between entries, and not while free pages are reserved for them.
+        let may_wait = storage.pipeline.next_entry().is_some() && !admission.has_reserved_runs();
+        let is_delayed = storage.sweep_debt.delay(may_wait, now_ms);
+        turn.work_later |= is_delayed;
+
         // While the remaining entries wait for pages to be written, the finished ones are still published.
         let must_wait = checkpoints.blocks_applying(storage, now_ms)
             || admission.awaits_free_pages(storage, checkpoints)
-            || storage.sweep_debt.blocks_applying();
+            || is_delayed;
         if !must_wait {
             admission.set_lacks_space(false);
         }
@@ -107,13 +113,18 @@ impl Applying {
             APPLY_BUDGET if storage.pipeline.is_inside_long_entry() => LONG_ENTRY_BUDGET,
             records => records,
         };
+        let headroom = storage.sweep_debt.headroom();
         let mut limits = Limits {
             budget: Budget::new(records),
-            entries: if checkpoints.file.is_short_of_pages(&storage.store) {
+            entries: if headroom.is_some() && storage.pipeline.is_inside_entry() {
+                // If every turn ended in an entry that waits for pages, the sweep would never run.
+                0
+            } else if checkpoints.file.is_short_of_pages(&storage.store) {
                 LOW_SPACE_ENTRIES_PER_TURN
             } else {
                 usize::MAX
             },
+            used_bytes: headroom.map(|bytes| storage.store.used_bytes() + bytes),
             // As long as no allocation has failed, the file is assumed to grow in time. Afterwards, every entry is estimated.
             estimate_threshold_pages: if storage.store.was_refused_space() {
                 u64::MAX
@@ -124,6 +135,7 @@ impl Applying {
             force_next: admission.take_next_entry_pages() > 0,
             now_ms,
         };
+
         loop {
             let (units, bytes) = (limits.budget.left(), storage.store.used_bytes());
             let pause = storage.pipeline.run(
@@ -132,7 +144,7 @@ impl Applying {
                 self.publisher.events_mut(),
             )?;
             let growth = storage.store.used_bytes().saturating_sub(bytes);
-            (storage.sweep_debt).charge(units - limits.budget.left(), growth);
+            (storage.sweep_debt).charge(units - limits.budget.left(), growth, now_ms);
             let records = match pause {
                 Pause::Configuration => {
                     if let Some(pause) = change_members(raft, storage, turn)? {

@@ -48,6 +48,8 @@ pub use snapshots::CatchUpStatus;
 pub use snapshots::{PageFiles, SimulatedPageFiles, SnapshotOptions, recover_page_files};
 pub use status::Status;
 pub use step::StepRefusal;
+#[doc(hidden)]
+pub use turn::TurnStage;
 pub use turn::{PublishedRoot, Turn};
 pub use version::CLUSTER_VERSION;
 
@@ -134,16 +136,14 @@ impl<D: Disk> Node<D> {
     fn judge_progress(&mut self) {
         let (raft, reads) = (&mut self.raft, &self.reads);
         let applied = raft.applied_index();
-        let sweep = self.storage.sweep_debt.awaited_progress();
-        let steps = applied + self.applying.slices() + sweep.unwrap_or(0);
+        let steps = applied + self.applying.slices();
         let work = Work {
             admission: self.admission.wait(self.options.election_ticks),
             applying: (raft.commit_index() > applied).then_some(steps),
             read_index: (raft.waiting_reads() > 0).then_some(reads.indexes_received()),
             page_loads: self.progress.page_loads,
             highest_read_index: reads.highest_index(),
-            waits_for_pages: self.applying.waits_for_pages()
-                || (sweep.is_some() && self.background.waits_for_pages),
+            waits_for_pages: self.applying.waits_for_pages(),
             lacks_space: self.admission.lacks_space(),
             holds_entries: self.admission.holds_appends() || self.incoming.is_busy(),
             oldest_operation: self.disk.tick(),
@@ -157,6 +157,27 @@ impl<D: Disk> Node<D> {
     /// # Errors
     /// [`NodeError`]; the node must not be used afterwards.
     pub fn turn(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
+        self.serve_requests(now_ms, turn)?;
+        self.finish_turn(now_ms, turn)
+    }
+
+    /// Like [`turn`](Self::turn), but returns early if responses or messages would otherwise wait for a slice of background work.
+    #[doc(hidden)]
+    pub fn begin_turn(&mut self, now_ms: u64, turn: &mut Turn) -> Result<TurnStage, NodeError> {
+        self.serve_requests(now_ms, turn)?;
+
+        let has_slices = self.background.is_busy()
+            || self.checkpoints.file.is_writing()
+            || self.outgoing.min_needed_index().is_some();
+        if has_slices && turn.has_output() {
+            self.end_turn(now_ms, turn)?;
+            return Ok(TurnStage::BeforeBackgroundWork);
+        }
+        self.finish_turn(now_ms, turn)?;
+        Ok(TurnStage::Finished)
+    }
+
+    fn serve_requests(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         (turn.work_left, turn.work_later) = (false, false);
         // The phases must keep this order. Each one documents the order of its own steps.
         //
@@ -168,6 +189,12 @@ impl<D: Disk> Node<D> {
         self.replicate_and_apply(now_ms, turn)?;
         // 4. A read is served from the published root, so it must follow applying.
         self.complete_reads(now_ms, turn);
+        Ok(())
+    }
+
+    /// Runs the rest of a turn that has reached [`TurnStage::BeforeBackgroundWork`].
+    #[doc(hidden)]
+    pub fn finish_turn(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         // 5. Background work may modify the store only while all applied entries are published. The entries that it proposes
         //    wait for the next `exchange`.
         self.run_background_work(now_ms, turn)?;

@@ -234,6 +234,20 @@ impl<D: Disk> Node<D> {
         (totals.count, totals.bytes)
     }
 
+    /// The milliseconds for which committed entries have waited for a lagging compaction sweep since the last call.
+    #[doc(hidden)]
+    pub fn take_sweep_delay_ms(&mut self) -> u64 {
+        self.storage.sweep_debt.take_delay_ms()
+    }
+
+    /// While a checkpoint is being written, the applied index of the one before it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn superseded_checkpoint(&self) -> Option<u64> {
+        let is_running = self.checkpoints.file.is_checkpointing();
+        is_running.then(|| self.storage.store.newest_checkpoint().applied_index)
+    }
+
     /// Takes the entries that were applied since the last call. The first call starts collecting them, as does the first call
     /// after a snapshot was installed.
     #[doc(hidden)]

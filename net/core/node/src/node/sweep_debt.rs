@@ -4,8 +4,10 @@
 //! runs, each unit of applying owes it [`UNITS_PER_APPLIED_UNIT`], so a sweep of N changes ends before 3N/4 more are applied, and
 //! the backlog shrinks under any load. The debt sizes the sweep's next slice.
 //!
-//! A sweep that waits for the disk cannot keep up, whatever its slices. Applying therefore pauses once the writes that have not been
-//! paid for are a noticeable part of the store.
+//! A sweep that waits for the disk cannot keep up, whatever its slices. The unpaid writes are therefore limited to a *credit*. Once
+//! that is used, every slice admits the writes that it has paid for, and raises the credit by a multiple of them. The multiple falls
+//! to zero as the credit approaches its limit, so writers slow down gradually to the sweep's pace. If the sweep stands still, they
+//! continue at [`MIN_BYTES_PER_MS`].
 
 /// Applying a change takes at least one unit.
 const UNITS_PER_APPLIED_UNIT: u64 = 4;
@@ -14,13 +16,34 @@ const UNITS_PER_APPLIED_UNIT: u64 = 4;
 /// ones. A row has at least 50 bytes, so scanning 80% of the quota lets the store grow by at most 13% of the quota.
 const BYTES_PER_UNIT_NEAR_QUOTA: u64 = 8;
 
+/// Units understate the work on large rows, so a slice pays for at least the bytes that it scans or frees, divided by this. Near the
+/// quota, scanned bytes count half, which keeps the bound above.
+const SWEPT_BYTES_PER_PAID_BYTE: u64 = 4;
+
 /// The work of a turn without writes, and the most work of any turn. The latter takes about as long as a turn of applying.
 const MIN_SLICE: u64 = 256;
 const MAX_SLICE: u64 = 4096;
 
-/// Applying pauses when the unpaid writes exceed the store's size divided by this, and [`MIN_CREDIT_BYTES`].
+/// The credit's limit is the store's size divided by this, and at least [`MIN_CREDIT_LIMIT`] bytes. The credit starts at half of it.
 const CREDIT_DIVISOR: u64 = 16;
-const MIN_CREDIT_BYTES: u64 = 1 << 20;
+const MIN_CREDIT_LIMIT: u64 = 1 << 20;
+
+/// When slowing begins, writers may be this many times as fast as the sweep's pace.
+const INITIAL_PACE_FACTOR: u64 = 4;
+
+/// The lowest rate of writers. It is half of the pace that a sweep allows near the quota if it reads single pages at 500 IOPS.
+const MIN_BYTES_PER_MS: u64 = 256;
+
+/// The longest pause, however large the last entry was. It is too short to count as a stall.
+const MAX_PAUSE_MS: u64 = 1000;
+
+/// The work of one slice of the sweep.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SweepWork {
+    pub(super) units: u32,
+    pub(super) scanned_bytes: u64,
+    pub(super) freed_bytes: u64,
+}
 
 /// The writes that the sweep has not kept pace with.
 #[derive(Debug, Default)]
@@ -28,15 +51,32 @@ pub(super) struct SweepDebt {
     applied_units: u64,
     /// The bytes by which they have grown the store.
     bytes: u64,
-    blocks_applying: bool,
-    payments: u64,
+    /// The value of `bytes` up to which entries are applied without a pause. `None` while writers owe nothing.
+    credit: Option<u64>,
+    credit_limit: u64,
+    /// When the next entry may start although the credit is used.
+    pause_end_ms: u64,
+    /// The time of the last turn, if it made entries wait.
+    delayed_at_ms: Option<u64>,
+    unreported_delay_ms: u64,
 }
 
 impl SweepDebt {
     /// Records applied work.
-    pub(super) fn charge(&mut self, applied_units: u32, bytes: u64) {
+    pub(super) fn charge(&mut self, applied_units: u32, bytes: u64, now_ms: u64) {
+        let headroom = self.headroom();
         self.applied_units += u64::from(applied_units);
         self.bytes += bytes;
+
+        let Some(headroom) = headroom else { return };
+        // A long entry is charged in several turns, whose pauses add up.
+        let remaining_ms = if headroom == 0 {
+            self.pause_end_ms.saturating_sub(now_ms)
+        } else {
+            0
+        };
+        let pause_ms = remaining_ms + bytes.saturating_sub(headroom) / MIN_BYTES_PER_MS;
+        self.pause_end_ms = now_ms + pause_ms.min(MAX_PAUSE_MS);
     }
 
     fn owed_units(&self, is_near_quota: bool) -> u64 {
@@ -50,54 +90,119 @@ impl SweepDebt {
     }
 
     /// Records the work of a slice.
-    pub(super) fn pay(&mut self, units: u32, is_near_quota: bool) {
-        self.payments += 1;
-        let owed = self.owed_units(is_near_quota).max(1);
-        let left = u128::from(owed.saturating_sub(units.into()));
-        for amount in [&mut self.applied_units, &mut self.bytes] {
-            *amount = (u128::from(*amount) * left / u128::from(owed)) as u64;
+    pub(super) fn pay(&mut self, work: SweepWork, is_near_quota: bool) {
+        let owed = self.owed_units(is_near_quota);
+        let swept = work.freed_bytes + work.scanned_bytes / if is_near_quota { 2 } else { 1 };
+        let units_for_bytes = scale(owed, swept / SWEPT_BYTES_PER_PAID_BYTE, self.bytes);
+        let left = owed.saturating_sub(units_for_bytes.max(work.units.into()));
+
+        let before = self.bytes;
+        self.applied_units = scale(self.applied_units, left, owed);
+        self.bytes = scale(self.bytes, left, owed);
+
+        if let Some(credit) = self.credit.as_mut().filter(|credit| before >= **credit) {
+            let full_raise = (before - self.bytes) * (INITIAL_PACE_FACTOR - 1);
+            let unused = self.credit_limit.saturating_sub(*credit);
+            *credit += scale(unused, full_raise, self.credit_limit / 2);
         }
     }
 
     /// Cancels the debt, because no sweep is running or because it cannot progress.
     pub(super) fn forgive(&mut self) {
-        (self.applied_units, self.bytes) = (0, 0);
+        self.applied_units = 0;
+        self.bytes = 0;
+        self.credit = None;
     }
 
-    /// Decides whether the next turn applies entries. `may_block` is false if the sweep is itself waiting for them. Returns true if
-    /// applying resumes.
-    pub(super) fn review(&mut self, store_bytes: u64, may_block: bool) -> bool {
-        let blocks = may_block && self.bytes > (store_bytes / CREDIT_DIVISOR).max(MIN_CREDIT_BYTES);
-        std::mem::replace(&mut self.blocks_applying, blocks) && !blocks
+    /// Limits the debt from the next turn on. The credit does not shrink with the store, or freeing space would hold writers back.
+    pub(super) fn enforce(&mut self, store_bytes: u64) {
+        self.credit_limit = (store_bytes / CREDIT_DIVISOR).max(MIN_CREDIT_LIMIT);
+        self.credit = self.credit.max(Some(self.credit_limit / 2));
     }
 
-    pub(super) fn blocks_applying(&self) -> bool {
-        self.blocks_applying
+    /// The growth of the store beyond which a turn starts no further entry. `None` if there is no limit.
+    pub(super) fn headroom(&self) -> Option<u64> {
+        Some(self.credit?.saturating_sub(self.bytes))
     }
 
-    /// While applying waits for the sweep, a counter of the sweep's progress.
-    pub(super) fn awaited_progress(&self) -> Option<u64> {
-        self.blocks_applying.then_some(self.payments)
+    fn is_pausing(&self, now_ms: u64) -> bool {
+        self.headroom() == Some(0) && now_ms < self.pause_end_ms
     }
+
+    /// Decides whether the next entry waits in this turn, and measures the wait. `may_wait` is false if there is no such entry, or
+    /// if the sweep is itself waiting for it.
+    pub(super) fn delay(&mut self, may_wait: bool, now_ms: u64) -> bool {
+        if let Some(since_ms) = self.delayed_at_ms {
+            self.unreported_delay_ms += now_ms.saturating_sub(since_ms);
+        }
+        self.delayed_at_ms = (may_wait && self.is_pausing(now_ms)).then_some(now_ms);
+        self.delayed_at_ms.is_some()
+    }
+
+    /// Whether the entry that waited in this turn may start now.
+    pub(super) fn has_delay_ended(&self, now_ms: u64) -> bool {
+        self.delayed_at_ms.is_some() && !self.is_pausing(now_ms)
+    }
+
+    pub(super) fn take_delay_ms(&mut self) -> u64 {
+        std::mem::take(&mut self.unreported_delay_ms)
+    }
+}
+
+/// The share `part / whole` of `amount`, but at most all of it. It is 0 if `whole` is.
+fn scale(amount: u64, part: u64, whole: u64) -> u64 {
+    (u128::from(amount) * u128::from(part.min(whole)) / u128::from(whole.max(1))) as u64
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn applying_pauses_until_enough_of_the_debt_is_paid() {
-        const STORE_BYTES: u64 = 160 << 20;
+    const STORE_BYTES: u64 = 512 << 20;
+
+    /// Offers unlimited entries for 30 s, while the sweep does `work` every 10 ms. Returns the bytes applied in each second.
+    fn rates(entry_bytes: u64, work: SweepWork, is_near_quota: bool) -> [u64; 30] {
         let mut debt = SweepDebt::default();
-        debt.charge(2048, 16 << 20);
-        assert!(!debt.review(STORE_BYTES, false) && !debt.blocks_applying());
-        assert!(!debt.review(STORE_BYTES, true) && debt.blocks_applying());
-        debt.pay(debt.slice(true), true);
-        assert!(!debt.review(STORE_BYTES, true), "bytes cost near the quota");
-        assert_eq!(debt.awaited_progress(), Some(1));
-        debt.pay(debt.slice(false), false);
-        assert!(debt.review(STORE_BYTES, true) && !debt.blocks_applying());
-        debt.pay(debt.slice(false), false);
-        assert_eq!((debt.bytes, debt.slice(true)), (0, MIN_SLICE as u32));
+        let mut rates = [0; 30];
+        for now_ms in 0..30_000 {
+            debt.enforce(STORE_BYTES);
+            while !debt.delay(true, now_ms) {
+                debt.charge(1, entry_bytes, now_ms);
+                rates[now_ms as usize / 1000] += entry_bytes;
+            }
+            if now_ms % 10 == 0 {
+                debt.pay(work, is_near_quota);
+            }
+        }
+        assert_eq!(debt.take_delay_ms(), 29_999);
+        rates
+    }
+
+    #[test]
+    fn writers_slow_down_gradually_to_the_pace_of_the_sweep() {
+        let work = SweepWork {
+            units: 8,
+            scanned_bytes: 80_000,
+            freed_bytes: 0,
+        };
+        for (is_near_quota, pace) in [(false, 2_000_000), (true, 1_000_000)] {
+            let rates = rates(8192, work, is_near_quota);
+            assert!(rates[1] > 2 * pace, "{rates:?}");
+            assert!(
+                rates[1..].is_sorted_by(|before, after| *after > before / 4 * 3),
+                "{rates:?}"
+            );
+            assert!(rates[29].abs_diff(pace) < pace / 8, "{rates:?}");
+        }
+    }
+
+    #[test]
+    fn writers_continue_while_the_sweep_stands_still() {
+        for (entry_bytes, rate) in [(5120, 256_000), (1 << 20, 1 << 20)] {
+            assert_eq!(
+                rates(entry_bytes, SweepWork::default(), true)[1..],
+                [rate; 29]
+            );
+        }
     }
 }

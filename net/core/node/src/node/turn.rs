@@ -23,6 +23,17 @@ pub struct PublishedRoot {
     pub events: Option<Events>,
 }
 
+/// How far [`Node::begin_turn`](super::Node::begin_turn) has run a turn.
+#[doc(hidden)]
+#[must_use]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TurnStage {
+    /// The turn has ended.
+    Finished,
+    /// The host must send the output, and then call [`Node::finish_turn`](super::Node::finish_turn).
+    BeforeBackgroundWork,
+}
+
 /// The output of a turn. The host passes the same value to every turn, and anything that it has not drained stays in it.
 #[derive(Debug, Default)]
 pub struct Turn {
@@ -145,6 +156,16 @@ impl Turn {
     /// leader change, may be proposed again now. Clears that signal.
     pub fn take_retry_proposals(&mut self) -> bool {
         std::mem::take(&mut self.room_settled)
+    }
+
+    /// Whether there is output that a client or a peer waits for.
+    pub(crate) fn has_output(&self) -> bool {
+        !(self.answers.is_empty()
+            && self.reads.is_empty()
+            && self.published.is_empty()
+            && self.lease_answers.is_empty()
+            && self.messages.is_empty()
+            && self.parcels.is_empty())
     }
 
     pub(crate) fn retry_proposals_if(&mut self, may_succeed: bool) {

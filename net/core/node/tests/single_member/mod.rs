@@ -4,6 +4,7 @@
 
 mod admission;
 mod cold_pages;
+mod cold_sweep;
 mod compaction;
 mod defragmentation;
 mod full_disk;

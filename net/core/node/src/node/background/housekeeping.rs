@@ -5,6 +5,7 @@
 
 use super::context::Context;
 use crate::NodeError;
+use crate::node::sweep_debt::SweepWork;
 use crate::prefetch::with_pages;
 use reeve_engine::btree::Store;
 use reeve_engine::mvcc::{Budget, CompactTask, NEVER_COMPACTED, State, Step, SweepMode};
@@ -96,7 +97,7 @@ impl Housekeeping {
         self.saves_space = saves_space;
     }
 
-    /// Runs one bounded step of the sweep if background work may run, and decides whether applying has to wait for the sweep.
+    /// Runs one bounded step of the sweep if background work may run, and decides whether writers have to keep to its pace.
     pub(super) fn step(&mut self, cx: &mut Context<'_>) -> Result<(), NodeError> {
         let compacted = cx.storage.state().compacted;
         let wants_full_sweep = self.saves_space
@@ -125,9 +126,10 @@ impl Housekeeping {
         let is_exempt = self.lacks_space || storage.is_disk_full() || storage.is_replaying();
         if is_exempt || (self.is_idle() && compacted <= self.reclaimed) {
             storage.sweep_debt.forgive();
+        } else {
+            storage.sweep_debt.enforce(storage.store.used_bytes());
         }
-        let may_block = storage.is_published() && !cx.yields_to_entries;
-        cx.turn.work_left |= (storage.sweep_debt).review(storage.store.used_bytes(), may_block);
+        cx.turn.work_left |= storage.sweep_debt.has_delay_ended(cx.now_ms);
         Ok(())
     }
 
@@ -149,17 +151,27 @@ impl Housekeeping {
         } else {
             SweepMode::Worthwhile
         };
-        let (started_at, dirty_bytes) = (cx.turn.measured.begin(), storage.store.dirty_bytes());
+
+        let started_at = cx.turn.measured.begin();
+        let dirty_bytes = storage.store.dirty_bytes();
+        let used_bytes = storage.store.used_bytes();
         let units = storage.sweep_debt.slice(self.saves_space);
         let budget = &mut Budget::new(units);
         let step = (sweep.task).step(&mut storage.store, sweep.target, mode, budget);
-        (storage.sweep_debt).pay(units - budget.left(), self.saves_space);
+
+        let work = SweepWork {
+            units: units - budget.left(),
+            scanned_bytes: sweep.task.take_scanned_bytes(),
+            freed_bytes: used_bytes.saturating_sub(storage.store.used_bytes()),
+        };
+        storage.sweep_debt.pay(work, self.saves_space);
         if let Some(started_at) = started_at {
             (cx.turn.measured).note_compacted(started_at, sweep.task.take_compacted_count());
         }
         if mode == SweepMode::Everything {
             self.swept_bytes += storage.store.dirty_bytes().saturating_sub(dirty_bytes);
         }
+
         self.lacks_space = false;
         match step {
             Ok(Step::Yield) => cx.turn.work_left = true,

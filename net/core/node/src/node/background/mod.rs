@@ -42,6 +42,14 @@ impl Background {
         Ok(())
     }
 
+    /// Whether a task is running and has its pages.
+    pub(super) fn is_busy(&self) -> bool {
+        let is_running = !self.housekeeping.is_idle()
+            || self.layout_migration.is_running()
+            || self.defragmentation.is_running();
+        is_running && !self.waits_for_pages
+    }
+
     /// Records the start of a checkpoint.
     pub(super) fn checkpoint_begun(&mut self) {
         self.defragmentation.checkpoint_begun();

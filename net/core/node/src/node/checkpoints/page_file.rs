@@ -124,7 +124,7 @@ impl PageFile {
     }
 
     /// Whether the running write-out is a checkpoint.
-    pub(super) fn is_checkpointing(&self) -> bool {
+    pub(crate) fn is_checkpointing(&self) -> bool {
         self.job.as_ref().is_some_and(CheckpointJob::is_checkpoint)
     }
 
