@@ -160,6 +160,21 @@ impl<'r> RangeEncoder<'r> {
         limit: PieceLimit,
         into: &mut Vec<u8>,
     ) -> Outcome<Step<()>> {
+        self.encode_cached(view, state, budget, limit, &mut Vec::new(), into)
+    }
+
+    /// Like [`encode`](Self::encode), but leaves a key-value that it cuts in `cut`. The next slice reads that key-value again only
+    /// if the caller has emptied `cut`.
+    #[doc(hidden)]
+    pub fn encode_cached<V: View>(
+        &mut self,
+        view: &V,
+        state: &State,
+        budget: &mut Budget,
+        limit: PieceLimit,
+        cut: &mut Vec<u8>,
+        into: &mut Vec<u8>,
+    ) -> Outcome<Step<()>> {
         let point = ReadPoint::of(state);
         let request = match self.search.pin(&self.request, point) {
             Ok(pinned) => RangeRequest {
@@ -189,7 +204,7 @@ impl<'r> RangeEncoder<'r> {
         if self.found.is_empty() {
             return Ok(Step::Done(()));
         }
-        self.encode_found(view, limit, into)?;
+        self.encode_found(view, limit, cut, into)?;
         Ok(Step::Yield)
     }
 
@@ -197,6 +212,7 @@ impl<'r> RangeEncoder<'r> {
         &mut self,
         view: &impl View,
         limit: PieceLimit,
+        cut: &mut Vec<u8>,
         into: &mut Vec<u8>,
     ) -> Outcome<()> {
         let limits = (ENCODED_PER_SLICE, limit.bytes as u64);
@@ -210,18 +226,22 @@ impl<'r> RangeEncoder<'r> {
             };
             return self.found.take(view, count, u64::MAX, &mut append);
         }
-        let mut whole = Vec::new();
-        let _ = whole.try_reserve_exact(bytes as usize);
-        self.found.peek(view, 1, u64::MAX, &mut |pair, version| {
-            append_key_value(view, pair, version, &mut whole)
-        })?;
-        let mut part = &whole[self.offset..];
+
+        if cut.is_empty() {
+            let _ = cut.try_reserve_exact(bytes as usize);
+            self.found.peek(view, 1, u64::MAX, &mut |pair, version| {
+                append_key_value(view, pair, version, cut)
+            })?;
+        }
+
+        let mut part = &cut[self.offset..];
         if limit.is_strict {
             part = &part[..part.len().min(limit.bytes)];
         }
         into.extend_from_slice(part);
         self.offset += part.len();
-        if self.offset == whole.len() {
+        if self.offset == cut.len() {
+            cut.clear();
             self.offset = 0;
             self.found.pop(1);
         }

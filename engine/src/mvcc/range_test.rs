@@ -360,3 +360,44 @@ fn a_transaction_keeps_its_revision_on_newer_views() {
         Step::Refused(Refusal::Compacted { .. })
     ));
 }
+
+#[test]
+fn a_cut_value_is_read_again_only_after_an_eviction() {
+    let mut member = Member::new(0, 0);
+    member.put(b"a", &b"first".repeat(20_000));
+    member.put(b"b", &b"other".repeat(20_000));
+    let state = member.applier.state();
+    let request = RangeRequest {
+        key: b"a",
+        range_end: b"c",
+        ..RangeRequest::default()
+    };
+    let limit = PieceLimit {
+        bytes: 10_000,
+        is_strict: true,
+    };
+
+    let [cached, evicted] = [false, true].map(|evicts| {
+        let mut encoder = RangeEncoder::new(request, None, 0);
+        member.find_keys(&mut encoder, 100);
+        member.descents.take();
+
+        let budget = &mut Budget::unlimited();
+        let mut cut = Vec::new();
+        let mut response = Vec::new();
+        let mut reads = 0;
+        while encoder
+            .encode_cached(&member, &state, budget, limit, &mut cut, &mut response)
+            .unwrap()
+            == Step::Yield
+        {
+            reads += usize::from(!member.descents.take().is_empty());
+            if evicts {
+                cut.clear();
+            }
+        }
+        (reads, response)
+    });
+    assert_eq!((cached.0, evicted.0), (2, 22));
+    assert!(cached.1 == evicted.1);
+}

@@ -13,11 +13,14 @@
 //! - A request that waits while it holds `results` loses that memory if its client is too slow; see [`Reservation`]. A sort never
 //!   waits while it holds any.
 
+mod partly_sent;
 mod reservation;
 
+pub(crate) use partly_sent::PartlySent;
 pub(crate) use reservation::{MemoryTimeout, Reservation, TooSlow, UNRESERVED_BYTES};
 
 use bytes::Bytes;
+use partly_sent::PartlySentCache;
 use reeve_engine::mvcc::MAX_RESPONSE_BYTES;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -64,6 +67,7 @@ pub(crate) struct MemoryBudget {
     /// Responses on their way from the sequencer to the reactors. They are not among [`MemoryBudget::pools`], because `results`
     /// already contains their reservations.
     pub(crate) undelivered: Pool,
+    partly_sent: PartlySentCache,
 }
 
 impl MemoryBudget {
@@ -82,6 +86,7 @@ impl MemoryBudget {
             results: Pool::new(memory / 16),
             bodies: Pool::new(memory / 32),
             undelivered: Pool::new(usize::MAX),
+            partly_sent: PartlySentCache::new(),
         }
     }
 
@@ -97,6 +102,12 @@ impl MemoryBudget {
     /// at once.
     pub(crate) fn write_response_limit(&self) -> u64 {
         MAX_RESPONSE_BYTES.min(self.responses.limit() as u64)
+    }
+
+    /// Caches an encoded key-value or event of which only a part fitted in a piece of a response. The cache is not a part of
+    /// `responses`, because it is needed most while that pool is exhausted.
+    pub(crate) fn keep_partly_sent(&'static self, buffer: Vec<u8>) -> PartlySent {
+        self.partly_sent.keep(buffer, self.responses.limit() / 8)
     }
 
     /// The most unsent data that the kernel queues for one client. In a cgroup, socket buffers count against the memory limit.

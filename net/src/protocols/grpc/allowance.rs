@@ -16,7 +16,7 @@ const LOW_MEMORY_PIECE_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..=64 * 
 pub(crate) struct Allowance {
     pub(crate) bytes: usize,
     /// Whether the memory budget is exhausted. `bytes` is then based on the client's flow-control window, and the rest of a larger
-    /// value must be read again later instead of being buffered. That way, a client that does not read cannot hold memory that
+    /// value may only be cached instead of being buffered. That way, a client that does not read cannot hold memory that
     /// other clients need.
     pub(crate) is_strict: bool,
 }

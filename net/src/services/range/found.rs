@@ -4,7 +4,7 @@
 use super::remaining::MAX_KEY_BYTES;
 use super::sort_charge::SortCharge;
 use crate::protocols::grpc::{Allowance, Responder, ResponseSlot, Status};
-use crate::runtime::budget::{Charge, budget};
+use crate::runtime::budget::{Charge, PartlySent, budget};
 use crate::services::estimate::is_sorted;
 use crate::services::pinned_read::PinnedRead;
 use bytes::Bytes;
@@ -36,6 +36,8 @@ pub(super) struct FoundRange<'r> {
     encoder: RangeEncoder<'r>,
     /// The charge for the kept keys.
     charge: Charge,
+    /// The key-value in which the last piece ended.
+    cut: PartlySent,
     /// `None` unless the range is sorted.
     sort: Option<SortCharge>,
     /// The number of key-values, and their encoded size.
@@ -54,6 +56,7 @@ impl<'r> FoundRange<'r> {
             request,
             encoder: RangeEncoder::new(request, total, sort_value_bytes),
             charge: budget().responses.charge(),
+            cut: PartlySent::default(),
             sort,
             count: 0,
             bytes: 0,
@@ -219,10 +222,14 @@ impl<'r> FoundRange<'r> {
         };
         let units = &mut Budget::new((allowance.bytes / Budget::BYTES_PER_UNIT) as u32);
         let mut piece = Vec::new();
+        let mut cut = self.cut.take();
         let step = read.view_with_state(|(view, state)| {
-            self.encoder.encode(view, state, units, limit, &mut piece)
+            self.encoder
+                .encode_cached(view, state, units, limit, &mut cut, &mut piece)
         });
+        self.cut = budget().keep_partly_sent(cut);
         self.count_memory();
+
         // A page fault can end a piece early.
         piece.shrink_to_fit();
         let piece = budget().responses.count(piece);
