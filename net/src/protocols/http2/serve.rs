@@ -65,6 +65,8 @@ pub(crate) struct Connection {
     pub(super) service: Service,
     /// The connection is queued for a write at the end of the turn.
     is_write_queued: Cell<bool>,
+    /// The connection is queued for the next check of its deadlines.
+    is_tick_requested: Cell<bool>,
     /// A read is being processed, and the output will be written afterwards.
     is_receiving: Cell<bool>,
     /// A task is waiting for the socket to become writable.
@@ -98,6 +100,7 @@ pub(crate) async fn serve(
         stream,
         service,
         is_write_queued: Cell::new(false),
+        is_tick_requested: Cell::new(false),
         is_receiving: Cell::new(false),
         is_write_blocked: Cell::new(false),
         backlog: Backlog::default(),
@@ -160,7 +163,7 @@ impl Connection {
     /// Handles the bytes of one read: processes all frames, starts the calls that are ready, and then writes the output once.
     fn receive(&self, bytes: &[u8]) {
         self.is_receiving.set(true);
-        self.service.connections.note_activity();
+        self.request_tick();
         let mut ready = Vec::new();
         let (router, now) = (&self.service.router, Instant::now());
         self.calls
@@ -228,6 +231,7 @@ impl Connection {
         {
             self.is_write_queued.set(true);
             self.service.connections.write_later(this);
+            self.request_tick();
         }
         self.calls.borrow_mut()
     }
@@ -416,6 +420,7 @@ impl PendingOutput for Connection {
 
 impl Supervised for Connection {
     fn tick(&self, now: Instant, sweep: bool) {
+        self.is_tick_requested.set(false);
         let mut calls = self.calls.borrow_mut();
         calls.tick(now, sweep);
         if calls.connection.error().is_some() && self.linger_until.get().is_none() {
@@ -435,13 +440,9 @@ impl Supervised for Connection {
         self.wake_slot_waiters();
         self.wake_backlog();
         self.end_reader_if_finished();
-    }
-
-    fn needs_ticks(&self) -> bool {
-        self.calls.borrow().needs_ticks()
-            || self.is_write_blocked.get()
-            || self.responses_in_progress.get() > 0
-            || !self.awaiting_slot.borrow().is_empty()
+        if self.needs_ticks() {
+            self.request_tick();
+        }
     }
 
     fn open_calls(&self) -> usize {
@@ -462,6 +463,20 @@ impl Supervised for Connection {
 }
 
 impl Connection {
+    fn request_tick(&self) {
+        if !self.is_tick_requested.replace(true) {
+            self.service.connections.request_tick(self.this.clone());
+        }
+    }
+
+    /// Whether ticks other than sweeps are needed, even if nothing is read or written.
+    fn needs_ticks(&self) -> bool {
+        self.calls.borrow().needs_ticks()
+            || self.is_write_blocked.get()
+            || self.responses_in_progress.get() > 0
+            || !self.awaiting_slot.borrow().is_empty()
+    }
+
     /// Wakes the reading task if another task has ended the connection.
     pub(super) fn end_reader_if_finished(&self) {
         if self.calls.borrow().is_finished() {
@@ -532,6 +547,7 @@ impl CallTransport for Connection {
         }
         let mut waiting = self.awaiting_slot.borrow_mut();
         waiting.add(call, cx.waker().clone());
+        self.request_tick();
         Poll::Pending
     }
 

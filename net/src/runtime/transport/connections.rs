@@ -16,14 +16,11 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Size of the buffer that all reads of a reactor go through.
 const READ_BYTES: usize = 64 * 1024;
 
-/// A connection or handshake whose deadlines are checked on every tick by the reactor's timer task.
+/// A connection or handshake whose deadlines are checked by the reactor's timer task.
 pub(crate) trait Supervised {
-    /// Checks the deadlines. `sweep` is true about once a second, when connection-level timeouts should also be checked.
+    /// Checks the deadlines. `sweep` is true about once a second, when connection-level timeouts should also be checked. Other
+    /// ticks come only on request: see [`Connections::request_tick`].
     fn tick(&self, now: Instant, sweep: bool);
-    /// Whether ticks other than sweeps are needed, even if nothing is read or written.
-    fn needs_ticks(&self) -> bool {
-        false
-    }
     /// The number of calls that keep a draining connection open. It is at least 1.
     fn open_calls(&self) -> usize {
         1
@@ -46,7 +43,9 @@ pub(crate) struct Connections {
     /// The connections with new output. One task writes all of them at the end of the turn.
     unwritten: RefCell<Vec<Rc<dyn PendingOutput>>>,
     to_write: Signal,
-    /// Raised when a connection may have come to need ticks.
+    /// The connections that get the next tick even if it is not a sweep.
+    awaiting_tick: RefCell<Vec<Weak<dyn Supervised>>>,
+    /// Raised when a connection is registered or requests a tick.
     activity: Signal,
     supervised: RefCell<Vec<Weak<dyn Supervised>>>,
     is_draining: Cell<bool>,
@@ -67,6 +66,7 @@ impl Connections {
             read_buffer: RefCell::new(vec![0; READ_BYTES]),
             unwritten: RefCell::default(),
             to_write: Signal::default(),
+            awaiting_tick: RefCell::default(),
             activity: Signal::default(),
             supervised: RefCell::default(),
             is_draining: Cell::new(false),
@@ -84,16 +84,14 @@ impl Connections {
 
     async fn run_ticks(self: Rc<Self>) {
         let mut next_sweep = Instant::now() + SWEEP_INTERVAL;
-        let needs_ticks = Cell::new(false);
         loop {
             while self.supervised.borrow().is_empty() {
                 self.activity.wait().await;
                 next_sweep = Instant::now() + SWEEP_INTERVAL;
-                needs_ticks.set(true);
             }
             let until_sweep = next_sweep.saturating_duration_since(Instant::now());
             let next_tick = async {
-                if !needs_ticks.take() {
+                while self.awaiting_tick.borrow().is_empty() {
                     self.activity.wait().await;
                 }
                 reactor::sleep(TICK).await;
@@ -103,15 +101,23 @@ impl Connections {
             if sweep {
                 next_sweep = Instant::now() + SWEEP_INTERVAL;
             }
-            self.for_all(|connection| {
-                connection.tick(Instant::now(), sweep);
-                needs_ticks.set(needs_ticks.get() || connection.needs_ticks());
-            });
+            self.tick(Instant::now(), sweep);
         }
     }
 
-    /// Resumes the ticks, because a connection has received something.
-    pub(crate) fn note_activity(&self) {
+    fn tick(&self, now: Instant, sweep: bool) {
+        let awaiting = self.awaiting_tick.take();
+        if sweep {
+            return self.for_all(|connection| connection.tick(now, true));
+        }
+        for connection in awaiting.iter().filter_map(Weak::upgrade) {
+            connection.tick(now, false);
+        }
+    }
+
+    /// Gives a registered connection the next tick. Idle connections request none, so they add no cost to the ticks of busy ones.
+    pub(crate) fn request_tick(&self, connection: Weak<dyn Supervised>) {
+        self.awaiting_tick.borrow_mut().push(connection);
         self.activity.raise();
     }
 
@@ -138,13 +144,12 @@ impl Connections {
     pub(crate) fn write_later(&self, connection: Rc<dyn PendingOutput>) {
         self.unwritten.borrow_mut().push(connection);
         self.to_write.raise();
-        self.note_activity();
     }
 
     /// Registers a connection for deadline checks until it is dropped.
     pub(crate) fn supervise(&self, connection: Weak<dyn Supervised>) {
         self.supervised.borrow_mut().push(connection);
-        self.note_activity();
+        self.activity.raise();
     }
 
     /// Calls `visit` for each registered connection that still exists.
@@ -184,12 +189,43 @@ impl Connections {
     /// Makes each connection close after its requests in flight.
     pub(crate) fn drain(&self) {
         self.is_draining.set(true);
-        self.note_activity();
         self.for_all(|connection| connection.drain());
     }
 
     /// Closes all connections immediately.
     pub(crate) fn close(&self) {
         self.for_all(|connection| connection.close());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Default)]
+    struct TickCount(Cell<u32>);
+
+    impl Supervised for TickCount {
+        fn tick(&self, _now: Instant, _sweep: bool) {
+            self.0.set(self.0.get() + 1);
+        }
+        fn drain(&self) {}
+        fn close(&self) {}
+    }
+
+    #[test]
+    fn an_idle_connection_is_visited_only_by_sweeps() {
+        let connections = Connections::new();
+        let [busy, idle]: [Rc<TickCount>; 2] = Default::default();
+        let weak = |count: &Rc<TickCount>| Rc::downgrade(count) as Weak<dyn Supervised>;
+        connections.supervise(weak(&busy));
+        connections.supervise(weak(&idle));
+
+        for tick in 1..=10 {
+            connections.request_tick(weak(&busy));
+            connections.tick(Instant::now(), tick == 10);
+        }
+        connections.tick(Instant::now(), false);
+        assert_eq!((busy.0.get(), idle.0.get()), (10, 1));
     }
 }
