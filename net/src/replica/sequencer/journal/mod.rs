@@ -31,6 +31,10 @@ const STANDBY_BYTES: usize = 2 << 20;
 const ACTIVE_BYTES: usize = 16 << 20;
 const READER_TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// The timeline is saved when a checkpoint starts, because a restart recovers only later times from the WAL. Saving it at this
+/// interval too keeps the frames small, and repeats a save that a slow disk has refused.
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The maximum number of entries in a response.
 const MAX_RESPONSE_ENTRIES: u32 = 4096;
 
@@ -46,6 +50,9 @@ struct Contents {
     has_gap: bool,
     clock: LogClock,
     file: Option<JournalFile>,
+    saved_at: Option<Instant>,
+    /// [`Node::superseded_checkpoint`] after the last turn.
+    superseded_checkpoint: Option<u64>,
     cluster_identity: u64,
     started_ms: i64,
     last_read: Option<Instant>,
@@ -163,6 +170,34 @@ impl Contents {
         }
     }
 
+    fn save_if_due(&mut self, now: Instant) {
+        if self.saved_at.is_none_or(|at| now >= at + SAVE_INTERVAL) {
+            self.save(now);
+        }
+    }
+
+    fn save_if_checkpoint_started(&mut self, superseded: Option<u64>) {
+        let before = std::mem::replace(&mut self.superseded_checkpoint, superseded);
+        if superseded.is_some() && superseded != before {
+            self.save(Instant::now());
+        }
+    }
+
+    /// Starts saving the new part of the timeline, if there is one.
+    fn save(&mut self, now: Instant) {
+        let last_index = self.timeline.last().map_or(0, |last| last.index);
+        let unsaved = self
+            .file
+            .as_ref()
+            .map(JournalFile::saved_index)
+            .filter(|index| *index < last_index && self.cluster_identity != 0)
+            .map(|index| self.saved_after(index));
+        if let (Some(unsaved), Some(file)) = (unsaved, &mut self.file) {
+            file.save(unsaved);
+            self.saved_at = Some(now);
+        }
+    }
+
     fn saved_after(&self, index: u64) -> Saved {
         let (samples, changes) = self.timeline.after(index);
         Saved {
@@ -218,21 +253,12 @@ impl Journal {
         let limit = journal.size_limit();
         journal.entries.trim(limit);
         journal.timeline.compact(state.compacted);
+        journal.save_if_checkpoint_started(node.superseded_checkpoint());
     }
 
-    /// Starts saving the new part of the timeline, if there is one. Call it on every tick.
+    /// Starts saving the new part of the timeline, if that is due. Call it on every tick.
     pub(super) fn save(&self) {
-        let journal = &mut *self.lock();
-        let last_index = journal.timeline.last().map_or(0, |last| last.index);
-        let saved_index = journal.file.as_ref().map(JournalFile::saved_index);
-        let saved_index =
-            saved_index.filter(|index| *index < last_index && journal.cluster_identity != 0);
-        if let (Some(saved), Some(file)) = (
-            saved_index.map(|index| journal.saved_after(index)),
-            &mut journal.file,
-        ) {
-            file.save(saved);
-        }
+        self.lock().save_if_due(Instant::now());
     }
 
     /// Saves the whole journal, so that an archiver can continue after the restart. Call it after the node's last turn.
@@ -373,6 +399,33 @@ mod tests {
             journal.lock().add(&applied, local_time(), false);
         }
         journal
+    }
+
+    #[test]
+    fn the_timeline_is_saved_at_checkpoints_instead_of_at_every_tick() {
+        let member = tempfile::tempdir().unwrap();
+        let journal = journal_of(&[(1, 1000, 7)]);
+        let journal = &mut *journal.lock();
+        journal.file = Some(JournalFile::start(member.path()).unwrap());
+        let start = Instant::now();
+
+        let mut saved_indexes = Vec::new();
+        for index in 2..40_u32 {
+            let revision = i64::from(index);
+            journal.push(&Entry {
+                index: index.into(),
+                revision,
+                time_ms: 1000 + 100 * revision,
+                ..Entry::default()
+            });
+            if index < 30 {
+                journal.save_if_due(start + Duration::from_millis(100) * index);
+            }
+            journal.save_if_checkpoint_started((index >= 35).then_some(1));
+            saved_indexes.extend(journal.file.as_ref().map(JournalFile::saved_index));
+        }
+        saved_indexes.dedup();
+        assert_eq!(saved_indexes, [2, 22, 35]);
     }
 
     #[test]
