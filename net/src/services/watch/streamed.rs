@@ -8,7 +8,7 @@ use super::previous::read_previous;
 use super::response::{Head, Layout, put_event};
 use super::watcher::WatchOptions;
 use crate::protocols::grpc::{ResponseSink, Status};
-use crate::runtime::budget::budget;
+use crate::runtime::budget::{PartlySent, budget};
 use crate::services::pinned_read::PinnedRead;
 use reeve_engine::btree::ReadView;
 use reeve_engine::command::Interval;
@@ -31,6 +31,27 @@ pub(super) struct StreamedEvents {
     pub(super) options: WatchOptions,
     pub(super) first: Revision,
     pub(super) layout: Layout,
+}
+
+/// An event in which a piece has ended.
+struct PartialEvent {
+    revision: Revision,
+    produced_bytes: usize,
+    encoded: PartlySent,
+}
+
+impl PartialEvent {
+    /// The next piece, if the event is cached and continues after it. The scan produces the last piece, and so moves past the event.
+    fn cached_piece(&mut self, bytes: usize) -> Option<Vec<u8>> {
+        let encoded = self.encoded.take();
+        let rest = encoded
+            .get(self.produced_bytes..)
+            .filter(|rest| rest.len() > bytes)?;
+        let piece = rest[..bytes].to_vec();
+        self.produced_bytes += bytes;
+        self.encoded = budget().keep_partly_sent(encoded);
+        Some(piece)
+    }
 }
 
 impl StreamedEvents {
@@ -75,12 +96,12 @@ impl StreamedEvents {
         .starting_at(first)
     }
 
-    /// Appends up to `limit` bytes of events to `piece`. Returns `Step::Done` if no more events can follow.
+    /// Fills the empty `piece` with up to `limit` bytes of events. Returns `Step::Done` if no more events can follow.
     fn produce(
         &self,
         view: &ReadView<'_>,
         scan: &mut WatchScan<'static>,
-        partial: &mut Option<(Revision, usize)>,
+        partial: &mut Option<PartialEvent>,
         limit: usize,
         piece: &mut Vec<u8>,
     ) -> Result<Step<()>, PageAccessError> {
@@ -90,6 +111,11 @@ impl StreamedEvents {
         if state.compacted != self.compacted && state.compacted >= self.first.main {
             return Ok(Step::Done(()));
         }
+        if let Some(cached) = partial.as_mut().and_then(|event| event.cached_piece(limit)) {
+            *piece = cached;
+            return Ok(Step::Yield);
+        }
+
         let mut encoder = Encoder {
             events: self,
             view,
@@ -100,8 +126,8 @@ impl StreamedEvents {
             previous: Vec::new(),
         };
         let step = scan.step_for(view, &mut Budget::new(CHANGES_PER_SLICE), &mut encoder);
-        if let Some((revision, _)) = *partial {
-            *scan = self.scan_from(revision);
+        if let Some(event) = partial {
+            *scan = self.scan_from(event.revision);
             return step.map(|_| Step::Yield);
         }
         Ok(if step? == Step::Yield {
@@ -119,8 +145,7 @@ struct Encoder<'a, 'v> {
     state: State,
     piece: &'a mut Vec<u8>,
     limit: usize,
-    /// A partly encoded event and the number of its bytes already produced. It is read again for the next piece.
-    partial: &'a mut Option<(Revision, usize)>,
+    partial: &'a mut Option<PartialEvent>,
     previous: Vec<u8>,
 }
 
@@ -139,13 +164,18 @@ impl Observer for Encoder<'_, '_> {
         }
         let start = self.piece.len();
         put_event(event.message, &self.previous, self.piece);
-        let skipped = self.partial.take().map_or(0, |(_, produced)| produced);
+
+        let skipped = self.partial.take().map_or(0, |event| event.produced_bytes);
+        if self.piece.len() > skipped + self.limit {
+            *self.partial = Some(PartialEvent {
+                revision: event.revision,
+                produced_bytes: skipped + self.limit - start,
+                encoded: budget().keep_partly_sent(self.piece[start..].to_vec()),
+            });
+            self.piece.truncate(skipped + self.limit);
+        }
         self.piece
             .drain(start..self.piece.len().min(start + skipped));
-        if self.piece.len() > self.limit {
-            self.piece.truncate(self.limit);
-            *self.partial = Some((event.revision, skipped + self.limit - start));
-        }
         if self.piece.capacity() > 2 * self.limit {
             self.piece.shrink_to(self.limit);
         }
