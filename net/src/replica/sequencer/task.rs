@@ -32,7 +32,7 @@ use reeve_engine::auth::TokenChange;
 use reeve_engine::command::RequestId;
 use reeve_engine::members::MemberRecord;
 use reeve_engine::pages::Corruption;
-use reeve_node::{Node, NodeError, Turn};
+use reeve_node::{Node, NodeError, Turn, TurnStage};
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::os::fd::{AsFd, OwnedFd};
@@ -47,6 +47,9 @@ const SUBMISSIONS_PER_TURN: usize = 4096;
 
 /// The delay before deferred work runs.
 const DEFERRED_WORK_DELAY: Duration = Duration::from_millis(1);
+
+/// The tasks that a response passes on the sequencer's own reactor: the delivery, the request's handler and the socket writer.
+const TASKS_PER_RESPONSE: usize = 3;
 
 type PageWait = Pin<Box<dyn Future<Output = Result<(), PagerError>>>>;
 
@@ -228,12 +231,7 @@ impl Sequencer {
             if leaving() {
                 self.drive_transfer(Instant::now(), self.election);
             }
-            self.turn()?;
-            self.send();
-            // Update the links only after sending, because a removed member learns of its removal from the last messages on its
-            // link.
-            self.handle_member_changes();
-            self.dispatch();
+            self.turn().await?;
             if !is_removal_reported && self.shutdown_at.is_some_and(|at| Instant::now() >= at) {
                 is_removal_reported = true;
                 on_removal();
@@ -380,7 +378,8 @@ impl Sequencer {
         }
     }
 
-    fn turn(&mut self) -> Result<(), NodeError> {
+    /// Runs a turn of the node. Replies and peer messages leave before its background work.
+    async fn turn(&mut self) -> Result<(), NodeError> {
         if let Some(corruption) = self.corruption.take() {
             return Err(NodeError::Damage(Corruption::clone(&corruption)));
         }
@@ -390,9 +389,22 @@ impl Sequencer {
         let now = Instant::now();
         self.tick_if_due(now);
         self.node.keep_events(self.events.is_watched());
-        let now_ms = self.now_ms();
-        self.node.turn(now_ms, &mut self.turn)?;
+        let stage = self.node.begin_turn(self.now_ms(), &mut self.turn)?;
         self.wakeup.completions_collected();
+        self.emit_output(now);
+
+        if stage == TurnStage::BeforeBackgroundWork {
+            for _ in 0..TASKS_PER_RESPONSE {
+                reactor::yield_now().await;
+            }
+            self.node.finish_turn(self.now_ms(), &mut self.turn)?;
+            self.emit_output(Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Acts on the node's output, and sends its messages and replies.
+    fn emit_output(&mut self, now: Instant) {
         if std::mem::take(&mut self.turn.store_replaced) {
             self.replace_store();
         }
@@ -433,7 +445,11 @@ impl Sequencer {
             self.propose_parked();
             self.turn.work_left = true;
         }
-        Ok(())
+
+        self.send();
+        // Update the links only after sending, because a removed member learns of its removal from the last messages on its link.
+        self.handle_member_changes();
+        self.dispatch();
     }
 
     /// Applies this turn's changes to the simple tokens. Changes are ignored while the member catches up after a start:
