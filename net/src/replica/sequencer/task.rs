@@ -422,6 +422,7 @@ impl Sequencer {
         count(Count::LeasesExpired, std::mem::take(expired));
         (self.compactions).update(&self.node, self.turn.measured.compacted_changes, now);
         record_measurements(&mut self.turn.measured);
+        crate::metrics::record_sweep_delay(Duration::from_millis(self.node.take_sweep_delay_ms()));
         for report in self.turn.info_messages_mut().drain(..) {
             crate::info!(report);
         }
