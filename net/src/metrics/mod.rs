@@ -46,7 +46,6 @@ pub(crate) use puts::{
 pub(crate) use snapshots::{begin_transfer, end_transfer, record_catch_ups};
 pub(crate) use streams::count_failed_stream;
 pub(crate) use text::{Exposition, Kind};
-#[allow(unused_imports)]
 pub(crate) use waits::{
     Wait, is_warming_up, record_sweep_delay, record_wait, record_warm_up, waited_within,
 };

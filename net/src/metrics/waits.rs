@@ -69,7 +69,6 @@ pub(crate) fn record_wait(wait: Wait, took: Duration) {
 }
 
 /// Records for how long applying has waited for the compaction sweep since the last call.
-#[allow(dead_code)]
 pub(crate) fn record_sweep_delay(delay: Duration) {
     if !delay.is_zero() {
         record_wait(Wait::Sweep, delay);
