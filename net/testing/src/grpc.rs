@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use reeve_api::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse, kv_methods};
+use reeve_api::etcdserverpb::{
+    PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
+    kv_methods, request_op,
+};
 use reeve_client::Raw;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::tokio_stream::Stream;
@@ -110,6 +113,32 @@ impl Client {
         };
         let response: PutResponse = self.call(kv_methods::PUT, &request).await?;
         Ok(response.header.map_or(0, |header| header.revision))
+    }
+
+    /// Stores `key_values` in transactions of `batch` puts.
+    pub async fn put_all(
+        &mut self,
+        key_values: impl Iterator<Item = (Bytes, Bytes)>,
+        batch: usize,
+    ) {
+        let mut puts = key_values
+            .map(|(key, value)| RequestOp {
+                request: Some(request_op::Request::RequestPut(PutRequest {
+                    key,
+                    value,
+                    ..PutRequest::default()
+                })),
+            })
+            .peekable();
+        while puts.peek().is_some() {
+            let request = TxnRequest {
+                success: puts.by_ref().take(batch).collect(),
+                ..TxnRequest::default()
+            };
+            self.call::<TxnResponse>(kv_methods::TXN, &request)
+                .await
+                .expect("transaction failed");
+        }
     }
 
     /// Reads one key.

@@ -109,7 +109,10 @@ fn live_events_do_not_wait_for_a_long_scan() {
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         client.put(b"watched", b"").await.expect("put failed");
-        crate::memory::fixture::load(&mut client, 200_000, 8).await;
+        let keys = (0..200_000).map(|number| Bytes::from(format!("key/{number:09}")));
+        client
+            .put_all(keys.map(|key| (key, Bytes::new())), 128)
+            .await;
         // All puts together stay below the 1,000 revisions with events that end a scan.
         for _ in 0..30 {
             let watches = [0, 1].map(|start_revision| WatchCreateRequest {

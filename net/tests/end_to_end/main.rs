@@ -44,8 +44,6 @@ mod hosts;
 #[cfg(test)]
 mod listeners;
 #[cfg(test)]
-mod memory;
-#[cfg(test)]
 mod nested_txns;
 #[cfg(test)]
 mod pagination;

@@ -7,8 +7,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
-use reeve_api::etcdserverpb::request_op::Request;
-use reeve_api::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse, kv_methods};
 use tonic::Streaming;
 
 use reeve_testing::grpc::Client;
@@ -170,23 +168,8 @@ pub fn value(number: u64, bytes: usize) -> Bytes {
 /// Writes `count` keys, each with a value of `bytes` bytes.
 pub async fn load(client: &mut Client, count: u64, bytes: usize) {
     let batch = (1_000_000 / bytes).clamp(1, 128);
-    for first in (0..count).step_by(batch) {
-        let put = |number| RequestOp {
-            request: Some(Request::RequestPut(PutRequest {
-                key: key(number),
-                value: value(number, bytes),
-                ..PutRequest::default()
-            })),
-        };
-        let request = TxnRequest {
-            success: (first..count.min(first + batch as u64)).map(put).collect(),
-            ..TxnRequest::default()
-        };
-        client
-            .call::<TxnResponse>(kv_methods::TXN, &request)
-            .await
-            .expect("transaction failed");
-    }
+    let key_values = (0..count).map(|number| (key(number), value(number, bytes)));
+    client.put_all(key_values, batch).await;
 }
 
 /// Sends a request and returns once the response headers have arrived. The client buffers at most one flow-control window of the

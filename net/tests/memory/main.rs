@@ -4,9 +4,13 @@
 //! The release tier runs each case at its full size, in a cgroup that enforces the limit. That needs root, and `REEVE_BIN` should
 //! name an optimized build. The other tiers run a tenth of the load, and only sample the member's memory use.
 
+#![cfg(test)]
+// Nothing in a test binary is reachable from outside.
+#![allow(unreachable_pub)]
+
 mod cgroup;
 mod elections;
-pub mod fixture;
+mod fixture;
 mod gateway;
 mod hold_and_wait;
 mod large_delete;
