@@ -41,7 +41,11 @@ impl PrefaceStream {
             Some(socket) => Box::new(UnixStream::connect(socket).await?),
             None => {
                 let authority = uri.authority().map_or("", |authority| authority.as_str());
-                Box::new(crate::dial_tcp(authority, timeout).await?)
+                let stream = crate::dial_tcp(authority, timeout).await?;
+                // Otherwise the kernel keeps retransmitting after the close. When a partition ends, a request that has timed out
+                // would then arrive after its retry and after later writes.
+                stream.set_zero_linger()?;
+                Box::new(stream)
             }
         };
         let stream = match tls {
@@ -111,5 +115,40 @@ impl AsyncWrite for PrefaceStream {
 
     fn is_write_vectored(&self) -> bool {
         self.stream.is_write_vectored()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::Waker;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    #[tokio::test]
+    async fn a_closed_connection_discards_its_undelivered_bytes() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let uri = format!("http://{}", listener.local_addr().unwrap());
+        let timeout = Duration::from_secs(60);
+        let mut client = PrefaceStream::new(uri.parse().unwrap(), None, None, timeout, None)
+            .await
+            .unwrap();
+        let (mut server, _) = listener.accept().await.unwrap();
+
+        // The server's full receive buffer holds bytes back, as a partition does.
+        let chunk = vec![0; 1 << 20];
+        let mut written = client.write(&chunk).await.unwrap();
+        while let Poll::Ready(count) =
+            Pin::new(&mut client).poll_write(&mut Context::from_waker(Waker::noop()), &chunk)
+        {
+            written += count.unwrap();
+        }
+        client.shutdown().await.unwrap();
+        drop(client);
+
+        let mut received = Vec::new();
+        let error = server.read_to_end(&mut received).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
+        assert!(received.len() < written);
     }
 }
