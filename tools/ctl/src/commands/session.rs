@@ -157,7 +157,15 @@ impl<'a> Session<'a> {
         {
             return outcome.and(Err(self.failure(&error)));
         }
-        outcome.and(self.release().await)
+
+        // The command has run under the lock, and an error would make its caller run it again.
+        if let Err(failure) = self.release().await {
+            print_stderr(&format!(
+                "Warning: the lock may stay held until its lease expires: {}",
+                failure.text
+            ));
+        }
+        outcome
     }
 
     /// Revokes the lease, which deletes the key. It waits for at most the TTL, so that an unreachable cluster cannot block exiting.

@@ -22,6 +22,19 @@ fn start(server: &Server, line: &str) -> Running {
     Running::start(&mut command(server, line))
 }
 
+/// Holds a lock with a command that succeeds once the returned directory is dropped.
+fn lock_with_command(server: &Server) -> (Running, tempfile::TempDir) {
+    let gate = directory();
+    let script = r#"echo started; while [ -d "$0" ]; do sleep 0.2; done"#;
+    let lock = Running::start(
+        command(server, "lock name -- /bin/sh -c")
+            .arg(script)
+            .arg(gate.path()),
+    );
+    lock.next_stdout_line(|_| true);
+    (lock, gate)
+}
+
 #[track_caller]
 fn assert_fails(running: &mut Running, text: &str) {
     let output = running.finish(TIMEOUT);
@@ -160,17 +173,25 @@ fn a_command_that_loses_its_lock_is_reported() {
     }
     let server = launch().start();
     let store = Store::new(&server);
-    let gate = directory();
-    let script = r#"echo started; while [ -d "$0" ]; do sleep 0.2; done"#;
-    let mut lock = Running::start(
-        command(&server, "lock name -- /bin/sh -c")
-            .arg(script)
-            .arg(gate.path()),
-    );
-    lock.next_stdout_line(|_| true);
+    let (mut lock, gate) = lock_with_command(&server);
 
     store.revoke(store.range(0).kvs[0].lease);
     lock.wait_for_log("running without the lock");
     drop(gate);
     assert_fails(&mut lock, "session expired");
+}
+
+#[test]
+fn a_command_that_ran_under_its_lock_succeeds_although_the_release_fails() {
+    if !has_programs() {
+        return;
+    }
+    let mut server = launch().start();
+    let (mut lock, gate) = lock_with_command(&server);
+
+    server.kill();
+    drop(gate);
+    let output = lock.finish(TIMEOUT);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_contains(&output.stderr, &["until its lease expires"]);
 }
