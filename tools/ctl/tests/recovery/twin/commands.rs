@@ -14,7 +14,7 @@ use std::time::Duration;
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The request timeout is shorter than the outage, as the default is.
-const FLAGS: &str = "--user=root:secret --dial-timeout=30s --command-timeout=8s";
+pub const FLAGS: &str = "--user=root:secret --dial-timeout=30s --command-timeout=8s";
 
 /// Each run waits for a renewal, and the rest of the TTL must outlast the outage on a busy host.
 const LEASE_TTL: i64 = 36;

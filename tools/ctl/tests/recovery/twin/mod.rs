@@ -1,10 +1,13 @@
 //! Twin runs for the tools: every long-running command runs with etcdctl and with `reevectl`, on one cluster and through the same
 //! disturbances. `reevectl` must come through all of them. etcdctl must pass each check at least once, which validates the check.
 
+mod bulk;
 mod commands;
+mod relay;
 
 use crate::cluster::{Store, launch, three_members_from};
 use crate::tools::{has_programs, reevectl, succeeds};
+use bulk::BulkJobs;
 use commands::{Jobs, Tool};
 use reeve_api::etcdserverpb::compare::TargetUnion;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request};
@@ -140,11 +143,13 @@ fn reevectl_loses_no_long_command() {
         site.write(0);
         let mut control = Jobs::start(&site, Tool::Etcdctl(oracle.etcdctl()));
         let mut subject = Jobs::start(&site, Tool::Reevectl);
+        let bulk = BulkJobs::start(&site);
 
         site.disturb(disturbance);
         site.write(0);
         control.conclude(&site);
         subject.conclude(&site);
+        bulk.finish(&site);
 
         let lost = subject.lost(&site, commands::TIMEOUT);
         // etcdctl has had that time too, and some of its commands stall for good.
