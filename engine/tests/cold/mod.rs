@@ -4,6 +4,8 @@
 //! budgets are about a quarter above them, and `--nocapture` prints them.
 #![allow(clippy::unwrap_used)]
 
+#![allow(clippy::print_stdout, reason = "shows the counts behind a budget")]
+
 mod member;
 mod operations;
 mod volume;

@@ -1,5 +1,7 @@
 //! Compactions of an aged store of which nothing is in memory: their disk requests, and their effect on writers.
 
+#![allow(clippy::print_stdout, reason = "shows the counts behind a budget")]
+
 use super::{Member, NONCE, new_device, options};
 use reeve_engine::command::{
     Body, Compact, DeleteRange, Header, Operation, Put, RequestId, Txn, ValueEncoding,
