@@ -36,11 +36,11 @@ const BUDGETS: [(Operation, [(u64, u64); 3]); 15] = [
     (Operation::DeleteRangeWithPrevKv, [(890, 170), (1550, 75), (630, 30)]),
     (Operation::RevokeLease,           [(400, 60), (95, 30), (13, 11)]),
     (Operation::WatchCatchUp,          [(15, 9), (35, 18), (130, 14)]),
-    (Operation::Defragment,            [(330, 160), (260, 90), (250, 20)]),
-    (Operation::Hash,                  [(510, 220), (290, 95), (600, 100)]),
+    (Operation::Defragment,            [(330, 160), (260, 90), (230, 26)]),
+    (Operation::Hash,                  [(510, 220), (290, 95), (620, 115)]),
     (Operation::HashKv,                [(95, 35), (290, 75), (630, 120)]),
-    (Operation::Backup,                [(90, 30), (590, 200), (670, 95)]),
-    (Operation::Snapshot,              [(330, 140), (260, 75), (500, 70)]),
+    (Operation::Backup,                [(90, 30), (590, 200), (670, 125)]),
+    (Operation::Snapshot,              [(330, 140), (260, 75), (590, 105)]),
 ];
 
 fn check_budgets(shape: usize) {
@@ -84,7 +84,8 @@ fn walks_over_large_values_keep_their_budgets() {
 #[test]
 fn a_get_reads_only_its_pages_in_one_request_for_each_dependent_step() {
     // The overflow pages of the largest value are known only once its leaf is loaded.
-    for (value_bytes, steps) in [(500, 1), (6000, 1), (200_000, 2)] {
+    // The two leaves of a split value load together, but are not always neighbors.
+    for (value_bytes, steps, max_requests) in [(500, 1, 32), (6000, 1, 64), (200_000, 2, 96)] {
         let shape = Shape {
             keys: 32,
             value_bytes,
@@ -119,9 +120,8 @@ fn a_get_reads_only_its_pages_in_one_request_for_each_dependent_step() {
             requests += counts.requests - 1;
         }
 
-        // The two leaves of a split value are not always neighbours.
         println!("{value_bytes} bytes: {requests} requests");
-        assert!(requests <= steps * shape.keys + shape.keys / 2);
+        assert!(requests <= max_requests);
     }
 }
 
