@@ -125,8 +125,9 @@ pub fn write(level: Level, caller: &str, message: &str, fields: &[(&str, &dyn Lo
     let Some(logger) = LOGGER.get() else {
         if level >= Level::Info || SYNCHRONOUS_DEBUG.load(Ordering::Relaxed) {
             let line = format_line(Format::Json, level, caller, message, fields);
+            // The test harness captures only `eprint!`, but that panics if stderr is closed.
             #[allow(clippy::print_stderr)]
-            if cfg!(feature = "capture") {
+            if cfg!(any(feature = "capture", debug_assertions)) {
                 eprint!("{line}");
             } else {
                 write_to_stderr(line.as_bytes());
