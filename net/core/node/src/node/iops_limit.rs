@@ -33,7 +33,13 @@ const WRITE_CHARGE_PER_INTERVAL_MS: u64 = 32 << 10;
 /// For how long the interval applies: at first, and after repeated detections.
 const MIN_DURATION_MS: u64 = 2000;
 const MAX_DURATION_MS: u64 = 128_000;
-const DURATION_FACTOR: u64 = 32;
+
+/// Each period is this many times as long as the one before, depending on whether that one has removed the stalls.
+const DURATION_FACTOR: u64 = 4;
+const EFFECTIVE_DURATION_FACTOR: u64 = 32;
+
+/// A period has removed the stalls only if they were this far apart on average, which is much longer than any cycle.
+const MIN_MS_PER_STALL: u64 = 4 * MAX_CYCLE_MS;
 
 /// The interval is abandoned after this many stalls, unless it has halved their frequency. Detection then pauses.
 const MIN_STALLS_TO_ABANDON: u64 = 10;
@@ -78,15 +84,24 @@ impl Spacing {
         self.start.now_ms + self.duration_ms
     }
 
+    fn has_removed_stalls(&self) -> bool {
+        self.stalls < MIN_STALLS_TO_ABANDON && self.stalls * MIN_MS_PER_STALL <= self.duration_ms
+    }
+
     fn next_duration_ms(&self) -> u64 {
-        (self.duration_ms * DURATION_FACTOR).min(MAX_DURATION_MS)
+        let factor = if self.has_removed_stalls() {
+            EFFECTIVE_DURATION_FACTOR
+        } else {
+            DURATION_FACTOR
+        };
+        (self.duration_ms * factor).min(MAX_DURATION_MS)
     }
 
     /// Whether a stall that ends after the period shows that the limit is unchanged. The period can end anywhere in a slice, so the
     /// stall may take two cycles to come.
     fn is_confirmed_by(&self, stall_end: Sample) -> bool {
         let later_commits = stall_end.commits - self.start.commits - self.commits;
-        self.stalls < MIN_STALLS_TO_ABANDON
+        self.has_removed_stalls()
             && stall_end.now_ms <= self.expiry_ms() + MAX_CYCLE_MS
             && later_commits <= 2 * self.commits_per_cycle
     }
@@ -399,6 +414,24 @@ mod tests {
         assert!(limit.min_write_charge(1000).is_some());
         let later = latencies(&mut limit, 3000..4000, |now_ms| now_ms + 1);
         assert_eq!(later.last(), Some(&1));
+    }
+
+    #[test]
+    fn the_interval_ends_soon_after_stalls_that_it_did_not_remove() {
+        // Another process occupies a fast disk four times a second, which is too seldom for the interval to be abandoned at once.
+        for busy_until_ms in [3500, 4000, 5000] {
+            let disk = |now_ms: u64| {
+                if now_ms < busy_until_ms && now_ms % 240 >= 120 {
+                    now_ms.next_multiple_of(240)
+                } else {
+                    now_ms + 1
+                }
+            };
+            let mut limit = IopsLimit::default();
+            latencies(&mut limit, 0..15_000, disk);
+            let later = latencies(&mut limit, 15_000..16_000, disk);
+            assert_eq!(later.last(), Some(&1), "busy for {busy_until_ms} ms");
+        }
     }
 
     #[test]
