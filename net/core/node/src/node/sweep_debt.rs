@@ -34,8 +34,9 @@ const INITIAL_PACE_FACTOR: u64 = 4;
 /// The lowest rate of writers. It is half of the pace that a sweep allows near the quota if it reads single pages at 500 IOPS.
 const MIN_BYTES_PER_MS: u64 = 256;
 
-/// The longest pause, however large the last entry was. It is too short to count as a stall.
+/// The longest pause, however large the last entry was. Near the quota, it holds even entries of 1.5 MB to the pace of that sweep.
 const MAX_PAUSE_MS: u64 = 1000;
+const MAX_PAUSE_MS_NEAR_QUOTA: u64 = 3000;
 
 /// The work of one slice of the sweep.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,6 +57,7 @@ pub(super) struct SweepDebt {
     credit_limit: u64,
     /// When the next entry may start although the credit is used.
     pause_end_ms: u64,
+    max_pause_ms: u64,
     /// The time of the last turn, if it made entries wait.
     delayed_at_ms: Option<u64>,
     unreported_delay_ms: u64,
@@ -76,7 +78,7 @@ impl SweepDebt {
             0
         };
         let pause_ms = remaining_ms + bytes.saturating_sub(headroom) / MIN_BYTES_PER_MS;
-        self.pause_end_ms = now_ms + pause_ms.min(MAX_PAUSE_MS);
+        self.pause_end_ms = now_ms + pause_ms.min(self.max_pause_ms);
     }
 
     fn owed_units(&self, is_near_quota: bool) -> u64 {
@@ -115,9 +117,14 @@ impl SweepDebt {
     }
 
     /// Limits the debt from the next turn on. The credit does not shrink with the store, or freeing space would hold writers back.
-    pub(super) fn enforce(&mut self, store_bytes: u64) {
+    pub(super) fn enforce(&mut self, store_bytes: u64, is_near_quota: bool) {
         self.credit_limit = (store_bytes / CREDIT_DIVISOR).max(MIN_CREDIT_LIMIT);
         self.credit = self.credit.max(Some(self.credit_limit / 2));
+        self.max_pause_ms = if is_near_quota {
+            MAX_PAUSE_MS_NEAR_QUOTA
+        } else {
+            MAX_PAUSE_MS
+        };
     }
 
     /// The growth of the store beyond which a turn starts no further entry. `None` if there is no limit.
@@ -165,7 +172,7 @@ mod tests {
         let mut debt = SweepDebt::default();
         let mut rates = [0; 30];
         for now_ms in 0..30_000 {
-            debt.enforce(STORE_BYTES);
+            debt.enforce(STORE_BYTES, is_near_quota);
             while !debt.delay(true, now_ms) {
                 debt.charge(1, entry_bytes, now_ms);
                 rates[now_ms as usize / 1000] += entry_bytes;
@@ -200,9 +207,35 @@ mod tests {
     fn writers_continue_while_the_sweep_stands_still() {
         for (entry_bytes, rate) in [(5120, 256_000), (1 << 20, 1 << 20)] {
             assert_eq!(
-                rates(entry_bytes, SweepWork::default(), true)[1..],
+                rates(entry_bytes, SweepWork::default(), false)[1..],
                 [rate; 29]
             );
+        }
+
+        let near_quota = rates(1 << 20, SweepWork::default(), true);
+        assert!(near_quota.windows(3).all(|seconds| seconds != [0; 3]));
+    }
+
+    #[test]
+    fn large_entries_do_not_fill_the_quota_during_a_slow_scan() {
+        // One page per request at 500 IOPS. The store takes 80% of the quota, and nothing is freed before the scan ends.
+        let work = SweepWork {
+            units: 1,
+            scanned_bytes: 8192,
+            freed_bytes: 0,
+        };
+        for entry_bytes in [8192, 1_000_000, 1_500_000] {
+            let mut debt = SweepDebt::default();
+            let mut growth = 0;
+            for page in 0..STORE_BYTES / work.scanned_bytes {
+                debt.enforce(STORE_BYTES + growth, true);
+                while !debt.delay(true, 2 * page) {
+                    debt.charge(1, entry_bytes, 2 * page);
+                    growth += entry_bytes;
+                }
+                debt.pay(work, true);
+            }
+            assert!(growth < STORE_BYTES / 4, "{entry_bytes}: grew by {growth}");
         }
     }
 }

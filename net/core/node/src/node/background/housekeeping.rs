@@ -127,7 +127,9 @@ impl Housekeeping {
         if is_exempt || (self.is_idle() && compacted <= self.reclaimed) {
             storage.sweep_debt.forgive();
         } else {
-            storage.sweep_debt.enforce(storage.store.used_bytes());
+            storage
+                .sweep_debt
+                .enforce(storage.store.used_bytes(), self.saves_space);
         }
         cx.turn.work_left |= storage.sweep_debt.has_delay_ended(cx.now_ms);
         Ok(())
