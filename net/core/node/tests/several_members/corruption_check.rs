@@ -239,7 +239,6 @@ fn the_next_leader_raises_the_alarm_for_a_reported_member() {
 }
 
 /// Tests in which a planted bug makes a member diverge.
-#[cfg(feature = "planted-bugs")]
 mod planted {
     use super::*;
     use reeve_engine::alarms::{Alarm, AlarmCause, CORRUPT, NOSPACE};
