@@ -3,7 +3,6 @@
 //! A cloud volume limits the requests per second, and each wait in sequence costs its latency. The counts are deterministic. The
 //! budgets are about a quarter above them, and `--nocapture` prints them.
 #![allow(clippy::unwrap_used)]
-
 #![allow(clippy::print_stdout, reason = "shows the counts behind a budget")]
 
 mod member;
