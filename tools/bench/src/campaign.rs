@@ -9,7 +9,7 @@ use super::load::load;
 use super::options::{RateList, Workload};
 use super::plan::Plan;
 use super::report::printer;
-use super::result::{Campaign, RunResult};
+use super::result::{Campaign, MIN_ACHIEVED_SHARE, RunResult};
 use super::run::{Outcome, run_with_threads};
 use super::servers::Servers;
 use super::threads::ThreadCosts;
@@ -137,8 +137,6 @@ impl Campaign {
     }
 }
 
-/// A rate counts as sustained if the run achieves this share of it.
-pub(crate) const MIN_ACHIEVED_SHARE: f64 = 0.98;
 /// The search ends when the ratio of its bounds falls below this.
 const SEARCH_PRECISION: f64 = 1.04;
 /// Maximum number of rates that a search tries.

@@ -12,7 +12,7 @@ use super::campaign::{connect, load_keys, once_with_threads, validate, with_rate
 use super::cleanup::GeneratedKeys;
 use super::compactions::compact;
 use super::error::{BenchError, BenchResult};
-use super::files::{check_writable, to_json, write};
+use super::files::{check_writable, publish_document, to_json, write};
 use super::load::put_all;
 use super::mix_warnings::warn_of_ignored_settings;
 use super::options::{CompareOptions, OutputOptions, RunOptions, Workload};
@@ -20,12 +20,15 @@ use super::plan::Plan;
 use super::replay::{self, Destination, Replay, Script};
 use super::report::comparison::Report;
 use super::report::printer;
-use super::result::{Comparison, Figure, RunResult, counted_rounds};
-use super::rounds::{Case, Summary, run_rounds};
+use super::result::Comparison;
+use super::rounds::run_rounds;
 use super::run::Outcome;
 use super::servers::Servers;
+use super::summary::{Case, Summary};
 use super::threads::ThreadCosts;
 use super::thresholds::{Breaches, Thresholds};
+
+pub use super::summary::{figures_of, median};
 
 const NAMES: [&str; 2] = ["A", "B"];
 
@@ -188,7 +191,7 @@ struct Json<'a> {
 
 fn publish(report: &Report<'_>, output: &OutputOptions) -> BenchResult<()> {
     let case = &report.cases[0];
-    report.document().publish(output.html.as_deref())?;
+    publish_document(&report.document(), output.html.as_deref())?;
     if let Some(path) = &output.json {
         let json = Json {
             comparison: &case.comparison,
@@ -335,101 +338,6 @@ fn direct(run: &mut RunOptions, endpoints: &str) -> BenchResult<()> {
     run.target.endpoints = endpoints.split(',').map(str::to_owned).collect();
     run.target.server_pid.clear();
     Ok(())
-}
-
-/// Extracts one figure from a result, or `None` if the result lacks it.
-type FigureExtractor = Box<dyn Fn(&RunResult) -> Option<f64>>;
-
-/// Computes the compared figures. A round is ignored if either run had failures or ended early.
-#[must_use]
-pub fn figures_of(rounds: &[(RunResult, RunResult)]) -> Vec<Figure> {
-    let rounds: &Vec<_> = &counted_rounds(rounds)
-        .map(|(_, round)| round.clone())
-        .collect();
-    let Some((first, _)) = rounds.first() else {
-        return Vec::new();
-    };
-    let mut extractors: Vec<(String, FigureExtractor)> = Vec::new();
-    for (index, operation) in first.operations.iter().enumerate() {
-        let mut add_figure = |what: &str, extract: fn(&super::result::OperationResult) -> f64| {
-            let extract = move |result: &RunResult| {
-                let operation = result.operations.get(index)?;
-                (operation.count > 0).then(|| extract(operation))
-            };
-            extractors.push((format!("{} {what}", operation.name), Box::new(extract)));
-        };
-        add_figure("per second", |operation| operation.rate);
-        add_figure("p50 us", |operation| operation.latency_us.p50);
-        add_figure("p99 us", |operation| operation.latency_us.p99);
-        add_figure("p99.9 us", |operation| operation.latency_us.p999);
-    }
-    // A request that is still in flight at the end of a closed loop is in no percentile, so only this shows a server that hangs.
-    extractors.push((
-        "longest time without a response ms".into(),
-        Box::new(|result| Some(result.longest_stall_ms)),
-    ));
-    extractors.push((
-        "server CPU us per request".into(),
-        // The cost is 0 if no watch event arrived before the writers finished.
-        Box::new(|result| result.server_cpu_us().filter(|cost| *cost > 0.0)),
-    ));
-    extractors.push((
-        "server RSS MB".into(),
-        Box::new(|result| {
-            let sum: u64 = result
-                .servers
-                .iter()
-                .map(|server| server.rss_peak_bytes)
-                .sum();
-            (sum > 0).then_some(sum as f64 / 1e6)
-        }),
-    ));
-    extractors.push((
-        "generator CPU us per request".into(),
-        Box::new(|result| Some(result.generator.cpu_us_per_request)),
-    ));
-    extractors
-        .into_iter()
-        .filter_map(|(name, extract)| figure(name, &extract, rounds))
-        .collect()
-}
-
-fn figure(
-    name: String,
-    extract: &FigureExtractor,
-    rounds: &[(RunResult, RunResult)],
-) -> Option<Figure> {
-    let pairs: Vec<(f64, f64)> = rounds
-        .iter()
-        .filter_map(|(a, b)| Some((extract(a)?, extract(b)?)))
-        .collect();
-    let ratios: Vec<f64> = pairs
-        .iter()
-        .filter(|(a, _)| *a > 0.0)
-        .map(|(a, b)| b / a)
-        .collect();
-    let min = ratios.iter().copied().fold(f64::INFINITY, f64::min);
-    let max = ratios.iter().copied().fold(0.0, f64::max);
-    Some(Figure {
-        name,
-        a: median(pairs.iter().map(|(a, _)| *a).collect())?,
-        b: median(pairs.iter().map(|(_, b)| *b).collect())?,
-        ratio: (median(ratios)?, min, max),
-    })
-}
-
-/// The median, or `None` if `values` is empty.
-#[must_use]
-pub fn median(mut values: Vec<f64>) -> Option<f64> {
-    values.sort_by(f64::total_cmp);
-    let middle = values.len() / 2;
-    let upper = *values.get(middle)?;
-    if values.len() % 2 == 1 {
-        return Some(upper);
-    }
-    values
-        .get(middle.wrapping_sub(1))
-        .map(|lower| lower.midpoint(upper))
 }
 
 #[cfg(test)]

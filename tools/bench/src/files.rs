@@ -7,6 +7,7 @@ use std::path::Path;
 use serde::Serialize;
 
 use super::error::{BenchError, BenchResult};
+use super::report::document::Document;
 use super::report::printer;
 use super::trace::is_trace;
 
@@ -47,6 +48,16 @@ pub fn write(path: &Path, text: &str) -> BenchResult<()> {
             .map_err(BenchError::local("standard output"));
     }
     fs::write(path, text).map_err(BenchError::local(path.display().to_string()))
+}
+
+/// Prints the report, and writes it to `page`.
+pub(crate) fn publish_document(document: &Document, page: Option<&Path>) -> BenchResult<()> {
+    document.print();
+    if let Some(path) = page {
+        write(path, &document.page())?;
+        printer::line(format!("report: {}", path.display()));
+    }
+    Ok(())
 }
 
 /// Serializes a result as JSON.

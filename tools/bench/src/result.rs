@@ -18,6 +18,13 @@ pub(crate) const UNANSWERED: &str = "requests that were due but had no response 
 /// The name of the operation that measures the watchers' events.
 pub(crate) const WATCH_EVENT: &str = "watch event";
 
+/// A rate counts as sustained if the run achieves this share of it.
+pub(crate) const MIN_ACHIEVED_SHARE: f64 = 0.98;
+/// A worker counts as saturated if it spends more than this share of its time on a CPU.
+pub(crate) const SATURATED_CPU_SHARE: f64 = 0.9;
+/// A worker's measurements count as distorted if it spends more than this share of its time waiting for a CPU.
+pub(crate) const STARVED_WAIT_SHARE: f64 = 0.2;
+
 /// Whether an operation counts as a request. Events result from other requests, and connecting is part of the first request.
 pub(crate) fn is_request(workload: &str, operation: &str) -> bool {
     !matches!(

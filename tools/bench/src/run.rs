@@ -22,7 +22,8 @@ use super::plan::{Plan, WorkerContext, clients, share, warm_up};
 use super::process::{ThreadUsage, own_cpu_seconds};
 use super::report::live::LiveLine;
 use super::result::{
-    FORMAT, GeneratorCost, Latency, OperationResult, RunResult, Shape, curve, is_request,
+    FORMAT, GeneratorCost, Latency, OperationResult, RunResult, SATURATED_CPU_SHARE,
+    STARVED_WAIT_SHARE, Shape, curve, is_request,
 };
 use super::servers::Servers;
 use super::threads::{ThreadCosts, ThreadSample, Work};
@@ -34,10 +35,6 @@ const START_DELAY: Nanos = 5_000_000;
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// In an open loop, how long to wait after the end of the run for responses to requests that were due before the end.
 const LATE_RESPONSE_TIMEOUT: Nanos = 10 * SECOND;
-/// A worker counts as saturated if it spends more than this share of its time on a CPU.
-pub(crate) const SATURATED_CPU_SHARE: f64 = 0.9;
-/// A worker's measurements count as distorted if it spends more than this share of its time waiting for a CPU.
-pub(crate) const STARVED_WAIT_SHARE: f64 = 0.2;
 
 /// A result and the totals it was computed from, which the histogram log needs.
 pub struct Outcome {

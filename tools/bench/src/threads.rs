@@ -8,8 +8,7 @@ use reeve_client::escape_controls;
 use serde::Serialize;
 
 use crate::observed::per_request;
-use crate::report::html::{paragraph, table};
-use crate::report::table::cost;
+use crate::units::cost;
 
 /// The name of Reeve's event loop threads. The first one runs the sequencer.
 const REACTOR: &str = "reactor";
@@ -107,19 +106,19 @@ pub(crate) enum Work {
 #[derive(Clone, Default, Serialize)]
 pub(crate) struct ThreadCosts {
     /// The counted operation, such as `write` or `request`.
-    per: &'static str,
-    threads: Vec<ThreadCost>,
+    pub(crate) per: &'static str,
+    pub(crate) threads: Vec<ThreadCost>,
     /// A note, set if the sequencer was saturated.
     pub(crate) limit: Option<String>,
 }
 
 #[derive(Clone, Serialize)]
-struct ThreadCost {
-    pid: u32,
-    name: String,
+pub(crate) struct ThreadCost {
+    pub(crate) pid: u32,
+    pub(crate) name: String,
     /// Per write or request.
-    cpu_us: f64,
-    cores: f64,
+    pub(crate) cpu_us: f64,
+    pub(crate) cores: f64,
 }
 
 impl ThreadCosts {
@@ -157,42 +156,6 @@ impl ThreadCosts {
     /// The CPU time of the busiest sequencer, in microseconds per write or request.
     pub(crate) fn sequencer_cpu_us(&self) -> Option<f64> {
         busiest_sequencer(&self.threads).map(|thread| thread.cpu_us)
-    }
-
-    /// One line for each member, and the note.
-    pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
-        let members = self.threads.chunk_by(|a, b| a.pid == b.pid);
-        let lines = members.map(|threads| {
-            let costs = Vec::from_iter(threads.iter().map(|thread| {
-                let busy = thread.cores * 100.0;
-                format!("{} {} ({busy:.0} %)", thread.name, cost(thread.cpu_us))
-            }));
-            let pid = threads[0].pid;
-            let costs = costs.join(", ");
-            format!("CPU per {} by thread of server {pid}: {costs}", self.per)
-        });
-        lines.chain(self.limit.iter().map(|note| format!("NOTE: {note}")))
-    }
-
-    pub(crate) fn html(&self) -> String {
-        if self.threads.is_empty() {
-            return String::new();
-        }
-        let rows = Vec::from_iter(self.threads.iter().map(|thread| {
-            vec![
-                thread.name.clone(),
-                thread.pid.to_string(),
-                cost(thread.cpu_us),
-                format!("{:.0} %", thread.cores * 100.0),
-            ]
-        }));
-        let unit = format!("CPU per {}", self.per);
-        let note = self.limit.as_deref().map(|note| paragraph("note", note));
-        format!(
-            "<h2>Server threads</h2>{}{}",
-            note.unwrap_or_default(),
-            table(&["thread", "process", &unit, "busy"], &rows)
-        )
     }
 }
 

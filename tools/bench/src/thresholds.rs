@@ -6,8 +6,8 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 
 use crate::clock::parse_duration;
 use crate::options::Workload;
-use crate::report::table::latency;
 use crate::result::{Campaign, RunResult, UNANSWERED};
+use crate::units::latency;
 
 /// A sentence for each threshold that was missed.
 pub(crate) type Breaches = Vec<String>;

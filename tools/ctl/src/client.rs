@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use crate::options::Globals;
 use crate::output::print_stderr;
+use crate::response::RawResponse;
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::journalpb::{RevisionTimesRequest, RevisionTimesResponse, journal_methods};
@@ -13,28 +14,6 @@ use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
 pub(crate) use reeve_cli::client::UNLIMITED;
-
-/// An encoded response.
-#[derive(Clone, Debug)]
-pub(crate) struct RawResponse {
-    /// The gRPC method path.
-    pub(crate) path: &'static str,
-    /// The protobuf message.
-    pub(crate) bytes: Bytes,
-}
-
-impl RawResponse {
-    /// Decodes the message.
-    pub(crate) fn read<T: Message + Default>(&self) -> Result<T, Failure> {
-        let read = T::decode(self.bytes.clone());
-        read.map_err(|error| {
-            Failure::error(format!(
-                "{} returned an invalid response: {error}",
-                self.path
-            ))
-        })
-    }
-}
 
 /// A client of one cluster. It connects on first use.
 pub(crate) struct Client(client::Client);

@@ -14,6 +14,7 @@ mod key_range;
 mod options;
 mod output;
 mod progress;
+mod response;
 mod ttl;
 mod v2;
 

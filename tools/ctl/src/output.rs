@@ -6,10 +6,10 @@ mod simple;
 pub(crate) use fields::{header, lease_id};
 pub(crate) use simple::{member_row, role};
 
-use crate::client::RawResponse;
 use crate::failure::Failure;
 use crate::go_json;
 use crate::options::{Format, Globals};
+use crate::response::RawResponse;
 use prost::Message;
 use std::io::Write as _;
 

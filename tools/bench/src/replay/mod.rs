@@ -93,7 +93,7 @@ pub(crate) fn measure(
         &result.environment,
     )]);
 
-    document.publish(None)?;
+    document.print();
     printer::line(table::run(&run.outcome.result));
     run.thread_costs.lines().for_each(printer::line);
     let sections = run.thread_costs.html() + &run.sections;

@@ -17,7 +17,7 @@ use crate::report::document::{Better, Document, Grid, winner};
 use crate::report::number::number;
 use crate::report::table::{latency, size};
 use crate::result::{Point, ServerCost};
-use crate::rounds::Bottleneck;
+use crate::summary::Bottleneck;
 use crate::thresholds::Breaches;
 
 const LIMITS: &str = "A trace cannot hold the actual reads, failed comparisons, the watched ranges, lease renewals, or the history \

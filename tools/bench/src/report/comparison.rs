@@ -6,12 +6,11 @@ use super::document::{Better, Document, Grid, TIE_RATIO, conditions, winner};
 use super::html::escape;
 use super::number::{number, spread};
 use super::table::{latency, size};
-use crate::campaign::MIN_ACHIEVED_SHARE;
 use crate::error::{BenchError, BenchResult};
 use crate::metrics::product;
-use crate::result::{Comparison, RunResult, WATCH_EVENT, counted_rounds};
-use crate::rounds::{Bottleneck, Case, Measure};
+use crate::result::{Comparison, MIN_ACHIEVED_SHARE, RunResult, WATCH_EVENT, counted_rounds};
 use crate::sessions::mix::{KEYS_READ, MISSED_DELETIONS, MISSED_GETS};
+use crate::summary::{Bottleneck, Case, Measure};
 use crate::thresholds::{Breaches, Thresholds};
 
 #[derive(Default)]

@@ -1,7 +1,5 @@
 //! The layout of every comparison and replay, in the terminal and as HTML.
 
-use std::path::Path;
-
 use reeve_cli::counted;
 use reeve_client::escape_controls;
 
@@ -10,8 +8,6 @@ use super::number::number;
 use super::printer;
 use super::table::{figures, latency};
 use crate::environment::Environment;
-use crate::error::BenchResult;
-use crate::files::write;
 
 /// Figures within this ratio are reported as equal.
 pub(super) const TIE_RATIO: f64 = 1.02;
@@ -61,8 +57,7 @@ pub(crate) struct Document {
 }
 
 impl Document {
-    /// Prints the report, and writes it to `page`.
-    pub(crate) fn publish(&self, page: Option<&Path>) -> BenchResult<()> {
+    pub(crate) fn print(&self) {
         let print = |text: &String| printer::line(escape_controls(text));
         printer::line("");
         self.alerts.iter().for_each(print);
@@ -72,12 +67,6 @@ impl Document {
             print(&format!("NOTE: {warning}"));
         }
         printer::line(&self.text_details);
-
-        if let Some(path) = page {
-            write(path, &self.page())?;
-            printer::line(format!("report: {}", path.display()));
-        }
-        Ok(())
     }
 
     pub(crate) fn html(&self) -> String {

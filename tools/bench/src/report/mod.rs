@@ -10,3 +10,4 @@ pub mod live;
 pub mod number;
 pub mod printer;
 pub mod table;
+mod thread_costs;

@@ -19,7 +19,7 @@ use crate::cluster::{Cluster, temporary_directory};
 use crate::compactions::compact;
 use crate::compare::Side;
 use crate::error::{BenchError, BenchResult, check_stop};
-use crate::files::{check_writable, write};
+use crate::files::{check_writable, publish_document, write};
 use crate::messages::requests;
 use crate::method::Method;
 use crate::mix_warnings::warn_of_ignored_settings;
@@ -27,7 +27,8 @@ use crate::options::Workload;
 use crate::profile::{Recording, flame_graph};
 use crate::report::comparison::Report;
 use crate::report::{charts, printer};
-use crate::rounds::{Case, run_rounds};
+use crate::rounds::run_rounds;
+use crate::summary::Case;
 use crate::thresholds::Breaches;
 
 const DEFAULT_REPORT: &str = "versus.html";
@@ -198,7 +199,7 @@ fn publish(testbed: &Testbed<'_>, report: &Report<'_>, page: Option<&Path>) -> B
         servers: &'a [String; 2],
         benchmarks: &'a [Case],
     }
-    report.document().publish(page)?;
+    publish_document(&report.document(), page)?;
     testbed.write_json(Json {
         servers: &report.names,
         benchmarks: report.cases,

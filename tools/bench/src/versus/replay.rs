@@ -13,7 +13,7 @@ use crate::arguments::default_run_options;
 use crate::clock::nanos;
 use crate::cluster::temporary_directory;
 use crate::error::{BenchResult, check_stop};
-use crate::files::check_writable;
+use crate::files::{check_writable, publish_document};
 use crate::replay::{
     Column, Destination, Fidelity, Playback, Repetition, ReplayOptions, Report, Script,
 };
@@ -72,7 +72,7 @@ pub(super) fn run(
 
     let mut document = report.document(testbed.conditions());
     document.alerts.extend(testbed.warning.clone());
-    document.publish(Some(page))?;
+    publish_document(&document, Some(page))?;
     testbed.write_json(Json {
         replayed_to_recorded_cpu: report.fidelity(),
         report: &report,

@@ -17,7 +17,7 @@ use crate::files::{to_json, write};
 use crate::report::comparison::Report;
 use crate::report::document::conditions;
 use crate::report::printer;
-use crate::rounds::Case;
+use crate::summary::Case;
 
 pub(super) struct Testbed<'a> {
     pub(super) options: &'a VersusOptions,

@@ -1,12 +1,13 @@
 //! The `endpoint` and `defrag` commands, which address each endpoint separately.
 
 use super::Context;
-use crate::client::{Client, RawResponse};
+use crate::client::Client;
 use crate::failure::{Failure, describe_status};
 use crate::go_json::{self, OrderedObject};
 use crate::go_text::quoted;
 use crate::options::{EndpointCommand, Format};
 use crate::output::{Text, header, print, print_stderr, table};
+use crate::response::RawResponse;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
 use reeve_api::schema::method;
 use reeve_cli::{human_bytes, join_all};

@@ -1,11 +1,11 @@
 //! The `get`, `put`, `del` and `compaction` commands.
 
 use super::{Context, interval, is_serializable, lease, lease_id, removal, single_argument};
-use crate::client::RawResponse;
 use crate::failure::Failure;
 use crate::key_range::argument_bytes;
 use crate::options::{Delete, Format, Get, Put};
 use crate::output::{print, print_stderr};
+use crate::response::RawResponse;
 use crate::ttl::Seconds;
 use bytes::Bytes;
 use prost::Message as _;

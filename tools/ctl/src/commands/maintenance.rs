@@ -31,7 +31,7 @@ pub(super) async fn alarm(context: &Context, command: AlarmCommand) -> Result<()
             .extend(response.read::<pb::AlarmResponse>()?.alarms);
     }
     let bytes = prost::Message::encode_to_vec(&disarmed).into();
-    display.show::<pb::AlarmResponse>(&crate::client::RawResponse { bytes, ..listed })
+    display.show::<pb::AlarmResponse>(&crate::response::RawResponse { bytes, ..listed })
 }
 
 pub(super) async fn move_leader(context: &Context, args: &[String]) -> Result<(), Failure> {

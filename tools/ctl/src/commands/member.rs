@@ -1,11 +1,11 @@
 //! The `member` commands.
 
 use super::{Context, is_serializable, single_argument};
-use crate::client::RawResponse;
 use crate::failure::Failure;
 use crate::go_json::{self, OrderedObject};
 use crate::options::{Format, MemberCommand};
 use crate::output::{Display, member_row, print, table};
+use crate::response::RawResponse;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods};
 use serde_json::Value;
 

@@ -4,8 +4,9 @@
 //! that loses the connection deletes the key, possibly after another member has granted the lock.
 
 use super::watch::reason;
-use crate::client::{Client, RawResponse};
+use crate::client::Client;
 use crate::failure::Failure;
+use crate::response::RawResponse;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use reeve_api::etcdserverpb::range_request::{SortOrder, SortTarget};

@@ -137,7 +137,7 @@ async fn change_membership(
     client: &Client,
     path: &'static str,
     request: &impl Message,
-) -> Result<crate::client::RawResponse, Failure> {
+) -> Result<crate::response::RawResponse, Failure> {
     let mut polls = 0_u32;
     loop {
         match client.try_call(path, request).await {
@@ -207,7 +207,7 @@ async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Fail
 /// Describes how far the new member has caught up.
 async fn progress(context: &Context, client: &Client, member: &pb::Member) -> String {
     let id = member.id;
-    let status = |response: crate::client::RawResponse| response.read::<pb::StatusResponse>();
+    let status = |response: crate::response::RawResponse| response.read::<pb::StatusResponse>();
     let request = pb::StatusRequest::default();
     let cluster_status = client.call(maintenance_methods::STATUS, &request).await;
     let learner_status = async {

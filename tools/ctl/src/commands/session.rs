@@ -3,9 +3,10 @@
 
 use super::Context;
 use super::queue::Queue;
-use crate::client::{Client, RawResponse};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{Display, print_stderr};
+use crate::response::RawResponse;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
 use reeve_cli::client::describe_io_error;

@@ -1,13 +1,13 @@
 //! `watch`: watches one key range, or several that are read from stdin.
 
 use super::{Context, txn};
-use crate::client::RawResponse;
 use crate::failure::Failure;
 use crate::go_json::{self, OrderedObject};
 use crate::go_text::quoted;
 use crate::key_range::argument_bytes;
 use crate::options::{Format, Watch, read, usage_error};
 use crate::output::{Display, print, print_stderr};
+use crate::response::RawResponse;
 use clap::Parser;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, watch_methods};
