@@ -55,6 +55,13 @@ impl Report<'_> {
         let mut html = format!("<h3>{text}</h3><table class=bars>");
         let width = self.names[0].len().max(self.names[1].len());
 
+        // The rates of one workload share a scale. Different benchmarks are not comparable.
+        let steps = self.cases.iter().filter(|case| case.rate.is_some());
+        let longest_step = steps
+            .flat_map(|case| case.values(measure))
+            .flatten()
+            .fold(0.0, f64::max);
+
         for case in self.cases {
             let [Some(a), Some(b)] = case.values(measure) else {
                 continue;
@@ -67,7 +74,7 @@ impl Report<'_> {
             );
             for (side, value) in [a, b].into_iter().enumerate() {
                 let name = &self.names[side];
-                let share = value / a.max(b);
+                let share = value / case.rate.map_or(a.max(b), |_| longest_step);
                 let figure = format_figure(measure, value);
                 let RGBColor(red, green, blue) = server_colour(&self.names, side);
                 let blocks = "█".repeat((share * 40.0).ceil() as usize);

@@ -218,6 +218,15 @@ impl<'a> Report<'a> {
         warnings
     }
 
+    /// Warns if fewer than ten requests of a run lie beyond its p99, because one pause of the host then decides the winner.
+    fn small_samples(&self) -> Option<String> {
+        let is_small = |run: &RunResult| run.requests().map(|one| one.count).sum::<u64>() < 1000;
+        let scope = self.scope(|case| case.runs(0).chain(case.runs(1)).any(is_small))?;
+        Some(format!(
+            "A run had fewer than 1,000 requests{scope}, which is too few to compare tail latencies; run it for longer."
+        ))
+    }
+
     fn warnings(&self) -> Vec<String> {
         let mut warnings = self.bottlenecks();
         let sequencer = self.scope(|case| case.thread_costs.limit.is_some());
@@ -225,6 +234,7 @@ impl<'a> Report<'a> {
             format!("Reeve's sequencer, the thread that applies all writes, was the limit{scope}.")
         }));
         warnings.extend(self.overloads());
+        warnings.extend(self.small_samples());
 
         // Requests that find no key are cheaper than the others, and the faster server runs out of keys sooner.
         let [first, second] = self.labels();

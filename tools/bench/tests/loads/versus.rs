@@ -124,6 +124,7 @@ fn a_mix_is_compared_at_several_rates_over_tls() {
             "at 40/s",
             "2 members each, TLS, fsync",
             "Reeve flags: --reactors=1",
+            "too few to compare tail latencies",
         ];
         assert!(parts.map(|part| report.find(part).expect(part)).is_sorted());
         assert!(report.matches("host was the bottleneck").count() <= 1);
