@@ -377,6 +377,25 @@ fn an_out_of_range_read_index_is_rejected() {
 }
 
 #[test]
+fn a_configuration_entry_that_is_read_back_as_a_command_is_an_error() {
+    let entry = |kind| Entry {
+        term: 1,
+        index: 1,
+        kind,
+        data: Bytes::new(),
+    };
+    let mut recovered = initial_state(1);
+    recovered.hard_state.term = 1;
+    recovered.hard_state.commit = 1;
+    recovered.entries = vec![entry(EntryKind::Configuration)];
+    let mut raft = Raft::new(Config::new(1), recovered).unwrap();
+
+    let mut read_back = |kind| raft.entries_read(LogReadPurpose::Apply, vec![entry(kind)]);
+    assert!(read_back(EntryKind::Command).is_err());
+    assert!(read_back(EntryKind::Configuration).is_ok());
+}
+
+#[test]
 fn no_message_causes_a_panic() {
     let (mut led, mut committed, mut installed, mut removed) = (0, 0, 0, 0);
     let seeds = reeve_tier::seeds(0, reeve_tier::size(750, 3000, 3000));

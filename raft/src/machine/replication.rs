@@ -279,7 +279,11 @@ impl Raft {
     ) -> Result<(), LogReadError> {
         let first = entries.first().map_or(0, |entry| entry.index);
         for (entry, index) in entries.iter().zip(first..) {
-            let differs = self.log.term(index).is_some_and(|term| term != entry.term);
+            let mut pending = self.apply.configurations.iter();
+            let hides_change = entry.kind != EntryKind::Configuration
+                && pending.any(|change| change.index == index);
+            let differs =
+                hides_change || self.log.term(index).is_some_and(|term| term != entry.term);
             // Entries that were read for applying were committed when they were requested, so they must match. Entries that were
             // read for a peer may have been overwritten since, even by entries that are now committed.
             let must_match = purpose == LogReadPurpose::Apply && index <= self.hard.commit;
