@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The release tier, sourced by .ci/run: every test at its full size with new seeds, and the artifacts. Each part can be run alone, as
-# in `.ci/run release_memory`. It needs root and the tools listed in docs/developing.md.
+# The release tier, sourced by .ci/run: every test at its full size with new seeds, and the artifacts. Parts can be run separately, as
+# in `.ci/run release_memory`; only the last needs another one. It needs root and the tools listed in docs/developing.md.
 
 check_release() {
     local part
@@ -9,12 +9,20 @@ check_release() {
     done
 }
 
+forbid_skips() { # pattern
+    local allowed
+    allowed=$(grep -vE "$1" "$REEVE_ALLOWED_SKIPS")
+    REEVE_ALLOWED_SKIPS=$PWD/target/allowed-skips
+    echo "$allowed" >"$REEVE_ALLOWED_SKIPS"
+}
+
 prepare_release_tests() {
     check_host
     build_oracle
     build_tests
     build_simulators
     export REEVE_TIER=release
+    forbid_skips REEVE_TIER
 }
 
 # For loads that a development build cannot keep up with.
@@ -76,6 +84,7 @@ release_upgrades() {
     net/tests/cluster/released/build dc5831dd reeve reevectl
     net/tests/cluster/released/build ccc0ad4e reeve reevectl
     net/tests/cluster/released/build 04166ff7 reeve reevectl reeveutl
+    forbid_skips 'dc5831dd|ccc0ad4e|04166ff7'
     run_program reeve-net.cluster released:: origin::upgrade::
     run_program reeve-ctl.recovery released::
 }

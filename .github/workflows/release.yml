@@ -13,7 +13,7 @@ permissions:
 jobs:
   artifacts:
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 360
     container:
       image: rust:1.95-bookworm
       # Only the host's root cgroup can enable the I/O controller, and /tmp must be on a block device instead of overlayfs.
