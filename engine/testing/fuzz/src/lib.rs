@@ -9,8 +9,9 @@
 mod libfuzzer;
 
 use std::env;
+use std::fs;
 use std::panic::{self, AssertUnwindSafe};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use reeve_tier::Random;
 
@@ -20,12 +21,31 @@ const CORPUS: usize = 512;
 /// The number of mutated inputs in the quick tier, and the minimum in the others.
 const MIN_MUTATIONS: u64 = 200;
 
-/// Numbers the rounds of a fuzz test from 0. The quick tier has exactly `minimum` rounds. The `ci` tier continues until 2 s have
-/// passed, and the release tier until 30 s. The minimum keeps coverage checks independent of the machine's speed.
-#[allow(clippy::disallowed_methods, reason = "a test driver with a time limit")]
+/// Reading the CPU time costs more than a round of a small target.
+const ROUNDS_PER_TIME_CHECK: u64 = 16;
+
+/// Numbers the rounds of a fuzz test from 0. The quick tier has exactly `minimum` rounds. The `ci` tier continues until the thread has
+/// used 2 s of CPU time, and the release tier 30 s, so a busy host fuzzes as much as an idle one. The minimum keeps coverage checks
+/// independent of the machine's speed.
 pub fn rounds(minimum: u64) -> impl Iterator<Item = u64> {
-    let end = Instant::now() + Duration::from_secs(reeve_tier::size(0, 2, 30));
-    (0..).take_while(move |round| *round < minimum || Instant::now() < end)
+    let end = thread_cpu_time() + Duration::from_secs(reeve_tier::size(0, 2, 30));
+    (0_u64..).take_while(move |round| match round.checked_sub(minimum) {
+        None => true,
+        Some(extra) => !extra.is_multiple_of(ROUNDS_PER_TIME_CHECK) || thread_cpu_time() < end,
+    })
+}
+
+/// The sum of `utime` and `stime` in proc_pid_stat(5), which count hundredths of a second.
+#[allow(clippy::expect_used, reason = "a test driver")]
+fn thread_cpu_time() -> Duration {
+    let stat = fs::read_to_string("/proc/thread-self/stat").expect("cannot read the CPU time");
+    // The thread's name may contain spaces.
+    let (_, fields) = stat.rsplit_once(')').expect("no thread name");
+    let times = fields.split_whitespace().skip(11).take(2);
+    let ticks: u64 = times
+        .map(|field| field.parse::<u64>().expect("invalid CPU time"))
+        .sum();
+    Duration::from_millis(10 * ticks)
 }
 
 /// Runs `target` on mutations of `seeds`. The target returns a number that classifies the input, such as how far the parser got or
