@@ -10,18 +10,12 @@ fn the_stream_table_agrees_with_a_btree_map() {
     let mut streams = Streams::default();
     let mut model = BTreeMap::new();
     let mut ended = Vec::new();
-    let mut random = 12_345_u64;
+    let mut random = reeve_tier::Random::new(12_345);
     for id in (1..40_000).step_by(2) {
-        random = random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
         let handle = streams.open(stream(id));
         assert!(model.insert(id, handle).is_none());
-        while model.len() > 1 && !random.is_multiple_of(3) {
-            random = random
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
-            let at = (random >> 40) as usize % model.len();
+        while model.len() > 1 && random.chance(2, 3) {
+            let at = random.index(model.len());
             let (&id, &handle) = model.iter().nth(at).unwrap();
             model.remove(&id);
             assert_eq!(streams.remove(handle).unwrap().id, id);

@@ -9,7 +9,7 @@ use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_testing::grpc::Client;
 use reeve_testing::slow_disk::SlowDisk;
 use reeve_testing::tier::{self, Tier};
-use reeve_testing::{report_figures, run};
+use reeve_testing::{report_figures, run, scheduler};
 use tokio::task::JoinSet;
 
 use crate::members::{Cluster, Plan, statuses};
@@ -87,6 +87,7 @@ fn saturation_causes_no_election() {
     if !tier::includes(Tier::Release) {
         return;
     }
+    let _permit = scheduler::exclusive();
     let mut cluster = Plan::new(3).without_proxies().start();
     assert_no_election("saturation", &mut cluster, async |clients| {
         let changes = fill(clients, 200_000, 256, 300).await;
@@ -100,6 +101,7 @@ fn fsyncs_of_one_second_on_all_members_cause_no_election() {
     if !tier::includes(Tier::Release) {
         return;
     }
+    let _permit = scheduler::exclusive();
     let mut cluster = Plan::new(3).without_proxies().start();
     cluster.leader();
     let members = cluster.members.iter();
@@ -118,6 +120,7 @@ fn deletes_of_millions_of_keys_at_an_80_ms_round_trip_cause_no_election() {
     if !tier::includes(Tier::Release) {
         return;
     }
+    let _permit = scheduler::exclusive();
     let mut cluster = Plan::new(3).latency_ms(40).start();
     assert_no_election("large deletes", &mut cluster, async |clients| {
         let changes = fill(clients, 3_000_000, 8, 300).await;

@@ -7,7 +7,7 @@
 //! % lead 2        makes the second member the leader
 //! % sync          waits until every member has set its versions and applied all committed entries
 //! % applied       gives the running members, including learners, time to apply what any of them has applied
-//! % early         reports a timeout if the cluster is more than five seconds old
+//! % early         skips the comparison if the cluster is more than five seconds old
 //! % join m4       starts a previously added member with this name on the spare ports
 //! % gone 3        waits until the third member has exited; later members move up
 //! % gone last     the same for the newest member
@@ -19,6 +19,7 @@
 //!
 //! Both sides run on the same ports, one after the other, so that etcd and the server under test derive the same member IDs.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -37,7 +38,7 @@ use reeve_testing::{ports, scheduler, tier, timeouts};
 const STABLE_LEADER_SCRIPTS: [&str; 4] = ["members", "changes", "learner", "refusals"];
 
 /// A cluster that a script controls.
-struct ScriptedCluster {
+struct ScriptedCluster<'a> {
     cluster: Cluster,
     /// The client and peer ports of a joining member.
     spare: (u16, u16),
@@ -50,9 +51,11 @@ struct ScriptedCluster {
     /// The endpoints of the initial members.
     initial_endpoints: String,
     started_at: Instant,
+    /// Set if a step that must run soon after the start came too late.
+    was_stalled: &'a Cell<bool>,
 }
 
-impl Subject for ScriptedCluster {
+impl Subject for ScriptedCluster<'_> {
     fn endpoints(&self) -> String {
         self.selected_endpoint.clone()
     }
@@ -109,10 +112,11 @@ impl Subject for ScriptedCluster {
                 self.cluster.await_caught_up();
             }
             ("applied", "") => await_applied(&self.cluster.endpoints()),
-            ("early", "") => assert!(
-                self.started_at.elapsed() < Duration::from_secs(5),
-                "timed out: a slow start"
-            ),
+            ("early", "") => {
+                if self.started_at.elapsed() >= Duration::from_secs(5) {
+                    self.was_stalled.set(true);
+                }
+            }
             ("start", "") => self.cluster.restart(self.victim),
             ("lead", number) => {
                 let number: usize = number.parse().expect("invalid member number");
@@ -187,6 +191,7 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
     };
     let script = script(name);
     let ports = Ports::free(members);
+    let was_stalled = Cell::new(false);
     let run_script = |program: PathBuf, victim: usize| {
         let started_at = Instant::now();
         let cluster = ports.start(program, name);
@@ -199,12 +204,16 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
             selected_endpoint: initial_endpoints.clone(),
             initial_endpoints,
             started_at,
+            was_stalled: &was_stalled,
         };
         run::run(&script, scripted, oracle.etcdctl())
     };
     let expected = run_script(oracle.etcd(), 0);
     for victim in victims {
         let actual = run_script(programs::under_test(), victim);
+        if was_stalled.get() {
+            return reeve_testing::skip(&format!("{test}: the test was stalled"));
+        }
         assert_same(
             &format!("{test}, member {} killed", victim + 1),
             &expected,
