@@ -20,9 +20,8 @@ prepare_release_tests() {
     check_host
     build_oracle
     build_tests
-    build_simulators
     export REEVE_TIER=release
-    forbid_skips REEVE_TIER
+    forbid_skips 'REEVE_TIER|was stalled'
 }
 
 # For loads that a development build cannot keep up with.
@@ -43,6 +42,7 @@ release_models() {
 
 release_simulators() {
     prepare_release_tests
+    build_simulators
     test_simulators
 }
 
@@ -74,17 +74,18 @@ release_twins() {
 release_overload() {
     prepare_release_tests
     use_optimized_server
-    run_program reeve-net.cluster overload:: --test-threads 1
+    run_program reeve-net.cluster overload::
 }
 
 # Runs members and archivers of the releases before the last. Without their programs, those tests are skipped.
 release_upgrades() {
     deploy/release/test-interface
     prepare_release_tests
+    net/tests/cluster/released/build 5540004e reeve
     net/tests/cluster/released/build dc5831dd reeve reevectl
     net/tests/cluster/released/build ccc0ad4e reeve reevectl
     net/tests/cluster/released/build 04166ff7 reeve reevectl reeveutl
-    forbid_skips 'dc5831dd|ccc0ad4e|04166ff7'
+    forbid_skips '5540004e|dc5831dd|ccc0ad4e|04166ff7'
     run_program reeve-net.cluster released:: origin::upgrade::
     run_program reeve-ctl.recovery released::
 }
