@@ -1,16 +1,17 @@
 //! Leadership transfer at shutdown, so that the cluster is not without a leader for an election timeout. The log lines match
 //! etcd's.
 
-use super::task::Sequencer;
-use reeve_raft::{MemberId, PeerStatus};
+use crate::metrics::TimedDisk;
+use crate::replica::peer::Activity;
+use reeve_node::Node;
+use reeve_raft::{MemberId, PeerStatus, Raft};
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 /// The state of the leadership transfer at shutdown.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) enum TransferState {
+#[derive(Clone, Copy, Debug)]
+enum TransferState {
     /// Shutdown has not been requested.
-    #[default]
     NotStarted,
     /// A transfer to member `to` is in progress.
     InProgress { to: MemberId, since: Instant },
@@ -18,88 +19,94 @@ pub(super) enum TransferState {
     Done,
 }
 
-impl Sequencer {
+pub(super) struct LeadershipTransfer {
+    state: TransferState,
+    timeout: Duration,
+}
+
+impl LeadershipTransfer {
+    pub(super) fn new(timeout: Duration) -> Self {
+        let state = TransferState::NotStarted;
+        LeadershipTransfer { state, timeout }
+    }
+
     /// Starts the transfer or checks its progress. Called in every iteration of the sequencer's loop during shutdown.
-    pub(super) fn drive_transfer(&mut self, now: Instant, timeout: Duration) {
-        self.transfer = match self.transfer {
-            TransferState::NotStarted => self.start_transfer(now),
+    pub(super) fn drive(&mut self, node: &mut Node<TimedDisk>, activity: &Activity, now: Instant) {
+        match self.state {
+            TransferState::NotStarted => self.state = start(node, activity, now),
             TransferState::InProgress { to, since } => {
-                self.check_transfer(to, now - since, timeout)
+                if check_end(node.consensus(), to, now - since, self.timeout) {
+                    self.state = TransferState::Done;
+                }
             }
-            TransferState::Done => return,
+            TransferState::Done => {}
         }
-        .unwrap_or(self.transfer);
     }
 
-    /// Whether shutdown has to wait for a transfer in progress.
-    pub(super) fn is_transferring(&self) -> bool {
-        matches!(self.transfer, TransferState::InProgress { .. })
+    /// Whether shutdown has to wait for the transfer.
+    pub(super) fn is_in_progress(&self) -> bool {
+        matches!(self.state, TransferState::InProgress { .. })
     }
+}
 
-    fn start_transfer(&mut self, now: Instant) -> Option<TransferState> {
-        let own = self.node.consensus().id();
-        let local = format!("{own:x}");
-        if !self.node.consensus().is_leader() {
-            crate::info!(
-                "skipped leadership transfer; local server is not leader",
-                "local-member-id" => local,
-            );
-            return Some(TransferState::Done);
-        }
-        if self.node.members().voters().len() == 1 {
-            crate::info!(
-                "skipped leadership transfer for single voting member cluster",
-                "local-member-id" => local,
-            );
-            return Some(TransferState::Done);
-        }
-        let activity = &self.published.activity;
-        let peers = self.node.consensus().peers();
-        let transferee = transferee(peers, |member| activity.active_since(member));
-        let begun = transferee.filter(|to| self.node.transfer_leadership(*to).is_ok());
-        let Some(to) = begun else {
-            crate::warn!(
-                "leadership transfer failed: no other voter can be reached",
-                "local-member-id" => local,
-            );
-            return Some(TransferState::Done);
-        };
+fn start(node: &mut Node<TimedDisk>, activity: &Activity, now: Instant) -> TransferState {
+    let own = node.consensus().id();
+    let local = format!("{own:x}");
+    if !node.consensus().is_leader() {
         crate::info!(
-            "leadership transfer starting",
+            "skipped leadership transfer; local server is not leader",
             "local-member-id" => local,
-            "transferee-member-id" => format!("{to:x}"),
         );
-        Some(TransferState::InProgress { to, since: now })
+        return TransferState::Done;
+    }
+    if node.members().voters().len() == 1 {
+        crate::info!(
+            "skipped leadership transfer for single voting member cluster",
+            "local-member-id" => local,
+        );
+        return TransferState::Done;
     }
 
-    fn check_transfer(
-        &self,
-        to: MemberId,
-        took: Duration,
-        timeout: Duration,
-    ) -> Option<TransferState> {
-        let raft = self.node.consensus();
-        let local = format!("{:x}", raft.id());
-        if !raft.is_leader() && raft.leader().is_some() {
-            crate::info!(
-                "leadership transfer finished",
-                "local-member-id" => local,
-                "transferee-member-id" => format!("{to:x}"),
-                "took" => took,
-            );
-            return Some(TransferState::Done);
-        }
-        if took < timeout {
-            return None;
-        }
+    let peers = node.consensus().peers();
+    let transferee = transferee(peers, |member| activity.active_since(member));
+    let begun = transferee.filter(|to| node.transfer_leadership(*to).is_ok());
+    let Some(to) = begun else {
         crate::warn!(
-            "leadership transfer failed: the transferee did not take over in time",
+            "leadership transfer failed: no other voter can be reached",
+            "local-member-id" => local,
+        );
+        return TransferState::Done;
+    };
+    crate::info!(
+        "leadership transfer starting",
+        "local-member-id" => local,
+        "transferee-member-id" => format!("{to:x}"),
+    );
+    TransferState::InProgress { to, since: now }
+}
+
+/// Returns whether the transfer has finished or timed out, and logs which.
+fn check_end(raft: &Raft, to: MemberId, took: Duration, timeout: Duration) -> bool {
+    let local = format!("{:x}", raft.id());
+    if !raft.is_leader() && raft.leader().is_some() {
+        crate::info!(
+            "leadership transfer finished",
             "local-member-id" => local,
             "transferee-member-id" => format!("{to:x}"),
             "took" => took,
         );
-        Some(TransferState::Done)
+        return true;
     }
+    if took < timeout {
+        return false;
+    }
+    crate::warn!(
+        "leadership transfer failed: the transferee did not take over in time",
+        "local-member-id" => local,
+        "transferee-member-id" => format!("{to:x}"),
+        "took" => took,
+    );
+    true
 }
 
 /// Picks the transferee: the reachable voter with the longest log, because writes are blocked until the transferee has caught up.

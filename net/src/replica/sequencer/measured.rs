@@ -1,8 +1,10 @@
-//! Exports the node's measurements to `/metrics`, and logs finished compactions.
+//! Exports the node's measurements to `/metrics`, and logs its messages, slow entries and finished compactions.
 
+use super::load::{LoadMonitor, Progress};
+use super::quota::QuotaMonitor;
 use crate::metrics::{
     Count, DurationHistogram, Gauge, TimedDisk, adjust_gauge, begin_transfer, count,
-    count_checkpoint, end_transfer, milliseconds, observe, record_applied,
+    count_checkpoint, end_transfer, milliseconds, observe, record_applied, record_sweep_delay,
 };
 use reeve_client::human_bytes;
 use reeve_node::{Measurements, Node, Transfer, TransferStep, Turn};
@@ -10,6 +12,50 @@ use std::{
     mem::take,
     time::{Duration, Instant, SystemTime},
 };
+
+/// A callback that receives the apply duration and the command of a slow entry.
+pub(crate) type SlowEntryHook = Box<dyn Fn(Duration, &[u8])>;
+
+/// The observers of the node's space, load and work.
+pub(super) struct Monitors {
+    pub(super) quota: QuotaMonitor,
+    pub(super) load: LoadMonitor,
+    pub(super) compactions: CompactionTimer,
+    on_slow_entry: SlowEntryHook,
+}
+
+impl Monitors {
+    pub(super) fn new(node: &Node<TimedDisk>, on_slow_entry: SlowEntryHook, now: Instant) -> Self {
+        Monitors {
+            quota: QuotaMonitor::default(),
+            load: LoadMonitor::new(now, Progress::of(node)),
+            compactions: CompactionTimer::new(node),
+            on_slow_entry,
+        }
+    }
+
+    /// Drains the measurements and log messages of a turn that started at `now`.
+    pub(super) fn report(&mut self, node: &mut Node<TimedDisk>, turn: &mut Turn, now: Instant) {
+        for entry in turn.long_entries.drain(..) {
+            (self.on_slow_entry)(Duration::from_millis(entry.took_ms), &entry.command);
+        }
+
+        count(Count::LeasesRevoked, take(&mut turn.leases_revoked));
+        count(Count::LeasesExpired, take(&mut turn.leases_expired));
+        // `record_measurements` resets this count, so the timer comes first.
+        let changes = turn.measured.compacted_changes;
+        self.compactions.update(node, changes, now);
+        record_measurements(&mut turn.measured);
+        record_sweep_delay(Duration::from_millis(node.take_sweep_delay_ms()));
+
+        for message in turn.info_messages_mut().drain(..) {
+            crate::info!(message);
+        }
+        for warning in turn.warnings_mut().drain(..) {
+            crate::warn!(warning);
+        }
+    }
+}
 
 /// Creates a `Turn`, the output buffer for one iteration of the node's event loop, with measurement enabled.
 pub(super) fn turn_with_measurements() -> Turn {
@@ -19,7 +65,7 @@ pub(super) fn turn_with_measurements() -> Turn {
 }
 
 /// Drains a turn's measurements into the metrics.
-pub(super) fn record_measurements(measured: &mut Measurements) {
+fn record_measurements(measured: &mut Measurements) {
     let amount: u64 = measured.applied.iter().map(|commands| commands.count).sum();
     // Applying one entry may take many turns, so accumulate the elapsed time until an entry finishes.
     if let Ok(amount @ 1..) = u32::try_from(amount) {
@@ -75,7 +121,7 @@ pub(super) struct CompactionTimer {
 }
 
 impl CompactionTimer {
-    pub(super) fn new(node: &Node<TimedDisk>) -> Self {
+    fn new(node: &Node<TimedDisk>) -> Self {
         CompactionTimer {
             reclaimed: node.reclaimed_revision(),
             started_at: None,
@@ -93,7 +139,7 @@ impl CompactionTimer {
     }
 
     /// Checks the progress of compaction after a turn that started at `turn_start` and discarded this many `changes`.
-    pub(super) fn update(&mut self, node: &Node<TimedDisk>, changes: u64, turn_start: Instant) {
+    fn update(&mut self, node: &Node<TimedDisk>, changes: u64, turn_start: Instant) {
         let reclaimed = node.reclaimed_revision();
         self.changes += changes;
         if std::mem::replace(&mut self.reclaimed, reclaimed) < reclaimed {

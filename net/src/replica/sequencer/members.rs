@@ -1,12 +1,14 @@
 //! The sequencer's reaction to membership changes: it updates the peer links, logs the change, and shuts down if this member was
 //! removed.
 
-use super::member_log;
-use super::task::Sequencer;
+use super::{Published, member_log};
 use crate::config::Url;
-use crate::replica::peer::PeerAddress;
+use crate::metrics::TimedDisk;
+use crate::replica::peer::{Links, PeerAddress};
 use reeve_engine::command::ALARM_FORMAT;
 use reeve_engine::members::MemberRecord;
+use reeve_node::{Node, Turn};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// A removed member keeps running for `LINGER`, so that its last messages reach the others (etcd uses the same delay). If
@@ -18,32 +20,58 @@ fn linger(tick: Duration) -> Duration {
     LINGER.max(tick.saturating_mul(LINGER_TICKS))
 }
 
-impl Sequencer {
-    /// Handles the membership changes that the node has just applied.
-    pub(super) fn handle_member_changes(&mut self) {
-        if self.turn.members.is_empty() {
-            return;
+/// The progress of this member's removal from the cluster.
+enum Removal {
+    NotRemoved,
+    ShutdownAt(Instant),
+    Reported,
+}
+
+pub(super) struct Membership {
+    /// The peers known at bootstrap.
+    known_members: Vec<MemberRecord>,
+    linger: Duration,
+    removal: Removal,
+}
+
+impl Membership {
+    pub(super) fn new(
+        node: &Node<TimedDisk>,
+        known_members: Vec<MemberRecord>,
+        tick: Duration,
+        now: Instant,
+    ) -> Self {
+        // A member that was already removed at startup exits without lingering.
+        let removal = if node.is_removed() {
+            Removal::ShutdownAt(now)
+        } else {
+            Removal::NotRemoved
+        };
+        Membership {
+            known_members,
+            linger: linger(tick),
+            removal,
         }
-        let own = self.node.consensus().id();
-        for changed in self.turn.members.drain(..) {
-            member_log::report(own, &changed, self.node.member_records());
-        }
-        self.sync_members();
     }
 
     /// Reacts to a possible change of the membership.
-    pub(super) fn sync_members(&mut self) {
-        self.connect();
-        if self.node.is_removed() {
-            self.schedule_shutdown(linger(self.tick));
+    pub(super) fn sync(
+        &mut self,
+        node: &Node<TimedDisk>,
+        links: &Rc<Links>,
+        published: &Published,
+    ) {
+        self.connect(node, links, published);
+        if node.is_removed() {
+            self.schedule_shutdown(self.linger);
         }
     }
 
     /// Updates the peer links to match the membership. Until this member has applied its own addition, it also connects to the
     /// peers that it knew at bootstrap, because it needs them to receive the Raft log.
-    pub(super) fn connect(&self) {
-        let table = self.node.member_records();
-        let own = self.node.consensus().id();
+    pub(super) fn connect(&self, node: &Node<TimedDisk>, links: &Rc<Links>, published: &Published) {
+        let table = node.member_records();
+        let own = node.consensus().id();
         let mut members: Vec<&MemberRecord> = table.members.values().collect();
         if !table.members.contains_key(&own) {
             let unknown = |member: &&MemberRecord| {
@@ -51,27 +79,44 @@ impl Sequencer {
             };
             members.extend(self.known_members.iter().filter(unknown));
         }
+
         let voters = members.iter().filter(|member| !member.learner);
         let voters = voters.map(|member| member.id).collect();
-        self.published.foreign.set_voters(voters);
-        self.links
-            .set_peers(members.into_iter().map(address).collect());
-        self.links.set_removed(table.removed.iter().copied());
+        published.foreign.set_voters(voters);
+        links.set_peers(members.into_iter().map(address).collect());
+        links.set_removed(table.removed.iter().copied());
     }
 
-    /// Publishes the diverged members for which no alarm can be replicated, because a member has never started or runs an early
-    /// release.
-    pub(super) fn publish_diverged_members(&self) {
-        let has_alarms = self.node.agreed_format() >= ALARM_FORMAT;
-        let diverged = self.node.differing_members().filter(|_| !has_alarms);
-        *self.published.diverged_members() = diverged.collect();
+    /// Schedules the shutdown of this member, which was removed from the cluster. Only the first call counts.
+    pub(super) fn schedule_shutdown(&mut self, delay: Duration) {
+        if matches!(self.removal, Removal::NotRemoved) {
+            self.removal = Removal::ShutdownAt(Instant::now() + delay);
+        }
     }
 
-    /// Schedules the shutdown of this member, which was removed from the cluster.
-    pub(super) fn schedule_shutdown(&mut self, time: Duration) {
-        self.shutdown_at
-            .get_or_insert_with(|| Instant::now() + time);
+    /// Returns true once, when this member was removed and its shutdown is due.
+    pub(super) fn take_due_shutdown(&mut self) -> bool {
+        let is_due = matches!(self.removal, Removal::ShutdownAt(at) if Instant::now() >= at);
+        if is_due {
+            self.removal = Removal::Reported;
+        }
+        is_due
     }
+}
+
+/// Logs the membership changes that the node has applied or rejected in this turn.
+pub(super) fn log_changes(node: &Node<TimedDisk>, turn: &mut Turn) {
+    for changed in turn.members.drain(..) {
+        member_log::report(node.consensus().id(), &changed, node.member_records());
+    }
+}
+
+/// Publishes the diverged members for which no alarm can be replicated, because a member has never started or runs an early
+/// release.
+pub(super) fn publish_diverged(node: &Node<TimedDisk>, published: &Published) {
+    let has_alarms = node.agreed_format() >= ALARM_FORMAT;
+    let diverged = node.differing_members().filter(|_| !has_alarms);
+    *published.diverged_members() = diverged.collect();
 }
 
 /// A member's ID and parsed peer URLs.

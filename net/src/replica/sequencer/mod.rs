@@ -22,6 +22,7 @@ mod oneshot;
 mod pager;
 #[cfg(test)]
 mod pager_test;
+mod pages;
 mod parked;
 mod peers;
 mod pending_write;
@@ -29,6 +30,7 @@ mod proposals;
 mod published;
 mod quota;
 mod quota_exemption;
+mod reactors;
 mod read_rounds;
 mod scheduler;
 mod scrubber;
@@ -38,6 +40,8 @@ mod stall;
 mod store_reader;
 mod task;
 mod ticks;
+mod timing;
+mod tokens;
 mod undelivered;
 mod watch_filter;
 mod write_watch;
@@ -134,6 +138,25 @@ const READ_NUMBER_BITS: u32 = 55;
 
 /// A flag bit in the request number of a ReadIndex request that only confirms the auth state.
 const AUTH_READ: u64 = 1 << (READ_NUMBER_BITS - 1);
+
+/// What a ReadIndex request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReadKind {
+    /// Every committed entry.
+    Linearizable,
+    /// Only the committed auth changes.
+    AuthState,
+}
+
+impl ReadKind {
+    fn of(id: u64) -> Self {
+        if id & AUTH_READ == 0 {
+            ReadKind::Linearizable
+        } else {
+            ReadKind::AuthState
+        }
+    }
+}
 
 /// The process-wide unique ID of a reactor's ReadIndex request.
 pub(crate) fn read_id(reactor: usize, number: u64) -> u64 {

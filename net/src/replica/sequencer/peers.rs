@@ -1,10 +1,13 @@
 //! The sequencer's message exchange with peers, and the logging of leadership changes.
 
-use super::task::Sequencer;
-use crate::replica::peer::PeerEvent;
+use super::members::Membership;
+use super::ticks::TickSchedule;
+use crate::metrics::TimedDisk;
+use crate::replica::peer::{Links, PeerEvent};
 use crate::runtime::log::RepeatedLines;
-use reeve_node::StepRefusal;
+use reeve_node::{Node, StepRefusal, Turn};
 use reeve_raft::{Leadership, MemberId, Message, Role};
+use std::rc::Rc;
 use std::time::Duration;
 
 /// The maximum number of peer messages processed before each turn (one iteration of the node's event loop).
@@ -12,7 +15,7 @@ const PEER_EVENTS_PER_TURN: usize = 4096;
 
 /// Rate-limited warnings about peers, so that one peer cannot flood the log.
 #[derive(Debug, Default)]
-pub(super) struct PeerWarnings {
+struct PeerWarnings {
     refused: RepeatedLines<MemberId>,
     removed: RepeatedLines<MemberId>,
 }
@@ -39,7 +42,7 @@ impl PeerWarnings {
 }
 
 /// On a leader, the last index that this peer has acknowledged.
-fn match_index(node: &reeve_node::Node<crate::metrics::TimedDisk>, peer: MemberId) -> Option<u64> {
+fn match_index(node: &Node<TimedDisk>, peer: MemberId) -> Option<u64> {
     let mut peers = node.consensus().peers();
     Some(peers.find(|status| status.member == peer)?.matched)
 }
@@ -53,23 +56,35 @@ fn warn_of_lost_entries(peer: MemberId, acknowledged: u64) {
     );
 }
 
-impl Sequencer {
-    /// Passes received peer messages to the node. Returns whether more are waiting.
-    pub(super) fn handle_peer_events(&mut self) -> bool {
-        let Sequencer {
+pub(super) struct Peers {
+    pub(super) links: Rc<Links>,
+    warnings: PeerWarnings,
+    logged_role: Role,
+}
+
+impl Peers {
+    pub(super) fn new(links: Rc<Links>) -> Self {
+        Peers {
             links,
-            node,
-            peer_warnings,
-            ticks,
-            ..
-        } = self;
+            warnings: PeerWarnings::default(),
+            logged_role: Role::Follower,
+        }
+    }
+
+    /// Passes received peer messages to the node. Returns whether more are waiting.
+    pub(super) fn receive(
+        &self,
+        node: &mut Node<TimedDisk>,
+        ticks: &mut TickSchedule,
+        membership: &mut Membership,
+    ) -> bool {
         let mut is_removed = false;
-        let more = links.take_events(PEER_EVENTS_PER_TURN, |arrived| match arrived {
+        let handle = |event| match event {
             PeerEvent::Message { from, message } => {
                 let is_rejection = matches!(message.body, reeve_raft::Body::AppendRejected { .. });
                 let before = is_rejection.then(|| match_index(node, from)).flatten();
                 if let Err(refusal) = node.step(from, message) {
-                    peer_warnings.refused(from, &refusal);
+                    self.warnings.refused(from, &refusal);
                 } else if node.consensus().leader() == Some(from) && from != node.consensus().id() {
                     ticks.expect_heartbeat(true);
                 }
@@ -86,45 +101,47 @@ impl Sequencer {
             }
             PeerEvent::NodeMessage { from, bytes } => {
                 if let Err(refusal) = node.step_node_message(from, &bytes) {
-                    peer_warnings.refused(from, &refusal);
+                    self.warnings.refused(from, &refusal);
                 }
             }
             PeerEvent::Removed { by } => {
-                peer_warnings.removed(by);
+                self.warnings.removed(by);
                 is_removed = true;
             }
-        });
+        };
+        let has_more = self.links.take_events(PEER_EVENTS_PER_TURN, handle);
+
         if is_removed {
             // This member may never see its removal in its own log, because peers no longer send it anything.
-            self.schedule_shutdown(Duration::ZERO);
+            membership.schedule_shutdown(Duration::ZERO);
         }
-        more
+        has_more
     }
 
     /// Sends this turn's messages to the peers.
-    pub(super) fn send(&mut self) {
-        let has_leader = self.node.consensus().leader().is_some();
+    pub(super) fn send(&self, node: &mut Node<TimedDisk>, turn: &mut Turn) {
+        let has_leader = node.consensus().leader().is_some();
         self.links.set_has_leader(has_leader);
-        self.links.state_origin_of(&self.node);
+        self.links.state_origin_of(node);
+
         let mut refused: Vec<Message> = Vec::new();
-        self.links.send(self.turn.messages.drain(..), &mut refused);
+        self.links.send(turn.messages.drain(..), &mut refused);
         self.links
-            .send_node_messages(self.turn.node_messages_mut().drain(..));
+            .send_node_messages(turn.node_messages_mut().drain(..));
         self.links.flush();
+
         for message in refused {
             // The proposal was never sent, so treat it as rejected by the leader.
-            let _ = self.node.step(message.from, message);
-            self.turn.work_left = true;
+            let _ = node.step(message.from, message);
+            turn.work_left = true;
         }
     }
 
-    /// Logs a leadership change, with etcd's messages.
-    pub(super) fn log_leadership(&mut self, leadership: &Leadership) {
-        let Leadership { term, leader, role } = *leadership;
+    /// Logs a leadership change, with etcd's messages. `id` is this member, and `old_leader` is 0 if there was no leader.
+    pub(super) fn log_leadership(&mut self, id: MemberId, old_leader: MemberId, new: Leadership) {
+        let Leadership { term, leader, role } = new;
         let follows_pre_vote = std::mem::replace(&mut self.logged_role, role) == Role::PreCandidate;
-        let id = self.node.consensus().id();
-        // The status that is published still has the previous leader.
-        match (self.published.leader(), leader) {
+        match (old_leader, leader) {
             (0, _) => {}
             (old, None) => crate::info!(format!(
                 "raft.node: {id:x} lost leader {old:x} at term {term}"

@@ -1,122 +1,189 @@
-//! Proposes the reactors' commands, and returns completed ReadIndex requests to them.
+//! The reactors' commands, from their submission to their result. A command may wait in the scheduler for its share of the Raft
+//! log, or be parked until a leader can accept it.
 
-use super::scheduler::{Origin, Write};
-use super::task::Sequencer;
-use super::{Failure, split_read_id};
-use crate::metrics::{DurationHistogram, observe};
+use super::parked::ParkedProposals;
+use super::reactors::Reactors;
+use super::scheduler::{Origin, Scheduler, Write};
+use super::{Failure, Published, SlotReply, undelivered};
+use crate::metrics::{DurationHistogram, PutTracePoint, TimedDisk, observe, record_trace_point};
 use bytes::Bytes;
 use reeve_engine::command::RequestId;
-use reeve_node::ProposalRefusal;
+use reeve_node::{Node, ProposalRefusal, Turn};
 use reeve_raft::ProposeError;
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-impl Sequencer {
-    /// Passes a client's command to the scheduler, and proposes it if it need not wait.
-    pub(super) fn schedule(
-        &mut self,
-        origin: Origin,
-        request: RequestId,
-        command: Bytes,
+/// An encoded command and the request that waits for its result.
+pub(super) struct Proposal {
+    pub(super) request: RequestId,
+    pub(super) command: Bytes,
+}
+
+pub(super) struct Proposals {
+    pub(super) scheduler: Scheduler<Proposal>,
+    parked: ParkedProposals,
+    published: Arc<Published>,
+}
+
+impl Proposals {
+    pub(super) fn new(
+        published: Arc<Published>,
+        timeout: Duration,
+        election: Duration,
         now: Instant,
-    ) {
-        let write = Write {
-            sequence: request.sequence,
-            arrived_at: now,
-            command: (request, command),
-        };
-        if let Some(write) = self.scheduler.submit(origin, write) {
-            self.propose_admitted(write, now);
+    ) -> Self {
+        Proposals {
+            scheduler: Scheduler::new(timeout, election, now),
+            parked: ParkedProposals::new(timeout),
+            published,
         }
     }
 
+    /// Passes a client's command to the scheduler, and proposes it if it need not wait.
+    pub(super) fn schedule(
+        &mut self,
+        node: &mut Node<TimedDisk>,
+        origin: Origin,
+        proposal: Proposal,
+        now: Instant,
+    ) -> Result<(), Failure> {
+        let write = Write {
+            sequence: proposal.request.sequence,
+            arrived_at: now,
+            command: proposal,
+        };
+        let admitted = self.scheduler.submit(origin, write);
+        admitted.map_or(Ok(()), |write| self.propose_admitted(node, write, now))
+    }
+
     /// Proposes the queued commands that fit in the scheduler's window. Without a leader, parks all of them.
-    pub(super) fn propose_scheduled(&mut self, now: Instant) {
+    pub(super) fn propose_scheduled(
+        &mut self,
+        node: &mut Node<TimedDisk>,
+        reactors: &mut Reactors,
+        now: Instant,
+    ) {
         while let Some(write) = self.scheduler.next(now) {
-            self.propose_admitted(write, now);
+            let sequence = write.sequence;
+            if let Err(failure) = self.propose_admitted(node, write, now) {
+                reactors.reply(sequence, Err(failure));
+            }
         }
-        while self.node.consensus().leader().is_none()
+
+        while node.consensus().leader().is_none()
             && let Some(write) = self.scheduler.take(now)
         {
-            let (request, command) = write.command;
+            let Proposal { request, command } = write.command;
             self.parked.park(request, command, write.arrived_at);
         }
     }
 
-    fn propose_admitted(&mut self, write: Write<(RequestId, Bytes)>, now: Instant) {
+    fn propose_admitted(
+        &mut self,
+        node: &mut Node<TimedDisk>,
+        write: Write<Proposal>,
+        now: Instant,
+    ) -> Result<(), Failure> {
         let queue_time = now.saturating_duration_since(write.arrived_at);
         observe(DurationHistogram::WriteQueue, queue_time);
-        let (request, command) = write.command;
-        if let Err(failure) = self.propose(request, command, write.arrived_at) {
-            self.scheduler.cancel(request.sequence);
-            self.reply(request.sequence, Err(failure));
-        }
-    }
-
-    /// Reports to the scheduler the commands of other members that were applied in this turn.
-    pub(super) fn count_foreign_entries(&mut self) {
-        let (count, bytes) = self.node.take_foreign_commands();
-        self.scheduler.record_foreign_entries(count, bytes);
+        self.propose(node, write.command, write.arrived_at)
+            .inspect_err(|_| self.scheduler.cancel(write.sequence))
     }
 
     /// Proposes a command or, if that is not possible yet, queues (parks) it for a retry. The caller sends any error to the client.
     pub(super) fn propose(
         &mut self,
-        request: RequestId,
-        command: Bytes,
+        node: &mut Node<TimedDisk>,
+        Proposal { request, command }: Proposal,
         since: Instant,
     ) -> Result<(), Failure> {
-        let raft = self.node.consensus();
-        let (leads, has_leader) = (raft.is_leader(), raft.leader().is_some());
-        if !has_leader {
+        if node.consensus().leader().is_none() {
             self.parked.park(request, command, since);
             return Ok(());
         }
+
+        let is_leader = node.consensus().is_leader();
+        // The node consumes the command, even if this member or the leader rejects it. The copy shares its bytes.
         let copy = command.clone();
-        match self.node.propose(command) {
-            Ok(()) if leads => Ok(()),
-            Ok(()) => {
-                self.parked.forwarded(request, copy, since);
-                Ok(())
-            }
-            Err(ProposalRefusal::TooLarge { .. }) => Err(Failure::TooLarge),
-            Err(ProposalRefusal::AwaitsRoom) => {
-                self.parked.park(request, copy, since);
-                Ok(())
-            }
+        match node.propose(command) {
+            Ok(()) if is_leader => {}
+            Ok(()) => self.parked.forwarded(request, copy, since),
+            Err(
+                ProposalRefusal::AwaitsRoom
+                | ProposalRefusal::Consensus(
+                    ProposeError::NotLeader { .. }
+                    | ProposeError::Transferring { .. }
+                    | ProposeError::Leaving,
+                ),
+            ) => self.parked.park(request, copy, since),
+            Err(ProposalRefusal::TooLarge { .. }) => return Err(Failure::TooLarge),
             Err(ProposalRefusal::NoSpace) => {
                 self.published.refused_for_space();
-                Err(Failure::NoSpace)
+                return Err(Failure::NoSpace);
             }
-            Err(ProposalRefusal::Consensus(
-                ProposeError::NotLeader { .. }
-                | ProposeError::Transferring { .. }
-                | ProposeError::Leaving,
-            )) => {
-                self.parked.park(request, copy, since);
-                Ok(())
-            }
-            Err(_) => Err(Failure::TooManyRequests),
+            Err(_) => return Err(Failure::TooManyRequests),
         }
+        Ok(())
+    }
+
+    pub(super) fn has_parked(&self) -> bool {
+        !self.parked.is_empty()
     }
 
     /// Retries the parked commands if there is a leader.
-    pub(super) fn propose_parked(&mut self) {
-        if self.parked.is_empty() || self.node.consensus().leader().is_none() {
+    pub(super) fn retry_parked(&mut self, node: &mut Node<TimedDisk>, reactors: &mut Reactors) {
+        if self.parked.is_empty() || node.consensus().leader().is_none() {
             return;
         }
         for (request, command, since) in self.parked.take() {
-            if let Err(failure) = self.propose(request, command, since) {
-                self.reply(request.sequence, Err(failure));
+            if let Err(failure) = self.propose(node, Proposal { request, command }, since) {
+                reactors.reply(request.sequence, Err(failure));
             }
         }
     }
 
-    /// Queues the ReadIndex requests that have just completed, for delivery to their reactors.
-    pub(super) fn dispatch_reads(&mut self) {
-        for id in self.turn.reads.drain(..) {
-            if let Some(completed_reads) = self.completed_reads.get_mut(split_read_id(id).0) {
-                completed_reads.push(id);
+    /// Parks the forwarded commands that the leader has rejected.
+    pub(super) fn park_refused(&mut self, turn: &mut Turn, reactors: &mut Reactors) {
+        for request in std::mem::take(&mut turn.refused) {
+            if !self.parked.refused(request) {
+                // The leader rejected a membership change rather than a command. The caller retries it.
+                reactors.reply(request.sequence, Err(Failure::Busy));
             }
         }
+    }
+
+    /// Queues the replies to the commands that were applied in this turn, and frees their share of the scheduler's window.
+    pub(super) fn complete(
+        &mut self,
+        node: &mut Node<TimedDisk>,
+        turn: &mut Turn,
+        reactors: &mut Reactors,
+    ) {
+        // A result can end the scheduler's round, which must count the other members' commands that were applied with it.
+        let (count, bytes) = node.take_foreign_commands();
+        self.scheduler.record_foreign_entries(count, bytes);
+
+        let now = Instant::now();
+        for result in turn.results_mut().drain(..) {
+            let sequence = result.request.sequence;
+            record_trace_point(PutTracePoint::Applied);
+            self.parked.applied(sequence);
+            let queue_time = self.scheduler.complete(sequence, now);
+
+            let (reply, _memory) = undelivered::reply(result.outcome);
+            reactors.queue_reply(SlotReply {
+                sequence,
+                reply,
+                apply_duration_ms: u32::try_from(result.took_ms).unwrap_or(u32::MAX),
+                queue_time,
+                _memory,
+            });
+        }
+    }
+
+    /// Drops the commands whose requests have timed out. Call this on every tick.
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.scheduler.expire(now);
+        self.parked.expire(now);
     }
 }

@@ -6,11 +6,12 @@ use super::journal::Journal;
 use super::quota_exemption::QuotaExemption;
 use super::space_alarm::SpaceAlarm;
 use super::stall::PublishedStall;
-use crate::metrics::{Count, count};
+use crate::metrics::{Count, TimedDisk, count};
 use crate::replica::peer::{Activity, ForeignPeers};
 use crate::runtime::client_load::ClientRegistry;
 use reeve_engine::auth::AuthState;
 use reeve_engine::command::Body;
+use reeve_node::Node;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -99,6 +100,31 @@ pub(crate) struct NodeStatus {
     pub(crate) agreed_format: u64,
     pub(crate) auth: AuthState,
     pub(crate) auth_outdated: bool,
+}
+
+impl NodeStatus {
+    pub(super) fn of(node: &Node<TimedDisk>) -> Self {
+        let status = node.status();
+        NodeStatus {
+            term: status.term,
+            leader: status.leader,
+            committed: status.committed,
+            applied: status.applied,
+            linearizable: status.local_reads_valid,
+            reclaimed_revision: node.reclaimed_revision(),
+            file_bytes: status.file_bytes,
+            used_bytes: status.used_bytes,
+            no_space: status.no_space,
+            waits_for_space: status.waits_for_space(),
+            frozen: super::freeze::is_active(node.alarms()),
+            defragmenting: node.is_defragmenting(),
+            learner: status.learner,
+            version_settled: status.version_settled,
+            agreed_format: node.agreed_format(),
+            auth: status.auth,
+            auth_outdated: node.is_auth_state_outdated(),
+        }
+    }
 }
 
 impl Published {
