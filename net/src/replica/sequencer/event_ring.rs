@@ -80,6 +80,20 @@ impl Ring {
     fn revision(&self) -> i64 {
         self.batches.back().map_or(0, |batch| batch.revision)
     }
+
+    /// Appends a batch, and evicts the oldest ones if the ring is full. The new batch stays, whatever its size.
+    fn push(&mut self, batch: EventBatch, capacity: usize) {
+        self.bytes += batch.bytes();
+        self.batches.push_back(Arc::new(batch));
+
+        while self.batches.len() > 1 && (self.bytes > capacity || self.batches.len() > RING_BATCHES)
+        {
+            if let Some(oldest) = self.batches.pop_front() {
+                self.bytes -= oldest.bytes();
+                self.first += 1;
+            }
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -130,6 +144,8 @@ impl EventRing {
         if watching.is_empty() {
             return;
         }
+
+        // Reactors wait for the lock, so look up the keys before taking it.
         let matching = match &batch.events {
             Some(events)
                 if events.len() <= MAX_MATCHED_EVENTS && !events.has_oversized_revision() =>
@@ -139,6 +155,8 @@ impl EventRing {
             }
             _ => watching,
         };
+
+        // A reactor that has a position keeps it, because it must read the earlier batch first. It has already been woken.
         let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         let position = Position {
             number: ring.next(),
@@ -150,19 +168,12 @@ impl EventRing {
                 position
             });
         }
+
+        // These reactors wait for a revision, so they are woken even if no key matches.
         for reactor in std::mem::take(&mut ring.awaiting).iter() {
             to_wake.insert(reactor);
         }
-        ring.bytes += batch.bytes();
-        ring.batches.push_back(Arc::new(batch));
-        while ring.batches.len() > 1
-            && (ring.bytes > self.capacity || ring.batches.len() > RING_BATCHES)
-        {
-            if let Some(oldest) = ring.batches.pop_front() {
-                ring.bytes -= oldest.bytes();
-                ring.first += 1;
-            }
-        }
+        ring.push(batch, self.capacity);
     }
 
     /// Evicts the batches before sequence number `end`, to free their memory. The newest batch stays, so that a reader that has
@@ -185,14 +196,19 @@ impl EventRing {
             ring.awaiting.insert(reactor);
         }
         let Some(position) = ring.positions.remove(&reactor) else {
+            // No batch has matched since the last read, so the reactor may skip them all.
             return Unread {
                 skipped_to: ring.revision(),
                 batches: Vec::new(),
             };
         };
+
+        // The batch at the position may have been evicted. The reactor then finds a gap after `skipped_to`.
         let from = position.number.max(ring.first);
         let unread = ring.batches.range((from - ring.first) as usize..);
         let batches: Vec<_> = unread.take(limit).cloned().collect();
+
+        // While the reactor has a position, `publish` neither moves it past the remaining batches nor wakes it for a match.
         let number = from + batches.len() as u64;
         if let Some(last) = batches.last().filter(|_| number < ring.next()) {
             let rest = Position {

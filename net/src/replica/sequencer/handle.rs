@@ -7,11 +7,13 @@ use super::pager::PagerError;
 use super::pending_write::{PendingWrite, PendingWrites};
 use super::published::Published;
 use super::read_rounds::ReadRounds;
+use super::scheduler::Origin;
 use super::slots::{Slots, Ticket, Waiter};
 use super::stall::StallWaiters;
 use super::store_reader::{CurrentStore, StoreReader, StoreReplacements};
 use super::{
-    AUTH_READ, Failure, LeaseQuery, Outcome, Reply, SlotReply, Submission, read_id, split_read_id,
+    AUTH_READ, Failure, LeaseQuery, Outcome, ReadKind, Reply, SlotReply, Submission, read_id,
+    split_read_id,
 };
 use crate::metrics::{Count, Gauge, adjust_gauge, count};
 use crate::replica::auth::{self, Access, Authentication, Proposer};
@@ -162,27 +164,46 @@ impl SequencerHandle {
             Ok(caller) => caller,
             Err(failure) => return waiter(Err(failure)),
         };
+
+        // The write counts as pending from here on. Every outcome must pass through the wrapped waiter, which ends that count.
         let bytes = size::message_bytes(body);
         adjust_gauge(Gauge::ProposalsPending, 1);
         let (pending, origin) = match proposer {
             Proposer::Client(context) => {
                 let client = &context.connection.load;
-                Some(PendingWrite::new(
-                    &self.pending_writes,
-                    client,
-                    &caller.user,
-                    body,
-                ))
+                let (pending, origin) =
+                    PendingWrite::new(&self.pending_writes, client, &caller.user, body);
+                (Some(pending), origin)
             }
-            Proposer::Member | Proposer::LoggingIn(_) => None,
+            Proposer::Member | Proposer::LoggingIn(_) => (None, Origin::default()),
+        };
+        let waiter = self.proposal_waiter(body, pending, waiter);
+
+        // The slot is reserved before encoding, because the command contains the slot's number, which routes the reply.
+        let ticket = match self.reserve(waiter, bytes, Instant::now()) {
+            Ok(ticket) => ticket,
+            Err(waiter) => return waiter(Err(Failure::TooManyRequests)),
+        };
+        if let Err(failure) = self.send_command(ticket, &caller, body, origin, priority) {
+            self.abandon(ticket, failure);
         }
-        .unzip();
+    }
+
+    /// Wraps `waiter` in a callback that ends the accounting of a proposal, and converts the reply to an outcome.
+    fn proposal_waiter(
+        &self,
+        body: &Body<'_>,
+        pending: Option<PendingWrite>,
+        waiter: impl FnOnce(Outcome) + 'static,
+    ) -> Waiter {
+        // A freeze can begin while the command is in flight, so it is checked again with the reply.
         let published = freeze::must_stop(body).then(|| Arc::clone(&self.published));
-        let waiter: Waiter = Box::new(move |reply| {
+        Box::new(move |reply| {
             drop(pending);
             adjust_gauge(Gauge::ProposalsPending, -1);
             let has_failed = !matches!(reply, Ok(_) | Err(Failure::Refused(_)));
             count(Count::ProposalsFailed, u64::from(has_failed));
+
             waiter(match reply {
                 // The command may be ordered after the snapshot, so the client must treat its outcome as unknown.
                 Ok(_) if published.is_some_and(|published| published.is_frozen()) => {
@@ -192,11 +213,18 @@ impl SequencerHandle {
                 Ok(_) => unreachable!("a proposal must get an `Applied` reply"),
                 Err(failure) => Err(failure),
             });
-        });
-        let ticket = match self.reserve(waiter, bytes, Instant::now()) {
-            Ok(ticket) => ticket,
-            Err(waiter) => return waiter(Err(Failure::TooManyRequests)),
-        };
+        })
+    }
+
+    /// Encodes a command whose reply goes to the slot of `ticket`, and sends it to the sequencer.
+    fn send_command(
+        &self,
+        ticket: Ticket,
+        caller: &auth::CallerIdentity,
+        body: &Body<'_>,
+        origin: Origin,
+        priority: Priority,
+    ) -> Result<(), Failure> {
         let request = RequestId {
             member: self.identity.request_nonce,
             sequence: ticket.pack(self.reactor),
@@ -208,19 +236,15 @@ impl SequencerHandle {
         };
         let encoding = self.value_encoding();
         let encoded = self.encoder.borrow_mut().encode_as(&header, body, encoding);
-        let submission = encoded.map(|command| Submission::Propose {
+        let command = encoded.map_err(|_| Refusal::TooManyOperations)?;
+
+        let submission = Submission::Propose {
             request,
             command,
-            origin: origin.unwrap_or_default(),
-        });
-        let failure = match submission {
-            Ok(submission) => match self.sequencer.send(priority, submission) {
-                Ok(()) => return,
-                Err(Full(_)) => Failure::TooManyRequests,
-            },
-            Err(_) => Failure::Refused(Refusal::TooManyOperations),
+            origin,
         };
-        self.abandon(ticket, failure);
+        self.send(priority, submission)
+            .map_err(|Full(_)| Failure::TooManyRequests)
     }
 
     /// Chooses the value encoding. Values stay plain until every member can read the packed format, so that a rolling upgrade can
@@ -339,12 +363,17 @@ impl SequencerHandle {
 
     /// Delivers a reply from the sequencer to its waiter.
     pub(crate) fn deliver(&self, reply: SlotReply) {
+        // The borrow of the slots ends before the waiter runs, because the waiter may use this handle again.
         let waiter = self.slots.borrow_mut().take(Ticket::unpack(reply.sequence));
-        if let Some(waiter) = waiter {
-            self.apply_duration_ms.set(reply.apply_duration_ms);
-            self.pending_writes.queue_time.set(reply.queue_time);
-            waiter(reply.reply);
-        }
+        let Some(waiter) = waiter else {
+            // The request has already failed, usually with a timeout.
+            return;
+        };
+
+        // The waiter reads these timings while it runs.
+        self.apply_duration_ms.set(reply.apply_duration_ms);
+        self.pending_writes.queue_time.set(reply.queue_time);
+        waiter(reply.reply);
     }
 
     /// The apply duration of the command whose reply is currently being delivered. Only reported for slow commands.
@@ -469,10 +498,13 @@ impl SequencerHandle {
         if self.published.reads_are_linearizable() || is_planted(Bug::ReadIndexSkipped) {
             return Ok(());
         }
+
+        // The read joins the next request: one that is already in flight may miss a write that was acknowledged since.
         let requested = Instant::now();
         let receiver = self.reads.borrow_mut().join(requested);
-        self.send_read_index(&self.reads, 0);
+        self.send_read_index(ReadKind::Linearizable);
         let outcome = receiver.await.unwrap_or(Err(Failure::Stopped));
+
         let is_slow = requested.elapsed() > SLOW_READ;
         count(Count::SlowReadIndexes, u64::from(is_slow));
         count(Count::ReadIndexesFailed, u64::from(outcome.is_err()));
@@ -487,47 +519,53 @@ impl SequencerHandle {
         if self.published.reads_are_linearizable() {
             return Ok(());
         }
+
         let requested = Instant::now();
         let receiver = self.auth_reads.borrow_mut().join(requested);
-        self.send_read_index(&self.auth_reads, AUTH_READ);
+        self.send_read_index(ReadKind::AuthState);
         match receiver.await.unwrap_or(Err(Failure::Stopped)) {
             Err(Failure::TimedOut) => Err(self.timeout_cause(requested)),
             outcome => outcome,
         }
     }
 
-    /// Sends the next ReadIndex request of `rounds`, if one may be sent. `kind` is 0 or [`AUTH_READ`].
-    fn send_read_index(&self, rounds: &RefCell<ReadRounds>, kind: u64) {
+    fn rounds(&self, kind: ReadKind) -> &RefCell<ReadRounds> {
+        match kind {
+            ReadKind::Linearizable => &self.reads,
+            ReadKind::AuthState => &self.auth_reads,
+        }
+    }
+
+    /// Sends the next ReadIndex request of this kind, if one may be sent.
+    fn send_read_index(&self, kind: ReadKind) {
         self.used.raise();
-        let begun = rounds.borrow_mut().begin();
-        let Some(number) = begun else {
+        let rounds = self.rounds(kind);
+        let Some(number) = rounds.borrow_mut().begin() else {
             return;
         };
-        let id = read_id(self.reactor, kind | number);
-        // Lease keepalives wait for auth confirmations, so a flood of writes must not delay the confirmations.
-        let priority = match kind {
-            AUTH_READ => Priority::System,
-            _ => Priority::Client,
+
+        let (flag, priority) = match kind {
+            ReadKind::Linearizable => (0, Priority::Client),
+            // Lease keepalives wait for auth confirmations, so a flood of writes must not delay the confirmations.
+            ReadKind::AuthState => (AUTH_READ, Priority::System),
         };
-        let sent = self.sequencer.send(priority, Submission::Read { id });
-        if sent.is_err() {
-            let mut rounds = rounds.borrow_mut();
-            rounds.fail(number, &Failure::Overloaded);
+        let id = read_id(self.reactor, flag | number);
+        if self.send(priority, Submission::Read { id }).is_err() {
+            rounds.borrow_mut().fail(number, &Failure::Overloaded);
         }
     }
 
     /// Wakes the reads that wait for these completed ReadIndex requests, and sends the next requests.
     pub(crate) fn readable(&self, ids: &[u64]) {
-        for id in ids {
-            let (_, number) = split_read_id(*id);
-            let rounds = match number & AUTH_READ {
-                0 => &self.reads,
-                _ => &self.auth_reads,
-            };
+        for &id in ids {
+            let (_, number) = split_read_id(id);
+            let rounds = self.rounds(ReadKind::of(id));
             rounds.borrow_mut().complete(number & !AUTH_READ);
         }
-        self.send_read_index(&self.reads, 0);
-        self.send_read_index(&self.auth_reads, AUTH_READ);
+
+        // Reads that arrived while the limit of requests was in flight have not been sent yet.
+        self.send_read_index(ReadKind::Linearizable);
+        self.send_read_index(ReadKind::AuthState);
     }
 
     /// Returns once three consecutive checks, an election timeout apart, have found no leader. etcd does the same.

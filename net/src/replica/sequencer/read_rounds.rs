@@ -18,11 +18,19 @@ struct Reader {
     started_at: Instant,
 }
 
+/// A ReadIndex request in flight, and the reads that it serves.
+struct Round {
+    number: u64,
+    readers: Vec<Reader>,
+}
+
 #[derive(Default)]
 pub(super) struct ReadRounds {
+    /// The reads for the next request.
     waiting: Vec<Reader>,
-    /// The requests in flight and their reads, in the order in which they were sent.
-    in_flight: VecDeque<(u64, Vec<Reader>)>,
+    /// In the order in which the requests were sent.
+    in_flight: VecDeque<Round>,
+    /// The number of the last request that was started.
     last: u64,
     /// The last request that [`ReadRounds::take_slow`] has returned.
     last_slow: u64,
@@ -32,25 +40,23 @@ impl ReadRounds {
     /// Adds a read to the next request.
     pub(super) fn join(&mut self, now: Instant) -> OneshotReceiver<Result<(), Failure>> {
         let (sender, receiver) = oneshot();
-        if is_planted(Bug::ReadJoinsSentRequest)
-            && let Some((_, readers)) = self.in_flight.back_mut()
-        {
-            readers.push(Reader {
-                sender,
-                started_at: now,
-            });
-            return receiver;
-        }
-        self.waiting.push(Reader {
+        let reader = Reader {
             sender,
             started_at: now,
-        });
+        };
+        if is_planted(Bug::ReadJoinsSentRequest)
+            && let Some(round) = self.in_flight.back_mut()
+        {
+            round.readers.push(reader);
+        } else {
+            self.waiting.push(reader);
+        }
         receiver
     }
 
     pub(super) fn has_readers(&self) -> bool {
         let mut in_flight = self.in_flight.iter();
-        !self.waiting.is_empty() || in_flight.any(|(_, readers)| !readers.is_empty())
+        !self.waiting.is_empty() || in_flight.any(|round| !round.readers.is_empty())
     }
 
     /// Starts a request for all waiting reads, if one may be sent now, and returns its number.
@@ -58,9 +64,12 @@ impl ReadRounds {
         if self.waiting.is_empty() || self.in_flight.len() >= MAX_IN_FLIGHT {
             return None;
         }
+
         self.last += 1;
-        let readers = std::mem::take(&mut self.waiting);
-        self.in_flight.push_back((self.last, readers));
+        self.in_flight.push_back(Round {
+            number: self.last,
+            readers: std::mem::take(&mut self.waiting),
+        });
         Some(self.last)
     }
 
@@ -75,14 +84,12 @@ impl ReadRounds {
     }
 
     fn end(&mut self, number: u64, outcome: &Result<(), Failure>) {
-        let index = self
-            .in_flight
-            .iter()
-            .position(|(in_flight, _)| *in_flight == number);
-        let Some((_, readers)) = index.and_then(|index| self.in_flight.remove(index)) else {
+        let mut rounds = self.in_flight.iter();
+        let index = rounds.position(|round| round.number == number);
+        let Some(round) = index.and_then(|index| self.in_flight.remove(index)) else {
             return;
         };
-        for reader in readers {
+        for reader in round.readers {
             reader.sender.send(outcome.clone());
         }
     }
@@ -90,16 +97,16 @@ impl ReadRounds {
     /// The number of a request whose reads have waited for at least `limit`. Each request is returned only once.
     pub(super) fn take_slow(&mut self, now: Instant, limit: Duration) -> Option<u64> {
         let is_slow = |reader: &Reader| now.saturating_duration_since(reader.started_at) >= limit;
-        let mut requests = self.in_flight.iter();
-        let (number, _) = requests
-            .find(|(number, readers)| *number > self.last_slow && readers.iter().any(is_slow))?;
-        self.last_slow = *number;
-        Some(*number)
+        let mut rounds = self.in_flight.iter();
+        let slow = rounds
+            .find(|round| round.number > self.last_slow && round.readers.iter().any(is_slow))?;
+        self.last_slow = slow.number;
+        Some(slow.number)
     }
 
     /// Fails the reads that have waited for at least `timeout`.
     pub(super) fn expire(&mut self, now: Instant, timeout: Duration, failure: &Failure) {
-        let all = self.in_flight.iter_mut().map(|(_, readers)| readers);
+        let all = self.in_flight.iter_mut().map(|round| &mut round.readers);
         for readers in all.chain(std::iter::once(&mut self.waiting)) {
             let is_late =
                 |reader: &mut Reader| now.saturating_duration_since(reader.started_at) >= timeout;

@@ -53,10 +53,19 @@ pub(super) struct Write<T> {
     pub(super) command: T,
 }
 
+/// The limit that an admitted write counts against.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Admission {
+    /// [`EXPRESS_WINDOW`], for a write that skips the queue.
+    Express,
+    /// The adaptive [`Window`].
+    Regular,
+}
+
 #[derive(Debug)]
 struct InFlight {
     cost: u64,
-    is_express: bool,
+    admission: Admission,
     ends_round: bool,
     admitted_at: Instant,
     queue_time: Duration,
@@ -108,26 +117,38 @@ impl<T> Scheduler<T> {
     pub(super) fn submit(&mut self, mut origin: Origin, write: Write<T>) -> Option<Write<T>> {
         self.contention.record_write(origin);
         if is_planted(Bug::WritesInArrivalOrder) {
-            (origin.user, origin.connection, origin.pending_cost) = (0, 0, u32::MAX);
+            origin.user = 0;
+            origin.connection = 0;
+            origin.pending_cost = u32::MAX;
         }
+
         let cost = u64::from(origin.cost);
-        let is_express = origin.pending_cost <= origin.cost
-            && origin.cost <= MAX_EXPRESS_COST
-            && self.express_cost + cost <= EXPRESS_WINDOW;
-        if is_express || (self.queue.is_empty() && self.has_batch_capacity()) {
-            self.admit(&write, cost, is_express, write.arrived_at);
-            return Some(write);
+        let Some(admission) = self.immediate_admission(origin) else {
+            self.queue
+                .push([origin.user, origin.connection], cost, write);
+            return None;
+        };
+        self.admit(&write, cost, admission, write.arrived_at);
+        Some(write)
+    }
+
+    /// How a new write may enter the log without waiting, if it may.
+    fn immediate_admission(&self, origin: Origin) -> Option<Admission> {
+        let is_alone = origin.pending_cost <= origin.cost;
+        let is_small = origin.cost <= MAX_EXPRESS_COST;
+        if is_alone && is_small && self.express_cost + u64::from(origin.cost) <= EXPRESS_WINDOW {
+            return Some(Admission::Express);
         }
-        self.queue
-            .push([origin.user, origin.connection], cost, write);
-        None
+
+        // Any other write must not overtake the queue, even if the window has capacity.
+        (self.queue.is_empty() && self.has_batch_capacity()).then_some(Admission::Regular)
     }
 
     /// The next queued write that may enter the log in this turn.
     pub(super) fn next(&mut self, now: Instant) -> Option<Write<T>> {
         if self.has_batch_capacity() {
             let (cost, write) = self.pop(now)?;
-            self.admit(&write, cost, false, now);
+            self.admit(&write, cost, Admission::Regular, now);
             return Some(write);
         }
         if !self.queue.is_empty() {
@@ -168,22 +189,24 @@ impl<T> Scheduler<T> {
         self.window_cost < limit && self.batch_cost < limit / 2
     }
 
-    fn admit(&mut self, write: &Write<T>, cost: u64, is_express: bool, now: Instant) {
+    fn admit(&mut self, write: &Write<T>, cost: u64, admission: Admission, now: Instant) {
         // The window does not control express writes, so one that follows a large write must not make its round look loaded.
-        let is_measured = !is_express || self.window_cost == 0;
+        let is_measured = admission == Admission::Regular || self.window_cost == 0;
         let admitted = InFlight {
             cost,
-            is_express,
+            admission,
             ends_round: is_measured && self.window.record_admission(self.window_cost, cost, now),
             admitted_at: now,
             queue_time: now.saturating_duration_since(write.arrived_at),
         };
         self.in_flight.push_back((write.sequence, admitted));
-        if is_express {
-            self.express_cost += cost;
-        } else {
-            self.window_cost += cost;
-            self.batch_cost += cost;
+
+        match admission {
+            Admission::Express => self.express_cost += cost,
+            Admission::Regular => {
+                self.window_cost += cost;
+                self.batch_cost += cost;
+            }
         }
     }
 
@@ -206,10 +229,9 @@ impl<T> Scheduler<T> {
     }
 
     fn release(&mut self, write: &InFlight) {
-        if write.is_express {
-            self.express_cost -= write.cost;
-        } else {
-            self.window_cost -= write.cost;
+        match write.admission {
+            Admission::Express => self.express_cost -= write.cost,
+            Admission::Regular => self.window_cost -= write.cost,
         }
     }
 
