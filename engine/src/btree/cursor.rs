@@ -34,6 +34,17 @@ enum Side {
     Last,
 }
 
+/// Where a cursor is, relative to the entries of its tree.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Location {
+    /// Before the first entry. The path points to the first entry.
+    BeforeStart,
+    /// At the entry that the path points to. The path is empty until the cursor first moves.
+    OnPath,
+    /// Past the last entry. The path points to the last entry.
+    PastEnd,
+}
+
 /// A position in one tree of a view.
 ///
 /// A long scan saves the last key it processed, drops the view and cursor at the end of each bounded step, and seeks to that key in
@@ -45,10 +56,7 @@ pub struct Cursor<'v> {
     tree: u8,
     levels: Levels<'v>,
     read_ahead: usize,
-    /// Whether the cursor is past the last entry. `levels` then points to the last entry.
-    is_past_end: bool,
-    /// Whether the cursor is before the first entry. `levels` then points to the first entry.
-    is_before_start: bool,
+    location: Location,
 }
 
 impl<'v> Cursor<'v> {
@@ -60,8 +68,7 @@ impl<'v> Cursor<'v> {
             tree,
             levels,
             read_ahead: READ_AHEAD,
-            is_past_end: false,
-            is_before_start: false,
+            location: Location::OnPath,
         }
     }
 
@@ -138,10 +145,10 @@ impl<'v> Cursor<'v> {
     /// As for [`Cursor::seek`].
     #[allow(clippy::should_implement_trait)]
     pub fn next(&mut self) -> Outcome<Option<Entry<'v>>> {
-        if self.is_past_end {
+        if self.location == Location::PastEnd {
             return Ok(None);
         }
-        if self.is_before_start || self.levels[0].is_none() {
+        if self.location == Location::BeforeStart || self.levels[0].is_none() {
             return self.first();
         }
         if let Some(entry) = self.step_within_leaf(|_| true) {
@@ -156,10 +163,10 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// As for [`Cursor::seek`].
     pub fn previous(&mut self) -> Outcome<Option<Entry<'v>>> {
-        if self.is_before_start {
+        if self.location == Location::BeforeStart {
             return Ok(None);
         }
-        if self.is_past_end || self.levels[0].is_none() {
+        if self.location == Location::PastEnd || self.levels[0].is_none() {
             return self.last();
         }
         self.step_left(self.levels)
@@ -170,33 +177,33 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// As for [`Cursor::seek`].
     pub fn next_live(&mut self) -> Outcome<Option<Entry<'v>>> {
-        if self.is_past_end {
+        if self.location == Location::PastEnd {
             return Ok(None);
         }
-        if !self.is_before_start
+        if self.location == Location::OnPath
             && let Some(entry) = self.step_within_leaf(Slot::is_live)
         {
             return Ok(Some(entry));
         }
+
         let mut levels = self.levels;
-        let mut from = 0;
-        match &levels[0] {
-            Some(leaf) if !self.is_before_start => from = leaf.index + 1,
-            Some(_) => {}
+        let from = match &levels[0] {
+            // The path points to the first entry, which has not been returned yet.
+            Some(_) if self.location == Location::BeforeStart => 0,
+            Some(leaf) => leaf.index + 1,
+            None if self.root.is_empty() => return Ok(None),
             None => {
-                if self.root.is_empty() {
-                    return Ok(None);
-                }
                 levels = self.descend_side(self.levels, Side::First)?;
+                0
             }
-        }
+        };
         self.live_from(levels, from)
     }
 
     /// The entry at the cursor's position.
     #[must_use]
     pub fn entry(&self) -> Option<Entry<'v>> {
-        if self.is_past_end || self.is_before_start {
+        if self.location != Location::OnPath {
             return None;
         }
         let leaf = self.levels[0].as_ref()?;
@@ -227,8 +234,21 @@ impl<'v> Cursor<'v> {
         let entry = Entry::of(&self.pages, &leaf.node, leaf.index);
         let entry = entry.ok_or_else(|| malformed(&leaf.node, "a cell is malformed"))?;
         self.levels = levels;
-        (self.is_past_end, self.is_before_start) = (false, false);
+        self.location = Location::OnPath;
         Ok(Some(entry))
+    }
+
+    fn move_past_end(&mut self, levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
+        // The descent comes first, because a call that fails must leave the cursor unchanged.
+        self.levels = self.descend_side(levels, Side::Last)?;
+        self.location = Location::PastEnd;
+        Ok(None)
+    }
+
+    fn move_before_start(&mut self, levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
+        self.levels = self.descend_side(levels, Side::First)?;
+        self.location = Location::BeforeStart;
+        Ok(None)
     }
 
     /// Returns the path to the position of `key`, and whether the key exists.
@@ -348,9 +368,7 @@ impl<'v> Cursor<'v> {
                 return self.set_position(levels);
             }
         }
-        self.levels = self.descend_side(levels, Side::Last)?;
-        (self.is_past_end, self.is_before_start) = (true, false);
-        Ok(None)
+        self.move_past_end(levels)
     }
 
     fn step_left(&mut self, mut levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
@@ -364,9 +382,7 @@ impl<'v> Cursor<'v> {
                 return self.set_position(levels);
             }
         }
-        self.levels = self.descend_side(levels, Side::First)?;
-        (self.is_past_end, self.is_before_start) = (false, true);
-        Ok(None)
+        self.move_before_start(levels)
     }
 
     /// Moves to the first live entry at or after cell `from` of the leaf in `levels`.
@@ -389,9 +405,7 @@ impl<'v> Cursor<'v> {
             leaf = self.leaf(&levels)?;
             from = 0;
         }
-        self.levels = self.descend_side(levels, Side::Last)?;
-        (self.is_past_end, self.is_before_start) = (true, false);
-        Ok(None)
+        self.move_past_end(levels)
     }
 
     /// The path to the next leaf whose live count is not 0.

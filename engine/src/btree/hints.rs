@@ -30,6 +30,22 @@ pub(crate) struct Position<'a> {
     pub(crate) found: Result<usize, usize>,
 }
 
+/// Where a hint has led.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HintedPosition<'a> {
+    pub(crate) position: Position<'a>,
+    /// Whether the leaf is the last one of its tree.
+    pub(crate) is_rightmost: bool,
+}
+
+/// The tree in which a key is searched.
+#[derive(Clone, Copy)]
+pub(crate) struct SearchedTree<'t, 'a> {
+    pub(crate) pages: &'t Pages<'a>,
+    pub(crate) root: &'t TreeRoot,
+    pub(crate) id: u8,
+}
+
 impl Hint {
     /// The end of the tree.
     pub(crate) const END: Hint = Hint([u16::MAX; HINT_LEVELS]);
@@ -40,21 +56,23 @@ impl Hint {
         }
     }
 
-    /// Follows the hint through the pages that `page_of` returns, and passes each step to `visit`. Also returns whether the leaf is
-    /// the last one. Returns `None` unless the leaf proves that it covers `key`; the caller's own search then reports any error.
+    /// Follows the hint through the pages that `page_of` returns, and passes each step to `visit`. Returns `None` unless the leaf
+    /// proves that it covers `key`; the caller's own search then reports any error.
     #[inline]
     pub(crate) fn follow<'a>(
         &self,
-        (pages, root, tree): (&Pages<'a>, &TreeRoot, u8),
+        tree: SearchedTree<'_, 'a>,
         key: &[u8],
         page_of: impl Fn(&Reference) -> Option<&'a PageBytes>,
         mut visit: impl FnMut(u8, Step),
-    ) -> Option<(Position<'a>, bool)> {
-        let (mut reference, mut is_rightmost) = (root.reference, true);
-        for level in (0..=root.level).rev() {
+    ) -> Option<HintedPosition<'a>> {
+        let mut reference = tree.root.reference;
+        let mut is_rightmost = true;
+        for level in (0..=tree.root.level).rev() {
             let hinted = usize::from(*self.0.get(usize::from(level))?);
-            let node = matching_node(page_of(&reference)?, &reference, tree, level)?;
-            let (page, last) = (reference.page, node.count() - 1);
+            let node = matching_node(page_of(&reference)?, &reference, tree.id, level)?;
+            let page = reference.page;
+            let last = node.count() - 1;
             let index = hinted.min(last);
             visit(level, Step { page, index });
             if level > 0 {
@@ -62,16 +80,24 @@ impl Hint {
                 reference = node.inner_cell(index)?.child;
                 continue;
             }
+
             let found = match compare_with_cell(key, &node, index) {
                 Some(Ordering::Equal) => Ok(index),
                 Some(Ordering::Greater) if index == last => Err(node.count()),
-                _ => find(&node, key, pages).ok()?,
+                _ => find(&node, key, tree.pages).ok()?,
             };
+
+            // A new key that sorts before or after all keys of the leaf may belong in a sibling. Only the last leaf is sure to cover
+            // the keys after its own.
             let is_covered = match found {
                 Ok(_) => true,
                 Err(index) => index > 0 && (index <= last || is_rightmost),
             };
-            return is_covered.then_some((Position { leaf: node, found }, is_rightmost));
+            let position = Position { leaf: node, found };
+            return is_covered.then_some(HintedPosition {
+                position,
+                is_rightmost,
+            });
         }
         None
     }
@@ -120,20 +146,22 @@ impl Hints {
     #[inline]
     pub(crate) fn find<'a>(
         &self,
-        (pages, root, tree): (&Pages<'a>, &TreeRoot, u8),
+        tree: SearchedTree<'_, 'a>,
         key: &[u8],
     ) -> Outcome<Option<Position<'a>>> {
-        let (slot, tag) = self.slot(tree, key);
+        let SearchedTree { pages, root, id } = tree;
+        let (slot, tag) = self.slot(id, key);
         let (stored_tag, mut hint) = slot.get();
         let page_of = |reference: &Reference| pages.page(reference).ok();
         if stored_tag == tag
             && !root.is_empty()
-            && let Some((position, _)) = hint.follow((pages, root, tree), key, page_of, |_, _| {})
+            && let Some(hinted) = hint.follow(tree, key, page_of, |_, _| {})
         {
-            return Ok(Some(position));
+            return Ok(Some(hinted.position));
         }
+
         let visit = |level, index| hint.set(level, index);
-        let Some(leaf) = leaf_with(pages, root, tree, key, visit)? else {
+        let Some(leaf) = leaf_with(pages, root, id, key, visit)? else {
             return Ok(None);
         };
         let found = find(&leaf, key, pages)?;

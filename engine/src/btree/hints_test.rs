@@ -1,5 +1,6 @@
 //! Compares the writer's shortcuts (hints, interleaved searches and appends) with an ordered map.
 
+use super::hints::SearchedTree;
 use super::interleaved::INTERLEAVED_KEYS;
 use super::view::sealed::Rooted;
 use super::{Store, StoreOptions, TreeId, View};
@@ -100,10 +101,15 @@ fn interleaved_and_single_searches_leave_the_same_hints() {
         store.prepare_keys(TreeId::Keys, &[b"other", key]);
         let (hint, pages) = (store.hints.get(tree, key).unwrap(), store.pages());
         let page_of = |reference: &_| pages.page(reference).ok();
-        let position = hint.follow((&pages, &root, tree), key, page_of, |_, _| {});
-        assert!(position.unwrap().0.found.is_ok());
+        let searched = SearchedTree {
+            pages: &pages,
+            root: &root,
+            id: tree,
+        };
+        let hinted = hint.follow(searched, key, page_of, |_, _| {});
+        assert!(hinted.unwrap().position.found.is_ok());
         let single = super::hints::Hints::default();
-        single.find((&pages, &root, tree), key).unwrap();
+        single.find(searched, key).unwrap();
         assert_eq!(single.get(tree, key), Some(hint));
     }
 }

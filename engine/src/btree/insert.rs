@@ -4,7 +4,7 @@
 
 use super::descent::{Step, TreePath, find_path, staged_leaf};
 use super::editor::{Editor, LastInsert};
-use super::hints::Hint;
+use super::hints::{Hint, SearchedTree};
 use super::search::{find, malformed};
 use super::split::{VirtualLeaf, plan_split};
 use super::{DENSE_KEY_INLINE_LIMIT, KEY_INLINE_LIMIT, RECORD_INLINE_LIMIT};
@@ -104,19 +104,31 @@ impl ReplacedRecord {
 struct Plan {
     index: usize,
     replaced: Option<ReplacedRecord>,
-    /// `Some` if the leaf must be rebuilt, with the number of cells that stay in it. All cells stay if they fit with a different
-    /// key prefix. Otherwise the leaf is split, and the separator key is in the scratch buffer.
-    left_count: Option<usize>,
+    leaf_change: LeafChange,
+}
+
+/// How the leaf takes the new cell.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum LeafChange {
+    /// The cell fits, and the leaf keeps its key prefix.
+    InPlace,
+    /// The leaf is rebuilt, and `left_count` cells stay in it. All cells stay if they fit with a different key prefix. Otherwise the
+    /// leaf is split, and the separator key is in the scratch buffer.
+    Rebuild { left_count: usize },
 }
 
 /// The result of planning an insertion.
 #[derive(Debug)]
 enum Planned {
     Insertion(Plan),
-    /// The leaf is full, and may be able to pass records to a sibling. The insertion adds this many bytes.
-    Full(usize),
+    /// The leaf is full, and may be able to pass records to a sibling.
+    Full {
+        added_bytes: usize,
+    },
     /// No split into two leaves works, so the leaf must first be split at this index. The new cell is then at the end of a leaf.
-    SplitFirst(usize),
+    SplitFirst {
+        index: usize,
+    },
 }
 
 impl Editor<'_> {
@@ -135,24 +147,28 @@ impl Editor<'_> {
             blob: record.blob,
             live: record.live,
         };
+
         if self.root.is_empty() {
             let runs = self.runs(record, None, 0);
             self.workspace
                 .check_space_with_runs(1, runs, self.from_reserve)?;
             return self.insert_first(record).map(|()| false);
         }
+
         // Making space changes no record, so a later failure still leaves the contents unchanged.
         let mut may_balance = self.is_dense;
         let plan = loop {
             let found = self.locate(record.key, path)?;
             match self.plan(path, found, record, may_balance)? {
                 Planned::Insertion(plan) => break plan,
-                Planned::Full(bytes) => self.balance(path, bytes),
-                Planned::SplitFirst(index) => self.split_at(path, index)?,
+                Planned::Full { added_bytes } => self.balance(path, added_bytes),
+                Planned::SplitFirst { index } => self.split_at(path, index)?,
             }
+            // If balancing has freed too little space, the next plan splits the leaf.
             may_balance = false;
         };
-        let keeps_leaf = plan.left_count.is_none();
+
+        let keeps_leaf = plan.leaf_change == LeafChange::InPlace;
         self.apply(path, record, plan);
         Ok(keeps_leaf)
     }
@@ -165,16 +181,21 @@ impl Editor<'_> {
         } else {
             self.hints.get(self.tree, key)
         };
+
         // A hint is followed only through dirty pages, which need no staging.
-        let tree = (&self.workspace.pages(), &*self.root, self.tree);
-        let page_of = |reference: &Reference| tree.0.image(reference.page);
+        let tree = SearchedTree {
+            pages: &self.workspace.pages(),
+            root: self.root,
+            id: self.tree,
+        };
+        let page_of = |reference: &Reference| tree.pages.image(reference.page);
         let visit = |level, step| path.steps[usize::from(level)] = step;
-        if let Some((position, is_rightmost)) =
-            hint.and_then(|hint| hint.follow(tree, key, page_of, visit))
-        {
-            (path.top, path.is_rightmost) = (self.root.level.into(), is_rightmost);
-            return Ok(position.found);
+        if let Some(hinted) = hint.and_then(|hint| hint.follow(tree, key, page_of, visit)) {
+            path.top = self.root.level.into();
+            path.is_rightmost = hinted.is_rightmost;
+            return Ok(hinted.position.found);
         }
+
         *path = find_path(self.workspace, self.root, self.tree, key)?;
         let leaf = staged_leaf(self.workspace, path, self.tree)?;
         find(&leaf, key, &self.workspace.pages())
@@ -209,12 +230,13 @@ impl Editor<'_> {
             Plan {
                 index: 0,
                 replaced: None,
-                left_count: None,
+                leaf_change: LeafChange::InPlace,
             },
         );
         Ok(())
     }
 
+    /// Decides how the leaf of `path` takes `record`, and checks that the store has space for that. It modifies no page.
     fn plan(
         &mut self,
         path: &TreePath,
@@ -238,13 +260,18 @@ impl Editor<'_> {
             key: record.key,
             has_key_run: record.has_key_run,
         };
-        let mut left_count = None;
-        let mut needed = path.top as u64 + 1;
+
+        // Every page of the path may have to be copied.
+        let mut needed_pages = path.top as u64 + 1;
         let mut separator_run = 0;
-        if cells.keeps_key_prefix() && !cells.needs_shorter_prefix() && cells.bytes() <= CAPACITY {
-            // The cell fits without rebuilding the leaf.
+        let fits_in_place =
+            cells.keeps_key_prefix() && !cells.needs_shorter_prefix() && cells.bytes() <= CAPACITY;
+        let leaf_change = if fits_in_place {
+            LeafChange::InPlace
         } else if self.fits_with_new_prefix(&cells) {
-            left_count = Some(cells.count());
+            LeafChange::Rebuild {
+                left_count: cells.count(),
+            }
         } else if may_balance {
             let growth = cells.whole_bytes().saturating_sub(leaf.whole_bytes());
             let omitted = if cells.replaces {
@@ -252,7 +279,8 @@ impl Editor<'_> {
             } else {
                 leaf.key_prefix().len()
             };
-            return Ok(Planned::Full(growth.saturating_sub(omitted)));
+            let added_bytes = growth.saturating_sub(omitted);
+            return Ok(Planned::Full { added_bytes });
         } else {
             let appends = found.is_err() && index == leaf.count();
             let last = LastInsert {
@@ -261,21 +289,24 @@ impl Editor<'_> {
             };
             let is_ascending = appends && (path.is_rightmost || last == *self.last_insert);
             let separator = &mut self.scratch.separator;
-            left_count = plan_split(&pages, &cells, is_ascending, separator)?;
-            if left_count.is_none() {
-                return Ok(Planned::SplitFirst(index));
-            }
-            needed += path.top as u64 + 2;
+            let Some(left_count) = plan_split(&pages, &cells, is_ascending, separator)? else {
+                return Ok(Planned::SplitFirst { index });
+            };
+            // The split may reach every level, and add a new root.
+            needed_pages += path.top as u64 + 2;
             separator_run = self.key_pages(&self.scratch.separator);
-        }
+            LeafChange::Rebuild { left_count }
+        };
+
+        // This check comes last because it allocates the runs, which the insertion must then create.
         let key_run = replaced.and_then(|replaced| replaced.key_run);
         let runs = self.runs(record, key_run, separator_run);
         self.workspace
-            .check_space_with_runs(needed, runs, self.from_reserve)?;
+            .check_space_with_runs(needed_pages, runs, self.from_reserve)?;
         Ok(Planned::Insertion(Plan {
             index,
             replaced,
-            left_count,
+            leaf_change,
         }))
     }
 
@@ -289,32 +320,37 @@ impl Editor<'_> {
         key_prefix.leaf_bytes(count, cells.whole_bytes()) <= CAPACITY
     }
 
+    /// Carries out `plan`. It cannot fail, so an insertion is never left half done.
     fn apply(&mut self, path: &mut TreePath, record: &NewCell<'_>, plan: Plan) {
         let Plan {
             index,
             replaced,
-            left_count,
+            leaf_change,
         } = plan;
         self.make_writable(path);
+
+        // A leaf that is rebuilt may get another key prefix, so its new cell is encoded with the whole key.
         let mut cell = std::mem::take(&mut self.scratch.cell);
         let page = path.steps[0].page;
-        let key_prefix = match left_count {
-            Some(_) => 0,
-            None => self.edit(page).node().key_prefix().len(),
+        let key_prefix = match leaf_change {
+            LeafChange::Rebuild { .. } => 0,
+            LeafChange::InPlace => self.edit(page).node().key_prefix().len(),
         };
         let key_run = replaced.and_then(|replaced| replaced.key_run);
         self.encode(record, key_run, key_prefix, &mut cell);
+
         *self.last_insert = LastInsert { leaf: page, index };
         let was_live = replaced.is_some_and(|replaced| replaced.live);
         let added_live = i64::from(record.live) - i64::from(was_live);
-        match left_count {
-            Some(left_count) => {
+        match leaf_change {
+            LeafChange::Rebuild { left_count } => {
                 let position = (index, replaced.is_some());
                 let new = MovedCell::whole(&cell, record.live);
                 self.redistribute(path, position, new, left_count, added_live);
             }
-            None => {
-                let (mut leaf, key) = (self.edit(page), &record.stored_key()[key_prefix..]);
+            LeafChange::InPlace => {
+                let mut leaf = self.edit(page);
+                let key = &record.stored_key()[key_prefix..];
                 match replaced {
                     Some(_) => leaf.replace(index, key, &cell, record.live),
                     None => leaf.insert(index, key, &cell, record.live),
@@ -323,6 +359,8 @@ impl Editor<'_> {
             }
         }
         self.scratch.cell = cell;
+
+        // The new cell has taken over the old key run if it needs one. A blob run is never reused.
         self.free_run(key_run.filter(|_| !record.has_key_run));
         self.free_run(replaced.and_then(|replaced| replaced.blob_run));
     }

@@ -52,28 +52,36 @@ pub(crate) fn find(
     key: &[u8],
     pages: &Pages<'_>,
 ) -> Outcome<Result<usize, usize>> {
-    let (first, prefix) = (node.first_key(), node.head_offset());
+    let first = node.first_key();
+    let prefix = node.head_offset();
     let Some(slots) = node.slots().get(first..) else {
         return Ok(Err(0));
     };
+
+    // A key without the page's key prefix sorts before or after all keys of the page.
     let key = match node.strip_key_prefix(key) {
         Some(rest) => rest,
         None if key < node.key_prefix() => return Ok(Err(0)),
         None => return Ok(Err(node.count())),
     };
+
+    // The heads narrow the search to the cells in `low..high`, without reading any cell.
     let head = head_of(key, prefix);
     let mut low = first + heads_below(slots, head);
     let remaining_slots = node.slots().get(low..).unwrap_or(&[]);
     let mut high = low + equal_heads(remaining_slots, head);
+
+    // Usually at most one cell has this head, so a lookup of an existing key ends here.
     if low < high && node.level() == 0 {
         prefetch_lines(node.cell(low).unwrap_or_default());
         if node.short_key(low) == Some(key) {
             return Ok(Ok(low));
         }
     }
+
     if prefix > 0 {
-        // Check the bytes that all keys of the page share. Any cell contains them, so use the cell that is compared next anyway,
-        // which avoids another cache miss.
+        // The heads skip the bytes that all keys of the page share, so they order `key` correctly only if it has those bytes too. Any
+        // cell contains them, so use the cell that is compared next anyway, which avoids another cache miss.
         let next = if low < high {
             low + (high - low) / 2
         } else {
@@ -90,6 +98,7 @@ pub(crate) fn find(
             Ordering::Equal => {}
         }
     }
+
     while low < high {
         let middle = low + (high - low) / 2;
         let ordering = match node.short_key(middle) {

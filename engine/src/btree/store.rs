@@ -6,7 +6,7 @@
 use super::append::EndPath;
 use super::descent::TreePath;
 use super::editor::{Editor, LastInsert, Scratch};
-use super::hints::Hints;
+use super::hints::{Hints, SearchedTree};
 use super::insert::NewRecord;
 use super::insert_queue::InsertQueue;
 use super::interleaved::prepare_writes;
@@ -360,10 +360,12 @@ impl Rooted for Store {
 impl View for Store {
     fn get(&self, tree: TreeId, key: &[u8]) -> Outcome<Option<Record<'_>>> {
         let pages = self.pages();
-        match self
-            .hints
-            .find((&pages, self.root.tree(tree), tree as u8), key)?
-        {
+        let searched = SearchedTree {
+            pages: &pages,
+            root: self.root.tree(tree),
+            id: tree as u8,
+        };
+        match self.hints.find(searched, key)? {
             Some(position) => found_record(&pages, &position.leaf, position.found),
             None => Ok(None),
         }

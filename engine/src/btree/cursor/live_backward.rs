@@ -1,6 +1,6 @@
 //! Backward iteration over the records that are marked as live. It skips subtrees that contain no such record.
 
-use super::{Cursor, Level, Levels, Side};
+use super::{Cursor, Level, Levels, Location, Side};
 use crate::btree::descent::child;
 use crate::btree::record::Entry;
 use crate::pages::Outcome;
@@ -23,11 +23,11 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// As for [`Cursor::seek`].
     pub fn previous_live(&mut self) -> Outcome<Option<Entry<'v>>> {
-        if self.is_before_start || self.root.is_empty() {
+        if self.location == Location::BeforeStart || self.root.is_empty() {
             return Ok(None);
         }
         let (levels, end) = match &self.levels[0] {
-            Some(leaf) if !self.is_past_end => (self.levels, leaf.index),
+            Some(leaf) if self.location == Location::OnPath => (self.levels, leaf.index),
             _ => {
                 let levels = self.descend_side(self.levels, Side::Last)?;
                 (levels, self.leaf(&levels)?.node.count())
@@ -55,9 +55,7 @@ impl<'v> Cursor<'v> {
             levels = previous;
             end = self.leaf(&levels)?.index;
         }
-        self.levels = self.descend_side(levels, Side::First)?;
-        (self.is_past_end, self.is_before_start) = (false, true);
-        Ok(None)
+        self.move_before_start(levels)
     }
 
     /// The path to the previous leaf whose live count is not 0, positioned after its last cell.
