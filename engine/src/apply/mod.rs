@@ -210,10 +210,13 @@ impl<W: Writer> Context<'_, W> {
             value: (!put.ignore_value).then_some(value),
             lease: (!put.ignore_lease).then_some(put.lease),
         };
+
+        // This is the only step that can fail. The counters change after it, so that a retry gets the same revision.
         self.change().put(revision, new, previous.as_mut())?;
         *self.changes += 1;
         self.applier.put_bytes += (put.key.len() + value.length()) as u64;
         self.response.take(bytes_of(previous.as_ref()));
+
         // Charge the budget for the old value. It may have been decompressed, which the command's length does not account for.
         let kept_bytes = self.applier.scratch.kept_value_bytes();
         self.budget
@@ -411,6 +414,8 @@ impl ApplyTask {
         events: &mut Events,
     ) -> Outcome<Step<Applied>> {
         let mut step = self.work(applier, store, budget, events)?;
+
+        // A refused command counts as applied too. The revision advances first, because `skip` adds it to the state digest.
         match &step {
             Step::Done(applied) => {
                 mix_outcome(&mut applier.scratch.changed, applied);
@@ -423,6 +428,8 @@ impl ApplyTask {
             }
             Step::Yield => return Ok(step),
         }
+
+        // Only the member that responds collects a response, so its size must not affect the digest above.
         if self.response.is_exceeded() && matches!(step, Step::Done(_)) {
             step = Step::Done(Applied::TooLargeToAnswer);
         }
@@ -440,6 +447,7 @@ impl ApplyTask {
         if let Some(refusal) = applier.alarms.refusal(self.effect) {
             return Ok(Step::Refused(refusal));
         }
+
         // Permissions cannot change between slices either, so they are checked only once.
         if let Some(authorization) = &mut self.authorization {
             if applier.auth.enabled {
@@ -451,6 +459,7 @@ impl ApplyTask {
             }
             self.authorization = None;
         }
+
         let mut context = Context {
             applier,
             store,

@@ -73,6 +73,14 @@ pub(crate) struct NewValue<'a> {
     pub(crate) lease: Option<i64>,
 }
 
+/// What a change does with the key's current value.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum OldValue {
+    /// The new version gets the same value, as for `ignore_value`.
+    Keep,
+    Discard,
+}
+
 /// The key's state before a change.
 #[derive(Clone, Copy, Debug)]
 struct PreviousKeyState {
@@ -160,9 +168,14 @@ impl<W: Writer> Change<'_, W> {
         new: NewValue<'_>,
         previous: Option<&mut KeyValues>,
     ) -> Outcome<()> {
-        let keep_value = new.value.is_none();
-        let lookup = self.read(revision, new.key, None, keep_value, previous)?;
+        let old_value = match new.value {
+            Some(_) => OldValue::Discard,
+            None => OldValue::Keep,
+        };
+        let lookup = self.read(revision, new.key, None, old_value, previous)?;
         let live = lookup.live();
+
+        // The value may borrow from these buffers while the writes borrow `self`, so they are taken out until the end.
         let kept = std::mem::take(&mut self.scratch.value);
         let kept_packed = std::mem::take(&mut self.scratch.packed);
         let (value, digest_input) = match new.value {
@@ -174,6 +187,7 @@ impl<W: Writer> Change<'_, W> {
                 (packed.unwrap_or(StoredValue::Plain(&kept)), &kept[..])
             }
         };
+
         let old_lease = live.map_or(0, |live| live.lease);
         let change = NewRevisionRow {
             revision,
@@ -189,12 +203,16 @@ impl<W: Writer> Change<'_, W> {
             previous: lookup.before.map(|before| before.modified),
             jump: lookup.pushed.jump,
         };
+
+        // A put that fails is retried from the start, so only the attempt that succeeds is hashed.
         let outcome = self.write_put(&change, value, &lookup, old_lease);
         if outcome.is_ok() {
             self.add_to_digest(&change, digest_input);
             self.add_to_key_changes(&change, value);
         }
-        (self.scratch.value, self.scratch.packed) = (kept, kept_packed);
+
+        self.scratch.value = kept;
+        self.scratch.packed = kept_packed;
         outcome
     }
 
@@ -211,6 +229,8 @@ impl<W: Writer> Change<'_, W> {
             self.detach(old_lease, change.key)?;
             self.attach(change.lease, change.key)?;
         }
+
+        // The key's state is the last write. Until then, a retry reads the same state and repeats the same writes.
         let live_fields = LiveFields {
             create: change.create,
             version: change.version,
@@ -223,6 +243,8 @@ impl<W: Writer> Change<'_, W> {
             },
         };
         self.write_key(change.revision, change.key, lookup, Some(live_fields))?;
+
+        // Nothing can fail any more, so a retry cannot record the event twice.
         let pair = KeyValue {
             key: change.key,
             create_revision: change.create,
@@ -248,7 +270,7 @@ impl<W: Writer> Change<'_, W> {
         previous: Option<&mut KeyValues>,
     ) -> Outcome<bool> {
         let known_row = batched.as_ref().and_then(|batched| batched.row);
-        let lookup = self.read(revision, key, known_row, false, previous)?;
+        let lookup = self.read(revision, key, known_row, OldValue::Discard, previous)?;
         let Some(before) = lookup.live() else {
             return Ok(false);
         };
@@ -305,30 +327,32 @@ impl<W: Writer> Change<'_, W> {
     }
 
     /// Reads the key's current state, and adds the new version to the key's version index (see [`spine`](super::spine)). The
-    /// encoded roots of the older version trees go to `scratch.spine`. If `keep_value` is set, copies the old value to
+    /// encoded roots of the older version trees go to `scratch.spine`. With [`OldValue::Keep`], copies the old value to
     /// `scratch.value`. `known_row` avoids the lookup of the key's row.
     fn read(
         &mut self,
         revision: Revision,
         key: &[u8],
         known_row: Option<&[u8]>,
-        keep_value: bool,
+        old_value: OldValue,
         previous: Option<&mut KeyValues>,
     ) -> Outcome<KeyLookup> {
         self.scratch.spine.clear();
         self.scratch.value.clear();
         self.scratch.packed.clear();
-        let first = PushResult {
-            rank: 1,
-            jump: None,
-        };
+
         let store = &*self.store;
         let row = match known_row {
             Some(row) => Some(decode_inline_key_row(store, key, row)?),
             None => stored_key_row(store, key)?,
         };
+        // A compacted tombstone counts as no row, but the key keeps its slot until that row is removed.
         let slot = row.and_then(|row| row.slot);
         let Some(row) = row.filter(|row| is_visible(row, self.compacted)) else {
+            let first = PushResult {
+                rank: 1,
+                jump: None,
+            };
             return Ok(KeyLookup {
                 before: None,
                 pushed: first,
@@ -338,6 +362,9 @@ impl<W: Writer> Change<'_, W> {
         if row.modified >= revision {
             return bad_record(TreeId::Keys, key, "its revision is in the future");
         }
+
+        // Reading the old value may need further pages and decompression, so it is read only on request.
+        let keep_value = old_value == OldValue::Keep;
         if let Some(version) = current_version(&row)
             && (keep_value || previous.is_some())
         {
@@ -357,6 +384,7 @@ impl<W: Writer> Change<'_, W> {
                 });
             }
         }
+
         let mut older = row.older_trees();
         let spine = &mut self.scratch.spine;
         let pushed = spine::push(
@@ -399,6 +427,7 @@ impl<W: Writer> Change<'_, W> {
         append_change(self.store, change.revision, (row, is_counted), blob)
     }
 
+    /// Writes the key's new state, to its row or to its slot. `pair` is `None` for a tombstone.
     fn write_key(
         &mut self,
         modified: Revision,
@@ -406,7 +435,8 @@ impl<W: Writer> Change<'_, W> {
         lookup: &KeyLookup,
         pair: Option<LiveFields<'_>>,
     ) -> Outcome<()> {
-        let (is_live, was_live) = (pair.is_some(), lookup.live().is_some());
+        let is_live = pair.is_some();
+        let was_live = lookup.live().is_some();
         let slot = match lookup.slot {
             // In a large store, a newly created key gets a slot immediately. An existing key without one waits for the layout
             // migration.
@@ -415,6 +445,7 @@ impl<W: Writer> Change<'_, W> {
             }
             slot => slot,
         };
+
         let row = &mut self.scratch.row;
         row.clear();
         let new = NewKeyRow {
@@ -425,9 +456,12 @@ impl<W: Writer> Change<'_, W> {
             slot: slot.filter(|_| !is_live),
         };
         new.encode(row);
+
+        // The slot is written before the row that refers to it, because that row determines whether the slot is current.
         if let Some(slot) = slot.filter(|_| is_live) {
             key_metadata::put(self.store, slot, row, &mut self.scratch.metadata)?;
             if was_live {
+                // The key's row already refers to the slot, so an update dirties no page of `keys`.
                 return Ok(());
             }
             row.clear();

@@ -9,6 +9,7 @@ impl Raft {
     /// batched per call, so more inputs between two calls give larger batches.
     pub fn drain(&mut self, output: &mut Output) {
         output.clear();
+
         match self.role {
             Role::Leader => {
                 self.replicate();
@@ -20,6 +21,7 @@ impl Raft {
             }
             Role::PreCandidate | Role::Candidate => {}
         }
+
         self.collect_write(output);
         self.collect_committed(output);
         std::mem::swap(&mut output.messages, &mut self.outbox);
@@ -30,11 +32,13 @@ impl Raft {
             &mut output.snapshots_needed,
             &mut self.requests.snapshots_needed,
         );
+
         let leadership = self.leadership();
         if self.reported_leadership != Some(leadership) {
             self.reported_leadership = Some(leadership);
             output.leadership = Some(leadership);
         }
+
         self.evict();
     }
 

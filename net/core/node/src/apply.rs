@@ -330,66 +330,85 @@ impl Pipeline {
         self.follows_short_expiry = false;
         let mut warm_entries = 0;
         loop {
-            if self.current.is_none() {
-                let has_yielded = std::mem::take(&mut self.has_yielded);
-                let must_yield = has_yielded
-                    || limits.entries == 0
-                    || limits.budget.left() == 0
-                    || limits
-                        .used_bytes
-                        .is_some_and(|limit| store.used_bytes() > limit);
-                if must_yield && !self.entries.is_empty() {
-                    // Publish the finished entries and respond before the next one starts.
-                    return Ok(Pause::Budget);
-                }
-                if let Some(pages) = self.lacks_free_pages(store, limits) {
-                    return Ok(Pause::FreePages(pages));
-                }
-                limits.entries = limits.entries.saturating_sub(1);
-                if warm_entries == 0 && self.entries.len() > 1 {
-                    let commands = self.entries.iter().map(|entry| &entry.data[..]);
-                    warm_entries = warm_cache(store, commands);
-                }
-                warm_entries = warm_entries.saturating_sub(1);
-                let Some(entry) = self.entries.pop_front() else {
-                    return Ok(Pause::Idle);
-                };
-                match entry.kind {
-                    EntryKind::Command
-                        if self.skipped_index_remainder == Some(entry.index % 16) =>
-                    {
-                        self.skip(entry);
-                    }
-                    EntryKind::Command => {
-                        let task = self.task(&entry)?;
-                        // No client waits for a lease expiry, so consecutive expiries are published together.
-                        let is_expiry =
-                            task.may_change_many_keys() && task.request() == RequestId::default();
-                        let joins_expiry_batch = is_expiry && self.follows_short_expiry;
-                        if self.dirty && task.may_change_many_keys() && !joins_expiry_batch {
-                            self.entries.push_front(entry);
-                            return Ok(Pause::Budget);
-                        }
-                        self.follows_short_expiry = is_expiry;
-                        self.current = Some(task);
-                        self.started.push(entry);
-                        self.current_since_ms = limits.now_ms;
-                    }
-                    EntryKind::Empty => self.skip(entry),
-                    EntryKind::Configuration => {
-                        self.entries.push_front(entry);
-                        return Ok(Pause::Configuration);
-                    }
-                }
-                continue;
-            }
-            if !limits.budget.take() {
-                return Ok(Pause::Budget);
-            }
-            if let Some(pause) = self.step(store, limits, events)? {
+            let pause = if self.current.is_none() {
+                self.start_next(store, limits, &mut warm_entries)?
+            } else if limits.budget.take() {
+                self.step(store, limits, events)?
+            } else {
+                Some(Pause::Budget)
+            };
+            if let Some(pause) = pause {
                 return Ok(pause);
             }
         }
+    }
+
+    /// Starts the next entry, unless applying has to pause first. `warm_entries` counts the queued entries whose rows were already
+    /// loaded into the CPU's cache.
+    fn start_next(
+        &mut self,
+        store: &Store,
+        limits: &mut Limits,
+        warm_entries: &mut usize,
+    ) -> Result<Option<Pause>, NodeError> {
+        let has_yielded = std::mem::take(&mut self.has_yielded);
+        let must_yield = has_yielded
+            || limits.entries == 0
+            || limits.budget.left() == 0
+            || limits
+                .used_bytes
+                .is_some_and(|limit| store.used_bytes() > limit);
+        if must_yield && !self.entries.is_empty() {
+            // Publish the finished entries and respond before the next one starts.
+            return Ok(Some(Pause::Budget));
+        }
+        if let Some(pages) = self.lacks_free_pages(store, limits) {
+            return Ok(Some(Pause::FreePages(pages)));
+        }
+        limits.entries = limits.entries.saturating_sub(1);
+
+        // Searching for several keys together is faster, because their cache misses overlap.
+        if *warm_entries == 0 && self.entries.len() > 1 {
+            let commands = self.entries.iter().map(|entry| &entry.data[..]);
+            *warm_entries = warm_cache(store, commands);
+        }
+        *warm_entries = warm_entries.saturating_sub(1);
+
+        let Some(entry) = self.entries.pop_front() else {
+            return Ok(Some(Pause::Idle));
+        };
+        match entry.kind {
+            EntryKind::Command if self.skipped_index_remainder == Some(entry.index % 16) => {
+                self.skip(entry);
+            }
+            EntryKind::Command => return self.start_command(entry, limits.now_ms),
+            EntryKind::Empty => self.skip(entry),
+            EntryKind::Configuration => {
+                self.entries.push_front(entry);
+                return Ok(Some(Pause::Configuration));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Makes `entry` the current one, or puts it back if the finished entries should be published first.
+    fn start_command(&mut self, entry: Entry, now_ms: u64) -> Result<Option<Pause>, NodeError> {
+        let task = self.task(&entry)?;
+
+        // Nothing is published within an entry, so a long one would delay the responses to earlier ones. No client waits for a lease
+        // expiry, so consecutive expiries are published together.
+        let is_expiry = task.may_change_many_keys() && task.request() == RequestId::default();
+        let joins_expiry_batch = is_expiry && self.follows_short_expiry;
+        if self.dirty && task.may_change_many_keys() && !joins_expiry_batch {
+            self.entries.push_front(entry);
+            return Ok(Some(Pause::Budget));
+        }
+
+        self.follows_short_expiry = is_expiry;
+        self.current = Some(task);
+        self.started.push(entry);
+        self.current_since_ms = now_ms;
+        Ok(None)
     }
 
     /// The number of free pages that the next entry needs, if fewer are free. Pages replaced by copy-on-write are not reclaimed in
@@ -443,6 +462,7 @@ impl Pipeline {
         self.dirty = true;
     }
 
+    /// Runs one slice of the current entry. Returns `None` if that has finished the entry.
     fn step(
         &mut self,
         store: &mut Store,
@@ -453,6 +473,7 @@ impl Pipeline {
         let (Some(task), Some(entry)) = (&mut self.current, self.started.last()) else {
             unreachable!("an entry must be in progress");
         };
+
         let outcome = match task.step(&mut self.applier, store, &mut limits.budget, events) {
             Ok(Step::Yield) => {
                 self.has_yielded = true;
@@ -461,6 +482,7 @@ impl Pipeline {
             Ok(Step::Done(applied)) => Ok(applied),
             Ok(Step::Refused(refusal)) => Err(refusal),
             Err(PageAccessError::NeedPages(mut faults)) => {
+                // Request the pages of the following commands too, so that they do not each wait for the disk in turn.
                 let next = self.entries.iter();
                 let next = next.filter(|entry| entry.kind == EntryKind::Command);
                 let commands = [&entry.data].into_iter();
@@ -470,6 +492,7 @@ impl Pipeline {
             }
             Err(error) => return Pause::from_page_error(error).map(Some),
         };
+
         self.applied_entries
             .record(&mut self.applier, Some(task), outcome.is_ok());
         let request = task.request();
@@ -479,6 +502,7 @@ impl Pipeline {
         self.recent_digests.note(&self.applier.state());
         self.current = None;
         self.dirty = true;
+
         if request.member != self.nonce && request != RequestId::default() {
             self.foreign_commands.add(&entry.data);
         }
@@ -487,7 +511,26 @@ impl Pipeline {
             let command = entry.data.clone();
             self.long_entries.push(LongEntry { command, took_ms });
         }
-        match &outcome {
+        self.note_effects(&outcome)?;
+
+        // Every member tracks all leases, so the node also needs the grants and revocations that other members proposed.
+        let changes_leases = matches!(
+            outcome,
+            Ok(Applied::LeaseGranted { .. } | Applied::LeaseRevoked { .. })
+        );
+        if request.member == self.nonce || changes_leases {
+            self.unpublished.push(CommandResult {
+                request,
+                outcome,
+                took_ms,
+            });
+        }
+        Ok(None)
+    }
+
+    /// Records what a finished command has changed in the state that is kept outside the store.
+    fn note_effects(&mut self, outcome: &Result<Applied, Refusal>) -> Result<(), NodeError> {
+        match outcome {
             Ok(Applied::MemberAttributes(record)) => {
                 self.note_member(record.id, Some(record.clone()));
             }
@@ -502,19 +545,7 @@ impl Pipeline {
             }) => self.token_changes.push(change.clone()),
             _ => {}
         }
-        if request.member == self.nonce
-            || matches!(
-                outcome,
-                Ok(Applied::LeaseGranted { .. } | Applied::LeaseRevoked { .. })
-            )
-        {
-            self.unpublished.push(CommandResult {
-                request,
-                outcome,
-                took_ms,
-            });
-        }
-        Ok(None)
+        Ok(())
     }
 
     /// Publishes the root if entries have finished and none is in progress. Returns what publishing has to wait for, if anything.
@@ -522,6 +553,8 @@ impl Pipeline {
         if !self.dirty || self.is_inside_entry() {
             return Ok(None);
         }
+
+        // The revision and the applied index are saved first, so that every root describes its own contents.
         if let Err(error) = self.applier.save(store) {
             return Pause::from_page_error(error).map(Some);
         }

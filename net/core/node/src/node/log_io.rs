@@ -78,6 +78,7 @@ impl LogIo {
         let Some(number) = output.write else {
             return Ok(());
         };
+
         let (wal, mut position) = (&mut storage.wal, None);
         if let Some(state) = output.hard_state {
             let record = LogHardState {
@@ -100,6 +101,8 @@ impl LogIo {
             };
             position = Some(wal.append(Record::Entry(record))?);
         }
+
+        // Records become durable in order, so the whole write is durable once its last record is.
         let Some(position) = position else {
             unreachable!("a Raft write must hold a hard state, a snapshot or entries");
         };

@@ -21,6 +21,7 @@ impl<D: Disk> Node<D> {
                 turn.refused.extend(self.forwarding.refused(id));
             }
         }
+
         loop {
             raft.drain(output);
             if output.is_empty() {
@@ -28,12 +29,14 @@ impl<D: Disk> Node<D> {
                 self.admission.wal_space.note_appended(&storage.wal);
                 return Ok(());
             }
+
             // Messages may be sent before this output's write is durable, because Raft holds back the messages that must wait.
             // Raft's snapshot messages are dropped, because the first part of a snapshot transfer carries the same information.
             let messages = output.messages.drain(..);
             let messages =
                 messages.filter(|message| !matches!(message.body, Body::Snapshot { .. }));
             turn.messages.extend(messages);
+
             if output.install.is_some() {
                 // The snapshot includes the committed entries that are not applied yet.
                 storage.pipeline.abandon();
@@ -43,6 +46,7 @@ impl<D: Disk> Node<D> {
             (self.log_io).write(output, storage, &mut self.incoming, &mut self.disk)?;
             storage.pipeline.queue(output.committed.drain(..));
             (self.log_io).start_reads(output, raft, &mut storage.wal, &mut self.disk)?;
+
             self.reads.take_from(&mut output.reads, &mut self.leases);
             for id in output.refused.drain(..) {
                 turn.refused.extend(self.forwarding.refused(id));
@@ -66,6 +70,7 @@ impl<D: Disk> Node<D> {
         let (raft, storage, admission) = (&mut self.raft, &mut self.storage, &mut self.admission);
         let checkpoints = &mut self.checkpoints;
         (self.applying).run(raft, storage, admission, checkpoints, now_ms, turn)?;
+
         let pipeline = &mut storage.pipeline;
         turn.token_changes.extend(pipeline.take_token_changes());
         turn.long_entries.extend(pipeline.take_long_entries());
@@ -79,6 +84,8 @@ impl<D: Disk> Node<D> {
                 turn.results_mut().push(result);
             }
         }
+
+        // Raft learns the applied index only once it is published, because linearizable reads are released up to that index.
         if !pipeline.is_dirty() {
             let state = storage.state();
             raft.applied(state.applied_index);
