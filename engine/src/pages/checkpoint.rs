@@ -57,6 +57,23 @@ enum Phase {
     Done,
 }
 
+/// What a job does next while it has pages left to write.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum NextIo {
+    Write,
+    Sync,
+    AwaitCompletion,
+    AwaitAllowance,
+}
+
+/// Which of the pages that were dirty at its start a job writes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Coverage {
+    AllDirty,
+    /// Only the pages that are unlikely to change again.
+    Settled,
+}
+
 /// The state that only a checkpoint needs: its meta page and used-page map.
 #[derive(Debug)]
 pub(super) struct CheckpointParts {
@@ -73,8 +90,7 @@ pub struct CheckpointJob {
     pub(super) frozen: FrozenPages,
     pub(super) generation: Generation,
     pub(super) checkpoint: Option<Box<CheckpointParts>>,
-    /// Whether the job writes every page that was dirty when it started.
-    pub(super) covers_all_dirty: bool,
+    pub(super) coverage: Coverage,
     /// Checksums from earlier write-outs, for references to clean pages that do not hold their checksum yet.
     pub(super) earlier_checksums: Vec<Arc<WrittenPages>>,
     /// Checksums of the pages written, and of those looked up in `earlier_checksums`.
@@ -120,7 +136,7 @@ impl CheckpointJob {
         frozen: FrozenPages,
         generation: Generation,
         checkpoint: Option<CheckpointParts>,
-        covers_all_dirty: bool,
+        coverage: Coverage,
         plan: WritePlan,
     ) -> CheckpointJob {
         let earlier_checksums = super::space::lock(&frozen.space().written).snapshot();
@@ -128,7 +144,7 @@ impl CheckpointJob {
             frozen,
             generation,
             checkpoint: checkpoint.map(Box::new),
-            covers_all_dirty,
+            coverage,
             earlier_checksums,
             written: WrittenPages::default(),
             file: plan.file,
@@ -204,33 +220,42 @@ impl CheckpointJob {
             if self.failure.is_some() {
                 self.phase = Phase::Done;
             }
+
             match self.phase {
                 Phase::Done if self.is_finished() => return Progress::Finished,
                 Phase::Done => return Progress::Waiting,
                 Phase::Gathering if self.frozen.gather(IMAGES_PER_STEP) => self.next_phase(),
                 Phase::Gathering => return Progress::Paced,
                 Phase::Pages | Phase::UsedMap if self.is_phase_over() => self.next_phase(),
-                Phase::Pages | Phase::UsedMap => {
-                    let needs_sync = self.unsynced >= self.sync_bytes;
-                    if self.is_syncing || self.in_flight >= self.max_in_flight {
-                        return Progress::Waiting;
-                    }
-                    if !needs_sync && self.allowance == 0 {
-                        return Progress::Paced;
-                    }
-                    if needs_sync && self.in_flight > 0 {
-                        return Progress::Waiting;
-                    }
-                    if needs_sync {
-                        self.sync(disk)
-                    } else {
-                        self.write_some(disk)
-                    }
-                }
+                Phase::Pages | Phase::UsedMap => match self.next_io() {
+                    NextIo::Write => self.write_some(disk),
+                    NextIo::Sync => self.sync(disk),
+                    NextIo::AwaitCompletion => return Progress::Waiting,
+                    NextIo::AwaitAllowance => return Progress::Paced,
+                },
+                // Each of these phases is one operation that runs alone. `on_completion` starts the next phase.
                 Phase::FinalSync | Phase::Meta if self.in_flight > 0 => return Progress::Waiting,
                 Phase::FinalSync => self.sync(disk),
                 Phase::Meta => self.write_meta(disk),
             }
+        }
+    }
+
+    fn next_io(&self) -> NextIo {
+        if self.is_syncing || self.in_flight >= self.max_in_flight {
+            return NextIo::AwaitCompletion;
+        }
+
+        // An fsync that is due needs no allowance, but it covers only the writes that have completed.
+        let needs_sync = self.unsynced >= self.sync_bytes;
+        if needs_sync && self.in_flight > 0 {
+            NextIo::AwaitCompletion
+        } else if needs_sync {
+            NextIo::Sync
+        } else if self.allowance == 0 {
+            NextIo::AwaitAllowance
+        } else {
+            NextIo::Write
         }
     }
 
@@ -267,12 +292,14 @@ impl CheckpointJob {
             Phase::Pages => self.gather_pages(),
             _ => self.gather_used_map(),
         };
+
         let bytes = buffer.len() as u64;
         let charge = bytes.max(self.min_charge);
         self.allowance = self.allowance.saturating_sub(charge);
         self.unsynced += charge;
         self.charged_bytes += charge;
         self.written_bytes += bytes;
+
         self.in_flight += 1;
         let offset = first.offset();
         disk.submit(
@@ -302,10 +329,13 @@ impl CheckpointJob {
         let min_bytes = usize::from(first.pages) * PAGE_BYTES;
         let mut buffer = self.buffers.take(min_bytes.max(WRITE_BYTES));
         let max_bytes = self.sync_bytes.min(WRITE_BYTES as u64) as usize;
-        let (start, mut end) = (self.next, first.page);
+
+        let start = self.next;
+        let mut end = first.page;
         while let Some(frozen) = self.frozen.pages().get(self.next).copied() {
             let bytes = usize::from(frozen.pages) * PAGE_BYTES;
             let at = buffer.len();
+            // An image is never divided, so the first one may exceed `max_bytes`.
             if frozen.page != end || (at > 0 && at + bytes > max_bytes) {
                 break;
             }
@@ -314,6 +344,7 @@ impl CheckpointJob {
             end = PageNumber(frozen.page.0 + u32::from(frozen.pages));
             self.next += 1;
         }
+
         // A leaf usually precedes its runs, so it is finished only now that their checksums are known.
         let (pages, _) = buffer.as_chunks_mut::<PAGE_BYTES>();
         for index in start..self.next {
@@ -393,20 +424,23 @@ impl CheckpointJob {
             self.unsynced == 0 && self.in_flight == 0 && self.failure.is_none(),
             "the meta page would reference pages that are not durable"
         );
-        let (written, earlier_checksums) = (&mut self.written, &self.earlier_checksums);
         let Some(parts) = &mut self.checkpoint else {
             unreachable!("only a checkpoint may write a meta page")
         };
+
+        // The meta page is the parent of the roots, whose checksums were not known when the job started.
         for (reference, _) in &mut parts.meta.roots {
             if reference.page != PageNumber::NONE && !reference.is_filled() {
-                fill(reference, written, earlier_checksums);
+                fill(reference, &mut self.written, &self.earlier_checksums);
             }
         }
+
         let mut buffer = AlignedBuffer::zeroed(PAGE_BYTES);
         let Some(page) = buffer.first_chunk_mut::<PAGE_BYTES>() else {
             unreachable!("the buffer must be one page long")
         };
         parts.meta.encode(parts.slot, page);
+
         let offset = PageNumber(parts.slot).offset();
         self.written_bytes += PAGE_BYTES as u64;
         self.in_flight += 1;
@@ -463,6 +497,7 @@ impl CheckpointJob {
         if let Some(buffer) = completion.buffer {
             self.buffers.release(buffer);
         }
+
         if let Err(error) = completion.result {
             // No automatic retry: after a failure the disk's contents are unknown. Any other error takes precedence over a full
             // disk.
@@ -471,11 +506,15 @@ impl CheckpointJob {
             }
             return;
         }
-        if matches!(self.phase, Phase::FinalSync | Phase::Meta) && self.in_flight == 0 {
-            // The operation that completed was the final fsync or the meta page write.
-            if self.is_syncing || self.phase == Phase::Meta {
-                self.next_phase();
-            }
+
+        // `FinalSync` begins while page writes may still be in flight, so only the completion of an fsync ends it.
+        let ends_phase = match self.phase {
+            Phase::FinalSync => self.is_syncing,
+            Phase::Meta => true,
+            Phase::Gathering | Phase::Pages | Phase::UsedMap | Phase::Done => false,
+        };
+        if ends_phase && self.in_flight == 0 {
+            self.next_phase();
         }
         self.is_syncing = false;
     }

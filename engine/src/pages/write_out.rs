@@ -5,7 +5,7 @@
 //! sequence number of a batch of changes.
 
 use super::bitmap::Bitmap;
-use super::checkpoint::{CheckpointJob, CheckpointParts, WritePlan};
+use super::checkpoint::{CheckpointJob, CheckpointParts, Coverage, WritePlan};
 use super::frozen::{FrozenPage, FrozenPages};
 use super::identity::{Generation, PAGE_BYTES, Reference};
 use super::image::PageImage;
@@ -61,15 +61,16 @@ impl Workspace {
     /// publication.
     pub(crate) fn begin_checkpoint(&mut self, mut meta: Meta, plan: WritePlan) -> CheckpointJob {
         assert!(self.is_published(), "cannot checkpoint unpublished changes");
+
         let generation = self.next_generation();
         meta.summary.generation = generation;
         meta.summary.identity = self.on_disk.current.identity;
         meta.stamp = self.published();
+
+        // The used-page map is built now, because the allocator keeps changing while the job runs.
         let image = Arc::new(self.allocator.used_image());
-        let (current, previous) = (
-            &self.on_disk.current_locations,
-            &self.on_disk.previous_locations,
-        );
+        let current = &self.on_disk.current_locations;
+        let previous = &self.on_disk.previous_locations;
         let (fixed_pages, locations) = write_maps(
             &image,
             generation,
@@ -78,6 +79,8 @@ impl Workspace {
         meta.directories.clone_from(&locations.directories);
         meta.pages = image.last().map_or(0, |last| u64::from(last) + 1);
         self.allocator.begin_image(image);
+
+        // Overwrite the older meta page, so that a torn write leaves the newest checkpoint intact.
         let slot = 1 - self.on_disk.slot;
         let parts = CheckpointParts {
             meta,
@@ -87,7 +90,7 @@ impl Workspace {
         };
         let stamp = self.published();
         let frozen = self.freeze(stamp, Workspace::take_dirty);
-        CheckpointJob::new(frozen, generation, Some(parts), true, plan)
+        CheckpointJob::new(frozen, generation, Some(parts), Coverage::AllDirty, plan)
     }
 
     /// Starts writing all dirty pages, including unpublished ones, without a checkpoint. This bounds the memory that a batch of any
@@ -95,7 +98,13 @@ impl Workspace {
     pub(crate) fn begin_spill(&mut self, plan: WritePlan) -> CheckpointJob {
         let stamp = self.seal();
         let frozen = self.freeze(stamp, Workspace::take_dirty);
-        CheckpointJob::new(frozen, self.next_generation(), None, true, plan)
+        CheckpointJob::new(
+            frozen,
+            self.next_generation(),
+            None,
+            Coverage::AllDirty,
+            plan,
+        )
     }
 
     /// Starts writing the settled pages (those that are unlikely to change again) ahead of the next checkpoint, so that history and
@@ -103,7 +112,13 @@ impl Workspace {
     pub(crate) fn begin_write_back(&mut self, plan: WritePlan) -> CheckpointJob {
         let stamp = self.seal();
         let frozen = self.freeze(stamp, Workspace::take_settled);
-        CheckpointJob::new(frozen, self.next_generation(), None, false, plan)
+        CheckpointJob::new(
+            frozen,
+            self.next_generation(),
+            None,
+            Coverage::Settled,
+            plan,
+        )
     }
 
     /// Freezes the images selected by `take`, and pins `stamp` to keep them.
@@ -151,12 +166,16 @@ impl Workspace {
             job.is_finished(),
             "pages would be marked clean before they are written"
         );
+
+        // The checksums are recorded before any image is dropped, because they verify the page when it is next loaded.
         if !std::mem::replace(&mut job.checksums_recorded, true) {
             // Drop the job's references to the checksum maps of earlier write-outs, so that the new checksums can be merged into
             // those maps.
             job.earlier_checksums.clear();
-            self.record_written_pages(std::mem::take(&mut job.written), job.covers_all_dirty);
+            let covers_all_dirty = job.coverage == Coverage::AllDirty;
+            self.record_written_pages(std::mem::take(&mut job.written), covers_all_dirty);
         }
+
         // Process the pages in reverse write order, so that inner pages become resident first. They are accessed most often.
         let left = &job.frozen.pages()[..job.frozen.pages().len() - job.cleaned_images];
         let batch = &left[left.len().saturating_sub(limit)..];
@@ -176,6 +195,7 @@ impl Workspace {
             .used_bytes
             .store(self.used_bytes(), Ordering::Relaxed);
         while !self.mark_clean_batch(&mut job, usize::MAX) {}
+
         let Some(pin) = self.on_disk.job_pin.take() else {
             unreachable!("a job must be finished only once")
         };
@@ -184,6 +204,7 @@ impl Workspace {
             self.on_disk.has_failed = true;
             return Err(failure);
         }
+
         let mut summary = WriteOutSummary {
             checkpoint: None,
             written_bytes: job.written_bytes,
@@ -199,9 +220,11 @@ impl Workspace {
             on_disk.previous_locations =
                 std::mem::replace(&mut on_disk.current_locations, parts.locations);
             on_disk.slot = parts.slot;
+            // The new meta page is durable, so the pages that only the overwritten checkpoint referenced may now be reused.
             self.allocator.finish_image();
             summary.checkpoint = Some(parts.meta.summary);
         }
+
         self.unpin_job(pin);
         self.collect();
         Ok(summary)

@@ -181,6 +181,7 @@ impl PageFile {
             job.restart();
             self.overwrite_space = OverwriteSpace::Retrying;
         }
+
         let before = job.charged_bytes();
         job.charge_at_least(slice.min_charge);
         job.sync_after(slice.sync_bytes);
@@ -189,6 +190,7 @@ impl PageFile {
         }
         let progress = job.step(disk, slice.bytes);
         let charged = job.charged_bytes() - before;
+
         match progress {
             Progress::Waiting => self.waits_for_disk = true,
             Progress::Paced if slice.bytes == 0 => turn.work_later = true,
