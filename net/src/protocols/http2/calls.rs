@@ -186,9 +186,11 @@ impl Calls {
         let mut events = std::mem::take(&mut self.events);
         let received = self.connection.receive(self.time(now), input, &mut events);
         if received.is_err() {
+            // A protocol error ends the connection, so the requests before it must not start either.
             events.clear();
             self.drop_calls();
         }
+
         let mut read_context = ReadContext {
             input,
             router,
@@ -198,7 +200,9 @@ impl Calls {
         for event in events.drain(..) {
             self.handle(event, &mut read_context);
         }
+        // `resume` uses the same buffer, so it is put back first.
         self.events = events;
+
         self.update_back_pressure();
         self.resume();
     }
@@ -293,6 +297,7 @@ impl Calls {
             .timeout
             .and_then(|timeout| read_context.now.checked_add(timeout));
         self.track_deadline(deadline);
+
         let (path, method) = read_context.router.method(index);
         let context = RequestContext {
             path,
@@ -301,25 +306,26 @@ impl Calls {
             connection: Rc::clone(&self.info),
             counts: read_context.router.counts(index),
         };
-        let streaming = matches!(method, Method::Streaming(_));
         let mut call = Call::new(id, head, BodyHandling::Streaming);
         call.deadline = deadline;
         call.incoming.complete = complete;
-        if !streaming {
+
+        // A streaming handler fetches its own messages, so it is ready at once. A unary call waits for its message.
+        if matches!(method, Method::Streaming(_)) {
+            self.table.insert(call);
+            self.streaming += 1;
+            read_context.ready.push(ReadyCall::Streaming {
+                call: id,
+                method: index,
+                context,
+            });
+        } else {
             call.body_handling = BodyHandling::Unary(index, context);
             self.table.insert(call);
             if complete {
                 self.abort(id, Status::internal("the request has no message"));
             }
-            return;
         }
-        self.table.insert(call);
-        self.streaming += 1;
-        read_context.ready.push(ReadyCall::Streaming {
-            call: id,
-            method: index,
-            context,
-        });
     }
 
     /// Feeds body bytes to a call, and completes it if they were the last.
@@ -331,16 +337,14 @@ impl Calls {
         let limit = self.limits.max_message_bytes;
         let failure = split_messages(call, body, limit, &mut self.inflow, ready);
         self.inflow.recount(&mut call.incoming);
-        let is_truncated = complete && !call.incoming.messages.at_boundary();
-        let empty = complete && matches!(call.body_handling, BodyHandling::Unary(..));
         if complete {
             call.wake_message();
         }
-        let failure = failure.or_else(|| match (is_truncated, empty) {
-            (true, _) => Some(Status::internal("unexpected EOF")),
-            (_, true) => Some(Status::internal("the request has no message")),
-            _ => None,
-        });
+
+        let failure = match failure {
+            None if complete => missing_message(call),
+            failure => failure,
+        };
         if let Some(status) = failure {
             self.abort(id, status);
         } else if complete {
@@ -497,6 +501,16 @@ impl Calls {
         assert_eq!(counted, [0; 4]);
         self.inflow.assert_empty();
     }
+}
+
+/// The error for a request that has ended in the middle of a message, or without the message of a unary call.
+fn missing_message(call: &Call) -> Option<Status> {
+    if !call.incoming.messages.at_boundary() {
+        return Some(Status::internal("unexpected EOF"));
+    }
+    // `split_messages` changes a unary call to `Served` when its message arrives.
+    matches!(call.body_handling, BodyHandling::Unary(..))
+        .then(|| Status::internal("the request has no message"))
 }
 
 /// Splits `body` into messages. The message of a unary call makes the call ready, and those of a streaming call are queued for its

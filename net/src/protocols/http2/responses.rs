@@ -31,9 +31,11 @@ impl Calls {
             // A plain HTTP client would mistake gRPC trailers for a successful end.
             return self.reset_stream(id);
         }
+
         match outcome {
             Ok(None) => call.outgoing.end = Some(End::Success),
             Ok(Some(message)) => {
+                // A response that flow control accepts whole goes straight to the output, without the send queue.
                 if !call.outgoing.headers_sent
                     && !call.outgoing.compresses
                     && let Ok(true) | Err(StreamClosed) =
@@ -44,6 +46,7 @@ impl Calls {
                 call.outgoing.end = Some(End::Success);
                 self.enqueue_message(id, message);
             }
+            // Trailers cannot follow a message that is only partly supplied.
             Err(status) if call.outgoing.unsupplied_bytes > 0 => return self.abort(id, status),
             Err(status) => call.outgoing.end = Some(End::Failure(status)),
         }
@@ -205,6 +208,7 @@ impl Calls {
             }
             call.wake_space();
         }
+
         let is_streaming = matches!(call.body_handling, BodyHandling::Streaming);
         let counted = UnsentData {
             bytes: if is_streaming {
@@ -216,6 +220,8 @@ impl Calls {
         };
         let before = std::mem::replace(&mut call.outgoing.counted, counted);
         self.recount_unsent(before, counted);
+
+        // The trailers end the stream, so they wait for the last queued byte.
         let Some(call) = self.table.get(id).filter(|call| call.outgoing.unsent == 0) else {
             return;
         };

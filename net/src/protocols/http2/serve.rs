@@ -86,6 +86,25 @@ pub(crate) struct Connection {
     pub(super) this: Weak<Connection>,
 }
 
+/// The result of one read from the socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Received {
+    /// The read filled the buffer, so the socket probably holds more.
+    FullBuffer,
+    /// The read emptied the socket.
+    ShortRead,
+    WouldBlock,
+    EndOfStream,
+}
+
+/// How much of the output was written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Written {
+    All,
+    /// The socket is full, or the limit per turn is reached.
+    Part,
+}
+
 /// Serves a connection whose first bytes have been read already.
 pub(crate) async fn serve(
     service: Service,
@@ -135,28 +154,41 @@ impl Connection {
             if self.calls.borrow().is_finished() {
                 return self.linger().await;
             }
-            let (count, full) = {
-                let mut buffer = self.service.connections.read_buffer.borrow_mut();
-                match self.stream.try_read(&mut buffer) {
-                    Ok(0) => return Ok(()),
-                    Ok(count) => {
-                        self.receive(&buffer[..count]);
-                        (count, count == buffer.len())
-                    }
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => (0, false),
-                    Err(error) => return Err(error),
+
+            match self.read_once()? {
+                Received::EndOfStream => return Ok(()),
+                Received::FullBuffer => reactor::yield_if_needed().await,
+                // This input has ended the connection, so there is no further input to wait for.
+                Received::ShortRead if self.calls.borrow().is_finished() => {}
+                // The socket is empty, so another read now would be wasted.
+                Received::ShortRead | Received::WouldBlock => {
+                    let finished = async {
+                        self.finished.wait().await;
+                        Ok(())
+                    };
+                    futures_lite::future::or(self.stream.readable(), finished).await?;
                 }
-            };
-            if full {
-                reactor::yield_if_needed().await;
-            } else if count == 0 || !self.calls.borrow().is_finished() {
-                // A short read has emptied the socket, so another read now would be wasted.
-                let finished = async {
-                    self.finished.wait().await;
-                    Ok(())
-                };
-                futures_lite::future::or(self.stream.readable(), finished).await?;
             }
+        }
+    }
+
+    /// Reads once and handles the bytes. It must not wait, because all connections of the reactor share the read buffer.
+    fn read_once(&self) -> io::Result<Received> {
+        let mut buffer = self.service.connections.read_buffer.borrow_mut();
+        let count = match self.stream.try_read(&mut buffer) {
+            Ok(0) => return Ok(Received::EndOfStream),
+            Ok(count) => count,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                return Ok(Received::WouldBlock);
+            }
+            Err(error) => return Err(error),
+        };
+
+        self.receive(&buffer[..count]);
+        if count == buffer.len() {
+            Ok(Received::FullBuffer)
+        } else {
+            Ok(Received::ShortRead)
         }
     }
 
@@ -164,12 +196,16 @@ impl Connection {
     fn receive(&self, bytes: &[u8]) {
         self.is_receiving.set(true);
         self.request_tick();
+
+        // The handlers start only after all frames are processed, because a handler that responds at once borrows `calls`.
         let mut ready = Vec::new();
-        let (router, now) = (&self.service.router, Instant::now());
+        let router = &self.service.router;
+        let now = Instant::now();
         self.calls
             .borrow_mut()
             .receive(bytes, router, now, &mut ready);
         self.start_calls(ready, now);
+
         self.is_receiving.set(false);
         self.flush();
         self.wake_backlog();
@@ -199,6 +235,7 @@ impl Connection {
                 context,
                 request,
             } => {
+                // `begin_service` runs even for a call that has ended, because it releases the request's memory.
                 let Some(message) =
                     self.change_and_write_if_needed(|calls| calls.begin_service(call, request))
                 else {
@@ -255,8 +292,8 @@ impl Connection {
             return;
         }
         match self.write_some() {
-            Ok(true) => {}
-            Ok(false) => self.write_in_task(),
+            Ok(Written::All) => {}
+            Ok(Written::Part) => self.write_in_task(),
             Err(_) => self.abandon(),
         }
         self.wake_slot_waiters();
@@ -271,33 +308,39 @@ impl Connection {
         }
     }
 
-    /// Writes output. Returns true if all of it was written, and false if the socket is full or the limit per turn is reached.
-    fn write_some(&self) -> io::Result<bool> {
+    /// Writes output until none is left, the socket is full or the limit per turn is reached.
+    fn write_some(&self) -> io::Result<Written> {
         let mut written = 0;
         loop {
             let mut calls = self.calls.borrow_mut();
             if calls.output().is_empty() {
+                // Calls that were waiting for space in the output may now refill it.
                 calls.resume();
-                if calls.output().is_empty() {
-                    drop(calls);
-                    return match self.stream.try_flush() {
-                        Ok(()) => {
-                            self.after_write();
-                            Ok(true)
-                        }
-                        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
-                        Err(error) => Err(error),
-                    };
-                }
             }
+            if calls.output().is_empty() {
+                break;
+            }
+
             if written >= BYTES_PER_TURN {
-                return Ok(false);
+                return Ok(Written::Part);
             }
             match write_once(&self.stream, calls.output()) {
                 Ok(count) => written += count,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return Ok(Written::Part);
+                }
                 Err(error) => return Err(error),
             }
+        }
+
+        // TLS may still hold bytes that the socket has not accepted.
+        match self.stream.try_flush() {
+            Ok(()) => {
+                self.after_write();
+                Ok(Written::All)
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(Written::Part),
+            Err(error) => Err(error),
         }
     }
 
@@ -379,11 +422,12 @@ async fn write_rest(connection: Rc<Connection>) {
             return connection.abandon();
         }
         reactor::yield_to_requests().await;
+
         let written = connection.write_some();
         connection.wake_slot_waiters();
         connection.wake_backlog();
         match written {
-            Ok(true) => {
+            Ok(Written::All) => {
                 connection.is_write_blocked.set(false);
                 let more = !connection.calls.borrow_mut().output().is_empty();
                 if more {
@@ -391,7 +435,7 @@ async fn write_rest(connection: Rc<Connection>) {
                 }
                 return;
             }
-            Ok(false) => {
+            Ok(Written::Part) => {
                 if connection.calls.borrow().wants_input()
                     && let Some(waker) = connection.reader_waker.take()
                 {
