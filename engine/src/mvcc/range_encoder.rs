@@ -175,6 +175,7 @@ impl<'r> RangeEncoder<'r> {
         cut: &mut Vec<u8>,
         into: &mut Vec<u8>,
     ) -> Outcome<Step<()>> {
+        // Keys that are found again must be read at the revision of the first phase, or the announced length would be wrong.
         let point = ReadPoint::of(state);
         let request = match self.search.pin(&self.request, point) {
             Ok(pinned) => RangeRequest {
@@ -183,6 +184,8 @@ impl<'r> RangeEncoder<'r> {
             },
             Err(refusal) => return Ok(Step::Refused(refusal)),
         };
+
+        // The kept keys come first in the response, so the others are searched only once the queue is empty.
         if self.found.is_empty()
             && let Some(remainder) = &mut self.remainder
         {
@@ -201,6 +204,7 @@ impl<'r> RangeEncoder<'r> {
         {
             remainder.refill(view, request.keys_only, budget, &mut self.found)?;
         }
+
         if self.found.is_empty() {
             return Ok(Step::Done(()));
         }
@@ -208,6 +212,7 @@ impl<'r> RangeEncoder<'r> {
         Ok(Step::Yield)
     }
 
+    /// Appends the next whole key-values that fit in `limit`, or else a part of the first one.
     fn encode_found(
         &mut self,
         view: &impl View,
@@ -227,6 +232,7 @@ impl<'r> RangeEncoder<'r> {
             return self.found.take(view, count, u64::MAX, &mut append);
         }
 
+        // The key-value stays in the queue until its last part is appended, because the caller may empty `cut` between pieces.
         if cut.is_empty() {
             let _ = cut.try_reserve_exact(bytes as usize);
             self.found.peek(view, 1, u64::MAX, &mut |pair, version| {

@@ -21,6 +21,27 @@ pub struct RangeSummary {
     pub more: bool,
 }
 
+/// How far the search for the key-values has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Finding {
+    #[default]
+    Unfinished,
+    /// All key-values are found, and the limit excluded none.
+    Complete,
+    /// The limit excluded key-values.
+    Limited,
+}
+
+impl Finding {
+    fn finished(has_more: bool) -> Finding {
+        if has_more {
+            Finding::Limited
+        } else {
+            Finding::Complete
+        }
+    }
+}
+
 /// The progress of a search, kept between slices (bounded steps).
 #[derive(Debug, Default)]
 pub(super) struct RangeSearch {
@@ -35,8 +56,7 @@ pub(super) struct RangeSearch {
     walk: Walk,
     counts: WalkCounts,
     sorter: Option<Box<RangeSorter>>,
-    /// Whether the limit excluded key-values. It is `None` until all key-values are found.
-    more: Option<bool>,
+    finding: Finding,
     count: Count,
 }
 
@@ -54,7 +74,7 @@ impl RangeSearch {
         Self {
             walk: self.walk.clone(),
             counts: self.counts,
-            more: self.more,
+            finding: self.finding,
             ..self.repetition()
         }
     }
@@ -126,12 +146,16 @@ impl RangeSearch {
             at: pinned.at,
             point,
         };
-        if !request.count_only && self.more.is_none() {
-            self.more = self.find(view, request, &spec, budget, sink)?;
-            if self.more.is_none() {
+
+        // The count may take further slices, which must not pass the key-values to `sink` again.
+        if !request.count_only && self.finding == Finding::Unfinished {
+            self.finding = self.find(view, request, &spec, budget, sink)?;
+            if self.finding == Finding::Unfinished {
                 return Ok(Step::Yield);
             }
         }
+
+        // A walk that has reached the end of the range has already counted its keys.
         let has_unvisited_keys =
             self.counts.stopped_early && !self.skips_total && self.known_total.is_none();
         let count = if request.count_only || has_unvisited_keys {
@@ -145,16 +169,18 @@ impl RangeSearch {
             let known_total = self.known_total.filter(|_| is_range);
             known_total.unwrap_or(self.counts.visited)
         };
+
         // Their positions are copies of keys, which a response that is never read would keep.
-        (self.walk, self.count) = Default::default();
+        self.walk = Walk::default();
+        self.count = Count::default();
         Ok(Step::Done(RangeSummary {
             revision: pinned.current,
             count,
-            more: self.more == Some(true),
+            more: self.finding == Finding::Limited,
         }))
     }
 
-    /// Returns whether the limit excluded key-values, or `None` if the budget ran out.
+    /// Passes key-values to `sink` until all are found or the budget runs out.
     fn find<V: View>(
         &mut self,
         view: &V,
@@ -162,39 +188,52 @@ impl RangeSearch {
         spec: &WalkSpec<'_>,
         budget: &mut Budget,
         sink: &mut dyn FnMut(&[u8], &Version<'_>) -> Outcome<()>,
-    ) -> Outcome<Option<bool>> {
-        let (walk, counts) = (&mut self.walk, &mut self.counts);
+    ) -> Outcome<Finding> {
+        let walk = &mut self.walk;
+        let counts = &mut self.counts;
+
+        // The tree is in key order. Any other order is known only after the whole range has been walked.
         if request.sort_target != SortTarget::Key && !matches!(spec.interval, Interval::Key(_)) {
             let new = || Box::new(RangeSorter::new(request, self.sort_value_bytes));
             let sorter = self.sorter.get_or_insert_with(new);
             if !sorter.collect(view, request, spec, walk, counts, budget)?
                 || !sorter.emit(request.sort_target, budget, sink)?
             {
-                return Ok(None);
+                return Ok(Finding::Unfinished);
             }
-            return Ok(self.sorter.take().map(|sorter| sorter.more()));
+            let finding = Finding::finished(sorter.more());
+            self.sorter = None;
+            return Ok(finding);
         }
+
         let mut visit = |key: &[u8], version: &Version<'_>| {
             if request.passes_filters(version.create, version.modified.main) {
+                // The walk stops at the first match beyond the limit, which proves that there are more.
                 if request.limit > 0 && counts.matched == request.limit {
                     counts.stopped_early = true;
                     return Ok(Flow::Stop);
                 }
+                // The counters change afterwards, because the key is repeated if `sink` fails.
                 sink(key, version)?;
                 counts.matched += 1;
             }
             counts.visited += 1;
             Ok(Flow::Continue)
         };
+
         if let Interval::Key(key) = spec.interval {
             if let Some(version) = single_version(view, key, spec.at, spec.point)? {
                 visit(key, &version)?;
             }
-            return Ok(Some(false));
+            return Ok(Finding::Complete);
         }
+
         let step = walk.step(view, spec, budget, &mut |_, key, version| {
             visit(key, &version)
         })?;
-        Ok((step != Step::Yield).then_some(counts.stopped_early))
+        if step == Step::Yield {
+            return Ok(Finding::Unfinished);
+        }
+        Ok(Finding::finished(counts.stopped_early))
     }
 }

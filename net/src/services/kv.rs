@@ -4,7 +4,7 @@ use super::nested_txn::decode_txn;
 use super::operations::{Operations, count_txn};
 use super::require_leader::check_leader;
 use super::write_message::WriteMessage;
-use super::write_response::{WriteRequest as _, admit};
+use super::write_response::{WriteRequest as _, WriteResponder, admit};
 use super::{convert, encode, errors, range};
 use crate::metrics::{begin_put, end_put};
 use crate::protocols::grpc::{self, RequestContext, Responder, Router, Status};
@@ -81,35 +81,52 @@ fn put(
     else {
         return;
     };
+
+    // A put that reads the previous key-value also counts as a range.
     let operations = Operations {
         puts: 1,
         ranges: u64::from(request.prev_kv || request.ignore_value || request.ignore_lease),
         ..Operations::default()
     };
-    let write = (&request, &request.body());
+
+    // The sequencer cannot wait for memory while it applies the put, so the memory for the response is reserved first.
+    let body = request.body();
     admit(
         handle,
         context,
-        write,
+        &request,
+        &body,
         responder,
         move |handle, context, body, responder| {
-            begin_put();
-            let reply_handle = Rc::clone(handle);
-            let waiter = move |outcome: Outcome| {
-                let response = match outcome {
-                    Ok(Applied::Put { revision, previous }) => {
-                        operations.count();
-                        let header = reply_handle.header(revision);
-                        Ok(WriteMessage::put(&header, previous))
-                    }
-                    other => Err(unexpected(other)),
-                };
-                responder.finish(&reply_handle, response);
-                end_put();
-            };
-            handle.propose_with(Proposer::Client(context), body, Priority::Client, waiter);
+            propose_put(handle, context, body, responder, operations);
         },
     );
+}
+
+/// Proposes a put, and responds once it is applied.
+#[inline]
+fn propose_put(
+    handle: &Rc<SequencerHandle>,
+    context: &RequestContext,
+    body: &Body<'_>,
+    responder: WriteResponder,
+    operations: Operations,
+) {
+    begin_put();
+    let reply_handle = Rc::clone(handle);
+    let waiter = move |outcome: Outcome| {
+        let response = match outcome {
+            Ok(Applied::Put { revision, previous }) => {
+                operations.count();
+                let header = reply_handle.header(revision);
+                Ok(WriteMessage::put(&header, previous))
+            }
+            other => Err(unexpected(other)),
+        };
+        responder.finish(&reply_handle, response);
+        end_put();
+    };
+    handle.propose_with(Proposer::Client(context), body, Priority::Client, waiter);
 }
 
 fn delete_range(
@@ -128,11 +145,12 @@ fn delete_range(
         ranges: u64::from(request.prev_kv),
         ..Operations::default()
     };
-    let write = (&request, &request.body());
+    let body = request.body();
     admit(
         handle,
         context,
-        write,
+        &request,
+        &body,
         responder,
         move |handle, context, body, responder| {
             let reply_handle = Rc::clone(handle);
@@ -176,11 +194,11 @@ fn txn(
         range::read_only_txn(handle, context, request, responder);
         return;
     }
-    let write = (&request, &body);
     admit(
         handle,
         context,
-        write,
+        &request,
+        &body,
         responder,
         move |handle, context, body, responder| {
             let reply_handle = Rc::clone(handle);

@@ -40,6 +40,15 @@ const READ_STAGE: &str = "read the keys";
 /// A read is first tried on the current root without a pin, for this many records. A longer read starts again.
 const UNPINNED_RECORDS: u32 = 128;
 
+/// Whether the handler has called [`try_at_once`] before it passed the read to a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ShortPath {
+    /// The read needs more than one slice, or pages that are not in memory.
+    Failed,
+    /// The read has to wait for its read index, or for other requests.
+    NotTried,
+}
+
 /// Registers the methods.
 pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
     let range_handle = Rc::clone(handle);
@@ -64,32 +73,50 @@ fn range(
         Ok(request) => request,
         Err(status) => return responder.finish(Err(status)),
     };
-    if !request.serializable && handle.published.is_learner() {
-        return responder.finish(Err(errors::learner()));
-    }
-    if let Err(status) = check_leader(handle, context) {
+    if let Err(status) = check_request(handle, context, &request) {
         return responder.finish(Err(status));
     }
-    count(Count::Ranges, 1);
-    if let Err(refusal) = check::range(&convert::range(&request)) {
-        return responder.finish(Err(refusal.into()));
-    }
+
     // Most reads are short and find their pages in memory, so they are served inline without a task.
     let is_current = request.serializable || handle.published.reads_are_linearizable();
     // Hundreds of clients could each run a full slice inline. So if the reactor is late in polling its sockets, reads of more than
     // one key are deferred to a task.
     let tries_now = is_current && (request.range_end.is_empty() || !reactor::is_overdue());
-    if tries_now && let Some(outcome) = try_at_once(handle, remaining, context, &request) {
-        return responder.finish(outcome);
-    }
-    let (handle, remaining, context) = (Rc::clone(handle), Rc::clone(remaining), context.clone());
+    let short_path = if tries_now {
+        match try_at_once(handle, remaining, context, &request) {
+            Some(outcome) => return responder.finish(outcome),
+            None => ShortPath::Failed,
+        }
+    } else {
+        ShortPath::NotTried
+    };
+
+    let handle = Rc::clone(handle);
+    let remaining = Rc::clone(remaining);
+    let context = context.clone();
     let respond = async move {
         range_in_task(
-            &handle, &remaining, &context, &request, tries_now, responder,
+            &handle, &remaining, &context, &request, short_path, responder,
         )
         .await
     };
     reactor::spawn(respond).detach();
+}
+
+/// Makes the checks that need no access to the store. A request is counted once this member accepts it, even if it is invalid.
+fn check_request(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    request: &pb::RangeRequest,
+) -> Result<(), Status> {
+    if !request.serializable && handle.published.is_learner() {
+        return Err(errors::learner());
+    }
+    check_leader(handle, context)?;
+
+    count(Count::Ranges, 1);
+    check::range(&convert::range(request))?;
+    Ok(())
 }
 
 /// Tries to complete the read in one slice. Returns `None` if it needs more, or pages that are not in memory.
@@ -106,6 +133,8 @@ fn try_at_once(
     if request.revision > 0 && !request.range_end.is_empty() {
         return None;
     }
+
+    // The permission check, the keys and the values all use one view, so they see the same version of the store.
     let store = handle.store();
     let view = store.view();
     let converted = convert::range(request);
@@ -122,6 +151,9 @@ fn try_at_once(
             }
             Ok(step)
         });
+
+    // The message is incomplete if the values were too large for one slice. The caller then repeats the read with a pin, which also
+    // loads missing pages and reports corruption.
     match step {
         Ok(Step::Done(summary)) if message.len() == range.bytes => {
             remaining.record(&converted, &summary, range.last_key.as_deref());
@@ -134,15 +166,16 @@ fn try_at_once(
     }
 }
 
-/// Serves a range that could not be served inline. `was_tried` says whether that was attempted.
+/// Serves a range that could not be served inline.
 async fn range_in_task(
     handle: &SequencerHandle,
     remaining: &RemainingKeys,
     context: &RequestContext,
     request: &pb::RangeRequest,
-    was_tried: bool,
+    short_path: ShortPath,
     mut responder: Responder,
 ) {
+    // The read index comes before the read of a root, because an earlier root may lack writes that were already acknowledged.
     let wait_started = Instant::now();
     if !request.serializable
         && let Err(failure) = handle.linearizable().await
@@ -150,14 +183,20 @@ async fn range_in_task(
         return responder.finish(Err(failure.into()));
     }
     responder.record_stage(READ_INDEX_STAGE, wait_started.elapsed());
+
+    // The slot bounds the responses that are built for a client that does not read. It is taken after the read index, so that all
+    // reads of a connection can wait for that together.
     let slot = match responder.response_slot().await {
         Ok(slot) => slot,
         Err(status) => return responder.finish(Err(status)),
     };
     yield_to_requests().await;
-    if !was_tried && let Some(outcome) = try_at_once(handle, remaining, context, request) {
+    if short_path == ShortPath::NotTried
+        && let Some(outcome) = try_at_once(handle, remaining, context, request)
+    {
         return responder.finish(outcome);
     }
+
     let begun = Instant::now();
     let converted = convert::range(request);
     let mut slot = Some(slot);
@@ -166,18 +205,22 @@ async fn range_in_task(
     let segments = async {
         let needs = [Need::Read(converted.interval())];
         let revision = authorize(handle, context, &read, &needs).await?;
+
+        // The pin can be revoked between slices, so the read names the revision at which it was authorized.
         let total = remaining.count_of(&converted);
         let mut range = FoundRange::new(converted, total).at_revision(revision);
         let summary = range.find_all(&read, &responder, &mut slot).await?;
         size = Some((range.count, range.bytes as u64));
         remaining.record(&converted, &summary, range.last_key.as_deref());
-        let pairs = Segment::of(range, &read, 0).await?;
+
+        let key_values = Segment::of(range, &read, 0).await?;
         watch::report_read(context, request, summary.revision);
         let mut tail = Vec::new();
         encode::put_range_summary(&handle.header(summary.revision), &summary, &mut tail);
-        Ok::<_, Status>(vec![pairs, Segment::Encoded(tail)])
+        Ok::<_, Status>(vec![key_values, Segment::Encoded(tail)])
     };
     let segments = segments.await;
+
     let took = begun.elapsed();
     responder.record_stage(READ_STAGE, took);
     slow::log_slow_range(
@@ -186,6 +229,8 @@ async fn range_in_task(
         request,
         size.filter(|_| segments.is_ok()),
     );
+
+    // Sending takes as long as the client needs to read, so the slot is released first.
     drop(slot);
     match segments {
         Ok(segments) => respond(&read, segments, responder).await,

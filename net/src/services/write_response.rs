@@ -72,22 +72,19 @@ enum Permit {
 pub(super) fn admit(
     handle: &Rc<SequencerHandle>,
     context: &RequestContext,
-    (request, body): (&impl WriteRequest, &Body<'_>),
+    request: &impl WriteRequest,
+    body: &Body<'_>,
     responder: Responder,
     propose: impl FnOnce(&Rc<SequencerHandle>, &RequestContext, &Body<'_>, WriteResponder) + 'static,
 ) {
-    let permit = if is_guarded_write(body) {
-        Some(Permit::Guarded)
-    } else {
-        match worst_case_bytes(body, handle.settings.request_bytes) {
-            0 => Some(Permit::NotNeeded),
-            bytes => budget().results.reserve_spare(bytes).map(Permit::Reserved),
-        }
-    };
-    if let Some(permit) = permit {
+    if let Some(permit) = immediate_permit(handle, body) {
         return propose(handle, context, body, WriteResponder { responder, permit });
     }
-    let (handle, context, request) = (Rc::clone(handle), context.clone(), request.clone());
+
+    // `body` borrows from the caller's request, so the task builds its own from a clone.
+    let handle = Rc::clone(handle);
+    let context = context.clone();
+    let request = request.clone();
     reactor::spawn(async move {
         let body = request.body();
         let permit = wait_for_permit(&handle, &context, &body, &responder);
@@ -102,6 +99,18 @@ pub(super) fn admit(
         }
     })
     .detach();
+}
+
+/// The permit for a write that needs no estimate and does not have to wait.
+#[inline]
+fn immediate_permit(handle: &SequencerHandle, body: &Body<'_>) -> Option<Permit> {
+    if is_guarded_write(body) {
+        return Some(Permit::Guarded);
+    }
+    match worst_case_bytes(body, handle.settings.request_bytes) {
+        0 => Some(Permit::NotNeeded),
+        bytes => budget().results.reserve_spare(bytes).map(Permit::Reserved),
+    }
 }
 
 /// Whether the request is a transaction that returns no key-value if it succeeds, and only reads one key if it fails.
