@@ -45,15 +45,18 @@ pub(super) async fn catch_up(hub: &Hub, scratch: &mut Scratch) -> bool {
     let Some(catch_up) = hub.plan_catch_up() else {
         return false;
     };
+
     let read = Rc::new(PinnedRead::new(hub.handle()));
     let mut scan = WatchScan::new(Interval::From(&[]), catch_up.from, catch_up.to, usize::MAX);
     let mut deliveries = hub.deliveries();
-    let (mut compacted, mut delivered_at) = (None, Instant::now());
+    let mut compacted = None;
+    let mut delivered_at = Instant::now();
     let next = loop {
         if delivered_at.elapsed() >= LIVE_INTERVAL {
             hub.deliver_live(scratch).await;
             delivered_at = Instant::now();
         }
+
         let mut lacks_previous = None;
         let step = read.view(|view| {
             let state = State::load(view)?;
@@ -70,6 +73,7 @@ pub(super) async fn catch_up(hub: &Hub, scratch: &mut Scratch) -> bool {
             };
             scan.step_for(view, &mut Budget::new(CHANGES_PER_SLICE), &mut gatherer)
         });
+
         // After loading missing pages, the scan resumes at the event that needed them. It must not restart, because in a large
         // store the pages of all events may never be in memory at the same time.
         let resolved = match (step, lacks_previous) {
@@ -98,6 +102,7 @@ pub(super) async fn catch_up(hub: &Hub, scratch: &mut Scratch) -> bool {
             Err(_) => return false,
         }
     };
+
     let scanned = ScanResult {
         deliveries,
         next,
@@ -138,6 +143,7 @@ impl Observer for Gatherer<'_, '_> {
                 self.matched.push(member);
             }
         });
+
         // Read the previous value before adding the event for any watcher, because the event is retried if pages must be loaded.
         self.previous.clear();
         if self.matched.iter().any(|member| member.options.prev_kv)
@@ -146,6 +152,7 @@ impl Observer for Gatherer<'_, '_> {
             read_previous(self.view, &self.state, event, &mut self.previous)
                 .inspect_err(|_| *self.lacks_previous = Some(event.revision))?;
         }
+
         self.cost += event.message.len() + self.previous.len();
         for member in &self.matched {
             self.deliveries
@@ -154,6 +161,7 @@ impl Observer for Gatherer<'_, '_> {
         if catch_up.is_for_clients {
             self.deliveries.check_budget();
         }
+
         let max_bytes = if budget().responses.is_exhausted() {
             LOW_MEMORY_BYTES / 2
         } else {

@@ -70,6 +70,7 @@ async fn deliver(hub: &Hub) {
         busy |= hub.remove_closed();
         let now = Instant::now();
         hub.notify_progress(now);
+
         if busy {
             reactor::yield_if_needed().await;
         } else if let Some(duration) = hub.max_sleep(now) {
@@ -115,6 +116,14 @@ async fn serve(
     future::or(exchange(&stream, &outbox, guard, &context, requests), ended).await
 }
 
+/// What wakes the task of a stream.
+enum StreamEvent {
+    Request(Bytes),
+    /// The client has closed its side of the stream.
+    EndOfRequests,
+    FlushNeeded,
+}
+
 /// Handles the requests of a stream, and sends its deferred responses.
 async fn exchange(
     stream: &OpenStream,
@@ -136,21 +145,25 @@ async fn exchange(
             }
         })?;
         stream.hub.resume(stream.number);
+
         let request = async {
             if !has_requests {
                 return std::future::pending().await;
             }
-            Some(requests.next().await)
+            let message = requests.next().await?;
+            Ok::<_, Status>(message.map_or(StreamEvent::EndOfRequests, StreamEvent::Request))
         };
         let flush_needed = async {
             outbox.needs_flush.wait().await;
-            None
+            Ok(StreamEvent::FlushNeeded)
         };
-        let next = future::or(request, flush_needed).await;
-        match next.transpose()? {
-            Some(Some(message)) => handle_message(stream, &sink, guard, context, message).await?,
-            Some(None) => has_requests = false,
-            None => {}
+        let event = future::or(request, flush_needed).await?;
+        match event {
+            StreamEvent::Request(message) => {
+                handle_message(stream, &sink, guard, context, message).await?
+            }
+            StreamEvent::EndOfRequests => has_requests = false,
+            StreamEvent::FlushNeeded => {}
         }
     }
 }

@@ -179,6 +179,7 @@ impl Outbox {
                 Some(Deferred::Message(first, rest)) => self.send(first, &rest)?,
                 Some(Deferred::Failure(status)) => return Err(status),
                 None => {
+                    // Further items may be deferred during this wait, and must be sent before the flush ends.
                     self.is_busy.set(false);
                     self.sink.unsent_below(unsent_limit() + 1).await?;
                     if !self.is_busy.get() {

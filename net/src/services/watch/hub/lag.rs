@@ -52,13 +52,19 @@ impl Hub {
     /// Selects the revisions of the next scan, and the watchers that lack them and whose streams have capacity.
     pub(in super::super) fn plan_catch_up(&self) -> Option<CatchUp> {
         let state = &mut *self.state.borrow_mut();
-        let (current, streams) = (state.revision, &state.streams);
+        let current = state.revision;
+        let streams = &state.streams;
         let ready = |stream| streams.get(&stream).filter(|open| !open.sink.is_full());
         let is_ready = |stream| ready(stream).is_some();
+
+        // Even if no watcher lacks a revision, those that start after the hub's revision need an empty scan to become live.
         let first = state.lagging.next_scan(current, Instant::now(), is_ready);
         let (from, first_stream) = first.unwrap_or((current + 1, 0));
         let to = current.min(from + REVISIONS_PER_SCAN);
-        let (mut members, mut index) = (Vec::new(), WatcherIndex::default());
+
+        let mut members = Vec::new();
+        let mut index = WatcherIndex::default();
+        // The first watcher that joins decides whether the scan is for clients or for internal watchers.
         let mut is_for_clients = None;
         for (&stream, positions) in state.lagging.streams_from(first_stream) {
             let Some(open) = ready(stream) else {
@@ -68,6 +74,7 @@ impl Hub {
             if is_for_clients == Some(!is_client) {
                 continue;
             }
+
             let scanned = positions.range((from, 0)..(to + 1, 0));
             let ahead = positions.range((current + 1, 0)..);
             for &(next_revision, number) in
@@ -87,6 +94,7 @@ impl Hub {
                 }
             }
         }
+
         Some(CatchUp {
             from: members.iter().map(|member| member.next_revision).min()?,
             to,
@@ -187,6 +195,7 @@ impl HubState {
         let Some(Stream { sink, .. }) = self.streams.get(&watcher.stream) else {
             return;
         };
+
         if let Some(mut batch) = batch {
             if scanned.next <= head.revision() {
                 batch.layout.expect_more();
@@ -194,6 +203,7 @@ impl HubState {
             send_timer.record(batch.count);
             watcher.last_sent = send_timer.started_at;
             match sink {
+                // The scan has kept only the sizes of the events, so the stream's task reads them again while it sends.
                 Sink::Client(outbox) if scanned.deliveries.has_overflowed() => {
                     outbox.stream(StreamedEvents {
                         read: Rc::clone(&scanned.read),
@@ -211,6 +221,8 @@ impl HubState {
                 }),
             }
         }
+
+        // Lagging watchers are ordered by their next revision, so the watcher is removed before that changes.
         self.lagging
             .remove(watcher.stream, (watcher.next_revision, number));
         watcher.next_revision = watcher.next_revision.max(scanned.next);

@@ -16,6 +16,7 @@ use crate::services::watch::previous::{Prefetcher, read_previous};
 use crate::services::watch::response::{Head, event_length, put_event};
 use crate::services::watch::send_timer::SendTimer;
 use crate::services::watch::watcher::{WatchOptions, Watcher};
+use bytes::Bytes;
 use reeve_engine::mvcc::{Event, Events, LazyEvent, State};
 
 /// Batches that are taken from the ring at a time.
@@ -34,6 +35,39 @@ pub(in super::super) struct Scratch {
 /// A revision cannot be delivered live, so the watchers must read its events from the store.
 struct Undeliverable;
 
+/// One event in the two forms that watchers ask for. Each form is encoded when it is first needed, and shared by its watchers.
+struct SharedEvent<'a> {
+    message: &'a [u8],
+    /// The encoded `prev_kv` field.
+    previous: &'a [u8],
+    without_previous: Option<Bytes>,
+    with_previous: Option<Bytes>,
+}
+
+impl<'a> SharedEvent<'a> {
+    fn new(message: &'a [u8], previous: &'a [u8]) -> Self {
+        SharedEvent {
+            message,
+            previous,
+            without_previous: None,
+            with_previous: None,
+        }
+    }
+
+    fn encoded_for(&mut self, options: WatchOptions) -> &Bytes {
+        let (form, previous) = if options.prev_kv {
+            (&mut self.with_previous, self.previous)
+        } else {
+            (&mut self.without_previous, &[][..])
+        };
+        form.get_or_insert_with(|| {
+            let mut bytes = Vec::new();
+            put_event(self.message, previous, &mut bytes);
+            budget().responses.count(bytes)
+        })
+    }
+}
+
 impl Hub {
     /// Delivers new batches from the ring to the live watchers. Returns true if there may be more.
     pub(in super::super) async fn deliver_live(&self, scratch: &mut Scratch) -> bool {
@@ -46,6 +80,7 @@ impl Hub {
             unread
         };
         let is_full = unread.batches.len() == BATCHES_PER_READ;
+
         for batch in unread.batches {
             self.deliver_batch(&batch, scratch).await;
             let state = &mut *self.state.borrow_mut();
@@ -53,8 +88,12 @@ impl Hub {
             state.revision = state.revision.max(batch.revision);
             self.respond_to_progress_requests(state);
         }
+
+        // The revision also advances without a batch, when the ring skips events that no watcher here wants.
         self.respond_to_progress_requests(&mut self.state.borrow_mut());
         self.notify_readers(&mut self.state.borrow_mut());
+
+        // One event with many watchers or a large previous value must not keep its memory.
         scratch.matched.clear();
         scratch.matched.shrink_to(WATCHERS_PER_SLICE);
         scratch.previous.clear();
@@ -68,7 +107,11 @@ impl Hub {
         if batch.revision <= delivered {
             return;
         }
+
+        // This is set before the first yield, so that a watcher created meanwhile does not become live in the middle of the batch.
         self.state.borrow_mut().delivering_revision = batch.revision;
+
+        // Events that the ring has dropped or never had are read from the store, by catching up.
         let has_gap = batch.after_revision > delivered;
         let events = batch.events.as_ref().filter(|_| !has_gap);
         // Watchers of other keys must not wait for a large revision, because a compaction could overtake them.
@@ -82,6 +125,7 @@ impl Hub {
         if bounds.is_some_and(|bounds| self.can_skip(events.len(), bounds)) {
             return;
         }
+
         // Each transaction is sent in its own message, as in etcd.
         let mut events = events.lazy().peekable();
         while let Some(first) = events.next() {
@@ -112,12 +156,15 @@ impl Hub {
         yield_if_needed().await;
         scratch.matched.clear();
         scratch.previous.clear();
+
+        // The index cannot be borrowed across a yield, so the watchers beyond the first slice are only noted, and checked afterwards.
         let add = |state: &HubState, matched: &mut Vec<_>, number| {
             let watcher = state.watchers.get(&number);
             let watcher = watcher.filter(|watcher| watcher.live && watcher.wants(event));
             matched.extend(watcher.map(|watcher| (number, watcher.options)));
         };
-        let (mut found, mut later) = (0, Vec::new());
+        let mut found = 0;
+        let mut later = Vec::new();
         {
             let state = self.state.borrow();
             state.index.find(event.key, |number| {
@@ -135,6 +182,7 @@ impl Hub {
             }
             yield_if_needed().await;
         }
+
         if scratch.matched.iter().any(|(_, options)| options.prev_kv) {
             self.read_previous(event, scratch)
                 .await
@@ -172,14 +220,16 @@ impl Hub {
         if scratch.matched.is_empty() {
             return Ok(());
         }
+
+        // The value is decompressed only now that it has a watcher. If memory is short, a large event is left to the catch-up scan,
+        // which can send it in pieces.
         let event = event.decompress().ok_or(Undeliverable)?;
-        let pool = &budget().responses;
         let fits = event_length(event.message, &scratch.previous) <= LOW_MEMORY_BYTES
-            || !pool.is_exhausted();
+            || !budget().responses.is_exhausted();
+
         let revision = event.revision.main;
         let head = Head::new(self.handle.header(revision));
-        // The event encoded without `prev_kv` (index 0) and with it (index 1).
-        let mut encoded = [None, None];
+        let mut shared = SharedEvent::new(event.message, &scratch.previous);
         for (slice, watchers) in scratch.matched.chunks(WATCHERS_PER_SLICE).enumerate() {
             if slice > 0 {
                 yield_if_needed().await;
@@ -192,17 +242,8 @@ impl Hub {
                 } else if let Some((watcher, sink)) =
                     state.accept_live(number, revision, 1, &mut send_timer)
                 {
-                    let shared = encoded[usize::from(options.prev_kv)].get_or_insert_with(|| {
-                        let previous = if options.prev_kv {
-                            &scratch.previous[..]
-                        } else {
-                            &[]
-                        };
-                        let mut bytes = Vec::new();
-                        put_event(event.message, previous, &mut bytes);
-                        pool.count(bytes)
-                    });
-                    sink.push_events(&head, watcher.id, false, std::slice::from_ref(shared));
+                    let encoded = shared.encoded_for(options);
+                    sink.push_events(&head, watcher.id, false, std::slice::from_ref(encoded));
                 }
             }
             send_timer.end();
@@ -210,12 +251,14 @@ impl Hub {
         Ok(())
     }
 
+    /// Delivers a revision with several events.
     async fn deliver_several(
         &self,
         events: impl Iterator<Item = LazyEvent<'_>>,
         revision: i64,
         scratch: &mut Scratch,
     ) -> Result<(), Undeliverable> {
+        // Nothing is sent until all events are gathered. After a failure, every watcher can therefore resume at this revision.
         let mut deliveries = self.deliveries();
         for event in events {
             self.prepare(&event.without_message(), scratch).await?;
@@ -234,6 +277,7 @@ impl Hub {
                 return Err(Undeliverable);
             }
         }
+
         let head = Head::new(self.handle.header(revision));
         let mut batches = deliveries.finish().into_iter().peekable();
         while batches.peek().is_some() {
