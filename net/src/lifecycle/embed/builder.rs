@@ -3,10 +3,13 @@
 use super::Error;
 use super::ports::{ReservedPorts, has_port_zero};
 use super::server::{Prepared, Server};
-use crate::config::{self, Config, ConfigError, Loaded, Outcome, RootPassword, Url};
+use crate::config::{
+    self, Config, ConfigError, Loaded, Outcome, RootPassword, RootPasswordError, Url,
+};
 use crate::lifecycle::start;
 use crate::replica::storage::FatalError;
 use crate::runtime::log::Level;
+use crate::runtime::reactor::Stop;
 use reeve_log::{Sink, WriteLine};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -157,20 +160,17 @@ impl Builder {
 
     /// Runs the member on this thread as the only job of its process, as the `reeve` program does. Unlike an embedded member, it
     /// takes every flag, uses the process's logger, adjusts the process's limits, reports to systemd and stops on the
-    /// [stop signals](crate::runtime::reactor::block_stop_signals). Returns the signal or other reason that stopped it.
+    /// [stop signals](crate::runtime::reactor::block_stop_signals).
     ///
     /// # Errors
     /// Why the member cannot start.
     #[doc(hidden)]
-    pub fn run_standalone(self) -> Result<i32, FatalError> {
-        let config = self.load().map_err(|error| error.to_string())?.config;
-        let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();
-        let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-        let root_password = match self.checked_password().map_err(|error| error.to_string())? {
-            None => RootPassword::from_environment(&environment.collect()),
-            given => Ok(given),
+    pub fn run_standalone(self) -> Result<Stop, FatalError> {
+        let config = self.load().map_err(FatalError::other)?.config;
+        let root_password = match self.checked_password().map_err(FatalError::other)? {
+            Some(password) => Some(password),
+            None => password_from_environment().map_err(FatalError::other)?,
         };
-        let root_password = root_password.map_err(|error| error.to_string())?;
         start::fit_into_memory(start::reactor_count(&config));
         if config.memory_mlock {
             start::lock_memory()?;
@@ -291,6 +291,12 @@ impl Builder {
             Error::Config("the root password must be text of 1 to 72 bytes".to_owned())
         })
     }
+}
+
+fn password_from_environment() -> Result<Option<RootPassword>, RootPasswordError> {
+    let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();
+    let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+    RootPassword::from_environment(&environment.collect())
 }
 
 /// Refuses the flags that would affect the whole process, or that start work that cannot be stopped.

@@ -3,12 +3,11 @@
 use super::ports::ReservedPorts;
 use super::{Builder, Error};
 use crate::config::{Config, Notice, RootPassword, Url};
-use crate::lifecycle::start::{
-    self, Control, OpenError, Phase, STOP_CORRUPT, STOP_KILLED, STOP_REMOVED, STOP_REQUESTED,
-};
+use crate::lifecycle::start::{self, Control, OpenError, Phase};
 use crate::replica::storage;
 use crate::runtime::budget;
 use crate::runtime::log;
+use crate::runtime::reactor::Stop;
 use crate::runtime::scope::Scope;
 use reeve_log::Sink;
 use std::fmt;
@@ -154,12 +153,12 @@ impl Server {
     /// # Errors
     /// As for [`wait`](Self::wait).
     pub fn kill(&self) -> Result<(), Error> {
-        self.control.stop.raise(STOP_KILLED);
+        self.control.stop.raise_for(Stop::Killed);
         self.wait()
     }
 
     pub(super) fn begin_stop(&self) {
-        self.control.stop.raise(STOP_REQUESTED);
+        self.control.stop.raise_for(Stop::Requested);
     }
 
     /// Starts another server with the same data and ports. This one must have stopped.
@@ -203,14 +202,14 @@ fn serve(prepared: &Prepared, control: &Arc<Control>) -> Result<(), Error> {
         io: io.map_err(|error| Error::Failed(error.to_string()))?,
         ..prepared.config.clone()
     };
-    let reason = start::serve(&config, prepared.root_password.clone(), Some(control))
+    let cause = start::serve(&config, prepared.root_password.clone(), Some(control))
         .map_err(OpenError::from)?;
-    // A member can also fail while it shuts down, after the reason has been set.
-    match (reason, control.failure().map(str::to_owned)) {
-        (STOP_REMOVED, _) => Err(Error::Removed),
-        (STOP_CORRUPT, Some(failure)) => Err(Error::NeedsRepair(failure)),
+    // A member can also fail while it shuts down, after the cause has been set.
+    match (cause, control.failure().map(str::to_owned)) {
+        (Stop::Removed, _) => Err(Error::Removed),
+        (Stop::Corrupt, Some(failure)) => Err(Error::NeedsRepair(failure)),
         (_, Some(failure)) => Err(Error::Failed(failure)),
-        (STOP_REQUESTED | STOP_KILLED, None) => Ok(()),
+        (Stop::Requested | Stop::Killed, None) => Ok(()),
         (_, None) => Err(Error::Failed(
             "the member has failed; see its log".to_owned(),
         )),

@@ -5,12 +5,6 @@ use crate::runtime::reactor::StopSignal;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
-/// The [`StopSignal`] reason when the embedding program asks for a graceful shutdown.
-pub(crate) const STOP_REQUESTED: i32 = -5;
-
-/// The [`StopSignal`] reason when the reactors drop all their work at once.
-pub(crate) const STOP_KILLED: i32 = -6;
-
 /// The life cycle of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
@@ -21,7 +15,7 @@ pub(crate) enum Phase {
 
 /// The channel to one run of a member.
 pub(crate) struct Control {
-    /// Raised with [`STOP_REQUESTED`] or [`STOP_KILLED`].
+    /// Raised with `Stop::Requested` or `Stop::Killed`.
     pub(crate) stop: StopSignal,
     phase: Mutex<Phase>,
     phase_changed: Condvar,

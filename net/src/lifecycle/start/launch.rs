@@ -1,13 +1,16 @@
 //! Starts the reactors (event loop threads) and listeners, and shuts them down gracefully.
 
+mod error;
 #[cfg(feature = "simulation")]
 mod simulated;
 
+pub use error::LaunchError;
+pub(super) use error::LaunchFailure;
 #[cfg(feature = "simulation")]
 pub use simulated::{PoolUsage, SimulatedProcess};
 
 use super::announce::{Address, announce};
-use super::control::{Control, Phase, STOP_KILLED};
+use super::control::{Control, Phase};
 use super::memory::default_reactors;
 use crate::config::Config;
 use crate::lifecycle::binding::limits;
@@ -20,9 +23,9 @@ use crate::protocols::console::Console;
 use crate::protocols::endpoints::Endpoints;
 use crate::protocols::grpc::Router;
 use crate::protocols::http2::Limits;
-use crate::replica::storage::memory_limit;
+use crate::replica::storage::{FatalError, memory_limit};
 use crate::runtime::log::DisplayValue;
-use crate::runtime::reactor::{self, Reactors, StopSignal};
+use crate::runtime::reactor::{self, Reactors, Stop, StopSignal};
 use crate::runtime::tls::Credentials;
 use crate::runtime::transport::UrlListener;
 use std::future::Future;
@@ -30,23 +33,6 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-
-/// Why the server failed to start. Each message says what to do.
-#[derive(Debug, thiserror::Error)]
-pub enum LaunchError {
-    /// The certificates, keys or CAs of the client ports cannot be loaded.
-    #[error("{0}")]
-    Credentials(String),
-    /// A listener cannot be bound.
-    #[error(transparent)]
-    Bind(#[from] crate::runtime::transport::BindError),
-    /// A reactor cannot be started.
-    #[error(transparent)]
-    Reactor(#[from] reactor::ReactorError),
-    /// The setup of a reactor failed.
-    #[error("{0}")]
-    Setup(String),
-}
 
 /// The context in which a reactor is set up.
 #[derive(Debug)]
@@ -74,17 +60,14 @@ pub struct Service {
     pub finish: Pin<Box<dyn Future<Output = ()>>>,
 }
 
-/// The [`StopSignal`] reason for a failed setup. It is negative, so it cannot be mistaken for a signal number.
-const SETUP_FAILED: i32 = -1;
-
 /// The [`StopSignal`] reason for a fatal error, which the failing component has already logged.
-pub const STOP_FAILED: i32 = -2;
+pub const STOP_FAILED: i32 = Stop::Failed.code();
 
 /// Like [`STOP_FAILED`], but the member's data needs repair, so a restart will not help.
-pub const STOP_CORRUPT: i32 = -4;
+pub const STOP_CORRUPT: i32 = Stop::Corrupt.code();
 
 /// The [`StopSignal`] reason when this member was removed from its cluster. As in etcd, the process then exits successfully.
-pub const STOP_REMOVED: i32 = -3;
+pub const STOP_REMOVED: i32 = Stop::Removed.code();
 
 /// If shutdown takes longer than this, the reason is logged.
 const SLOW_STOP: Duration = Duration::from_secs(1);
@@ -112,20 +95,21 @@ where
     S: Fn(ReactorSetup) -> F + Clone + Send + 'static,
     F: Future<Output = Result<Service, String>> + 'static,
 {
-    launch_with(config, None, |_| {}, setup)
+    Ok(launch_with(config, None, |_| {}, setup)?.code())
 }
 
 /// Like [`launch`], but passes the client listeners to `on_bound` before the reactors start. With `control`, the member is
 /// embedded, and changes nothing that belongs to the process.
-pub(super) fn launch_with<S, F>(
+pub(super) fn launch_with<S, F, E>(
     config: &Config,
     control: Option<&Arc<Control>>,
     on_bound: impl FnOnce(&[UrlListener]),
     setup: S,
-) -> Result<i32, LaunchError>
+) -> Result<Stop, LaunchFailure>
 where
     S: Fn(ReactorSetup) -> F + Clone + Send + 'static,
-    F: Future<Output = Result<Service, String>> + 'static,
+    F: Future<Output = Result<Service, E>> + 'static,
+    E: Into<FatalError> + 'static,
 {
     let descriptors = if control.is_some() {
         crate::metrics::process::open_file_limit()
@@ -134,7 +118,7 @@ where
         let _ = reeve_engine::pages::exit_on_bus_error();
         reactor::raise_descriptor_limit()
     };
-    let credentials = Credentials::for_clients(config).map_err(LaunchError::Credentials)?;
+    let credentials = Credentials::for_clients(config).map_err(LaunchFailure::Credentials)?;
     let listeners = bind_clients(config)?;
     on_bound(&listeners);
     let metrics = bind_metrics(config)?;
@@ -166,18 +150,10 @@ where
         })
     };
     // The reactors that have started would wait for the others forever.
-    let running = running.inspect_err(|_| shared.kill.raise(STOP_KILLED))?;
+    let running = running.inspect_err(|_| shared.kill.raise_for(Stop::Killed))?;
     running.join()?;
     crate::protocols::traces::finish();
-    let failure = shared
-        .failure
-        .lock()
-        .ok()
-        .and_then(|mut failure| failure.take());
-    match failure {
-        Some(reason) => Err(LaunchError::Setup(reason)),
-        None => Ok((shared.stop.reason().or(shared.kill.reason())).unwrap_or(STOP_FAILED)),
-    }
+    shared.take_outcome().map_err(LaunchFailure::Setup)
 }
 
 /// State shared by all reactors.
@@ -205,15 +181,25 @@ struct Shared {
     drained: AtomicUsize,
     /// The number of reactors that are still serving.
     serving: AtomicUsize,
-    failure: Mutex<Option<String>>,
+    /// The error of the first setup that has failed.
+    failure: Mutex<Option<FatalError>>,
 }
 
 impl Shared {
-    fn fail(&self, reason: String) {
+    fn fail(&self, error: FatalError) {
         if let Ok(mut failure) = self.failure.lock() {
-            failure.get_or_insert(reason);
+            failure.get_or_insert(error);
         }
-        self.stop.raise(SETUP_FAILED);
+        self.stop.raise_for(Stop::SetupFailed);
+    }
+
+    /// Why the reactors have exited. A failed setup takes precedence, even if a signal arrived before it.
+    fn take_outcome(&self) -> Result<Stop, FatalError> {
+        if let Some(error) = self.failure.lock().ok().and_then(|mut slot| slot.take()) {
+            return Err(error);
+        }
+        let cause = self.stop.cause().or(self.kill.cause());
+        Ok(cause.unwrap_or(Stop::Failed))
     }
 
     /// The setup context for the reactor with this index.
@@ -235,20 +221,21 @@ struct KillOnDrop(Option<StopSignal>);
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
         if let Some(kill) = &self.0 {
-            kill.raise(STOP_KILLED);
+            kill.raise_for(Stop::Killed);
         }
     }
 }
 
 /// Like [`run`], but ends as soon as the member is killed. A reactor that panics drops this future, which kills the other reactors.
-async fn run_until_killed<S, F>(index: usize, shared: Arc<Shared>, setup: S)
+async fn run_until_killed<S, F, E>(index: usize, shared: Arc<Shared>, setup: S)
 where
     S: Fn(ReactorSetup) -> F,
-    F: Future<Output = Result<Service, String>> + 'static,
+    F: Future<Output = Result<Service, E>> + 'static,
+    E: Into<FatalError> + 'static,
 {
     let mut guard = KillOnDrop(Some(shared.kill.clone()));
     let killed = async {
-        shared.kill.raised(index).await;
+        shared.kill.wait(index).await;
     };
     futures_lite::future::or(killed, run(index, Arc::clone(&shared), setup)).await;
     guard.0 = None;
@@ -257,11 +244,11 @@ where
 /// Stops the member when its process receives a signal or, if it is embedded, when its program asks.
 async fn stop_on_request(shared: Arc<Shared>) {
     if let Some(control) = &shared.control {
-        match control.stop.raised(0).await {
-            STOP_KILLED => shared.kill.raise(STOP_KILLED),
-            reason => {
+        match control.stop.wait(0).await {
+            Stop::Killed => shared.kill.raise_for(Stop::Killed),
+            cause => {
                 crate::info!("shutting down");
-                shared.stop.raise(reason);
+                shared.stop.raise_for(cause);
             }
         }
         return;
@@ -270,25 +257,26 @@ async fn stop_on_request(shared: Arc<Shared>) {
         Ok(signal) => {
             crate::info!("received signal; shutting down", "signal" => signal_name(signal));
             notify::systemd(notify::STOPPING);
-            shared.stop.raise(signal);
+            shared.stop.raise_for(Stop::Signal(signal));
         }
         Err(error) => crate::error!("failed to wait for signals", "error" => DisplayValue(error)),
     }
 }
 
 /// The main task of one reactor.
-async fn run<S, F>(index: usize, shared: Arc<Shared>, setup: S)
+async fn run<S, F, E>(index: usize, shared: Arc<Shared>, setup: S)
 where
     S: Fn(ReactorSetup) -> F,
-    F: Future<Output = Result<Service, String>> + 'static,
+    F: Future<Output = Result<Service, E>> + 'static,
+    E: Into<FatalError> + 'static,
 {
     if index == reactor::SEQUENCER {
         reactor::spawn(stop_on_request(Arc::clone(&shared))).detach();
     }
     let service = match setup(shared.setup(index)).await {
         Ok(service) => Some(service),
-        Err(reason) => {
-            shared.fail(reason);
+        Err(error) => {
+            shared.fail(error.into());
             None
         }
     };
@@ -296,7 +284,7 @@ where
     until_zero(&shared.unready, &shared.stop).await;
     let part = shared.listeners.take(index);
     let finish = match (service, part) {
-        (Some(service), Some(part)) if shared.stop.reason().is_none() => {
+        (Some(service), Some(part)) if !shared.stop.is_raised() => {
             Some(serve(index, &shared, service, part).await)
         }
         // The setup may have been interrupted, so the clients that wait in the listen queue must not be served.
@@ -316,7 +304,7 @@ where
 
 /// Waits until all reactors have decremented `counter`, or until shutdown.
 async fn until_zero(counter: &AtomicUsize, stop: &StopSignal) {
-    while counter.load(Ordering::Acquire) > 0 && stop.reason().is_none() {
+    while counter.load(Ordering::Acquire) > 0 && !stop.is_raised() {
         reactor::sleep(Duration::from_millis(1)).await;
     }
 }
@@ -343,20 +331,17 @@ async fn serve(
         credentials: shared.credentials.clone(),
     });
     let listener_tasks = part.start(&server);
-    if ready
-        && index == reactor::client_reactors(shared.count).start
-        && shared.stop.reason().is_none()
-    {
+    if ready && index == reactor::client_reactors(shared.count).start && !shared.stop.is_raised() {
         announce(&shared.addresses, shared.console);
         match &shared.control {
             Some(control) => control.advance(Phase::Ready),
             None => notify::ready(),
         }
     }
-    let reason = shared.stop.raised(index).await;
+    let cause = shared.stop.wait(index).await;
     listener_tasks.close().await;
     // Such a member applies no more entries, so its clients must move to another one.
-    if matches!(reason, STOP_FAILED | STOP_CORRUPT | STOP_REMOVED) {
+    if matches!(cause, Stop::Failed | Stop::Corrupt | Stop::Removed) {
         server.end_endless_streams();
     }
     futures_lite::future::or(

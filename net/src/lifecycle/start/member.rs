@@ -12,7 +12,7 @@ mod warm_up;
 
 use super::control::Control;
 use super::launch::{
-    LaunchError, ReactorSetup, STOP_REMOVED, Service, launch_with, request_timeout,
+    LaunchError, LaunchFailure, ReactorSetup, Service, launch_with, request_timeout,
 };
 use super::waiting;
 use crate::config::Config;
@@ -20,6 +20,7 @@ use crate::lifecycle::bootstrap::{
     Bootstrap, Rebuilt, force_new_cluster, publish, record_origin, request_promotion,
 };
 use crate::lifecycle::migration::JoiningMember;
+use crate::metrics::TimedDisk;
 use crate::protocols::console::Console;
 use crate::protocols::endpoints::HttpOptions;
 use crate::replica::auth::Authentication;
@@ -30,7 +31,7 @@ use crate::replica::sequencer::{
 };
 use crate::replica::storage::{DataDirectory, FatalError, Locks, memory_limit};
 use crate::runtime::reactor::{
-    self, Capacity, MailboxReceiver, MailboxSender, SEQUENCER, client_reactors, mailbox,
+    self, Capacity, MailboxReceiver, MailboxSender, SEQUENCER, Stop, client_reactors, mailbox,
 };
 use crate::runtime::tls::Credentials;
 use crate::runtime::transport::UrlListener;
@@ -43,12 +44,13 @@ use reeve_datadir::layout::Layout;
 use reeve_engine::auth::AuthState;
 use reeve_engine::btree::Reader;
 use reeve_engine::lease::minimum_ttl;
+use reeve_node::Node;
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The capacity of the sequencer's mailbox.
@@ -93,19 +95,26 @@ pub struct Member {
     to_reactors: Vec<MailboxSender<ToReactor>>,
     /// Each reactor takes its own receiver.
     from_sequencer: Vec<Mutex<Option<MailboxReceiver<ToReactor>>>>,
-    started: Mutex<Option<Result<Shared, FatalError>>>,
+    recovery: Mutex<Recovery>,
     /// The number of reactors that are still serving requests.
     serving: AtomicUsize,
     /// `--force-new-cluster` takes effect on this start.
     forces_new_cluster: AtomicBool,
     /// This single member starts on a copy of its files. They count as a copy until the new cluster identity is committed.
     is_copy: AtomicBool,
-    /// Set if the member has failed because its data is corrupt or lost.
-    data_failure: OnceLock<FatalError>,
+    /// The corruption that has ended the sequencer's task. No caller awaits that task if a setup fails, so it cannot return this.
+    corruption: OnceLock<FatalError>,
+}
+
+/// The start of the node. The sequencer's reactor runs it, and the others wait for it.
+enum Recovery {
+    InProgress,
+    Finished(ReactorReaders),
+    Failed(FatalError),
 }
 
 /// What the sequencer's reactor passes to the others once the node has started.
-struct Shared {
+struct ReactorReaders {
     /// One reader per reactor. Each reactor removes its own from this list, so that the list does not keep the old store open after
     /// a snapshot has replaced it.
     readers: Vec<Option<(Reader, Pager)>>,
@@ -191,11 +200,11 @@ impl Member {
                 .into_iter()
                 .map(|receiver| Mutex::new(Some(receiver)))
                 .collect(),
-            started: Mutex::new(None),
+            recovery: Mutex::new(Recovery::InProgress),
             serving: AtomicUsize::new(reactors),
             forces_new_cluster: AtomicBool::new(false),
             is_copy: AtomicBool::new(false),
-            data_failure: OnceLock::new(),
+            corruption: OnceLock::new(),
             config,
         }))
     }
@@ -205,21 +214,33 @@ impl Member {
     /// # Errors
     /// [`LaunchError`].
     pub fn launch(self: &Arc<Self>) -> Result<i32, LaunchError> {
-        self.launch_under(None)
+        Ok(self.run_reactors(None)?.code())
     }
 
     /// Like [`launch`](Self::launch), for a member that may be embedded.
-    pub(super) fn launch_under(
+    pub(super) fn run(
         self: &Arc<Self>,
         control: Option<&Arc<Control>>,
-    ) -> Result<i32, LaunchError> {
+    ) -> Result<Stop, FatalError> {
+        let outcome = self.run_reactors(control);
+        // The node can find corruption while the reactors wait for a leader. Their setups then fail only as a consequence.
+        outcome.map_err(|failure| match self.corruption.get() {
+            Some(corruption) => corruption.clone(),
+            None => failure.into(),
+        })
+    }
+
+    fn run_reactors(
+        self: &Arc<Self>,
+        control: Option<&Arc<Control>>,
+    ) -> Result<Stop, LaunchFailure> {
         if let Some(control) = control {
             control.set_member(self.identity.member, &self.published);
         }
         // This precedes the recovery, so that corrupt data cannot lead to a self-repair.
         if self.stays_removed() {
             self.report_removal();
-            return Ok(STOP_REMOVED);
+            return Ok(Stop::Removed);
         }
 
         let on_bound = |listeners: &[UrlListener]| {
@@ -228,7 +249,7 @@ impl Member {
             }
         };
         let member = Arc::clone(self);
-        let setup = move |setup| Arc::clone(&member).set_up(setup);
+        let setup = move |setup| Arc::clone(&member).set_up_reactor(setup);
         let outcome = launch_with(&self.config, control, on_bound, setup);
         if let Some((control, failure)) = control.zip(self.published.failure()) {
             control.set_failure(failure);
@@ -245,19 +266,8 @@ impl Member {
     /// Whether the member has failed because its data is corrupt or lost, so that a restart cannot help.
     #[must_use]
     pub fn needs_repair(&self) -> bool {
-        self.data_failure().is_some()
-    }
-
-    pub(super) fn data_failure(&self) -> Option<&FatalError> {
-        self.data_failure.get()
-    }
-
-    /// Keeps a failure that needs repair, because the released [`LaunchError`] holds only a message.
-    fn record_failure(&self, error: FatalError) -> FatalError {
-        if error.needs_repair() {
-            self.data_failure.get_or_init(|| error.clone());
-        }
-        error
+        self.corruption.get().is_some()
+            || matches!(&*self.lock_recovery(), Recovery::Failed(error) if error.needs_repair())
     }
 
     /// Sets up one reactor's services. The sequencer's reactor starts the node, and the others wait for it.
@@ -271,25 +281,12 @@ impl Member {
     }
 
     async fn set_up_reactor(self: Arc<Self>, setup: ReactorSetup) -> Result<Service, SetupError> {
-        let mut sequencer_node = None;
-        if setup.index == SEQUENCER {
-            let begun = Instant::now();
-            let started = self.start_node();
-            let outcome = match started {
-                Ok((started, shared)) => {
-                    crate::info!(
-                        "recovered",
-                        "entries-to-apply" => started.entries_to_apply,
-                        "took" => begun.elapsed(),
-                    );
-                    sequencer_node = Some(started.node);
-                    Ok(shared)
-                }
-                Err(error) => Err(self.record_failure(error)),
-            };
-            *self.lock_started() = Some(outcome);
-        }
-        let (reader, pager) = self.take_shared(setup.index).await?;
+        let sequencer_node = if setup.index == SEQUENCER {
+            self.recover()
+        } else {
+            None
+        };
+        let (reader, pager) = self.take_reader(setup.index).await?;
         // The peer port opens when the node starts. It serves HTTP only once this reactor's services exist and `peer_source` is
         // set.
         let peer_source = Rc::default();
@@ -331,7 +328,7 @@ impl Member {
             self.check_ignored_password(&handle).await
         };
         let stopped = async {
-            while setup.stop.reason().is_none() {
+            while !setup.stop.is_raised() {
                 reactor::sleep(STOP_INTERVAL).await;
             }
             Ok(())
@@ -419,19 +416,40 @@ impl Member {
         }
     }
 
-    fn lock_started(&self) -> std::sync::MutexGuard<'_, Option<Result<Shared, FatalError>>> {
-        self.started.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Starts the node. A failure is passed on through [`Recovery`], so that the setups of all reactors end with the same error.
+    fn recover(&self) -> Option<Node<TimedDisk>> {
+        let begun = Instant::now();
+        match self.start_node() {
+            Ok((started, readers)) => {
+                crate::info!(
+                    "recovered",
+                    "entries-to-apply" => started.entries_to_apply,
+                    "took" => begun.elapsed(),
+                );
+                *self.lock_recovery() = Recovery::Finished(readers);
+                Some(started.node)
+            }
+            Err(error) => {
+                *self.lock_recovery() = Recovery::Failed(error);
+                None
+            }
+        }
     }
 
-    async fn take_shared(&self, index: usize) -> Result<(Reader, Pager), SetupError> {
+    fn lock_recovery(&self) -> MutexGuard<'_, Recovery> {
+        self.recovery.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for the recovery, and takes the reader of the reactor with this index.
+    async fn take_reader(&self, index: usize) -> Result<(Reader, Pager), SetupError> {
         loop {
-            match &mut *self.lock_started() {
-                Some(Ok(shared)) => {
-                    let reader = shared.readers.get_mut(index).and_then(Option::take);
+            match &mut *self.lock_recovery() {
+                Recovery::Finished(ReactorReaders { readers }) => {
+                    let reader = readers.get_mut(index).and_then(Option::take);
                     return reader.ok_or(SetupError::NoReader { index });
                 }
-                Some(Err(error)) => return Err(error.clone().into()),
-                None => {}
+                Recovery::Failed(error) => return Err(error.clone().into()),
+                Recovery::InProgress => {}
             }
             reactor::sleep(Duration::from_millis(1)).await;
         }

@@ -18,7 +18,7 @@ pub use crate::lifecycle::binding::bind_peers;
 #[doc(hidden)]
 pub use crate::lifecycle::migration::rehearse;
 pub use crate::lifecycle::open_error::OpenError;
-pub(crate) use control::{Control, Phase, STOP_KILLED, STOP_REQUESTED};
+pub(crate) use control::{Control, Phase};
 pub use launch::{
     LaunchError, ReactorSetup, STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, Service, launch,
     reactor_count,

@@ -28,11 +28,11 @@ const MIN_INTERVAL: Duration = Duration::from_secs(3600);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(900);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Replaces this process with one that repairs the member. Returns if `--self-repair` is off or a repair is not allowed.
+/// Replaces this process with one that repairs the member, whose data is corrupt. Returns if `--self-repair` is off or a repair is
+/// not allowed.
 #[doc(hidden)]
-pub fn restart_for_repair(config: &Config, cause: &FatalError) {
-    // Missing data can mean a wrong path or a cloned host, and a hash that differs from one peer's can be the right one.
-    if !config.settings().self_repair || !matches!(cause, FatalError::Corrupt(_)) {
+pub fn restart_for_repair(config: &Config) {
+    if !config.settings().self_repair {
         return;
     }
     if config.data_directory().join(MEMBER).join(REMOVED).exists() {

@@ -8,6 +8,7 @@ use crate::config::{COMMIT, Config, REEVE_VERSION, RootPassword};
 use crate::lifecycle::binding::{bind_clients, bind_metrics, bind_peers};
 use crate::replica::storage::FatalError;
 use crate::runtime::log;
+use crate::runtime::reactor::Stop;
 use crate::runtime::transport::BindError;
 use std::sync::Arc;
 
@@ -21,16 +22,14 @@ pub(crate) fn check_listeners(config: &Config) -> Result<(), BindError> {
     Ok(())
 }
 
-/// Locks the data directory and serves. Returns the signal or other reason that stopped the member. Without `control`, the member
-/// stops on the process's signals and reports to systemd.
+/// Locks the data directory and serves until the member stops. Without `control`, the member stops on the process's signals and
+/// reports to systemd.
 pub(crate) fn serve(
     config: &Config,
     root_password: Option<RootPassword>,
     control: Option<&Arc<Control>>,
-) -> Result<i32, FatalError> {
-    config
-        .check_restrictions()
-        .map_err(|error| error.to_string())?;
+) -> Result<Stop, FatalError> {
+    config.check_restrictions().map_err(FatalError::other)?;
     let Opened {
         config,
         directory,
@@ -39,16 +38,12 @@ pub(crate) fn serve(
     } = open_directory(config)?;
     log_configuration(&config);
     let reactors = reactor_count(&config);
-    let peers = bind_peers(&config).map_err(|error| error.to_string())?;
+    let peers = bind_peers(&config).map_err(FatalError::other)?;
     let member = Member::new(config, &directory, bootstrap, reactors, peers, credentials)?;
     if let Some(password) = root_password {
         member.require_authentication(password);
     }
-    let launched = member.launch_under(control);
-    launched.map_err(|error| match member.data_failure() {
-        Some(failure) => failure.clone(),
-        None => FatalError::Other(error.to_string()),
-    })
+    member.run(control)
 }
 
 fn log_configuration(config: &Config) {

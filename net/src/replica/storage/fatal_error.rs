@@ -7,9 +7,6 @@ use reeve_engine::wal::{ReadError, WalError};
 use reeve_node::NodeError;
 use std::path::Path;
 
-/// EX_DATAERR in sysexits.h. The systemd unit does not restart the server after this code.
-const DATA_ERROR: u8 = 65;
-
 /// A failure that ends the process. The variant decides the exit code; the text is only for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FatalError {
@@ -28,10 +25,9 @@ pub enum FatalError {
 }
 
 impl FatalError {
-    /// The exit code of the process, unless it ends by a signal.
-    #[must_use]
-    pub fn exit_code(&self) -> u8 {
-        if self.needs_repair() { DATA_ERROR } else { 1 }
+    /// A failure that says nothing about the member's data.
+    pub(crate) fn other(error: impl std::error::Error) -> Self {
+        FatalError::Other(error.to_string())
     }
 
     pub(crate) fn needs_repair(&self) -> bool {

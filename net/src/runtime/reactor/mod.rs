@@ -28,6 +28,8 @@ pub(crate) use names::{NameResolver, Requester};
 pub use panics::end_with_reactors;
 pub(crate) use signal::Signal;
 pub use signals::{block_stop_signals, block_unused_signals, end_by_signal, stop_signal};
+#[doc(hidden)]
+pub use stop::Stop;
 pub use stop::StopSignal;
 
 use executor::Executor;

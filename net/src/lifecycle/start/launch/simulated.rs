@@ -117,7 +117,10 @@ impl SimulatedProcess {
         let shared = self.shared.as_ref().filter(|_| has_exited)?;
         let failure = shared.failure.lock();
         let failure = failure.unwrap_or_else(PoisonError::into_inner).clone();
-        Some(failure.map_or(Ok(shared.stop.reason().unwrap_or(STOP_FAILED)), Err))
+        Some(match failure {
+            Some(error) => Err(error.to_string()),
+            None => Ok(shared.stop.reason().unwrap_or(STOP_FAILED)),
+        })
     }
 
     /// The usage of each pool of the memory budget.

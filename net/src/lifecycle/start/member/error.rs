@@ -30,3 +30,12 @@ pub(super) enum SetupError {
     #[error("failed to start the sequencer: {error}")]
     Sequencer { error: io::Error },
 }
+
+impl From<SetupError> for FatalError {
+    fn from(error: SetupError) -> Self {
+        match error {
+            SetupError::Node(error) => error,
+            error => FatalError::other(error),
+        }
+    }
+}

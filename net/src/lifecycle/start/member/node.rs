@@ -1,7 +1,7 @@
 //! Recovers the node from disk at startup.
 
 use super::warm_up::warm_up;
-use super::{Member, Shared, random};
+use super::{Member, ReactorReaders, random};
 use crate::lifecycle::bootstrap::{command_format, has_origin, is_first_start_here, record_origin};
 use crate::metrics::TimedDisk;
 use crate::replica::sequencer::Pager;
@@ -72,7 +72,7 @@ fn log_start(identity: Identity, log: &reeve_engine::wal::Recovered) {
 
 impl Member {
     /// Opens the WAL and the page file, and starts the node. Blocks, which is fine because nothing is served yet.
-    pub(super) fn start_node(&self) -> Result<(Started<TimedDisk>, Shared), FatalError> {
+    pub(super) fn start_node(&self) -> Result<(Started<TimedDisk>, ReactorReaders), FatalError> {
         #[cfg(feature = "simulation")]
         if let Some(host) = crate::runtime::simulation::host() {
             return self.start_simulated_node(&*host);
@@ -145,7 +145,7 @@ impl Member {
         if self.needs_defragmentation(&started.node.status()) {
             started.node.defragment();
         }
-        Ok((started, Shared { readers }))
+        Ok((started, ReactorReaders { readers }))
     }
 
     fn has_peers(&self, node: &Node<TimedDisk>) -> bool {

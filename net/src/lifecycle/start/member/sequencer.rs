@@ -4,13 +4,12 @@ use super::error::SetupError;
 use super::{Member, random};
 use crate::config::REEVE_VERSION;
 use crate::lifecycle::bootstrap::force_new_cluster::{Refusal, markers};
-use crate::lifecycle::start::launch::{STOP_CORRUPT, STOP_FAILED, STOP_REMOVED};
 use crate::metrics::TimedDisk;
 use crate::replica::peer::{HttpHandler, LinkOptions, Links, PeerPort};
 use crate::replica::sequencer::{Pager, Sequencer, SequencerSetup, report_own_removal};
 use crate::replica::storage::FatalError;
 use crate::runtime::log::{DisplayValue, RepeatedLines};
-use crate::runtime::reactor::{self, NameResolver, StopSignal};
+use crate::runtime::reactor::{self, NameResolver, Stop, StopSignal};
 use crate::services::log_slow_entry;
 use reeve_datadir::files;
 use reeve_datadir::names::FENCED;
@@ -109,31 +108,38 @@ impl Member {
         let sequencer = sequencer.map_err(|error| SetupError::Sequencer { error })?;
         let member = Arc::clone(self);
         let task = async move {
-            let is_stopping = || stop.reason().is_some();
+            let is_stopping = || stop.is_raised();
             let ended = || member.serving.load(Ordering::Acquire) == 0;
             let on_removal = || {
                 member.published.stop();
-                stop.raise(STOP_REMOVED);
+                stop.raise_for(Stop::Removed);
                 member.record_removal();
             };
             if let Err(error) = sequencer.run(is_stopping, ended, on_removal).await {
-                member.fence_if_diverged(&error);
-                let reason = member
-                    .record_failure(FatalError::of_node(&error, &member.pages))
-                    .to_string();
-                // Not `fatal`: Bitnami's start script deletes the data directory after a line of that level.
-                crate::error!("the member has failed and is shutting down", "error" => reason.clone());
-                let end = if member.needs_repair() {
-                    STOP_CORRUPT
-                } else {
-                    STOP_FAILED
-                };
-                member.published.fail(reason);
-                stop.raise(end);
+                member.stop_after_failure(&error, &stop);
             }
             drop((port, guard));
         };
         Ok(reactor::spawn(task).detach())
+    }
+
+    /// Shuts the member down after its running node has failed.
+    fn stop_after_failure(&self, error: &NodeError, stop: &StopSignal) {
+        self.fence_if_diverged(error);
+
+        let error = FatalError::of_node(error, &self.pages);
+        let reason = error.to_string();
+        let cause = if error.needs_repair() {
+            self.corruption.get_or_init(|| error);
+            Stop::Corrupt
+        } else {
+            Stop::Failed
+        };
+
+        // Not `fatal`: Bitnami's start script deletes the data directory after a line of that level.
+        crate::error!("the member has failed and is shutting down", "error" => reason.clone());
+        self.published.fail(reason);
+        stop.raise_for(cause);
     }
 
     /// Keeps a member from serving while a majority of the voters is foreign. A starting member waits for a quorum anyway, and
@@ -151,7 +157,7 @@ impl Member {
             if published.elected_at().is_some() || published.waits_for_space() {
                 crate::error!("the member has failed and is shutting down", "error" => reason.clone());
                 published.fail(reason);
-                return stop.raise(STOP_FAILED);
+                return stop.raise_for(Stop::Failed);
             } else if lines.should_log(()).is_some() {
                 crate::error!("the other members refuse this member", "error" => reason);
             }

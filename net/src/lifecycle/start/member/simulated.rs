@@ -1,6 +1,6 @@
 //! Starts a member on a simulated host.
 
-use super::{Member, Shared};
+use super::{Member, ReactorReaders};
 use crate::config::Config;
 use crate::lifecycle::bootstrap::Bootstrap;
 use crate::lifecycle::start::launch::{SimulatedProcess, reactor_count};
@@ -41,7 +41,7 @@ impl Member {
     pub(super) fn start_simulated_node(
         &self,
         host: &dyn Host,
-    ) -> Result<(Started<TimedDisk>, Shared), FatalError> {
+    ) -> Result<(Started<TimedDisk>, ReactorReaders), FatalError> {
         let identity = Identity {
             cluster_id: self.identity.cluster,
             member_id: self.identity.member,
@@ -65,6 +65,6 @@ impl Member {
         started.node.limit_responses(response_limit);
         started.node.follow_load(self.config.log_retention());
         host.store_opened(started.node.reader());
-        Ok((started, Shared { readers }))
+        Ok((started, ReactorReaders { readers }))
     }
 }
