@@ -70,24 +70,16 @@ pub fn load(
     arguments: &[String],
     environment: &BTreeMap<String, String>,
 ) -> Result<Outcome, ConfigError> {
+    // An invalid flag is reported even next to `--help` or a configuration file.
     let line = parse::parse(arguments).map_err(ConfigError::Usage)?;
     let mut config = Config::default();
     let mut notices = Vec::new();
-    for given in &line.given {
-        let refused = |reason: String| match given.flag.name {
-            // etcd validates this flag only after parsing all flags.
-            "log-format" => ConfigError::Invalid(reason),
-            _ => ConfigError::Usage(parse::refused(given, &reason)),
-        };
-        let name = format!("--{}", given.flag.name);
-        let value = unquoted(given.flag, &name, &given.value, &mut notices);
-        given.flag.set(&mut config, value).map_err(refused)?;
-        let origins = &mut config.settings_mut().origins;
-        origins.record(Source::Flag, given.flag.name, value);
-    }
+    apply_flags(&mut config, &line.given, &mut notices)?;
     if let Some(outcome) = handle_special_flags(&line)? {
         return Ok(outcome);
     }
+
+    // A configuration file replaces all flags and variables, and so also their notices.
     let file = value_of(&line, "config-file")
         .or_else(|| environment.get("ETCD_CONFIG_FILE").cloned())
         .filter(|path| !path.is_empty());
@@ -101,14 +93,39 @@ pub fn load(
     } else {
         apply_environment(&mut config, &line.given, environment, &mut notices)?;
     }
+
+    // An ignored setting is compared with what was set, so this precedes the values that are derived.
     config.settings_mut().ignored_password = ignored::root_password(environment);
     ignored::check(&config, ignored, &mut notices)
         .map_err(|refusal| ConfigError::Invalid(refusal.to_string()))?;
+
+    // The validation comes last, so that it also covers the derived and the replaced values.
     retired::complete(&mut config, &mut notices);
     validate::complete(&mut config, is_from_file, &mut notices);
     validate::replace_out_of_range(&mut config, &mut notices);
     validate::check(&config, &mut notices).map_err(ConfigError::Invalid)?;
     Ok(Outcome::Run(Box::new(Loaded { config, notices })))
+}
+
+fn apply_flags(
+    config: &mut Config,
+    line: &[ParsedFlag],
+    notices: &mut Vec<Notice>,
+) -> Result<(), ConfigError> {
+    for given in line {
+        let refused = |reason: String| match given.flag.name {
+            // etcd validates this flag only after parsing all flags.
+            "log-format" => ConfigError::Invalid(reason),
+            _ => ConfigError::Usage(parse::refused(given, &reason)),
+        };
+        let name = format!("--{}", given.flag.name);
+        let value = unquoted(given.flag, &name, &given.value, notices);
+        given.flag.set(config, value).map_err(refused)?;
+
+        let origins = &mut config.settings_mut().origins;
+        origins.record(Source::Flag, given.flag.name, value);
+    }
+    Ok(())
 }
 
 /// The flags and variables that are not applied: all of them next to a configuration file, and otherwise the unknown variables.

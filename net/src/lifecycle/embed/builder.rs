@@ -171,10 +171,12 @@ impl Builder {
             Some(password) => Some(password),
             None => password_from_environment().map_err(FatalError::other)?,
         };
+
         start::fit_into_memory(start::reactor_count(&config));
         if config.memory_mlock {
             start::lock_memory()?;
         }
+
         start::serve(&config, root_password, None)
     }
 
@@ -202,27 +204,25 @@ impl Builder {
         // An import waits for the other members and cannot be interrupted, so an etcd data directory is refused instead.
         config.import_etcd = false;
         let root_password = self.checked_password()?;
-        let picks_peer_port = config.initial_advertise_peer_urls.iter().any(has_port_zero);
-        if picks_peer_port && config.given.contains("initial-cluster") {
-            let reason =
-                "--initial-cluster needs a peer URL with a fixed port; set one, or use `Cluster`";
-            return Err(Error::Config(reason.to_owned()));
-        }
-        let ports = ReservedPorts::assign(&mut config)?;
-        if picks_peer_port && !config.initial_cluster.is_empty() {
-            config.initial_cluster = initial_cluster_entries(&config);
-        }
+
+        // The ports come before the directory, so that a busy port leaves no files behind.
+        let ports = reserve_ports(&mut config)?;
         start::check_listeners(&config)?;
-        let directory = matches!(self.base, Base::Temporary).then(temporary_directory);
-        let directory = directory.transpose()?;
+
+        let directory = match self.base {
+            Base::Temporary => Some(temporary_directory()?),
+            Base::Directory(_) | Base::Config(_) => None,
+        };
         if let Some(directory) = &directory {
             config.data_dir = directory.path().to_owned();
         }
+
         // The program may change its working directory while the member runs.
         config.data_dir = absolute(&config.data_directory())?;
         if !config.wal_dir.as_os_str().is_empty() {
             config.wal_dir = absolute(&config.wal_dir)?;
         }
+
         Ok(Prepared {
             log: Sink {
                 level: config.log_level,
@@ -241,8 +241,10 @@ impl Builder {
         let refuse = |reason: &str| Err(Error::Config(reason.to_owned()));
         let data_dir = match &self.base {
             Base::Config(config) if self.flags.is_empty() => {
-                let (config, notices) = (Config::clone(config), Vec::new());
-                return Ok(Loaded { config, notices });
+                return Ok(Loaded {
+                    config: Config::clone(config),
+                    notices: Vec::new(),
+                });
             }
             Base::Config(_) => return refuse("flags cannot be added to a loaded configuration"),
             Base::Directory(path) if path.as_os_str().is_empty() => {
@@ -251,12 +253,15 @@ impl Builder {
             Base::Directory(path) => path.clone(),
             Base::Temporary => PathBuf::new(),
         };
+
         if self.flags.contains_key("data-dir") {
             return refuse("--data-dir: pass the directory to `Builder::new`");
         }
         if self.flags.contains_key("config-file") {
             return refuse("--config-file: use `config::load` and `Builder::from_config`");
         }
+
+        // The environment is empty, because its `ETCD_` variables are not meant for a member inside another program.
         match config::load(&self.arguments(), &BTreeMap::new()) {
             Ok(Outcome::Run(mut loaded)) => {
                 loaded.config.data_dir = data_dir;
@@ -320,6 +325,23 @@ fn check_embeddable(config: &Config, allows_profiler: bool) -> Result<(), Error>
         ))),
         None => Ok(()),
     }
+}
+
+/// Replaces port 0 in all URLs of `config` with reserved ports.
+fn reserve_ports(config: &mut Config) -> Result<ReservedPorts, Error> {
+    let picks_peer_port = config.initial_advertise_peer_urls.iter().any(has_port_zero);
+    if picks_peer_port && config.given.contains("initial-cluster") {
+        let reason =
+            "--initial-cluster needs a peer URL with a fixed port; set one, or use `Cluster`";
+        return Err(Error::Config(reason.to_owned()));
+    }
+
+    let ports = ReservedPorts::assign(config)?;
+    // The default `--initial-cluster` was derived from the peer URLs while they still had port 0.
+    if picks_peer_port && !config.initial_cluster.is_empty() {
+        config.initial_cluster = initial_cluster_entries(config);
+    }
+    Ok(ports)
 }
 
 /// This member's part of `--initial-cluster`.

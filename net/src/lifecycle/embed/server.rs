@@ -51,27 +51,24 @@ impl Server {
     }
 
     pub(super) fn spawn(prepared: Arc<Prepared>) -> Result<Server, Error> {
-        let (control, outcome) = (Control::new(), Arc::new(OnceLock::new()));
-        let shared = (prepared.clone(), control.clone(), outcome.clone());
-        let supervise = move || {
-            let (prepared, control, outcome) = shared;
-            let scope = Scope::new(prepared.log.clone());
-            scope.enter();
-            let served = catch_unwind(AssertUnwindSafe(|| serve(&prepared, &control)));
-            let panicked = |_| Err(Error::Failed("the member has panicked".to_owned()));
-            let closed = match scope.close(THREAD_TIMEOUT) {
-                0 => Ok(()),
-                threads => Err(Error::Failed(format!(
-                    "{threads} threads of the member still run {THREAD_TIMEOUT:?} after its shutdown; check the disk"
-                ))),
-            };
-            outcome.get_or_init(|| served.unwrap_or_else(panicked).and(closed));
-            control.advance(Phase::Stopped);
+        let control = Control::new();
+        let outcome = Arc::new(OnceLock::new());
+
+        let body = {
+            let prepared = Arc::clone(&prepared);
+            let control = Arc::clone(&control);
+            let outcome = Arc::clone(&outcome);
+            move || {
+                let result = supervise(&prepared, &control);
+                outcome.get_or_init(|| result);
+                control.advance(Phase::Stopped);
+            }
         };
-        let thread = std::thread::Builder::new().name("member".to_owned());
-        let thread = thread.spawn(supervise);
-        let thread =
-            thread.map_err(|error| Error::Failed(format!("cannot start a thread: {error}")))?;
+        let thread = std::thread::Builder::new()
+            .name("member".to_owned())
+            .spawn(body)
+            .map_err(|error| Error::Failed(format!("cannot start a thread: {error}")))?;
+
         Ok(Server {
             prepared,
             control,
@@ -191,6 +188,23 @@ fn first_url(urls: &[Url]) -> String {
     urls.first().map(Url::to_string).unwrap_or_default()
 }
 
+/// Runs the member in a scope of its own, and then waits for its helper threads, even after a panic.
+fn supervise(prepared: &Prepared, control: &Arc<Control>) -> Result<(), Error> {
+    let scope = Scope::new(prepared.log.clone());
+    scope.enter();
+
+    let served = catch_unwind(AssertUnwindSafe(|| serve(prepared, control)));
+    let closed = match scope.close(THREAD_TIMEOUT) {
+        0 => Ok(()),
+        threads => Err(Error::Failed(format!(
+            "{threads} threads of the member still run {THREAD_TIMEOUT:?} after its shutdown; check the disk"
+        ))),
+    };
+
+    let panicked = |_| Err(Error::Failed("the member has panicked".to_owned()));
+    served.unwrap_or_else(panicked).and(closed)
+}
+
 /// Runs the member until it stops.
 fn serve(prepared: &Prepared, control: &Arc<Control>) -> Result<(), Error> {
     prepared.notices.iter().for_each(log_notice);
@@ -202,8 +216,10 @@ fn serve(prepared: &Prepared, control: &Arc<Control>) -> Result<(), Error> {
         io: io.map_err(|error| Error::Failed(error.to_string()))?,
         ..prepared.config.clone()
     };
+
     let cause = start::serve(&config, prepared.root_password.clone(), Some(control))
         .map_err(OpenError::from)?;
+
     // A member can also fail while it shuts down, after the cause has been set.
     match (cause, control.failure().map(str::to_owned)) {
         (Stop::Removed, _) => Err(Error::Removed),

@@ -118,10 +118,13 @@ where
         let _ = reeve_engine::pages::exit_on_bus_error();
         reactor::raise_descriptor_limit()
     };
+
+    // The ports are bound before the setups, so that a busy one is reported before the recovery. Clients wait in the listen queues.
     let credentials = Credentials::for_clients(config).map_err(LaunchFailure::Credentials)?;
     let listeners = bind_clients(config)?;
     on_bound(&listeners);
     let metrics = bind_metrics(config)?;
+
     let has_secure = listeners.iter().any(|listener| listener.is_secure);
     let count = reactor_count(config);
     let metrics = (!metrics.is_empty())
@@ -143,15 +146,16 @@ where
         serving: AtomicUsize::new(count),
         failure: Mutex::new(None),
     });
-    let running = {
+
+    let body = {
         let shared = Arc::clone(&shared);
-        Reactors::start(count, move |index| {
-            run_until_killed(index, Arc::clone(&shared), setup.clone())
-        })
+        move |index| run_until_killed(index, Arc::clone(&shared), setup.clone())
     };
-    // The reactors that have started would wait for the others forever.
-    let running = running.inspect_err(|_| shared.kill.raise_for(Stop::Killed))?;
+    // After a failure, the reactors that have started would wait for the others forever.
+    let running =
+        Reactors::start(count, body).inspect_err(|_| shared.kill.raise_for(Stop::Killed))?;
     running.join()?;
+
     crate::protocols::traces::finish();
     shared.take_outcome().map_err(LaunchFailure::Setup)
 }
@@ -202,9 +206,14 @@ impl Shared {
         Ok(cause.unwrap_or(Stop::Failed))
     }
 
+    /// This reactor serves the metrics port, and announces that the member is ready.
+    fn is_first_client_reactor(&self, index: usize) -> bool {
+        index == reactor::client_reactors(self.count).start
+    }
+
     /// The setup context for the reactor with this index.
     fn setup(&self, index: usize) -> ReactorSetup {
-        let is_first = index == reactor::client_reactors(self.count).start;
+        let is_first = self.is_first_client_reactor(index);
         let metrics = self.metrics.lock().ok().filter(|_| is_first);
         ReactorSetup {
             index,
@@ -270,9 +279,12 @@ where
     F: Future<Output = Result<Service, E>> + 'static,
     E: Into<FatalError> + 'static,
 {
+    // This precedes the setup, which may wait for a quorum indefinitely.
     if index == reactor::SEQUENCER {
         reactor::spawn(stop_on_request(Arc::clone(&shared))).detach();
     }
+
+    // No reactor accepts clients before all setups have finished, because any of them can still fail the start.
     let service = match setup(shared.setup(index)).await {
         Ok(service) => Some(service),
         Err(error) => {
@@ -282,6 +294,7 @@ where
     };
     shared.unready.fetch_sub(1, Ordering::AcqRel);
     until_zero(&shared.unready, &shared.stop).await;
+
     let part = shared.listeners.take(index);
     let finish = match (service, part) {
         (Some(service), Some(part)) if !shared.stop.is_raised() => {
@@ -293,6 +306,8 @@ where
             service.map(|service| service.finish)
         }
     };
+
+    // Requests on any reactor need the sequencer, so the WAL is sealed only when no reactor serves any more.
     shared.serving.fetch_sub(1, Ordering::AcqRel);
     while shared.serving.load(Ordering::Acquire) > 0 {
         reactor::sleep(Duration::from_millis(1)).await;
@@ -322,23 +337,26 @@ async fn serve(
         ready,
         finish,
     } = service;
-    let limits = shared.limits.clone();
     let server = Server::new(ServerOptions {
         reactor: index,
-        limits,
+        limits: shared.limits.clone(),
         router,
         endpoints,
         credentials: shared.credentials.clone(),
     });
     let listener_tasks = part.start(&server);
-    if ready && index == reactor::client_reactors(shared.count).start && !shared.stop.is_raised() {
+
+    if ready && shared.is_first_client_reactor(index) && !shared.stop.is_raised() {
         announce(&shared.addresses, shared.console);
         match &shared.control {
             Some(control) => control.advance(Phase::Ready),
             None => notify::ready(),
         }
     }
+
     let cause = shared.stop.wait(index).await;
+
+    // The listeners close first, so that no connection arrives while the others are drained.
     listener_tasks.close().await;
     // Such a member applies no more entries, so its clients must move to another one.
     if matches!(cause, Stop::Failed | Stop::Corrupt | Stop::Removed) {

@@ -4,6 +4,7 @@
 mod error;
 mod node;
 mod peer_checks;
+mod readiness;
 mod sequencer;
 #[cfg(feature = "simulation")]
 mod simulated;
@@ -14,11 +15,8 @@ use super::control::Control;
 use super::launch::{
     LaunchError, LaunchFailure, ReactorSetup, Service, launch_with, request_timeout,
 };
-use super::waiting;
 use crate::config::Config;
-use crate::lifecycle::bootstrap::{
-    Bootstrap, Rebuilt, force_new_cluster, publish, record_origin, request_promotion,
-};
+use crate::lifecycle::bootstrap::Bootstrap;
 use crate::lifecycle::migration::JoiningMember;
 use crate::metrics::TimedDisk;
 use crate::protocols::console::Console;
@@ -41,7 +39,6 @@ use crate::services::{
 };
 use error::SetupError;
 use reeve_datadir::layout::Layout;
-use reeve_engine::auth::AuthState;
 use reeve_engine::btree::Reader;
 use reeve_engine::lease::minimum_ttl;
 use reeve_node::Node;
@@ -158,6 +155,7 @@ impl Member {
         }
         crate::protocols::traces::start(&config.distributed_tracing)
             .map_err(|error| format!("failed to start the trace exporter: {error}"))?;
+
         let identity = ServerIdentity {
             cluster: bootstrap.cluster,
             member: bootstrap.member,
@@ -177,6 +175,7 @@ impl Member {
         let (sequencer, submissions) = mailbox(SEQUENCER_MAILBOX);
         let (to_reactors, from_sequencer): (Vec<_>, Vec<_>) =
             (0..reactors).map(|_| mailbox(REACTOR_MAILBOX)).unzip();
+
         Ok(Arc::new(Member {
             layout: directory.layout().clone(),
             pages: directory.pages(),
@@ -237,6 +236,7 @@ impl Member {
         if let Some(control) = control {
             control.set_member(self.identity.member, &self.published);
         }
+
         // This precedes the recovery, so that corrupt data cannot lead to a self-repair.
         if self.stays_removed() {
             self.report_removal();
@@ -251,6 +251,7 @@ impl Member {
         let member = Arc::clone(self);
         let setup = move |setup| Arc::clone(&member).set_up_reactor(setup);
         let outcome = launch_with(&self.config, control, on_bound, setup);
+
         if let Some((control, failure)) = control.zip(self.published.failure()) {
             control.set_failure(failure);
         }
@@ -287,6 +288,7 @@ impl Member {
             None
         };
         let (reader, pager) = self.take_reader(setup.index).await?;
+
         // The peer port opens when the node starts. It serves HTTP only once this reactor's services exist and `peer_source` is
         // set.
         let peer_source = Rc::default();
@@ -298,15 +300,18 @@ impl Member {
             }
             None => None,
         };
+
         let ReactorServices {
             mut service,
             handle,
             peer,
             cluster,
         } = self.serve(setup.index, reader, pager, running)?;
+        // This precedes the wait for a quorum, so that probes and metrics can report on a member that is not ready.
         if let Some(port) = setup.metrics {
-            let port = port.open(setup.index, service.endpoints.for_metrics());
-            let port = port.map_err(|error| SetupError::Metrics { error })?;
+            let port = port
+                .open(setup.index, service.endpoints.for_metrics())
+                .map_err(|error| SetupError::Metrics { error })?;
             let finish = service.finish;
             service.finish = Box::pin(async move {
                 port.close().await;
@@ -315,18 +320,10 @@ impl Member {
         }
         // This cannot fail, because nothing else sets the cell.
         let _ = peer_source.set(peer);
-        let ready = async {
-            let is_first = setup.index == client_reactors(setup.count).start;
-            if is_first {
-                self.enter_cluster_forwarding(&handle, cluster).await?;
-            } else {
-                self.until_serving(&handle).await?;
-            }
-            crate::services::require_authentication(&handle, is_first)
-                .await
-                .map_err(SetupError::RootPassword)?;
-            self.check_ignored_password(&handle).await
-        };
+
+        // An interrupted setup still returns its service, because the service's `finish` waits until the WAL is sealed.
+        let is_first = setup.index == client_reactors(setup.count).start;
+        let ready = self.until_ready(&handle, cluster, is_first);
         let stopped = async {
             while !setup.stop.is_raised() {
                 reactor::sleep(STOP_INTERVAL).await;
@@ -335,85 +332,6 @@ impl Member {
         };
         futures_lite::future::or(ready, stopped).await?;
         Ok(service)
-    }
-
-    /// Call this once the member has caught up: only then does it know whether the cluster has authentication.
-    async fn check_ignored_password(&self, handle: &SequencerHandle) -> Result<(), SetupError> {
-        let Err(ignored) = self.config.check_without_authentication() else {
-            return Ok(());
-        };
-        match handle.read(|reader| AuthState::load(&reader.view())).await {
-            Ok(state) if state.enabled => Ok(()),
-            Ok(_) => Err(ignored.into()),
-            Err(failure) => Err(SetupError::Failed(failure.to_string())),
-        }
-    }
-
-    /// Enters the cluster. During a migration from etcd, clients are forwarded to other members in the meantime.
-    async fn enter_cluster_forwarding(
-        self: &Arc<Self>,
-        handle: &Rc<SequencerHandle>,
-        cluster: Rc<Cluster>,
-    ) -> Result<(), SetupError> {
-        let entered = self.enter_cluster(handle, cluster);
-        let Some(joining) = &self.joining else {
-            return entered.await;
-        };
-        let (bootstrap, credentials) = (&self.bootstrap, &self.credentials);
-        joining.forward_until(entered, bootstrap, credentials).await
-    }
-
-    /// Waits until this member can serve, then publishes its attributes to the cluster. Only one reactor does this.
-    async fn enter_cluster(
-        self: &Arc<Self>,
-        handle: &Rc<SequencerHandle>,
-        cluster: Rc<Cluster>,
-    ) -> Result<(), SetupError> {
-        let report = async { waiting::report(&self.published).await };
-        futures_lite::future::or(self.until_serving(handle), report).await?;
-        if self.forces_new_cluster.load(Ordering::Acquire) {
-            let marked = force_new_cluster::markers::spend_flag(self.directory());
-            marked.map_err(|error| SetupError::ForceMarker { error })?;
-        }
-        let (member, own_cluster) = (Arc::clone(self), Rc::clone(&cluster));
-        let publication = async move {
-            publish(own_cluster.handle(), &member.config).await;
-            if member.is_copy.load(Ordering::Acquire) && member.published.check_serving().is_ok() {
-                record_origin(member.layout.member());
-            }
-            if let Some(joining) = &member.joining {
-                joining.promote(&own_cluster).await;
-            }
-        };
-        if self.published.waits_for_space() {
-            // The disk is full, so publish the attributes in the background instead of delaying startup.
-            reactor::spawn(publication).detach();
-        } else {
-            publication.await;
-        }
-        if self.bootstrap.rebuilt == Some(Rebuilt::Voter) {
-            reactor::spawn(request_promotion(Rc::clone(handle), cluster)).detach();
-        }
-        Ok(())
-    }
-
-    /// Waits until a linearizable read succeeds, which means that this member has joined and there is a leader. Also returns if the
-    /// disk is too full to apply further entries; the member then serves the data that it has.
-    async fn until_serving(&self, handle: &SequencerHandle) -> Result<(), SetupError> {
-        loop {
-            match handle.linearizable().await {
-                Ok(()) => return Ok(()),
-                Err(_) => {
-                    if let Some(failure) = self.published.failure() {
-                        return Err(SetupError::Failed(failure));
-                    }
-                    if self.published.waits_for_space() {
-                        return Ok(());
-                    }
-                    reactor::sleep(STOP_INTERVAL).await;
-                }
-            }
-        }
     }
 
     /// Starts the node. A failure is passed on through [`Recovery`], so that the setups of all reactors end with the same error.
@@ -460,6 +378,7 @@ impl Member {
         self.layout.member()
     }
 
+    /// Creates one reactor's services. `sequencer` is the sequencer's task, if this reactor runs it.
     fn serve(
         self: &Arc<Self>,
         index: usize,
@@ -478,14 +397,17 @@ impl Member {
             self.sequencer.clone(),
             Arc::clone(&self.authentication),
         ));
+
         let on_read = self.config.settings().watch_progress_on_read;
         let hub = Hub::new(Rc::clone(&handle), self.progress_interval(), on_read);
-        let receiver = self.from_sequencer.get(index);
-        let receiver =
-            receiver.and_then(|slot| slot.lock().unwrap_or_else(PoisonError::into_inner).take());
-        let receiver = receiver.ok_or(SetupError::ReactorRunning { index })?;
+        let receiver = self
+            .from_sequencer
+            .get(index)
+            .and_then(|slot| slot.lock().unwrap_or_else(PoisonError::into_inner).take())
+            .ok_or(SetupError::ReactorRunning { index })?;
         spawn_delivery(&handle, receiver, &hub);
         reactor::spawn(run_watches(Rc::clone(&hub))).detach();
+
         let cluster = Cluster::new(
             &handle,
             ClusterOptions::new(&self.config, &self.credentials),
@@ -498,10 +420,13 @@ impl Member {
         endpoints.v2 = self.v2_api(index, &handle);
         let surveyor = Surveyor::new(&cluster, &self.config, &self.credentials);
         endpoints.console = Console::new(&self.config, Rc::clone(&surveyor));
+
         crate::metrics::record_features(&self.config.feature_gates);
         if self.config.metrics == "extensive" {
             crate::metrics::enable_latency_histograms();
         }
+
+        // The sequencer runs until no reactor is counted as serving, so this one must leave the count before it waits.
         let serving = ServingReactor(Arc::clone(self));
         let finish = async move {
             drop(serving);

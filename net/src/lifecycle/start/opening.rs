@@ -34,63 +34,44 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     Ok(open_directory(config)?)
 }
 
+/// The source of a starting member's identity.
+enum IdentitySource {
+    /// The member has data, and restarts.
+    Wal,
+    /// The member has no data yet, but discovery or a rebuild has left a bootstrap record.
+    Record(Bootstrap),
+    /// The member is new. `wiped` is the member that ran here before its data was deleted.
+    Flags { wiped: Option<Wiped> },
+}
+
 /// Like [`open`], with an error that tells corrupt data from missing data.
 pub(super) fn open_directory(config: &Config) -> Result<Opened, FatalError> {
+    // An import or a discovery can take longer than systemd allows for a start.
     notify::extend_timeout_until_ready();
+
+    // Writes of the previous process may still be in flight, so nothing is read before its locks are released.
     let wal = Some(&*config.wal_dir).filter(|path| !path.as_os_str().is_empty());
     let data = config.data_directory();
     DataDirectory::await_release(&data, wal).map_err(Refusal::from)?;
     let layout = Layout::new(&data, wal);
-    let fresh = prepare_directory(config, &layout)?;
-    let mut config = config.clone();
-    let wiped = fresh.then(|| Wiped::find(layout.member())).flatten();
-    let recorded = if fresh && wiped.is_none() {
-        Bootstrap::from_record(&config, layout.member())?
-    } else {
-        None
-    };
-    if recorded.is_none() {
-        if fresh && !config.discovery_srv.is_empty() {
-            config.initial_cluster = find_by_srv(&config).map_err(BootstrapError::from)?;
-        }
-        config.check_bootstrap(fresh)?;
-    }
-    let credentials = Credentials::for_peers(&config)?;
-    // The peer port is not bound yet, so a peer that runs the same check against this member is refused at once instead of timing
-    // out.
-    let new_member = match recorded {
-        Some(mut recorded) => {
-            recorded.check_never_started(&credentials)?;
-            Some(recorded)
-        }
-        None if fresh => Some(bootstrap_new_member(&config, &credentials)?),
-        None => None,
-    };
-    if let (Some(wiped), Some(successor)) = (wiped, &new_member) {
-        wiped.check_successor(successor, layout.member())?;
-    }
-    if new_member
-        .as_ref()
-        .is_some_and(|member| !member.founders.is_empty())
-    {
-        config
-            .check_without_authentication()
-            .map_err(|error| error.to_string())?;
-    }
+    let source = prepare_directory(config, &layout)?;
 
-    let directory = DataDirectory::open_to_serve(layout, fresh)?;
-    if fresh && config.force_new_cluster {
-        // The flag was not meant for the log that this start creates, so it must not take effect at the next start.
-        markers::spend_flag(directory.member())?;
-    }
+    let config = with_initial_cluster(config, &source)?;
+    let credentials = Credentials::for_peers(&config)?;
+
+    // This precedes the lock, which creates files, so that a refused member leaves no data behind. The peer port is not bound
+    // yet, so a peer that runs the same checks against this member is refused at once instead of timing out.
+    let new_member = identify_new_member(source, &config, &credentials, &layout)?;
+
+    let directory = DataDirectory::open_to_serve(layout, new_member.is_some())?;
     let bootstrap = match new_member {
         Some(bootstrap) => {
-            let recorded = bootstrap.save(directory.member());
-            recorded.map_err(BootstrapError::from)?;
+            record_new_member(&bootstrap, &config, &directory)?;
             bootstrap
         }
         None => Bootstrap::from_wal(&config, directory.member(), directory.write_ahead_log())?,
     };
+
     Ok(Opened {
         config,
         directory,
@@ -99,8 +80,8 @@ pub(super) fn open_directory(config: &Config) -> Result<Opened, FatalError> {
     })
 }
 
-/// Completes the operations that must precede a start. Returns whether the directory has no data.
-fn prepare_directory(config: &Config, layout: &Layout) -> Result<bool, FatalError> {
+/// Completes the operations that must precede a start, and finds the source of the member's identity.
+fn prepare_directory(config: &Config, layout: &Layout) -> Result<IdentitySource, FatalError> {
     let state = layout.inspect();
     if state.lacks_wal_marker()
         && matches!(
@@ -111,6 +92,8 @@ fn prepare_directory(config: &Config, layout: &Layout) -> Result<bool, FatalErro
         // This marks the WAL if it is the member's own.
         MemberFiles::lock(&config.data_directory(), layout.wal_dir.as_deref())?;
     }
+
+    // Each operation changes the directory, so it is inspected again until only the start is left.
     loop {
         match layout.inspect().start(config.import_etcd)? {
             Start::FinishRebuild(plan) => plan.run()?,
@@ -121,10 +104,83 @@ fn prepare_directory(config: &Config, layout: &Layout) -> Result<bool, FatalErro
                 crate::info!("moved the restored WAL to --wal-dir");
             }
             Start::Import => migration::from_etcd(config, layout.clone())?,
-            Start::Restart => return Ok(false),
-            Start::New(_) => return Ok(true),
+            Start::Restart => return Ok(IdentitySource::Wal),
+            Start::New(_) => return Ok(source_without_data(config, layout)?),
         }
     }
+}
+
+fn source_without_data(config: &Config, layout: &Layout) -> Result<IdentitySource, BootstrapError> {
+    // The record of a member that has run is never reused, because that member has lost its votes and acknowledged entries.
+    let wiped = Wiped::find(layout.member());
+    if wiped.is_none()
+        && let Some(recorded) = Bootstrap::from_record(config, layout.member())?
+    {
+        return Ok(IdentitySource::Record(recorded));
+    }
+    Ok(IdentitySource::Flags { wiped })
+}
+
+/// The configuration with the members that SRV discovery finds. Its bootstrap flags are validated as far as `source` needs them.
+fn with_initial_cluster(config: &Config, source: &IdentitySource) -> Result<Config, FatalError> {
+    let mut config = config.clone();
+    match source {
+        IdentitySource::Wal => config.check_bootstrap(false)?,
+        IdentitySource::Record(_) => {}
+        IdentitySource::Flags { .. } => {
+            if !config.discovery_srv.is_empty() {
+                config.initial_cluster = find_by_srv(&config).map_err(BootstrapError::from)?;
+            }
+            config.check_bootstrap(true)?;
+        }
+    }
+    Ok(config)
+}
+
+/// The identity of a member without data, checked with its peers. `None` if the member restarts.
+fn identify_new_member(
+    source: IdentitySource,
+    config: &Config,
+    credentials: &Arc<Credentials>,
+    layout: &Layout,
+) -> Result<Option<Bootstrap>, FatalError> {
+    let member = match source {
+        IdentitySource::Wal => return Ok(None),
+        IdentitySource::Record(mut recorded) => {
+            recorded.check_never_started(credentials)?;
+            recorded
+        }
+        IdentitySource::Flags { wiped } => {
+            let member = bootstrap_new_member(config, credentials)?;
+            if let Some(wiped) = wiped {
+                wiped.check_successor(&member, layout.member())?;
+            }
+            member
+        }
+    };
+
+    // A new cluster has no authentication. Any other member knows whether its cluster has it only once it has caught up.
+    if !member.founders.is_empty() {
+        config
+            .check_without_authentication()
+            .map_err(FatalError::other)?;
+    }
+    Ok(Some(member))
+}
+
+fn record_new_member(
+    bootstrap: &Bootstrap,
+    config: &Config,
+    directory: &DataDirectory,
+) -> Result<(), FatalError> {
+    if config.force_new_cluster {
+        // The flag was not meant for the log that this start creates, so it must not take effect at the next start.
+        markers::spend_flag(directory.member())?;
+    }
+    bootstrap
+        .save(directory.member())
+        .map_err(BootstrapError::from)?;
+    Ok(())
 }
 
 /// Bootstraps a member whose data directory is empty.
@@ -136,8 +192,11 @@ fn bootstrap_new_member(
     if !waits {
         return Ok(Bootstrap::from_flags(config, credentials)?);
     }
-    let (searching, credentials) = (config.clone(), Arc::clone(credentials));
-    let new_member = move || Bootstrap::from_flags(&searching, &credentials);
+
+    // Discovery waits for all other members, so a stop signal must be able to end it.
+    let config = config.clone();
+    let credentials = Arc::clone(credentials);
+    let new_member = move || Bootstrap::from_flags(&config, &credentials);
     match reactor::run_interruptible(new_member)? {
         Ok(bootstrap) => Ok(bootstrap?),
         Err(signal) => Err(FatalError::Stopped(signal)),

@@ -29,7 +29,10 @@ pub(crate) fn serve(
     root_password: Option<RootPassword>,
     control: Option<&Arc<Control>>,
 ) -> Result<Stop, FatalError> {
+    // This comes first, so that a refused configuration changes no file.
     config.check_restrictions().map_err(FatalError::other)?;
+
+    // `directory` holds the locks until the member has stopped.
     let Opened {
         config,
         directory,
@@ -37,12 +40,15 @@ pub(crate) fn serve(
         credentials,
     } = open_directory(config)?;
     log_configuration(&config);
+
+    // The peer port is bound only now, because opening the directory queries the peers; see `open_directory`.
     let reactors = reactor_count(&config);
     let peers = bind_peers(&config).map_err(FatalError::other)?;
     let member = Member::new(config, &directory, bootstrap, reactors, peers, credentials)?;
     if let Some(password) = root_password {
         member.require_authentication(password);
     }
+
     member.run(control)
 }
 

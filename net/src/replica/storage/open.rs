@@ -124,6 +124,7 @@ pub(crate) fn open_storage(
     identity: Identity,
     log_cache_bytes: usize,
 ) -> Result<Storage, StorageError> {
+    // This is checked before the WAL is opened, which would create an empty one next to the data.
     let pages_exist = pages.exists();
     if pages_exist && !has_wal(wal_directory) {
         return Err(StorageError::Missing {
@@ -131,11 +132,13 @@ pub(crate) fn open_storage(
             there: pages.to_path_buf(),
         });
     }
+
     let mut disk = OptionalFsync::new(config.io.start(&locks.files())?);
     if config.unsafe_no_fsync {
         disk.disable_fsync();
     }
     let mut disk = TimedDisk::new(disk);
+
     // Entries in the checkpoint are not replayed. An unreadable page file is reported later, when it is opened.
     let applied = if pages_exist {
         newest_applied(&mut disk, pages).unwrap_or(0)
@@ -153,10 +156,13 @@ pub(crate) fn open_storage(
     // With `--unsafe-no-fsync`, buffered I/O is intended, so drop the notice that the file system lacks direct I/O.
     log.notices
         .retain(|notice| !(config.unsafe_no_fsync && matches!(notice, Notice::Buffered { .. })));
+
+    // The WAL comes first, because it records whether a received snapshot has replaced the page file.
     for notice in recover_page_files(&mut disk, &log.wal, pages)? {
         crate::info!(notice);
     }
     if !pages_exist {
+        // An empty store can be rebuilt only from a WAL that still begins with the first entry.
         if log.wal.first_index() > 1 {
             return Err(StorageError::Missing {
                 missing: pages.to_path_buf(),
@@ -165,20 +171,26 @@ pub(crate) fn open_storage(
         }
         create_page_file(&mut disk, pages, [identity.cluster_id, identity.member_id])?;
     }
+
     let store = open_pages(&mut disk, pages, &log.wal, identity)?;
     if store.store.used_bytes() <= FULL_VERIFY_MAX_BYTES {
-        if let Some(warm_up) = store.store.warm_up() {
-            warm_up.finish();
-        }
-        let checked = store.store.verify();
-        checked.map_err(|damage| StorageError::Damaged {
-            path: pages.to_path_buf(),
-            damage,
-        })?;
+        verify_all_pages(&store.store, pages)?;
     } else {
         warm_up_in_background(&store.store, disk.wal_writes());
     }
     Ok(Storage { disk, log, store })
+}
+
+fn verify_all_pages(store: &Store, path: &Path) -> Result<(), StorageError> {
+    // Otherwise the walk through the trees would read one page at a time.
+    if let Some(warm_up) = store.warm_up() {
+        warm_up.finish();
+    }
+    store.verify().map_err(|damage| StorageError::Damaged {
+        path: path.to_path_buf(),
+        damage,
+    })?;
+    Ok(())
 }
 
 fn map(path: &Path) -> io::Result<MappedSource> {
@@ -230,6 +242,7 @@ fn usable_by_wal(free_bytes: u64, descriptors: u64) -> u64 {
     free_bytes.min(descriptors.saturating_mul(SHORT_SEGMENT_BYTES))
 }
 
+/// Opens the newest checkpoint that belongs to this member and from which `wal` can be replayed.
 fn open_pages(
     disk: &mut impl Disk,
     path: &Path,
@@ -241,6 +254,7 @@ fn open_pages(
         source,
     })?;
     let options = sizes(path);
+
     let mut foreign_identity = None;
     let mut is_usable = usable_checkpoints(wal);
     let usable = |summary: &CheckpointSummary| {
@@ -251,6 +265,8 @@ fn open_pages(
         is_usable(summary)
     };
     let opened = Store::open(disk, path, Box::new(source), &options, usable);
+
+    // Another member's page file is intact, so it must not be reported as corrupt.
     if let (Err(_), Some([cluster, found])) = (&opened, foreign_identity) {
         return Err(StorageError::OtherMember {
             path: path.to_path_buf(),

@@ -77,7 +77,7 @@ impl Member {
         if let Some(host) = crate::runtime::simulation::host() {
             return self.start_simulated_node(&*host);
         }
-        let text = |error: &dyn std::fmt::Display| error.to_string();
+
         let identity = Identity {
             cluster_id: self.identity.cluster,
             member_id: self.identity.member,
@@ -90,9 +90,10 @@ impl Member {
             identity,
             self.log_cache_bytes(),
         )?;
+
         // From here on the member may vote and acknowledge entries, so its ID must never be reused without this WAL.
         match self.bootstrap.mark_wal_created(self.directory()) {
-            Err(error) if storage.log.created => return Err(text(&error).into()),
+            Err(error) if storage.log.created => return Err(FatalError::other(error)),
             // This is probably a data directory from an early release, which had no bootstrap record, and the disk is too full to
             // add one.
             Err(error) => {
@@ -102,13 +103,15 @@ impl Member {
         }
         storage.log.notices.iter().for_each(log_notice);
         self.warn_of_unreadable_meta_page(&storage.store);
+
+        // These steps read the WAL and the store as they were found, before the node takes them over.
         self.decide_force_new_cluster(&mut storage)?;
         let store = &storage.store.store;
         let stored = self.hash_stored(&storage.store)?;
-        let pager =
-            Pager::start(store.space(), PAGE_LOADER_THREADS).map_err(|error| text(&error))?;
+        let pager = Pager::start(store.space(), PAGE_LOADER_THREADS).map_err(FatalError::other)?;
         let reader = |_| Some((store.reader(), pager.clone()));
         let readers = self.to_reactors.iter().map(reader).collect();
+
         let options = NodeOptions {
             force_new_cluster: self.forces_new_cluster.load(Ordering::Acquire),
             ..self.node_options()
@@ -131,6 +134,7 @@ impl Member {
             }),
             error => FatalError::of_node(&error, &self.pages),
         })?;
+
         self.allow_downgrade(&started)?;
         self.detect_copy(&mut started.node);
         warn_if_unverified(started.node.origin());
@@ -138,6 +142,7 @@ impl Member {
         let response_limit = crate::runtime::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
         started.node.follow_load(self.config.log_retention());
+
         warm_up(&mut started);
         if let Some(stored) = stored {
             self.check_with_peers(&started.node, &stored)?;
