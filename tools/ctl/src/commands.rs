@@ -4,6 +4,7 @@ mod access;
 mod archive;
 mod audit;
 mod backup;
+mod buffered_watch;
 mod check;
 mod clients;
 mod continuous;

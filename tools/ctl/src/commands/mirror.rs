@@ -2,6 +2,7 @@
 
 mod destination;
 
+use super::buffered_watch::BufferedWatch;
 use super::pages::Pages;
 use super::watch::{by_revision, reason};
 use super::{Context, prefix_end};
@@ -82,7 +83,7 @@ impl Replicator<'_> {
             start_revision: revision,
             ..pb::WatchCreateRequest::default()
         };
-        let mut watcher = Watch::new(source.inner(), request);
+        let mut watcher = BufferedWatch::new(Watch::new(source.inner(), request));
         loop {
             let update = watcher.next().await?;
             if update.canceled {
@@ -92,7 +93,7 @@ impl Replicator<'_> {
             for events in by_revision(&update.events) {
                 for events in events.chunks(self.mirror.max_txn_ops.max(1)) {
                     let writes: Vec<_> = events.iter().map(|event| self.write(event)).collect();
-                    self.apply(&writes).await?;
+                    watcher.receive_during(self.apply(&writes)).await?;
                 }
             }
         }

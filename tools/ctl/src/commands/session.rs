@@ -43,6 +43,13 @@ async fn grant(client: &Client, ttl: i64) -> Result<i64, Failure> {
     Ok(response.read::<pb::LeaseGrantResponse>()?.id)
 }
 
+/// The state in which a release has found the lease.
+enum Release {
+    Revoked,
+    /// The lease had expired or was revoked by another client.
+    AlreadyEnded,
+}
+
 /// A client's place in a queue, and the lease that keeps it.
 struct Session<'a> {
     queue: Queue<'a>,
@@ -118,7 +125,7 @@ impl<'a> Session<'a> {
         loop {
             let renewed = tokio::select! {
                 renewed = self.keeper.renew() => renewed,
-                _ = &mut self.stop_signal => return self.release().await,
+                _ = &mut self.stop_signal => return self.release().await.map(drop),
             };
             // Scripts take this process for the holder while it runs, so no cleanup may delay its exit.
             renewed.map_err(|error| self.failure(&error))?;
@@ -159,28 +166,37 @@ impl<'a> Session<'a> {
             return outcome.and(Err(self.failure(&error)));
         }
 
-        // The command has run under the lock, and an error would make its caller run it again.
-        if let Err(failure) = self.release().await {
-            print_stderr(&format!(
+        match self.release().await {
+            Ok(Release::Revoked) => {}
+            Ok(Release::AlreadyEnded) => {
+                return outcome.and(Err(self.failure(&LeaseError::NotFound)));
+            }
+            // The command has run under the lock, and an error would make its caller run it again.
+            Err(failure) => print_stderr(&format!(
                 "Warning: the lock may stay held until its lease expires: {}",
                 failure.text
-            ));
+            )),
         }
         outcome
     }
 
     /// Revokes the lease, which deletes the key. It waits for at most the TTL, so that an unreachable cluster cannot block exiting.
-    async fn release(&self) -> Result<(), Failure> {
+    async fn release(&self) -> Result<Release, Failure> {
         let request = pb::LeaseRevokeRequest { id: self.lease };
-        let revoked =
-            self.queue
-                .client
-                .call_with_retry(lease_methods::LEASE_REVOKE, &request, usize::MAX);
+        let client = self.queue.client;
+        let mut attempts = 0_u64;
+        let revoked = client.inner().retry(async || {
+            attempts += 1;
+            client.try_call(lease_methods::LEASE_REVOKE, &request).await
+        });
         let limit = Duration::from_secs(self.ttl.clamp(1, ELECTION_TTL).unsigned_abs());
 
-        match tokio::time::timeout(limit, revoked).await {
+        let outcome = tokio::time::timeout(limit, revoked).await;
+        match outcome {
             Ok(Err(status)) if status.code() != Code::NotFound => Err(status.into()),
-            Ok(_) => Ok(()),
+            Ok(Err(_)) if attempts == 1 => Ok(Release::AlreadyEnded),
+            // If a retry finds no lease, an earlier attempt has probably revoked it.
+            Ok(_) => Ok(Release::Revoked),
             Err(_) => Err(Failure::error("context deadline exceeded")),
         }
     }

@@ -1,5 +1,6 @@
 //! `watch`: watches one key range, or several that are read from stdin.
 
+use super::buffered_watch::BufferedWatch;
 use super::{Context, txn};
 use crate::failure::Failure;
 use crate::go_json::{self, OrderedObject};
@@ -19,7 +20,6 @@ use std::future::poll_fn;
 use std::io::BufRead as _;
 use std::task::Poll;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tonic::Status;
 
 const NO_COMMANDS: &str = "bad number of arguments (found separator --, but no commands)";
 const CANCELED_BY_SERVER: &str = "watch is canceled by the server";
@@ -46,11 +46,13 @@ pub(super) async fn watch(context: &Context, watch: Watch) -> Result<(), Failure
     let request = request(&watch, &env_range)?;
     let (client, display) = context.connect().await?;
     let client = client.retrying_forever();
-    let mut watcher = reeve_client::Watch::new(client.inner(), request);
+    let mut watcher = BufferedWatch::new(reeve_client::Watch::new(client.inner(), request));
     loop {
         let update = watcher.next().await?;
-        show(&display, &update, &watch.command)?;
-        if update.canceled {
+        let is_canceled = update.canceled;
+        let shown = show_on_thread(display, update, watch.command.clone());
+        watcher.receive_during(shown).await?;
+        if is_canceled {
             return Err(Failure::interrupted(CANCELED_BY_SERVER));
         }
     }
@@ -107,7 +109,7 @@ struct Line {
 
 /// A watch of an interactive session. Each has its own stream, because a stream keeps the token that it was opened with.
 struct Watcher<'a> {
-    watch: reeve_client::Watch<'a>,
+    watch: BufferedWatch<'a>,
     command: Vec<String>,
 }
 
@@ -120,13 +122,17 @@ async fn interactive(context: &Context, env_range: &[OsString]) -> Result<(), Fa
     loop {
         let line = tokio::select! {
             line = lines.recv() => line,
-            (index, update) = next_update(&mut watchers) => {
+            (index, update) = first_ready(watchers.iter_mut().map(|each| each.watch.next())) => {
                 let update = update?;
                 // The watcher moves to the end, so that a busy one cannot starve the others.
                 let watcher = watchers.remove(index);
-                show(&display, &update, &watcher.command)?;
+                let command = watcher.command.clone();
                 if !update.canceled {
                     watchers.push(watcher);
+                }
+                tokio::select! {
+                    shown = show_on_thread(display, update, command) => shown?,
+                    (_, never) = first_ready(watchers.iter_mut().map(|each| each.watch.receive())) => match never {},
                 }
                 continue;
             }
@@ -135,7 +141,7 @@ async fn interactive(context: &Context, env_range: &[OsString]) -> Result<(), Fa
         let line = line.ok_or_else(|| Failure::input("error reading watch request line: EOF"))?;
         match parse_line(&line, env_range)? {
             Some(InteractiveRequest::Watch(request, command)) => {
-                let watch = reeve_client::Watch::new(client.inner(), *request);
+                let watch = BufferedWatch::new(reeve_client::Watch::new(client.inner(), *request));
                 watchers.push(Watcher { watch, command });
             }
             Some(InteractiveRequest::Progress) => {
@@ -148,16 +154,13 @@ async fn interactive(context: &Context, env_range: &[OsString]) -> Result<(), Fa
     }
 }
 
-/// The next response of any watcher, and that watcher's index.
-async fn next_update(watchers: &mut [Watcher<'_>]) -> (usize, Result<pb::WatchResponse, Status>) {
-    let mut updates: Vec<_> = watchers
-        .iter_mut()
-        .map(|watcher| Box::pin(watcher.watch.next()))
-        .collect();
+/// The index and the output of the first future that completes. Without futures, it waits for ever.
+async fn first_ready<F: Future>(futures: impl Iterator<Item = F>) -> (usize, F::Output) {
+    let mut futures: Vec<_> = futures.map(Box::pin).collect();
     poll_fn(|context| {
-        for (index, update) in updates.iter_mut().enumerate() {
-            if let Poll::Ready(update) = update.as_mut().poll(context) {
-                return Poll::Ready((index, update));
+        for (index, future) in futures.iter_mut().enumerate() {
+            if let Poll::Ready(output) = future.as_mut().poll(context) {
+                return Poll::Ready((index, output));
             }
         }
         Poll::Pending
@@ -223,6 +226,17 @@ fn parse_line(line: &str, env_range: &[OsString]) -> Result<Option<InteractiveRe
             Ok(None)
         }
     }
+}
+
+/// A slow command or a full pipe must not block the thread that keeps the watches connected.
+async fn show_on_thread(
+    display: Display,
+    update: pb::WatchResponse,
+    command: Vec<String>,
+) -> Result<(), Failure> {
+    tokio::task::spawn_blocking(move || show(&display, &update, &command))
+        .await
+        .map_err(|error| Failure::error(error.to_string()))?
 }
 
 fn show(display: &Display, update: &pb::WatchResponse, command: &[String]) -> Result<(), Failure> {

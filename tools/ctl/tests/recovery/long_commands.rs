@@ -3,6 +3,7 @@
 use crate::cluster::{Store, launch};
 use crate::tools::{assert_contains, directory, has_programs, reevectl, succeeds, wait_until};
 use reeve_testing::command::{Running, Signal};
+use reeve_testing::http1::Http;
 use reeve_testing::server::Server;
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -22,17 +23,32 @@ fn start(server: &Server, line: &str) -> Running {
     Running::start(&mut command(server, line))
 }
 
-/// Holds a lock with a command that succeeds once the returned directory is dropped.
-fn lock_with_command(server: &Server) -> (Running, tempfile::TempDir) {
+/// Starts `line` with a command, and waits until that runs. The command succeeds once the returned directory is dropped.
+fn start_with_command(server: &Server, line: &str) -> (Running, tempfile::TempDir) {
     let gate = directory();
     let script = r#"echo started; while [ -d "$0" ]; do sleep 0.2; done"#;
-    let lock = Running::start(
-        command(server, "lock name -- /bin/sh -c")
+    let running = Running::start(
+        command(server, &format!("{line} -- /bin/sh -c"))
             .arg(script)
             .arg(gate.path()),
     );
-    lock.next_stdout_line(|_| true);
-    (lock, gate)
+    running.next_stdout_line(|line| line == "started");
+    (running, gate)
+}
+
+/// Restarts the server, waits for its only watch to resume, and then puts `c` and `d` and compacts them.
+fn restart_and_compact(server: &mut Server) {
+    server.terminate();
+    server.restart();
+    wait_until("the resumed watch", || {
+        let metrics = Http::connect(&server.endpoint()).request("GET", "/metrics", &[], "");
+        let mut lines = metrics.body.lines();
+        lines.any(|line| line == "etcd_debugging_mvcc_watcher_total 1")
+    });
+
+    let store = Store::new(server);
+    store.put("c", "3");
+    store.compact(store.put("d", "4"));
 }
 
 #[track_caller]
@@ -94,6 +110,48 @@ fn a_mirror_applies_a_write_once_although_its_response_is_lost() {
     mirror.next_stdout_line(|line| line == "2");
     assert_eq!(copy.contents(), ["a=1", "b=2"]);
     assert_eq!(copy.range(0).kvs[1].version, 1);
+}
+
+#[test]
+fn a_mirror_follows_its_source_while_the_destination_is_down() {
+    if !has_programs() {
+        return;
+    }
+    let mut source = launch().start();
+    let mut destination = launch().start();
+    Store::new(&source).put("a", "1");
+    let line = format!(
+        "make-mirror {} --report-interval=50ms",
+        destination.endpoint()
+    );
+    let mirror = start(&source, &line);
+    mirror.next_stdout_line(|line| line == "1");
+
+    destination.terminate();
+    Store::new(&source).put("b", "2");
+    mirror.wait_for_log("waiting for the server");
+    restart_and_compact(&mut source);
+    destination.restart();
+
+    mirror.next_stdout_line(|line| line == "4");
+    let copied = Store::new(&destination).contents();
+    assert_eq!(copied, ["a=1", "b=2", "c=3", "d=4"]);
+}
+
+#[test]
+fn a_watch_stays_connected_while_its_command_runs() {
+    if !has_programs() {
+        return;
+    }
+    let mut server = launch().start();
+    let revision = Store::new(&server).put("b", "2");
+    let (watch, gate) = start_with_command(&server, &format!("watch a z --rev={revision}"));
+
+    restart_and_compact(&mut server);
+    drop(gate);
+
+    watch.next_stdout_line(|line| line == "c");
+    watch.next_stdout_line(|line| line == "d");
 }
 
 #[test]
@@ -173,10 +231,24 @@ fn a_command_that_loses_its_lock_is_reported() {
     }
     let server = launch().start();
     let store = Store::new(&server);
-    let (mut lock, gate) = lock_with_command(&server);
+    let (mut lock, gate) = start_with_command(&server, "lock name");
 
     store.revoke(store.range(0).kvs[0].lease);
     lock.wait_for_log("running without the lock");
+    drop(gate);
+    assert_fails(&mut lock, "session expired");
+}
+
+#[test]
+fn a_lock_that_is_lost_after_its_last_renewal_is_reported() {
+    if !has_programs() {
+        return;
+    }
+    let server = launch().start();
+    let store = Store::new(&server);
+    let (mut lock, gate) = start_with_command(&server, "lock --ttl=3600 name");
+
+    store.revoke(store.range(0).kvs[0].lease);
     drop(gate);
     assert_fails(&mut lock, "session expired");
 }
@@ -187,7 +259,7 @@ fn a_command_that_ran_under_its_lock_succeeds_although_the_release_fails() {
         return;
     }
     let mut server = launch().start();
-    let (mut lock, gate) = lock_with_command(&server);
+    let (mut lock, gate) = start_with_command(&server, "lock name");
 
     server.kill();
     drop(gate);
