@@ -82,13 +82,15 @@ impl Surveyor {
             return Answer::Running;
         }
 
+        // The log is requested first. Without a quorum the next request takes seconds, in which the peer may be restarted.
+        let entry = self
+            .get(&url, LAST_ENTRY)
+            .and_then(|body| parse_entry(&body));
+
         // This request is linearizable, so a response proves that the peer has a quorum.
         if self.get(&url, "/downgrade/enabled").is_some() {
             return Answer::Quorum;
         }
-        let entry = self
-            .get(&url, LAST_ENTRY)
-            .and_then(|body| parse_entry(&body));
         entry.map_or(Answer::Running, Answer::LastEntry)
     }
 
@@ -149,9 +151,12 @@ mod tests {
     fn only_successful_responses_of_this_cluster_count() {
         let last_entry = LogPoint { index: 9, term: 2 };
         for (cluster, statuses, expected) in [
-            (7, &[200, 200][..], Answer::Quorum),
-            (7, &[200, 500, 200], Answer::LastEntry(last_entry)),
-            (7, &[200, 500, 404], Answer::Running),
+            (7, &[200, 200, 200][..], Answer::Quorum),
+            (7, &[200, 404, 200], Answer::Quorum),
+            (7, &[200, 200, 500], Answer::LastEntry(last_entry)),
+            // The peer stops during the check for a quorum.
+            (7, &[200, 200], Answer::LastEntry(last_entry)),
+            (7, &[200, 404, 500], Answer::Running),
             (7, &[502], Answer::Silent),
             (8, &[200], Answer::Silent),
         ] {
