@@ -268,6 +268,11 @@ impl Published {
         self.used_bytes().saturating_sub(EMPTY_STORE_BYTES)
     }
 
+    /// The bytes that are left of the quota, or 0 if there is none.
+    pub(super) fn free_quota_bytes(&self) -> u64 {
+        self.quota_bytes().saturating_sub(self.counted_bytes())
+    }
+
     /// Whether the disk is full or the quota is exceeded. Both the rejection of writes and the NOSPACE alarm use this check, so
     /// they always agree.
     pub(crate) fn is_out_of_space(&self) -> bool {

@@ -394,6 +394,7 @@ impl Sequencer {
         self.published.update(&NodeStatus::of(&self.node));
         self.monitors.quota.check(&self.published);
         self.node.save_space(self.monitors.quota.is_nearly_used());
+        self.node.set_free_quota(self.published.free_quota_bytes());
 
         // Events enter the ring before any reply leaves, so that a progress request that follows a write's response covers that
         // write.

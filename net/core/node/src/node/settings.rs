@@ -39,6 +39,12 @@ impl<D: Disk> Node<D> {
         self.background.housekeeping.save_space(saves_space);
     }
 
+    /// Reports the bytes that are left of the space quota, or 0 if there is none. The fewer they are, the more a sweep slows writers.
+    #[doc(hidden)]
+    pub fn set_free_quota(&mut self, bytes: u64) {
+        self.storage.sweep_debt.set_free_quota(bytes);
+    }
+
     /// Starts a defragmentation, which returns unused space in the page file to the file system. Does nothing if one is running.
     pub fn defragment(&mut self) {
         let tasks = &mut self.background;

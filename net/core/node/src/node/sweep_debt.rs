@@ -8,6 +8,9 @@
 //! that is used, every slice admits the writes that it has paid for, and raises the credit by a multiple of them. The multiple falls
 //! to zero as the credit approaches its limit, so writers slow down gradually to the sweep's pace. If the sweep stands still, they
 //! continue at [`MIN_BYTES_PER_MS`].
+//!
+//! The constants keep a store that takes 80% of its quota within that quota. With less free space, written bytes count more, in
+//! proportion. A sweep therefore admits the same share of the free space, however little is left.
 
 /// Applying a change takes at least one unit.
 const UNITS_PER_APPLIED_UNIT: u64 = 4;
@@ -38,6 +41,12 @@ const MIN_BYTES_PER_MS: u64 = 256;
 const MAX_PAUSE_MS: u64 = 1000;
 const MAX_PAUSE_MS_NEAR_QUOTA: u64 = 3000;
 
+/// At 80% of the quota, the store is this many times as large as the free space.
+const STORE_PER_FREE_QUOTA: u64 = 4;
+
+/// Written bytes count at most this many times, which they do above 99% of the quota.
+const MAX_WEIGHT: u64 = 32;
+
 /// The work of one slice of the sweep.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SweepWork {
@@ -50,8 +59,12 @@ pub(super) struct SweepWork {
 #[derive(Debug, Default)]
 pub(super) struct SweepDebt {
     applied_units: u64,
-    /// The bytes by which they have grown the store.
+    /// The bytes by which they have grown the store, times their weight.
     bytes: u64,
+    /// The bytes that are left of the quota. It is 0 if there is no quota to protect.
+    free_quota: u64,
+    /// By how many percent the weight of written bytes exceeds 1.
+    surcharge_percent: u64,
     /// The value of `bytes` up to which entries are applied without a pause. `None` while writers owe nothing.
     credit: Option<u64>,
     credit_limit: u64,
@@ -66,7 +79,8 @@ pub(super) struct SweepDebt {
 impl SweepDebt {
     /// Records applied work.
     pub(super) fn charge(&mut self, applied_units: u32, bytes: u64, now_ms: u64) {
-        let headroom = self.headroom();
+        let bytes = bytes * (100 + self.surcharge_percent) / 100;
+        let headroom = self.unused_credit();
         self.applied_units += u64::from(applied_units);
         self.bytes += bytes;
 
@@ -114,6 +128,11 @@ impl SweepDebt {
         self.applied_units = 0;
         self.bytes = 0;
         self.credit = None;
+        self.surcharge_percent = 0;
+    }
+
+    pub(super) fn set_free_quota(&mut self, bytes: u64) {
+        self.free_quota = bytes;
     }
 
     /// Limits the debt from the next turn on. The credit does not shrink with the store, or freeing space would hold writers back.
@@ -125,15 +144,23 @@ impl SweepDebt {
         } else {
             MAX_PAUSE_MS
         };
+
+        let weight_percent =
+            (100 * store_bytes / STORE_PER_FREE_QUOTA).checked_div(self.free_quota);
+        self.surcharge_percent = weight_percent.unwrap_or(0).clamp(100, 100 * MAX_WEIGHT) - 100;
     }
 
     /// The growth of the store beyond which a turn starts no further entry. `None` if there is no limit.
     pub(super) fn headroom(&self) -> Option<u64> {
+        Some((100 * self.unused_credit()?).div_ceil(100 + self.surcharge_percent))
+    }
+
+    fn unused_credit(&self) -> Option<u64> {
         Some(self.credit?.saturating_sub(self.bytes))
     }
 
     fn is_pausing(&self, now_ms: u64) -> bool {
-        self.headroom() == Some(0) && now_ms < self.pause_end_ms
+        self.unused_credit() == Some(0) && now_ms < self.pause_end_ms
     }
 
     /// Decides whether the next entry waits in this turn, and measures the wait. `may_wait` is false if there is no such entry, or
@@ -217,25 +244,42 @@ mod tests {
     }
 
     #[test]
-    fn large_entries_do_not_fill_the_quota_during_a_slow_scan() {
-        // One page per request at 500 IOPS. The store takes 80% of the quota, and nothing is freed before the scan ends.
+    fn writers_do_not_fill_the_quota_during_a_slow_scan() {
+        // One page per request at 500 IOPS. Nothing is freed before the scan ends.
         let work = SweepWork {
             units: 1,
             scanned_bytes: 8192,
             freed_bytes: 0,
         };
-        for entry_bytes in [8192, 1_000_000, 1_500_000] {
+        // Entries of 1 MB and more outrun this sweep above 80%, because one is applied every 3 s.
+        for (percent, entry_bytes) in [
+            (80, 8192),
+            (80, 1_000_000),
+            (80, 1_500_000),
+            (88, 8192),
+            (95, 8192),
+            (95, 100_000),
+            (99, 8192),
+        ] {
+            let quota = STORE_BYTES * 100 / percent;
             let mut debt = SweepDebt::default();
-            let mut growth = 0;
+            let mut used = STORE_BYTES;
             for page in 0..STORE_BYTES / work.scanned_bytes {
-                debt.enforce(STORE_BYTES + growth, true);
+                debt.set_free_quota(quota - used);
+                debt.enforce(used, true);
                 while !debt.delay(true, 2 * page) {
                     debt.charge(1, entry_bytes, 2 * page);
-                    growth += entry_bytes;
+                    used += entry_bytes;
                 }
+                assert!(used < quota, "{entry_bytes} bytes at {percent}%");
                 debt.pay(work, true);
             }
-            assert!(growth < STORE_BYTES / 4, "{entry_bytes}: grew by {growth}");
+
+            let admitted = used - STORE_BYTES;
+            assert!(
+                admitted > (quota - STORE_BYTES) / 4,
+                "{admitted} at {percent}%"
+            );
         }
     }
 }

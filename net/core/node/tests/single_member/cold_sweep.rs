@@ -227,15 +227,16 @@ struct Slowdown {
     max_latency_ms: u64,
     /// The longest time without a result.
     max_gap_ms: u64,
-    max_growth_percent: u64,
     reported_delay_ms: u64,
 }
 
-/// Compacts under 500 puts/s. Loading a batch takes the milliseconds that `load_ms` returns.
-fn compact_under_load(is_near_quota: bool, load_ms: fn(&[PageFault]) -> u64) -> Slowdown {
+/// Compacts a store that takes `quota_percent` of its quota, under 500 puts/s. Loading a batch takes the milliseconds that `load_ms`
+/// returns.
+fn compact_under_load(quota_percent: u64, load_ms: fn(&[PageFault]) -> u64) -> Slowdown {
     let mut member = LARGE_VALUES.cold_member(Shape::overwrite);
-    member.node.save_space(is_near_quota);
+    member.node.save_space(quota_percent >= 80);
     let store_bytes = member.node.status().used_bytes;
+    let quota = store_bytes * 100 / quota_percent;
     let revision = propose_compaction(&mut member, false);
 
     let mut slowdown = Slowdown::default();
@@ -264,13 +265,17 @@ fn compact_under_load(is_near_quota: bool, load_ms: fn(&[PageFault]) -> u64) -> 
             slowdown.max_gap_ms = slowdown.max_gap_ms.max(now_ms - last_result_ms);
             last_result_ms = now_ms;
         }
-        let growth = member.node.status().used_bytes.saturating_sub(store_bytes);
-        slowdown.max_growth_percent = slowdown.max_growth_percent.max(growth * 100 / store_bytes);
+        let used_bytes = member.node.status().used_bytes;
+        assert!(
+            used_bytes < quota,
+            "the quota is full, from {quota_percent}%"
+        );
+        member.node.set_free_quota(quota - used_bytes);
     }
 
     slowdown.reported_delay_ms = member.node.take_sweep_delay_ms();
     println!(
-        "near the quota: {is_near_quota}, {} ms, {slowdown:?}",
+        "{quota_percent}% of the quota: {} ms, {slowdown:?}",
         member.now_ms
     );
     slowdown
@@ -278,9 +283,9 @@ fn compact_under_load(is_near_quota: bool, load_ms: fn(&[PageFault]) -> u64) -> 
 
 #[test]
 fn a_sweep_on_an_ordinary_volume_delays_no_writes() {
-    for is_near_quota in [false, true] {
+    for quota_percent in [50, 80] {
         // 3,000 IOPS and 125 MB/s. Each load also takes until the next turn.
-        let slowdown = compact_under_load(is_near_quota, |batch| {
+        let slowdown = compact_under_load(quota_percent, |batch| {
             (requests_of(batch) / 3).max(pages_of(batch) / 15)
         });
         assert!(slowdown.max_latency_ms <= 20 && slowdown.reported_delay_ms == 0);
@@ -290,9 +295,10 @@ fn a_sweep_on_an_ordinary_volume_delays_no_writes() {
 #[test]
 fn a_lagging_sweep_slows_writers_without_stopping_them_or_filling_the_quota() {
     // One page per request, at 500 IOPS.
-    let slowdown = compact_under_load(true, |batch| 2 * pages_of(batch));
-    assert!(slowdown.max_gap_ms <= 100 && slowdown.reported_delay_ms >= 1000);
-    assert!(slowdown.max_growth_percent < 20);
+    for (quota_percent, max_gap_ms) in [(80, 150), (88, 300), (95, 600)] {
+        let slowdown = compact_under_load(quota_percent, |batch| 2 * pages_of(batch));
+        assert!(slowdown.max_gap_ms <= max_gap_ms && slowdown.reported_delay_ms >= 1000);
+    }
 }
 
 #[test]
