@@ -63,7 +63,7 @@ fn misses(name: &str, text: &str, used_bytes: f64) -> Option<Finding> {
     let (cause, advice) = if used_bytes > metrics::value(text, WARM_UP_LIMIT)? {
         (
             format!("the store of {name} ({size}) does not fit in its memory"),
-            "For the lowest latency, give it twice the store's size in memory. Otherwise compact, or use a disk with more read IOPS.",
+            "For the lowest latency, keep the size in use below three quarters of its memory limit. Add memory or compact, or else use a disk with more read IOPS.",
         )
     } else if metrics::value(text, MISSES)? * PAGE_BYTES > 2.0 * used_bytes {
         // A warm-up cannot explain this many misses.
@@ -82,7 +82,7 @@ fn misses(name: &str, text: &str, used_bytes: f64) -> Option<Finding> {
             Severity::Note
         },
         text: format!(
-            "{cause}: requests have waited for the disk {waits:.0} times, for {:.1} ms on average",
+            "{cause}: since its start, requests have waited for the disk {waits:.0} times, for {:.1} ms on average",
             average * 1000.0
         ),
         advice: advice.to_owned(),
@@ -94,7 +94,7 @@ fn sweep(name: &str, text: &str) -> Option<Finding> {
     (seconds >= MIN_SWEEP_DELAY_SECONDS).then(|| Finding {
         severity: Severity::Note,
         text: format!("compaction has slowed the writes of {name} for {seconds:.0} s since its start"),
-        advice: "The compaction sweep lagged behind the writes. Give the member more memory or read IOPS, or compact more often.".to_owned(),
+        advice: "If reeve_compaction_write_delay_seconds_total still rises, the sweep lags behind the writes. Give the member more memory or read IOPS, or compact more often.".to_owned(),
     })
 }
 
@@ -130,7 +130,7 @@ mod tests {
             (
                 WARM_UP_LIMIT,
                 1e8,
-                "its memory: requests have waited for the disk 1000 times, for 2.0 ms",
+                "its memory: since its start, requests have waited for the disk 1000 times, for 2.0 ms",
             ),
             (MISSES, 1e6, "has not stayed in the page cache"),
             (SWEEP_DELAY, 12.0, "slowed the writes of m1 for 12 s"),
