@@ -47,7 +47,8 @@ pub(crate) use snapshots::{begin_transfer, end_transfer, record_catch_ups};
 pub(crate) use streams::count_failed_stream;
 pub(crate) use text::{Exposition, Kind};
 pub(crate) use waits::{
-    Wait, is_warming_up, record_sweep_delay, record_wait, record_warm_up, waited_within,
+    Wait, add_own_page_waits, is_warming_up, record_page_wait, record_sweep_delay, record_wait,
+    record_warm_up, waited_within,
 };
 
 use cells::Sums;

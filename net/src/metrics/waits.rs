@@ -4,6 +4,7 @@ use super::cells::observe;
 use super::names::DurationHistogram;
 use super::text::{Exposition, Kind};
 use crate::runtime::scope::MemberLocal;
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -11,11 +12,9 @@ use std::time::{Duration, Instant};
 /// The number of separate periods that are remembered for each kind of wait.
 const MAX_PERIODS: usize = 4096;
 
-/// A kind of wait.
+/// A kind of wait that delays every write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Wait {
-    /// A read waited for pages from the disk.
-    ReadPages,
     /// Applying waited for pages from the disk.
     ApplyPages,
     /// Applying waited for the compaction sweep.
@@ -25,12 +24,17 @@ pub(crate) enum Wait {
 #[derive(Default)]
 struct Waits {
     /// Indexed by [`Wait`].
-    periods: [Periods; 3],
+    periods: [Periods; 2],
     sweep_delay: Duration,
     warm_up_bytes: u64,
 }
 
 static WAITS: MemberLocal<Waits> = MemberLocal::new();
+
+thread_local! {
+    /// The page waits that have ended within the current call of [`add_own_page_waits`].
+    static OWN_PAGE_WAIT: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
 
 /// The most recent periods in which anything waited, disjoint and oldest first.
 #[derive(Default)]
@@ -62,10 +66,23 @@ impl Periods {
 pub(crate) fn record_wait(wait: Wait, took: Duration) {
     WAITS.with(|waits| waits.periods[wait as usize].add(Instant::now(), took));
     match wait {
-        Wait::ReadPages => observe(DurationHistogram::PageReadWait, took),
         Wait::ApplyPages => observe(DurationHistogram::PageApplyWait, took),
         Wait::Sweep => WAITS.with(|waits| waits.sweep_delay += took),
     }
+}
+
+/// Records that the running task has waited for pages. Unlike a wait of applying, that delays no other request.
+pub(crate) fn record_page_wait(took: Duration) {
+    observe(DurationHistogram::PageReadWait, took);
+    OWN_PAGE_WAIT.set(OWN_PAGE_WAIT.get().saturating_add(took));
+}
+
+/// Calls `poll`, and adds the page waits that it records to `total`. Calls must not be nested.
+pub(crate) fn add_own_page_waits<T>(total: &Cell<Duration>, poll: impl FnOnce() -> T) -> T {
+    OWN_PAGE_WAIT.set(total.get());
+    let outcome = poll();
+    total.set(OWN_PAGE_WAIT.get());
+    outcome
 }
 
 /// Records for how long applying has waited for the compaction sweep since the last call.
@@ -109,6 +126,21 @@ pub(super) fn write(to: &mut Exposition) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_request_is_charged_only_with_its_own_page_waits() {
+        let seconds = Duration::from_secs;
+        let cold = Cell::default();
+        let cached = Cell::default();
+        for _ in 0..2 {
+            add_own_page_waits(&cold, || record_page_wait(seconds(1)));
+            // A task that is not a unary request, such as a watcher.
+            record_page_wait(seconds(10));
+            add_own_page_waits(&cached, || {});
+        }
+
+        assert_eq!([cold.get(), cached.get()], [2, 0].map(seconds));
+    }
 
     #[test]
     fn concurrent_waits_count_once() {

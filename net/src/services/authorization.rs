@@ -4,7 +4,7 @@ use super::errors;
 use super::failover::unless_left_behind;
 use super::require_leader::check_leader;
 use crate::protocols::grpc::{Method, RequestContext, Router, Status};
-use crate::replica::sequencer::{Failure, SequencerHandle};
+use crate::replica::sequencer::{Failure, Lane, SequencerHandle};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, yield_if_needed};
 use futures_lite::future;
@@ -145,6 +145,16 @@ impl SequencerHandle {
         context: &RequestContext,
         needs: &[Need<'_>],
     ) -> Result<(), Status> {
+        self.require_in(Lane::Write, context, needs).await
+    }
+
+    /// As [`SequencerHandle::require`], which loads pages in the lane of writes. A read whose check may be long names its own.
+    pub(super) async fn require_in(
+        &self,
+        lane: Lane,
+        context: &RequestContext,
+        needs: &[Need<'_>],
+    ) -> Result<(), Status> {
         let mut progress = PermissionCheck::default();
         loop {
             let store = self.store();
@@ -156,7 +166,7 @@ impl SequencerHandle {
                 Ok(Step::Done(())) => return Ok(()),
                 Ok(Step::Refused(refusal)) => return Err(refusal.into()),
                 Ok(Step::Yield) => yield_if_needed().await,
-                Err(error) => store.resolve(error).await?,
+                Err(error) => store.resolve_in(lane, error).await?,
             }
         }
     }

@@ -7,7 +7,7 @@ use super::{encode, errors};
 use crate::metrics::{Count, DurationHistogram, count, observe};
 use crate::protocols::grpc::{RequestContext, Router, Status, decode};
 use crate::replica::auth::Proposer;
-use crate::replica::sequencer::{LeaseQuery, Reply, SequencerHandle};
+use crate::replica::sequencer::{Lane, LeaseQuery, Reply, SequencerHandle};
 use crate::runtime::reactor::{Priority, yield_if_needed};
 use bytes::Bytes;
 use prost::Message;
@@ -236,7 +236,7 @@ async fn leases(
         }
     };
     let needs: Vec<Need<'_>> = ids.iter().map(|id| Need::ReadLease(*id)).collect();
-    handle.require(&context, &needs).await?;
+    handle.require_in(Lane::Read, &context, &needs).await?;
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
     Ok(pb::LeaseLeasesResponse {
         header: Some(header(&handle).await?),

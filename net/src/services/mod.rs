@@ -103,3 +103,5 @@ fn guard(router: &mut Router, handle: &Rc<SequencerHandle>) {
 
 #[cfg(test)]
 mod fuzz_test;
+#[cfg(test)]
+mod lanes_test;

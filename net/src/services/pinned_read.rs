@@ -2,7 +2,7 @@
 
 use super::prefetch_window::PrefetchWindow;
 use crate::protocols::grpc::Status;
-use crate::replica::sequencer::{SequencerHandle, StoreReader};
+use crate::replica::sequencer::{Lane, SequencerHandle, StoreReader};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, yield_to_requests};
 use futures_lite::future;
@@ -22,17 +22,24 @@ const PIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// newer roots. It must therefore specify its revision, which gives the same result on any root unless it has been compacted.
 pub(super) struct PinnedRead {
     store: Rc<StoreReader>,
+    lane: Lane,
     pin: RefCell<Option<Pinned>>,
     started_at: Instant,
     prefetch: RefCell<PrefetchWindow>,
 }
 
 impl PinnedRead {
+    /// Begins a client's read.
     pub(super) fn new(handle: &SequencerHandle) -> Self {
+        Self::in_lane(handle, Lane::Read)
+    }
+
+    pub(super) fn in_lane(handle: &SequencerHandle, lane: Lane) -> Self {
         let store = handle.store();
         PinnedRead {
             pin: RefCell::new(Some(store.reader().pin_revocably())),
             store,
+            lane,
             started_at: Instant::now(),
             prefetch: RefCell::default(),
         }
@@ -73,7 +80,7 @@ impl PinnedRead {
                 if let PageAccessError::NeedPages(faults) = &mut error {
                     self.prefetch.borrow_mut().limit(faults);
                 }
-                self.store.resolve(error).await?;
+                self.store.resolve_in(self.lane, error).await?;
             }
         }
         yield_to_requests().await;

@@ -10,7 +10,7 @@ use super::require_leader::check_leader;
 use super::watch::{Hub, InternalWatch, WatchedKeys};
 use crate::protocols::grpc::{Code, RequestContext, Status, charge_retained};
 use crate::replica::auth::Proposer;
-use crate::replica::sequencer::{Outcome, SequencerHandle, oneshot};
+use crate::replica::sequencer::{Lane, Outcome, SequencerHandle, oneshot};
 use crate::runtime::budget::Charge;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::Priority;
@@ -195,6 +195,7 @@ impl LockElectionContext {
             self.handle.linearizable().await?;
             let (revision, older) = read_key_values(
                 &self.handle,
+                Lane::Write,
                 &entry.context,
                 queue.last_before(entry.revision),
             )
@@ -228,7 +229,7 @@ impl LockElectionContext {
             keys_only: true,
             ..RangeRequest::default()
         };
-        let (_, pairs) = read_key_values(&self.handle, &entry.context, own).await?;
+        let (_, pairs) = read_key_values(&self.handle, Lane::Write, &entry.context, own).await?;
         Ok(pairs
             .first()
             .is_some_and(|pair| pair.create_revision == entry.revision))
@@ -241,7 +242,8 @@ impl LockElectionContext {
         queue: &Queue,
     ) -> Result<(i64, Option<KeyValue>), Status> {
         self.handle.linearizable().await?;
-        let (revision, pairs) = read_key_values(&self.handle, context, queue.first()).await?;
+        let (revision, pairs) =
+            read_key_values(&self.handle, Lane::Read, context, queue.first()).await?;
         Ok((revision, pairs.into_iter().next()))
     }
 

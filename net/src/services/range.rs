@@ -18,7 +18,7 @@ use super::require_leader::check_leader;
 use super::{convert, encode, errors, slow, watch};
 use crate::metrics::{Count, count};
 use crate::protocols::grpc::{RequestContext, Responder, Router, Status, decode};
-use crate::replica::sequencer::SequencerHandle;
+use crate::replica::sequencer::{Lane, SequencerHandle};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, yield_to_requests};
 use bytes::Bytes;
@@ -30,6 +30,7 @@ use reeve_engine::auth::Need;
 use reeve_engine::command::{RangeRequest, check};
 use reeve_engine::mvcc::{Budget, RangeTask, Step};
 use remaining::RemainingKeys;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -219,13 +220,14 @@ async fn range_in_task(
         encode::put_range_summary(&handle.header(summary.revision), &summary, &mut tail);
         Ok::<_, Status>(vec![key_values, Segment::Encoded(tail)])
     };
-    let segments = segments.await;
+    let segments = responder.with_page_waits(pin!(segments)).await;
 
     let took = begun.elapsed();
     responder.record_stage(READ_STAGE, took);
     slow::log_slow_range(
         &handle.settings,
         took,
+        responder.page_wait(),
         request,
         size.filter(|_| segments.is_ok()),
     );
@@ -264,10 +266,11 @@ async fn authorize(
 /// Reads a range locally, and returns the revision and the key-values. For internal services, which read only a few keys.
 pub(super) async fn read_key_values(
     handle: &SequencerHandle,
+    lane: Lane,
     context: &RequestContext,
     request: RangeRequest<'_>,
 ) -> Result<(i64, Vec<mvccpb::KeyValue>), Status> {
-    let read = PinnedRead::new(handle);
+    let read = PinnedRead::in_lane(handle, lane);
     authorize(handle, context, &read, &[Need::Read(request.interval())]).await?;
     let mut task = RangeTask::new(request);
     let mut pairs = Vec::new();

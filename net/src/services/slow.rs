@@ -10,7 +10,7 @@ mod stages;
 pub(crate) use access::log_requests;
 pub(crate) use entries::log_slow_entry;
 
-use crate::metrics::{self, Count, Wait};
+use crate::metrics::{self, Count};
 use crate::protocols::grpc::{CallOutcome, SlowCall, SlowCalls, decode};
 use crate::protocols::traces::Tracer;
 use crate::replica::sequencer::RequestSettings;
@@ -50,7 +50,7 @@ struct Stats {
 
 fn report(call: &SlowCall<'_>, limit: Duration) {
     let stats = Stats::of(call);
-    let cause = cause::find(cause::waits_of(call.context.path()), call.took);
+    let cause = cause::of_call(call);
     if call.took > stages::TRACE_THRESHOLD {
         stages::log_trace(call, &stats, cause);
     }
@@ -276,6 +276,7 @@ fn close(to: &mut String) {
 pub(super) fn log_slow_range(
     settings: &RequestSettings,
     took: Duration,
+    page_wait: Duration,
     request: &pb::RangeRequest,
     found: Option<(i64, u64)>,
 ) {
@@ -291,7 +292,7 @@ pub(super) fn log_slow_range(
     });
     log_with_cause!(
         warn,
-        cause::find(&[Wait::ReadPages], took),
+        cause::of_read(page_wait, took),
         "apply request took too long",
         "took" => took,
         "expected-duration" => settings.slow_apply,

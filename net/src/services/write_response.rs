@@ -14,12 +14,13 @@ use super::range::choose_branches;
 use super::write_message::WriteMessage;
 use super::{convert, errors};
 use crate::protocols::grpc::{MessageWriter, RequestContext, Responder, ResponseSlot, Status};
-use crate::replica::sequencer::SequencerHandle;
+use crate::replica::sequencer::{Lane, SequencerHandle};
 use crate::runtime::budget::{Charge, Reservation, UNRESERVED_BYTES, budget};
 use crate::runtime::reactor;
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::command::{Body, DeleteRange, Operation, Put, RangeRequest, Txn, check};
 use reeve_engine::mvcc::FlatOperation;
+use std::pin::pin;
 use std::rc::Rc;
 
 /// The name of the apply stage in the slow request log.
@@ -160,8 +161,12 @@ async fn wait_for_permit(
     body: &Body<'_>,
     responder: &Responder,
 ) -> Result<Permit, Status> {
-    let estimate = estimate_write(handle, context, body);
-    let estimate = responder.wait_for(estimate).await?;
+    let estimate = {
+        let estimate = pin!(estimate_write(handle, context, body));
+        responder
+            .wait_for(responder.with_page_waits(estimate))
+            .await?
+    };
     let bytes = estimate.response.min(response_limit()) + estimate.sort;
     if let Some(charge) = budget().results.try_reserve(bytes) {
         return Ok(Permit::Reserved(charge));
@@ -206,7 +211,10 @@ async fn check_chosen_sorts(
 ) -> Result<(), Status> {
     check::txn(txn, handle.settings.txn_operations)?;
     handle.linearizable().await.map_err(Status::from)?;
-    let branches = choose_branches(handle, context, &PinnedRead::new(handle), txn).await?;
+    let read = PinnedRead::in_lane(handle, Lane::Write);
+    let branches = choose_branches(handle, context, &read, txn).await?;
+    drop(read);
+
     for operation in branches.operations {
         if let FlatOperation::Range(range) = operation
             && is_sorted(range)

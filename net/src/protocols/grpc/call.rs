@@ -4,7 +4,7 @@ use super::allowance::Allowance;
 use super::retained::{ServingCharge, UNCHARGED_BYTES, charge_parked, charge_retained};
 use super::slow::{CallOutcome, Timer};
 use super::status::{Code, Status};
-use crate::metrics::{CallCounts, MethodCounts};
+use crate::metrics::{CallCounts, MethodCounts, add_own_page_waits};
 use crate::runtime::budget::Charge;
 use crate::runtime::reactor::{self, yield_to_requests};
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use reeve_http2::grpc::{PREFIX_BYTES, prefix as message_prefix};
 use std::{
     cell::Cell,
     future::poll_fn,
+    pin::Pin,
     rc::Rc,
     task::{Context, Poll},
     time::Duration,
@@ -163,6 +164,30 @@ impl Responder {
         if let Some(timer) = &mut self.timer {
             timer.mark_read_only();
         }
+    }
+
+    /// Marks the call as a transaction that is served without a Raft entry, for the slow request log.
+    pub(crate) fn mark_local(&mut self) {
+        if let Some(timer) = &mut self.timer {
+            timer.is_local = true;
+        }
+    }
+
+    /// Runs `work`, and counts its waits for pages as this call's, for the slow request log.
+    pub(crate) fn with_page_waits<F: Future + ?Sized>(
+        &self,
+        mut work: Pin<&mut F>,
+    ) -> impl Future<Output = F::Output> {
+        poll_fn(move |cx| match &self.timer {
+            Some(timer) => add_own_page_waits(&timer.page_wait, || work.as_mut().poll(cx)),
+            None => work.as_mut().poll(cx),
+        })
+    }
+
+    /// The total of the waits that [`Responder::with_page_waits`] has counted.
+    pub(crate) fn page_wait(&self) -> Duration {
+        let timer = self.timer.as_ref();
+        timer.map_or(Duration::ZERO, |timer| timer.page_wait.get())
     }
 
     /// Takes the request's memory charge, so that it can be released before the response.

@@ -40,11 +40,14 @@ pub(super) fn run_unary(mut future: UnaryFuture, responder: Responder) {
 
 /// Completes a pending unary call. The future is dropped if the client cancels the call.
 async fn finish_unary(mut future: UnaryFuture, responder: Responder) {
-    let outcome = poll_fn(|cx| match future.as_mut().poll(cx) {
-        Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
-        Poll::Pending => responder.poll_closed(cx).map(|()| None),
-    })
-    .await;
+    let outcome = {
+        let mut handler = std::pin::pin!(responder.with_page_waits(future.as_mut()));
+        poll_fn(|cx| match handler.as_mut().poll(cx) {
+            Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
+            Poll::Pending => responder.poll_closed(cx).map(|()| None),
+        })
+        .await
+    };
     drop(future);
     responder.finish(outcome.unwrap_or_else(|| Err(Status::canceled())));
 }

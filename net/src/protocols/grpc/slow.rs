@@ -3,6 +3,7 @@
 use super::context::RequestContext;
 use super::status::Code;
 use bytes::Bytes;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,10 @@ pub(crate) struct SlowCall<'a> {
     pub(crate) took: Duration,
     /// The durations of the recorded stages.
     pub(crate) stages: &'a [Stage],
+    /// For how long the call's own task waited for pages from the disk.
+    pub(crate) page_wait: Duration,
+    /// Whether the call is a transaction that was served without a Raft entry.
+    pub(crate) is_local: bool,
 }
 
 /// A stage of a call, and how long it took.
@@ -63,6 +68,8 @@ pub(super) struct Timer {
     request_bytes: usize,
     started_at: Instant,
     stages: Vec<Stage>,
+    pub(super) page_wait: Cell<Duration>,
+    pub(super) is_local: bool,
     trace: Option<EndTrace>,
 }
 
@@ -75,6 +82,8 @@ impl Timer {
             request_bytes: request.len(),
             started_at: Instant::now(),
             stages: Vec::new(),
+            page_wait: Cell::default(),
+            is_local: false,
             trace: calls.trace.as_ref().and_then(|begin| begin(context)),
         }
     }
@@ -115,6 +124,8 @@ impl Timer {
                 outcome,
                 took,
                 stages: &self.stages,
+                page_wait: self.page_wait.get(),
+                is_local: self.is_local,
             });
         }
     }

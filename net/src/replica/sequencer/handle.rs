@@ -3,7 +3,7 @@
 
 use super::event_ring::EventRing;
 use super::freeze;
-use super::pager::PagerError;
+use super::pager::{Lane, PagerError};
 use super::pending_write::{PendingWrite, PendingWrites};
 use super::published::Published;
 use super::read_rounds::ReadRounds;
@@ -581,7 +581,7 @@ impl SequencerHandle {
     }
 
     /// Runs a read operation, loading any pages that are not in memory and retrying until it completes. `operation` opens a new
-    /// view on each attempt.
+    /// view on each attempt. It must read only a few pages of metadata, because it shares its lane with writes.
     pub(crate) async fn read<T>(
         &self,
         mut operation: impl FnMut(&Reader) -> PageOutcome<T>,
@@ -590,7 +590,7 @@ impl SequencerHandle {
             let store = self.store();
             match operation(store.reader()) {
                 Ok(value) => return Ok(value),
-                Err(error) => store.resolve(error).await?,
+                Err(error) => store.resolve_in(Lane::Write, error).await?,
             }
         }
     }
@@ -598,8 +598,8 @@ impl SequencerHandle {
     /// Handles a [`PageAccessError`], for example by loading the missing pages. It must come from an operation on the store that
     /// [`SequencerHandle::store`] just returned. Await this immediately: once another task has run, the store may have been
     /// replaced.
-    pub(crate) async fn resolve(&self, error: PageAccessError) -> Result<(), Failure> {
-        self.store.last().resolve(error).await
+    pub(crate) async fn resolve(&self, lane: Lane, error: PageAccessError) -> Result<(), Failure> {
+        self.store.last().resolve_in(lane, error).await
     }
 }
 

@@ -51,7 +51,7 @@ pub(crate) use event_ring::{EventBatch, EventRing};
 pub(crate) use handle::{RequestSettings, SequencerHandle, ServerIdentity};
 pub(crate) use member_log::report_own_removal;
 pub(crate) use oneshot::oneshot;
-pub(crate) use pager::Pager;
+pub(crate) use pager::{Lane, Pager};
 pub(crate) use published::{NodeStatus, Published};
 pub(crate) use store_reader::{StoreReader, StoreReplacements};
 pub(crate) use task::{Sequencer, SequencerSetup};

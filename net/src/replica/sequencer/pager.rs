@@ -7,7 +7,7 @@
 mod lane;
 mod window;
 
-pub(super) use lane::Lane;
+pub(crate) use lane::Lane;
 
 use crate::metrics::{self, Count, Wait};
 use lane::LaneQueue;
@@ -20,6 +20,11 @@ const MAX_INLINE_FAULTS: usize = 8;
 
 /// The limit on the total pages of those faults, if there are several. Each page takes a few microseconds.
 const MAX_INLINE_PAGES: u32 = 64;
+
+#[cfg(test)]
+thread_local! {
+    static USED_LANES: std::cell::RefCell<Vec<Lane>> = const { std::cell::RefCell::new(Vec::new()) };
+}
 
 /// Why pages could not be loaded.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -90,9 +95,10 @@ impl Pager {
         self.corruption.get_or_init(|| what.to_owned());
     }
 
-    /// Loads and verifies pages for a read.
-    pub(crate) async fn load(&self, faults: Vec<PageFault>) -> Result<(), PagerError> {
-        self.load_in(Lane::Read, faults).await
+    /// The lanes of all loads that this thread has started since the last call.
+    #[cfg(test)]
+    pub(crate) fn take_used_lanes() -> Vec<Lane> {
+        USED_LANES.take()
     }
 
     /// Loads and verifies pages, without waiting for the loads of other lanes.
@@ -101,6 +107,9 @@ impl Pager {
         lane: Lane,
         faults: Vec<PageFault>,
     ) -> Result<(), PagerError> {
+        #[cfg(test)]
+        USED_LANES.with_borrow_mut(|lanes| lanes.push(lane));
+
         let queue = &self.lanes[lane as usize];
         #[cfg(feature = "simulation")]
         if let Some(host) = crate::runtime::simulation::host() {
@@ -116,7 +125,7 @@ impl Pager {
         if missed_pages > 0 {
             metrics::count(Count::PageMisses, missed_pages.into());
             match lane {
-                Lane::Read => metrics::record_wait(Wait::ReadPages, queued_at.elapsed()),
+                Lane::Read | Lane::Write => metrics::record_page_wait(queued_at.elapsed()),
                 Lane::Apply => metrics::record_wait(Wait::ApplyPages, queued_at.elapsed()),
                 Lane::Prefetch | Lane::Background => {}
             }

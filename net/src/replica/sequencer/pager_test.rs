@@ -1,7 +1,7 @@
 //! Tests of tasks that wait for pages.
 
 use super::Pager;
-use super::pager::PagerError;
+use super::pager::{Lane, PagerError};
 use super::store_reader::StoreReader;
 use crate::runtime::reactor;
 use futures_lite::future::{block_on, poll_once};
@@ -47,7 +47,7 @@ fn a_loader_panic_fails_the_request() {
     // A simulated file panics when it is used from another thread.
     let pager = Pager::start(store.space(), 1).unwrap();
     for _ in 0..3 {
-        let mut wait = pin!(pager.load(faults.clone()));
+        let mut wait = pin!(pager.load_in(Lane::Read, faults.clone()));
         let mut polls = 0;
         let outcome = loop {
             if let Some(outcome) = block_on(poll_once(&mut wait)) {

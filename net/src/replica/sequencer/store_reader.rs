@@ -4,7 +4,7 @@
 //! store or waits for pages. New reads see the new store as soon as the sequencer has published it, which is before any response
 //! based on it is sent.
 
-use super::pager::PagerError;
+use super::pager::{Lane, PagerError};
 use super::{Failure, Pager};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::yield_if_needed;
@@ -66,10 +66,19 @@ impl StoreReader {
         self.reader.view_pinned(pin)
     }
 
-    /// Loads the pages that an operation needs, or returns the error that stopped it.
+    /// As [`StoreReader::resolve_in`], for a client's read.
     pub(crate) async fn resolve(&self, error: PageAccessError) -> Result<(), Failure> {
+        self.resolve_in(Lane::Read, error).await
+    }
+
+    /// Loads the pages that an operation needs, or returns the error that stopped it.
+    pub(crate) async fn resolve_in(
+        &self,
+        lane: Lane,
+        error: PageAccessError,
+    ) -> Result<(), Failure> {
         match error {
-            PageAccessError::NeedPages(faults) => match self.pager.load(faults).await {
+            PageAccessError::NeedPages(faults) => match self.pager.load_in(lane, faults).await {
                 Err(PagerError::Corrupt(damage)) => Err(self.corrupt(&*damage)),
                 outcome => {
                     outcome?;

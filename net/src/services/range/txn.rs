@@ -16,6 +16,7 @@ use reeve_api::etcdserverpb as pb;
 use reeve_engine::auth::Need;
 use reeve_engine::command::{Body, Operation, Refusal, Txn, check, size};
 use reeve_engine::mvcc::{BranchTask, Budget, FlatOperation};
+use std::pin::pin;
 use std::rc::Rc;
 
 /// Each unsent range holds about 1 KiB, and nesting multiplies the operations that `--max-txn-ops` allows. A transaction with more
@@ -57,7 +58,13 @@ pub(in crate::services) fn read_only_txn(
         if txn.is_read_only() {
             responder.mark_read_only();
         }
-        match find_ranges(&handle, &context, &txn, &responder).await {
+        responder.mark_local();
+
+        let found = {
+            let ranges = pin!(find_ranges(&handle, &context, &txn, &responder));
+            responder.with_page_waits(ranges).await
+        };
+        match found {
             Ok((read, segments)) => respond(&read, segments, responder).await,
             Err(status) => responder.finish(Err(status)),
         }

@@ -7,7 +7,7 @@ use crate::runtime::log::TimeValue;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{AuthenticateRequest, auth_methods};
 use std::rc::Rc;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Logs the unary calls of every method registered so far. Call it last, so that it includes the calls that are not authorized.
 pub(crate) fn log_requests(router: &mut Router, handle: &Rc<SequencerHandle>) {
@@ -65,6 +65,8 @@ impl PendingLine {
             outcome,
             took,
             stages: &[],
+            page_wait: Duration::ZERO,
+            is_local: false,
         });
         let code = match outcome {
             CallOutcome::Failure(code) => code,

@@ -1,6 +1,6 @@
 //! Logs Raft entries that were slow to apply, in etcd's format.
 
-use super::cause::{self, WRITE_WAITS, log_with_cause};
+use super::cause::{self, log_with_cause};
 use super::{CONTENT_BYTES, bool_field, bytes, close, message_field, number};
 use crate::metrics::{self, Count};
 use reeve_api::lease_to_hex;
@@ -21,7 +21,7 @@ pub(crate) fn log_slow_entry(limit: Duration, took: Duration, command: &[u8]) {
     text.truncate(text.floor_char_boundary(CONTENT_BYTES));
     log_with_cause!(
         warn,
-        cause::find(WRITE_WAITS, took),
+        cause::of_write(Duration::ZERO, took),
         "apply request took too long",
         "took" => took,
         "expected-duration" => limit,

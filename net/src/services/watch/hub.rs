@@ -484,4 +484,4 @@ fn send(sink: &Sink, response: &pb::WatchResponse) {
 
 #[cfg(test)]
 #[path = "hub_test.rs"]
-mod hub_test;
+pub(super) mod hub_test;

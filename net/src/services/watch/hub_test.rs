@@ -14,7 +14,7 @@ use std::sync::Arc;
 const REVISION: i64 = 1234;
 
 /// A store at [`REVISION`] with none of its pages in memory.
-fn cold_store(disk: &mut FileDisk, path: &Path) -> Store {
+pub(in crate::services) fn cold_store(disk: &mut FileDisk, path: &Path) -> Store {
     create_page_file(disk, path, [1, 2]).unwrap();
     let source = MappedSource::open(path, 64 << 20).unwrap();
     let options = StoreOptions {
@@ -48,7 +48,7 @@ fn cold_store(disk: &mut FileDisk, path: &Path) -> Store {
     store
 }
 
-fn hub(store: &Store) -> Rc<Hub> {
+pub(in crate::services) fn handle(store: &Store) -> SequencerHandle {
     let identity = ServerIdentity {
         cluster: 1,
         member: 2,
@@ -68,7 +68,7 @@ fn hub(store: &Store) -> Rc<Hub> {
         system: 1,
         client: 1,
     };
-    let handle = SequencerHandle::new(
+    SequencerHandle::new(
         0,
         identity,
         settings,
@@ -78,8 +78,11 @@ fn hub(store: &Store) -> Rc<Hub> {
         Arc::new(StoreReplacements::default()),
         mailbox(capacity).0,
         crate::replica::auth::Authentication::for_tests(),
-    );
-    Hub::new(Rc::new(handle), Duration::from_secs(1), true)
+    )
+}
+
+fn hub(store: &Store) -> Rc<Hub> {
+    Hub::new(Rc::new(handle(store)), Duration::from_secs(1), true)
 }
 
 /// After a checkpoint, the page with the current revision may not be in memory. A watch for future events must then wait for that

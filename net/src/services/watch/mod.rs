@@ -19,12 +19,16 @@ pub(super) use hub::report_read;
 pub(crate) use index::WatchedKeys;
 pub(crate) use internal::InternalWatch;
 
+#[cfg(test)]
+pub(super) use hub::hub_test::{cold_store, handle as test_handle};
+
 use super::failover::end_of_events;
 use super::require_leader::{check_leader, with_leader};
 use super::watch_guard::WatchGuard;
 use crate::protocols::grpc::{
     Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode_streamed,
 };
+use crate::replica::sequencer::Lane;
 use crate::runtime::reactor;
 use bytes::Bytes;
 use futures_lite::future;
@@ -184,7 +188,7 @@ async fn handle_message(
                 return Err(super::errors::auth_state_outdated());
             }
             while let Err(error) = create(stream, sink, guard, context, &request) {
-                handle.resolve(error).await?;
+                handle.resolve(Lane::Read, error).await?;
             }
         }
         Some(RequestUnion::CancelRequest(request)) => {

@@ -13,6 +13,7 @@ use reeve_api::etcdserverpb::{
     TxnRequest, TxnResponse, kv_methods, maintenance_methods,
 };
 use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
 use reeve_testing::random::incompressible;
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::{programs, run, scheduler, wait_until};
@@ -125,6 +126,13 @@ fn requests_of(volume: &Volume, action: impl FnOnce()) -> usize {
     completed() - before
 }
 
+fn metric(server: &Server, name: &str) -> u64 {
+    let response = Http::connect(&server.endpoint()).request("GET", "/metrics", &[], "");
+    let mut samples = response.body.lines();
+    let value = samples.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.unwrap().parse::<f64>().unwrap() as u64
+}
+
 /// Takes each operation's name, requests and budget. Without any request, the data was not cold.
 #[track_caller]
 fn assert_budgets(counts: &[(&str, usize, usize)]) {
@@ -180,6 +188,11 @@ fn start_and_list(
     let requests = requests_of(volume, || {
         let restarted = server.launch().memory(1024).start();
         run(list(restarted.endpoint(), keys));
+        wait_until!(
+            QUIET_TIMEOUT,
+            metric(&restarted, "reeve_warm_up_remaining_bytes") == 0,
+            "the warm-up does not end"
+        );
     });
     ("start and list", requests, bytes / SCAN_BYTES_PER_REQUEST)
 }
@@ -224,6 +237,7 @@ fn a_large_store_is_read_by_extents_whether_or_not_it_fits_in_memory() {
     run(fill_and_age(server.endpoint(), KEYS));
 
     reboot(&volume, &mut server);
+    let misses = metric(&server, "reeve_page_misses_total");
     let mut counts = vec![
         (
             "one page",
@@ -232,6 +246,7 @@ fn a_large_store_is_read_by_extents_whether_or_not_it_fits_in_memory() {
         ),
         ("200 KB", median_of_gets(&volume, &server, large), 4),
     ];
+    assert!(metric(&server, "reeve_page_misses_total") > misses);
 
     let mut scan = |name, action: &dyn Fn(String)| {
         reboot(&volume, &mut server);

@@ -16,6 +16,9 @@ const STACK_BYTES: usize = 256 << 10;
 pub(crate) enum Lane {
     /// Reads of clients.
     Read,
+    /// What writes, locks and elections read outside of applying. Permission checks and other metadata use it too, because
+    /// writes depend on them.
+    Write,
     /// The pages that applying waits for.
     Apply,
     /// The pages of entries that will be applied soon.
@@ -25,12 +28,18 @@ pub(crate) enum Lane {
 }
 
 impl Lane {
-    pub(super) const ALL: [Lane; 4] = [Lane::Read, Lane::Apply, Lane::Prefetch, Lane::Background];
+    pub(super) const ALL: [Lane; 5] = [
+        Lane::Read,
+        Lane::Write,
+        Lane::Apply,
+        Lane::Prefetch,
+        Lane::Background,
+    ];
 
     /// The maximum number of queued loads.
     fn capacity(self) -> usize {
         match self {
-            Lane::Read => 4096,
+            Lane::Read | Lane::Write => 4096,
             // The node waits for one load at a time, and prefetching is optional.
             Lane::Apply | Lane::Prefetch | Lane::Background => 256,
         }
@@ -160,7 +169,7 @@ impl Shared {
     fn load(&self, Request { space, faults, .. }: &Request) -> Result<u32, Corruption> {
         let mut plan = match self.lane {
             Lane::Apply | Lane::Prefetch => space.plan_exact_reads(faults),
-            Lane::Read | Lane::Background => space.plan_reads(faults),
+            Lane::Read | Lane::Write | Lane::Background => space.plan_reads(faults),
         };
         self.window.read(&mut plan);
         space.finish_load(faults)?;
@@ -201,7 +210,7 @@ mod tests {
             for lane in Lane::ALL {
                 assert_eq!(block_on(load(lane)).is_ok(), lane != stuck);
             }
-            assert_eq!(pager.progress(), Some(3));
+            assert_eq!(pager.progress(), Some(Lane::ALL.len() as u64 - 1));
         }
     }
 }
