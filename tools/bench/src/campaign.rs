@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::error::BenchResult;
+use super::keys::Inserts;
 use super::load::load;
 use super::options::{RateList, Workload};
 use super::plan::Plan;
@@ -81,7 +82,18 @@ pub(crate) fn once_with_threads(
     servers: &Servers,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<(Outcome, ThreadCosts)> {
-    let plan = Plan::new(workload, || Ok(servers.client()?.count(b"\0", b"\0")?.1))?;
+    next_run(workload, &Inserts::default(), servers, stop)
+}
+
+/// Like [`once_with_threads`], for one of several runs on the same servers.
+pub(crate) fn next_run(
+    workload: &Workload,
+    inserts: &Inserts,
+    servers: &Servers,
+    stop: &Arc<AtomicBool>,
+) -> BenchResult<(Outcome, ThreadCosts)> {
+    let revision = || Ok(servers.client()?.count(b"\0", b"\0")?.1);
+    let plan = Plan::after(inserts, workload, revision)?;
     run_with_threads(&plan, workload.run_options(), servers, stop)
 }
 
@@ -103,8 +115,9 @@ pub fn stepped(
     mut each: impl FnMut(f64, &RunResult),
 ) -> BenchResult<Campaign> {
     let mut campaign = Campaign::default();
+    let inserts = Inserts::default();
     for &rate in rates {
-        let Some(result) = campaign.try_rate(workload, rate, servers, stop)? else {
+        let Some(result) = campaign.try_rate(workload, rate, &inserts, servers, stop)? else {
             break;
         };
         each(rate, result);
@@ -122,11 +135,12 @@ impl Campaign {
         &mut self,
         workload: &Workload,
         rate: f64,
+        inserts: &Inserts,
         servers: &Servers,
         stop: &Arc<AtomicBool>,
     ) -> BenchResult<Option<&RunResult>> {
-        match once(&with_rate(workload, Some(rate)), servers, stop) {
-            Ok(outcome) => self.runs.push((rate, outcome.result)),
+        match next_run(&with_rate(workload, Some(rate)), inserts, servers, stop) {
+            Ok((outcome, _)) => self.runs.push((rate, outcome.result)),
             Err(error) if self.runs.is_empty() => return Err(error),
             Err(error) => {
                 self.ended_early = Some(error.to_string());
@@ -171,6 +185,7 @@ pub fn search(
         limit_p99_us: Some(limit_us),
         ..Campaign::default()
     };
+    let inserts = Inserts::default();
     for _ in 0..MAX_RUNS {
         let rate = match (sustained_rate, failed) {
             (None, None) => first,
@@ -187,7 +202,7 @@ pub fn search(
         if has_too_few_requests && !campaign.runs.is_empty() {
             break;
         }
-        let Some(result) = campaign.try_rate(workload, rate, servers, stop)? else {
+        let Some(result) = campaign.try_rate(workload, rate, &inserts, servers, stop)? else {
             break;
         };
         each(rate, result);

@@ -8,11 +8,12 @@ use clap::{Args, CommandFactory, FromArgMatches};
 use serde::Serialize;
 
 use super::arguments;
-use super::campaign::{connect, load_keys, once_with_threads, validate, with_rate};
+use super::campaign::{connect, load_keys, next_run, validate, with_rate};
 use super::cleanup::GeneratedKeys;
 use super::compactions::compact;
 use super::error::{BenchError, BenchResult};
 use super::files::{check_writable, publish_document, to_json, write};
+use super::keys::Inserts;
 use super::load::put_all;
 use super::mix_warnings::warn_of_ignored_settings;
 use super::options::{CompareOptions, OutputOptions, RunOptions, Workload};
@@ -232,6 +233,7 @@ fn check_compaction(workload: &Workload, options: &CleanupOptions) -> BenchResul
 pub(crate) struct Side<'a> {
     workload: &'a Workload,
     plan: Plan,
+    inserts: Inserts,
     servers: Servers,
     keys_to_delete: Option<GeneratedKeys>,
     compacts: bool,
@@ -244,6 +246,7 @@ impl<'a> Side<'a> {
         Ok(Self {
             keys_to_delete: (!options.keep_data).then(unused_keys).flatten(),
             compacts: options.compact,
+            inserts: Inserts::default(),
             workload,
             plan,
             servers,
@@ -261,6 +264,7 @@ impl<'a> Side<'a> {
             servers: Servers::connect(&workload.run_options().target)?,
             keys_to_delete: None,
             compacts: !reads_history(workload),
+            inserts: Inserts::default(),
             workload,
             plan,
         })
@@ -282,8 +286,12 @@ impl<'a> Side<'a> {
     ) -> BenchResult<(Outcome, ThreadCosts)> {
         // The previous run may have deleted keys.
         load_keys(self.workload, &self.plan, &self.servers, stop)?;
-        let (outcome, threads) =
-            once_with_threads(&with_rate(self.workload, rate), &self.servers, stop)?;
+        let (outcome, threads) = next_run(
+            &with_rate(self.workload, rate),
+            &self.inserts,
+            &self.servers,
+            stop,
+        )?;
         if outcome.result.ended_early.is_none() {
             self.compact()?;
         }

@@ -1,5 +1,6 @@
 //! Generates a workload's keys and chooses among them.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -161,6 +162,21 @@ impl KeySpace {
     /// Returns the index of a new, unused key.
     pub fn insert(&self) -> u64 {
         self.inserted.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+/// Remembers the keys that a workload's earlier runs have inserted on one server.
+#[derive(Default)]
+pub(crate) struct Inserts(RefCell<Vec<Arc<KeySpace>>>);
+
+impl Inserts {
+    /// Makes each of a new run's `spaces` continue after the last key that the previous run inserted.
+    pub(crate) fn resume(&self, spaces: Vec<Arc<KeySpace>>) {
+        for (previous, space) in self.0.take().iter().zip(&spaces) {
+            let next = previous.inserted.load(Ordering::Relaxed);
+            space.inserted.fetch_max(next, Ordering::Relaxed);
+        }
+        self.0.replace(spaces);
     }
 }
 

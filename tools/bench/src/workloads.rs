@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::clock::{Nanos, SECOND};
 use super::error::{BenchError, BenchResult};
-use super::keys::{KeySpace, prefix_end};
+use super::keys::{Inserts, KeySpace, prefix_end};
 use super::mix_file::{self, MixFile, OperationEntry};
 use super::options::{RunOptions, WatchOptions, Workload};
 use super::plan::{CommonOptions, Group, MakeDriver, Plan, mix_groups, share};
@@ -28,15 +28,26 @@ impl Plan {
         Self::of_mix(name, run, file.build(&run.data)?)
     }
 
-    fn of_text(name: &str, run: &RunOptions, text: &str) -> BenchResult<Self> {
-        Self::of_mix(name, run, MixFile::parse(name, text)?.build(&run.data)?)
-    }
-
     /// Builds the plan of a workload. `revision` returns the store's current revision, for `--revision-lag`.
     ///
     /// # Errors
     /// [`BenchError`] for invalid options.
     pub fn new(workload: &Workload, revision: impl Fn() -> BenchResult<i64>) -> BenchResult<Self> {
+        Self::after(&Inserts::default(), workload, revision)
+    }
+
+    /// Like [`Plan::new`], for a run that follows those which made `inserts`.
+    pub(crate) fn after(
+        inserts: &Inserts,
+        workload: &Workload,
+        revision: impl Fn() -> BenchResult<i64>,
+    ) -> BenchResult<Self> {
+        let of_text = |name: &str, run: &RunOptions, text: &str| {
+            let mix = MixFile::parse(name, text)?.build(&run.data)?;
+            let spaces = mix.entries.iter().map(|entry| Arc::clone(&entry.keys));
+            inserts.resume(spaces.collect());
+            Self::of_mix(name, run, mix)
+        };
         let entry = |action: &str| OperationEntry {
             action: action.into(),
             ..Default::default()
@@ -89,13 +100,13 @@ impl Plan {
             Workload::Lock { run, names } => Self::contention(Contest::Lock, run, *names),
             Workload::Election { run, names } => Self::contention(Contest::Election, run, *names),
             Workload::ConnStorm(run) => Self::storm(run),
-            Workload::Kubernetes(run) => Self::of_text("kubernetes", run, mix_file::KUBERNETES),
+            Workload::Kubernetes(run) => of_text("kubernetes", run, mix_file::KUBERNETES),
             Workload::Ycsb { run, workload } => {
                 let name = format!("ycsb-{workload:?}").to_lowercase();
-                Self::of_text(&name, run, mix_file::ycsb(*workload))
+                of_text(&name, run, mix_file::ycsb(*workload))
             }
             Workload::Mix { run, file } => {
-                Self::of_text(&file.display().to_string(), run, &mix_file::read(file)?)
+                of_text(&file.display().to_string(), run, &mix_file::read(file)?)
             }
         }
     }

@@ -419,3 +419,25 @@ fn the_bystander_reports_a_planted_stall_and_the_puts_that_the_server_received()
     let missing = received.iter().sum::<usize>() as f64 - reported.round();
     assert!((0.0..=8_000.0).contains(&missing), "{json}: {missing}");
 }
+
+#[test]
+fn every_rate_and_round_inserts_new_keys() {
+    let Some(oracle) = Oracle::find("every_rate_and_round_inserts_new_keys") else {
+        return;
+    };
+    let servers = [(); 3].map(|()| Launch::program(oracle.etcd()).start_serving());
+    let [a, b, c] = servers.each_ref().map(|server| server.endpoint());
+    let mix = "operation = [{action = 'insert'}]";
+    let line = format!("compare --rounds=2 --keep-data {a} {b} mix mix --total=5");
+    let (rounds, _) = run(&line, mix, 0);
+    let line = format!("mix mix --endpoints={c} --rate=20,40 --duration=500ms --warm-up=0s");
+    let (steps, _) = run(&line, mix, 0);
+
+    let round = &rounds["rounds"][1];
+    for json in [&round[0], &round[1], &steps["runs"][1][1]] {
+        let result: RunResult = serde_json::from_value(json.clone()).unwrap();
+        let new_keys = increase(&result, "etcd_debugging_mvcc_keys_total");
+        assert!(new_keys > 0.0);
+        assert_eq!(new_keys, increase(&result, PUTS));
+    }
+}
