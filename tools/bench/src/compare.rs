@@ -75,6 +75,7 @@ pub(crate) fn compare_with(
 
     let (a, _) = workload_for(options, &options.a)?;
     let (b, thresholds) = workload_for(options, &options.b)?;
+    thresholds.validate_for_comparison()?;
     let notes = warn_of_ignored_settings(&a)?;
     let output = output_files(options, a.run_options())?;
     check_compaction(&a, cleanup)?;
@@ -94,8 +95,7 @@ pub(crate) fn compare_with(
         .map(|side| side.servers.target.tls.is_some());
     let mut report = Report::of_endpoints(&cases, Some(tls));
     report.notes = notes;
-    publish(&report, &output)?;
-    Ok(report.breaches(&thresholds))
+    publish(&report, &output, &thresholds)
 }
 
 fn compare_replays(
@@ -107,6 +107,8 @@ fn compare_replays(
         .try_get_matches_from(&options.workload)
         .and_then(|matches| Replay::from_arg_matches(&matches))
         .map_err(|error| BenchError::Options(format!("the workload to compare: {error}")))?;
+    let thresholds = &replay.options.thresholds;
+    thresholds.validate_for_comparison()?;
     let mut run = replay.run_options()?;
     let output = output_files(options, &run)?;
     // Both servers get the same watchers.
@@ -151,9 +153,10 @@ fn compare_replays(
         .max_by_key(BenchError::exit_code);
     let cases = [case.map_err(|error| worst.take().unwrap_or(error))?];
     let report = replay_report(&cases, &script, sides.each_ref().map(Destination::uses_tls));
-    worst.map_or(Ok(()), Err).and(publish(&report, &output))?;
+    let published = publish(&report, &output, thresholds);
+    let breaches = worst.map_or(published, Err)?;
     printer::line("A and B ended with the recorded keys and values, and delivered every event.");
-    Ok(report.breaches(&replay.options.thresholds))
+    Ok(breaches)
 }
 
 fn replay_report<'a>(cases: &'a [Case; 1], script: &Script, tls: [bool; 2]) -> Report<'a> {
@@ -190,7 +193,11 @@ struct Json<'a> {
     notes: &'a [String],
 }
 
-fn publish(report: &Report<'_>, output: &OutputOptions) -> BenchResult<()> {
+fn publish(
+    report: &Report<'_>,
+    output: &OutputOptions,
+    thresholds: &Thresholds,
+) -> BenchResult<Breaches> {
     let case = &report.cases[0];
     publish_document(&report.document(), output.html.as_deref())?;
     if let Some(path) = &output.json {
@@ -202,7 +209,7 @@ fn publish(report: &Report<'_>, output: &OutputOptions) -> BenchResult<()> {
         };
         write(path, &to_json(&json)?)?;
     }
-    report.check()
+    report.check(thresholds)
 }
 
 fn reads_history(workload: &Workload) -> bool {

@@ -81,9 +81,7 @@ pub fn main() -> ExitCode {
     match outcome {
         Ok(breaches) if breaches.is_empty() => ExitCode::SUCCESS,
         Ok(breaches) => {
-            for breach in breaches {
-                printer::error_line(format!("reeve-bench: {breach}"));
-            }
+            printer::breaches(&breaches);
             ExitCode::from(THRESHOLD_MISSED)
         }
         Err(error) => {
@@ -355,6 +353,14 @@ mod tests {
             assert_eq!(options.target.user.as_deref(), Some(user));
             assert_eq!(options.target.cert, Some(cert.into()));
             assert_eq!(options.target.key, Some("KEY".into()));
+        }
+    }
+
+    #[test]
+    fn a_latency_threshold_requires_a_unit() {
+        for (limit, is_valid) in [("10", false), ("0.5", false), ("10ms", true), ("1s", true)] {
+            let line = format!("put --max-p99={limit}");
+            assert_eq!(parse(&line).is_ok(), is_valid, "{line}");
         }
     }
 

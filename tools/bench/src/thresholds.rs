@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 
 use crate::clock::parse_duration;
+use crate::error::{BenchError, BenchResult};
 use crate::options::Workload;
 use crate::result::{Campaign, RunResult, UNANSWERED};
 use crate::units::latency;
@@ -16,14 +17,22 @@ pub(crate) type Breaches = Vec<String>;
 #[command(next_help_heading = "Thresholds (exit code 5; a comparison applies them to Reeve or B)")]
 pub(crate) struct Thresholds {
     /// Fail if the 99th percentile of any operation exceeds this latency, as in 10ms
-    #[arg(long, value_parser = parse_duration)]
+    #[arg(long, value_parser = parse_latency)]
     max_p99: Option<Duration>,
     /// Fail if fewer requests per second succeed
     #[arg(long)]
     min_rate: Option<u32>,
-    /// Fail if there are more errors, including requests without a response
+    /// Fail if there are more errors, including requests without a response; a comparison accepts only 0
     #[arg(long)]
     max_errors: Option<u64>,
+}
+
+/// A bare number would mean seconds, so a limit that was meant in milliseconds would always pass.
+fn parse_latency(text: &str) -> Result<Duration, String> {
+    if text.parse::<f64>().is_ok() {
+        return Err(format!("a unit is required, as in {text}ms"));
+    }
+    parse_duration(text)
 }
 
 impl Thresholds {
@@ -43,6 +52,14 @@ impl Thresholds {
             Some((name, flags)) if Workload::has_subcommand(name) => Self::from_arg_matches(flags),
             _ => Ok(Self::default()),
         }
+    }
+
+    pub(crate) fn validate_for_comparison(&self) -> BenchResult<()> {
+        if self.max_errors.is_some_and(|limit| limit > 0) {
+            let text = "--max-errors must be 0 in a comparison, because a round with errors is not counted";
+            return Err(BenchError::Options(text.into()));
+        }
+        Ok(())
     }
 
     pub(crate) fn check(&self, run: &RunResult) -> Breaches {

@@ -15,6 +15,7 @@ use crate::error::{BenchError, BenchResult};
 use crate::report::charts::{Axes, Line, server_lines};
 use crate::report::document::{Better, Document, Grid, winner};
 use crate::report::number::number;
+use crate::report::printer;
 use crate::report::table::{latency, size};
 use crate::result::{Point, ServerCost};
 use crate::summary::Bottleneck;
@@ -155,18 +156,21 @@ impl Report<'_> {
         })
     }
 
-    /// Fails with the most serious problem. The thresholds apply to the last server.
+    /// Applies the thresholds to the last server. If a replay failed, it prints the breaches and returns the most serious problem.
     pub(crate) fn check(&self) -> BenchResult<Breaches> {
-        self.problems()
-            .max_by_key(BenchError::exit_code)
-            .map_or(Ok(()), Err)?;
         let check = |column: &Column| {
             self.trace
                 .options
                 .thresholds
                 .check(&column.run.outcome.result)
         };
-        Ok(self.servers.last().map(check).unwrap_or_default())
+        let breaches = self.servers.last().map(check).unwrap_or_default();
+
+        if let Some(problem) = self.problems().max_by_key(BenchError::exit_code) {
+            printer::breaches(&breaches);
+            return Err(problem);
+        }
+        Ok(breaches)
     }
 
     /// The successful replay at the maximum speed, if it had any writes.

@@ -5,6 +5,7 @@ use reeve_cli::counted;
 use super::document::{Better, Document, Grid, TIE_RATIO, conditions, winner};
 use super::html::escape;
 use super::number::{number, spread};
+use super::printer;
 use super::table::{latency, size};
 use crate::error::{BenchError, BenchResult};
 use crate::metrics::product;
@@ -80,22 +81,19 @@ impl<'a> Report<'a> {
         format!("{}: {}", self.workload, shape.unwrap_or_default())
     }
 
-    /// Fails unless every round was counted.
-    pub(crate) fn check(&self) -> BenchResult<()> {
-        let mut failures = self.cases.iter().flat_map(|case| &case.failures);
-        failures
-            .next()
-            .map_or(Ok(()), |why| Err(BenchError::Partial(why.clone())))
-    }
-
-    /// Checks every run of the second server.
-    pub(crate) fn breaches(&self, thresholds: &Thresholds) -> Breaches {
+    /// Applies the thresholds to every run of the second server. Unless every round was counted, it prints the breaches and fails.
+    pub(crate) fn check(&self, thresholds: &Thresholds) -> BenchResult<Breaches> {
         let mut breaches = Breaches::new();
         for case in self.cases {
             let missed = case.runs(1).flat_map(|run| thresholds.check(run));
             breaches.extend(missed.map(|text| format!("{}, {}: {text}", self.names[1], case.name)));
         }
-        breaches
+
+        if let Some(why) = self.cases.iter().find_map(|case| case.failures.first()) {
+            printer::breaches(&breaches);
+            return Err(BenchError::Partial(why.clone()));
+        }
+        Ok(breaches)
     }
 
     /// The shortest names that distinguish the servers.

@@ -29,3 +29,10 @@ pub fn line(text: impl Display) {
 pub fn error_line(text: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{text}");
 }
+
+/// Prints the thresholds that were missed.
+pub(crate) fn breaches(breaches: &[String]) {
+    for breach in breaches {
+        error_line(format!("reeve-bench: {breach}"));
+    }
+}

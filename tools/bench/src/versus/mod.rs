@@ -79,7 +79,7 @@ fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchRe
         path.as_deref().map_or(Ok(()), check_writable)?;
     }
     match &options.workload {
-        None => run_benchmarks(options, stop).map(|()| Breaches::new()),
+        None => run_benchmarks(options, stop),
         Some(VersusWorkload::Run(workload)) => run_workload(options, workload, stop),
         Some(VersusWorkload::Replay {
             replay,
@@ -88,7 +88,7 @@ fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchRe
     }
 }
 
-fn run_benchmarks(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<()> {
+fn run_benchmarks(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
     let testbed = Testbed::new(options, stop)?;
     let clusters = testbed.start_both(testbed.directory.path(), stop)?;
     let mut cases = Vec::new();
@@ -102,7 +102,7 @@ fn run_benchmarks(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResul
     if let Some(path) = &options.flame_graph {
         write_flame_graph(&clusters[1], path, options.profile_seconds, stop)?;
     }
-    report.check()
+    report.check(&options.thresholds)
 }
 
 fn run_workload(
@@ -110,6 +110,7 @@ fn run_workload(
     workload: &Workload,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<Breaches> {
+    options.thresholds.validate_for_comparison()?;
     let page = options.html.as_deref().unwrap_or(Path::new(DEFAULT_REPORT));
     check_writable(page)?;
     let name = validate(workload)?.name;
@@ -158,8 +159,7 @@ fn run_workload(
             &charts::standalone(&report.latency_chart(), &captions),
         )?;
     }
-    report.check()?;
-    Ok(report.breaches(&options.thresholds))
+    report.check(&options.thresholds)
 }
 
 /// Starts both clusters, and continues with the rates that `cases` lacks.

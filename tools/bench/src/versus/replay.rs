@@ -36,6 +36,7 @@ pub(super) fn run(
     capacity_duration: Duration,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<Breaches> {
+    replay.thresholds.validate_for_comparison()?;
     let page = options.html.as_deref().unwrap_or(Path::new(DEFAULT_REPORT));
     check_writable(page)?;
     let script = Script::read(replay, true, options.members.into(), stop)?;
@@ -78,7 +79,8 @@ pub(super) fn run(
         report: &report,
     })?;
     let breaches = report.check()?;
-    repeated.map(|()| breaches)
+    repeated.inspect_err(|_| printer::breaches(&breaches))?;
+    Ok(breaches)
 }
 
 /// Each replay gets a new cluster, which has the host to itself.

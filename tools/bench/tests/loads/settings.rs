@@ -121,6 +121,18 @@ fn errors_are_counted_against_their_threshold() {
 }
 
 #[test]
+fn a_comparison_reports_breaches_despite_a_failure_and_tolerates_no_errors() {
+    let servers = [Fault::RefusesFirstPut, Fault::Slow].map(Fake::start);
+    let [a, b] = servers.each_ref().map(Fake::endpoint);
+    let compare = format!("compare --rounds=1 --keep-data {a} {b}");
+    let (_, text) = run(&format!("{compare} put --total=5 --max-p99=4ms"), "", 3);
+    assert!(text.contains("above --max-p99 4ms"), "{text}");
+
+    let (_, text) = run(&format!("{compare} put --total=5 --max-errors=1"), "", 128);
+    assert!(text.contains("--max-errors must be 0"), "{text}");
+}
+
+#[test]
 fn a_dash_sends_only_the_json_to_standard_output() {
     let server = Fake::start(Fault::None);
     let output = bench(&[

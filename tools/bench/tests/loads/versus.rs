@@ -221,6 +221,8 @@ fn bad_input_is_reported_and_leaves_nothing_behind() {
         128,
         "--endpoints does not apply",
     );
+    assert_fails("put --max-errors=1", 128, "must be 0");
+    assert_fails("replay trace --max-errors=1", 128, "must be 0");
     assert_fails("put --svg=v.svg", 128, "several rates");
     assert_fails("--max-requests=1 put", 128, "see --total");
     assert_fails("put --etcd-flag=--typo", 2, "etcd 3.7.5 failed to start");
