@@ -281,7 +281,7 @@ impl Report<'_> {
             let run = self.fastest(column)?;
             let seconds = run.outcome.result.seconds;
             let is_sustained = column.full_speed.is_some() || seconds >= MIN_SUSTAINED_SECONDS;
-            (is_sustained && !self.fidelity().is_too_cheap())
+            (is_sustained && self.fidelity().allows_multiple())
                 .then(|| trace.seconds * run.passes as f64 / seconds)
         };
         let writes =
@@ -327,13 +327,6 @@ impl Report<'_> {
             let results = [a, b].map(|column| &column.run.outcome.result);
             let causes = BTreeSet::from_iter(results.into_iter().filter_map(Bottleneck::of));
             notes.extend(causes.iter().map(|cause| cause.warning("")));
-            let recorded = trace.source.members as usize;
-            if recorded > 0 && recorded != results[0].endpoints.len() {
-                notes.push(format!(
-                    "The recorded cluster had {}; versus takes --members.",
-                    counted(recorded, "member")
-                ));
-            }
             for ((a, b), when) in a.runs().zip(b.runs()).zip(["", " at full speed"]) {
                 let counters = [a, b].map(|run| &run.outcome.result.counters);
                 for name in BTreeSet::from_iter(counters.iter().flat_map(|all| all.keys())) {

@@ -93,6 +93,15 @@ fn capacity_repeats_the_trace_and_is_withheld_if_the_replay_is_too_cheap() {
         assert!(report.find("much lighter").unwrap() < report.find("delivered every").unwrap());
         assert!(report.contains("used TLS") && !report.contains("times the recorded load"));
     }
+
+    // Field 10 says that it had three members.
+    summary.extend([0x50, 3]);
+    for report in [replay(&summary, 0), workspace.read("log")] {
+        assert!(report.find("--members 3").unwrap() < report.find("delivered every").unwrap());
+        assert!(!report.contains("times the recorded"), "{report}");
+    }
+    let json: Value = serde_json::from_str(&workspace.read("json")).unwrap();
+    assert_eq!(json.get("replayed_to_recorded_cpu"), Some(&Value::Null));
 }
 
 #[test]
