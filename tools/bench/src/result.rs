@@ -334,6 +334,32 @@ impl RunResult {
         self.requests().map(|operation| operation.rate).sum()
     }
 
+    /// The acquisitions of `lock` or `election`.
+    pub(crate) fn acquisitions(&self) -> Option<&OperationResult> {
+        self.operations.iter().find(|operation| {
+            matches!(
+                (&*self.workload, &*operation.name),
+                ("lock", "lock") | ("election", "campaign")
+            )
+        })
+    }
+
+    /// The operations with fewer than ten samples beyond their p99, for which one pause of the host decides the winner.
+    pub(crate) fn small_samples(&self) -> impl Iterator<Item = &str> {
+        // These are rare however long the run is.
+        let is_auxiliary = |name: &&str| {
+            matches!(
+                (&*self.workload, *name),
+                ("lock" | "election", "lease grant") | ("replay", "compaction")
+            )
+        };
+        self.operations
+            .iter()
+            .filter(|operation| (1..1000).contains(&operation.count))
+            .map(|operation| operation.name.as_str())
+            .filter(move |name| !is_auxiliary(name))
+    }
+
     /// Names the divisor of the CPU time, which [`Plan::cost_per`](crate::plan::Plan::cost_per) selects.
     pub(crate) fn cost_unit(&self) -> &'static str {
         match self.workload.as_str() {

@@ -1,21 +1,24 @@
 //! Summarizes the rounds of a comparison.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
 use crate::error::BenchError;
 use crate::result::{
-    Comparison, Figure, Latency, OperationResult, RunResult, SATURATED_CPU_SHARE,
-    STARVED_WAIT_SHARE, WATCH_EVENT, counted_rounds,
+    Comparison, Figure, Latency, MIN_ACHIEVED_SHARE, OperationResult, RunResult,
+    SATURATED_CPU_SHARE, STARVED_WAIT_SHARE, WATCH_EVENT, counted_rounds,
 };
+use crate::sessions::mix::SWAPS;
 use crate::threads::ThreadCosts;
 
-/// A figure of the summary. The percentiles cover all requests together.
+/// A figure of the summary. The percentiles cover all requests together, or the acquisitions of `lock` and `election`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) enum Measure {
     #[serde(rename = "requests_per_second")]
     Rate,
+    #[serde(rename = "successful_swaps_per_second")]
+    Swaps,
     #[serde(rename = "p50_us")]
     P50,
     #[serde(rename = "p99_us")]
@@ -31,8 +34,9 @@ pub(crate) enum Measure {
 }
 
 impl Measure {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Rate,
+        Self::Swaps,
         Self::P50,
         Self::P99,
         Self::P999,
@@ -45,14 +49,20 @@ impl Measure {
         // A server that only fell behind has a true rate and cost, but its percentiles omit the slowest requests.
         let was_serving =
             run.ended_early.is_none() && run.errors.is_empty() && run.request_rate() > 0.0;
-        let is_latency = !matches!(self, Self::Rate | Self::Cpu | Self::Memory);
+        let is_latency = !matches!(self, Self::Rate | Self::Swaps | Self::Cpu | Self::Memory);
         if run.failure().is_some() && (is_latency || !was_serving) {
             return None;
         }
 
+        let requests = run.acquisitions().map(|one| one.latency_us).or(requests);
         let events = run.operations.iter().find(|one| one.name == WATCH_EVENT);
         let value = match self {
             Self::Rate => run.request_rate(),
+            Self::Swaps => {
+                // The counter includes the responses after the end of an open loop, which the rate does not.
+                let total: u64 = run.requests().map(|one| one.count).sum();
+                run.request_rate() * *run.counters.get(SWAPS)? as f64 / total.max(1) as f64
+            }
             Self::P50 => requests?.p50,
             Self::P99 => requests?.p99,
             Self::P999 => requests?.p999,
@@ -101,6 +111,18 @@ impl Bottleneck {
             "{cause} was the bottleneck{scope}; trust CPU time rather than rates and latencies."
         )
     }
+}
+
+/// Warns of the operations that have too few samples in any of `runs`. `scope` is as in [`Bottleneck::warning`].
+pub(crate) fn small_samples_warning<'a>(
+    runs: impl Iterator<Item = &'a RunResult>,
+    scope: &str,
+) -> Option<String> {
+    let names = Vec::from_iter(BTreeSet::from_iter(runs.flat_map(RunResult::small_samples)));
+    (!names.is_empty()).then(|| {
+        let names = names.join(", ");
+        format!("A run had fewer than 1,000 samples of {names}{scope}, which is too few to compare tail latencies; measure for longer.")
+    })
 }
 
 /// One workload at one rate, on both servers.
@@ -173,6 +195,11 @@ impl Case {
     /// A case that could not start is not the failure of a particular server.
     pub(crate) fn has_failed(&self, side: usize) -> bool {
         self.comparison.is_some() && self.summary[side].is_empty()
+    }
+
+    /// Whether a server achieved the target of an open loop; `None` without a target or without a rate.
+    pub(crate) fn reaches_target(&self, side: usize) -> Option<bool> {
+        Some(self.values(Measure::Rate)[side]? >= self.rate? * MIN_ACHIEVED_SHARE)
     }
 
     pub(crate) fn values(&self, measure: Measure) -> [Option<f64>; 2] {

@@ -18,7 +18,7 @@ use crate::report::number::number;
 use crate::report::printer;
 use crate::report::table::{latency, size};
 use crate::result::{Point, ServerCost};
-use crate::summary::Bottleneck;
+use crate::summary::{Bottleneck, small_samples_warning};
 use crate::thresholds::Breaches;
 
 const LIMITS: &str = "A trace cannot hold the actual reads, failed comparisons, the watched ranges, lease renewals, or the history \
@@ -321,6 +321,9 @@ impl Report<'_> {
         if fastest.any(|run| run.outcome.result.seconds < MIN_SUSTAINED_SECONDS) {
             notes.push(format!("A replay at full speed took under {MIN_SUSTAINED_SECONDS} s, so it shows a burst. By default, versus repeats the trace for that long."));
         }
+
+        let results = self.servers.iter().map(|column| &column.run.outcome.result);
+        notes.extend(small_samples_warning(results, ""));
 
         // The report of a single run has these already.
         if let [a, b] = &self.servers[..] {

@@ -9,9 +9,9 @@ use super::printer;
 use super::table::{latency, size};
 use crate::error::{BenchError, BenchResult};
 use crate::metrics::product;
-use crate::result::{Comparison, MIN_ACHIEVED_SHARE, RunResult, WATCH_EVENT, counted_rounds};
-use crate::sessions::mix::{KEYS_READ, MISSED_DELETIONS, MISSED_GETS};
-use crate::summary::{Bottleneck, Case, Measure};
+use crate::result::{Comparison, RunResult, WATCH_EVENT, counted_rounds};
+use crate::sessions::mix::{KEYS_READ, LOST_RACES, MISSED_DELETIONS, MISSED_GETS};
+use crate::summary::{Bottleneck, Case, Measure, small_samples_warning};
 use crate::thresholds::{Breaches, Thresholds};
 
 #[derive(Default)]
@@ -27,7 +27,7 @@ pub(crate) struct Report<'a> {
 
 pub(super) fn format_figure(measure: Measure, value: f64) -> String {
     match measure {
-        Measure::Rate => number(value),
+        Measure::Rate | Measure::Swaps => number(value),
         Measure::Memory => size(value as u64),
         Measure::Cpu => number(value) + " us",
         _ => latency(value),
@@ -109,11 +109,14 @@ impl<'a> Report<'a> {
     }
 
     pub(super) fn label(&self, measure: Measure) -> String {
+        let is_contention = self.runs(0).any(|run| run.acquisitions().is_some());
+        let subject = if is_contention { "acquisition " } else { "" };
         match measure {
             Measure::Rate => "requests/s".to_owned(),
-            Measure::P50 => "p50".to_owned(),
-            Measure::P99 => "p99".to_owned(),
-            Measure::P999 => "p99.9".to_owned(),
+            Measure::Swaps => "successful swaps/s".to_owned(),
+            Measure::P50 => format!("{subject}p50"),
+            Measure::P99 => format!("{subject}p99"),
+            Measure::P999 => format!("{subject}p99.9"),
             Measure::EventP99 => "watch event p99".to_owned(),
             Measure::Cpu => format!("CPU per {}", self.cost_unit()),
             Measure::Memory => "peak RSS".to_owned(),
@@ -129,6 +132,10 @@ impl<'a> Report<'a> {
             let values = case.values(measure);
             let is_shown = match measure {
                 Measure::Rate => true,
+                Measure::Swaps => case
+                    .runs(0)
+                    .chain(case.runs(1))
+                    .any(|run| run.counters.contains_key(LOST_RACES)),
                 Measure::P50 | Measure::P999 | Measure::Memory if self.cases.len() > 1 => {
                     first_wins(values)
                 }
@@ -161,12 +168,14 @@ impl<'a> Report<'a> {
                     None if case.has_failed(side) => "failed".to_owned(),
                     None => "-".to_owned(),
                 });
-                let better = if measure == Measure::Rate {
-                    Better::Higher
-                } else {
-                    Better::Lower
+                let verdict = match measure {
+                    // A server exceeds the target only by catching up on the warm-up, which is no advantage.
+                    Measure::Rate if (0..2).all(|side| case.reaches_target(side) == Some(true)) => {
+                        "equal".to_owned()
+                    }
+                    Measure::Rate | Measure::Swaps => winner(self.labels(), values, Better::Higher),
+                    _ => winner(self.labels(), values, Better::Lower),
                 };
-                let verdict = winner(self.labels(), values, better);
                 grid.rows
                     .push(vec![std::mem::take(&mut name), label, a, b, verdict]);
             }
@@ -207,22 +216,16 @@ impl<'a> Report<'a> {
                 failed.map(|scope| format!("{name} failed{scope}, and has no figures there.")),
             );
 
-            let overloaded = self.scope(|case| {
-                let rates = case.values(Measure::Rate)[side].zip(case.rate);
-                rates.is_some_and(|(achieved, target)| achieved < target * MIN_ACHIEVED_SHARE)
-            });
+            let overloaded = self.scope(|case| case.reaches_target(side) == Some(false));
             warnings.extend(overloaded.map(|scope| format!("{name} fell behind the target rate{scope}, so its latency includes the backlog, or is omitted if the backlog remained.")));
         }
         warnings
     }
 
-    /// Warns if fewer than ten requests of a run lie beyond its p99, because one pause of the host then decides the winner.
     fn small_samples(&self) -> Option<String> {
-        let is_small = |run: &RunResult| run.requests().map(|one| one.count).sum::<u64>() < 1000;
+        let is_small = |run: &RunResult| run.small_samples().next().is_some();
         let scope = self.scope(|case| case.runs(0).chain(case.runs(1)).any(is_small))?;
-        Some(format!(
-            "A run had fewer than 1,000 requests{scope}, which is too few to compare tail latencies; run it for longer."
-        ))
+        small_samples_warning(self.runs(0).chain(self.runs(1)), &scope)
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -234,14 +237,14 @@ impl<'a> Report<'a> {
         warnings.extend(self.overloads());
         warnings.extend(self.small_samples());
 
-        // Requests that find no key are cheaper than the others, and the faster server runs out of keys sooner.
+        // Requests that find no key or lose a race are cheaper than the others, and one server may have more of them.
         let [first, second] = self.labels();
         let count = |side, name: &str| -> u64 {
             self.runs(side)
                 .filter_map(|run| run.counters.get(name))
                 .sum()
         };
-        for name in [MISSED_GETS, MISSED_DELETIONS] {
+        for name in [MISSED_GETS, MISSED_DELETIONS, LOST_RACES] {
             let [a, b] = [0, 1].map(|side| count(side, name));
             warnings.extend(
                 (a + b > 0)

@@ -3,6 +3,8 @@
 pub mod charts;
 pub mod compare_html;
 pub(crate) mod comparison;
+#[cfg(test)]
+mod comparison_test;
 pub(crate) mod document;
 pub mod hdr_log;
 pub mod html;

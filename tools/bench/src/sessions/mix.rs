@@ -18,6 +18,9 @@ use crate::sizes::Values;
 /// The names of the counters for requests whose key did not exist.
 pub(crate) const MISSED_GETS: &str = "gets that found no key";
 pub(crate) const MISSED_DELETIONS: &str = "deletions that found no key";
+/// The names of the counters for compare-and-swaps whose comparison succeeded or failed.
+pub(crate) const SWAPS: &str = "successful swaps";
+pub(crate) const LOST_RACES: &str = "transactions that lost the race";
 /// The name of the counter for the keys that ranges, scans and pages have returned or counted.
 pub(crate) const KEYS_READ: &str = "keys read by ranges";
 
@@ -142,6 +145,7 @@ pub struct MixSession {
     missing: u64,
     /// Deletions that found nothing.
     empty_deletes: u64,
+    swaps: u64,
     conflicts: u64,
     /// `None` if the run has no watchers.
     expected_events: Option<Arc<ExpectedEvents>>,
@@ -162,6 +166,7 @@ impl MixSession {
             keys_read: 0,
             missing: 0,
             empty_deletes: 0,
+            swaps: 0,
             conflicts: 0,
             expected_events: None,
         }
@@ -452,7 +457,8 @@ impl Session for MixSession {
                 self.send_swap(client, caller);
                 return Next::Sent;
             }
-            (Action::CompareAndSwap, _) => self.conflicts += u64::from(!state.succeeded),
+            (Action::CompareAndSwap, _) if state.succeeded => self.swaps += 1,
+            (Action::CompareAndSwap, _) => self.conflicts += 1,
             (Action::ReadModifyWrite, 1) | (Action::LeaseGrant { attach: true, .. }, 1) => {
                 self.send_put(client, caller);
                 return Next::Sent;
@@ -472,7 +478,8 @@ impl Session for MixSession {
             (KEYS_READ, self.keys_read),
             (MISSED_GETS, self.missing),
             (MISSED_DELETIONS, self.empty_deletes),
-            ("transactions that lost the race", self.conflicts),
+            (SWAPS, self.swaps),
+            (LOST_RACES, self.conflicts),
         ];
         let nonzero_counters = counters.into_iter().filter(|(_, count)| *count > 0);
         nonzero_counters

@@ -421,6 +421,21 @@ fn the_bystander_reports_a_planted_stall_and_the_puts_that_the_server_received()
 }
 
 #[test]
+fn only_swaps_that_wrote_count_as_successful() {
+    let Some(etcd) = Etcd::start("only_swaps_that_wrote_count_as_successful") else {
+        return;
+    };
+    let line = "cas --key-space-size=1 --clients=10 --total=100";
+    let result = measure(&etcd.endpoint, line, "");
+    let swaps = result.counters["successful swaps"];
+    assert_eq!(swaps as f64, increase(&result, PUTS));
+    assert_eq!(
+        swaps + result.counters["transactions that lost the race"],
+        100
+    );
+}
+
+#[test]
 fn every_rate_and_round_inserts_new_keys() {
     let Some(oracle) = Oracle::find("every_rate_and_round_inserts_new_keys") else {
         return;

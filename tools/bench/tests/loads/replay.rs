@@ -250,6 +250,7 @@ fn versus_profile_and_compare_take_a_trace() {
         "CPU, cores",
         "writes per second at full speed",
         "failed comparisons",
+        "fewer than 1,000 samples of read, watch event, write,",
         "is a development build",
     ];
     workspace.run(
