@@ -29,14 +29,18 @@ impl Script {
         let source = &self.contents.source;
         let runs = Vec::from_iter(runs);
 
+        // With --target-leader, a run has one endpoint, but measures the CPU time of every local member.
+        let mut sizes = runs
+            .iter()
+            .map(|run| run.endpoints.len().max(run.servers.len()));
         // Traces of 0.5.0 do not have the number of members.
         let members = source.members as usize;
         if members > 0
-            && let Some(run) = runs.iter().find(|run| run.endpoints.len() != members)
+            && let Some(replayed) = sizes.find(|size| *size != members)
         {
             return Fidelity::OtherMembers {
                 recorded: members,
-                replayed: run.endpoints.len(),
+                replayed,
             };
         }
 
