@@ -138,6 +138,17 @@ pub(super) async fn until(condition: impl Fn() -> bool) {
     }
 }
 
+/// Waits for all lanes in both directions. A peer is active once its first lane is connected, and the others drop messages until then.
+pub(super) async fn until_connected(one: &TestMember, two: &TestMember) {
+    let is_connected = |from: &TestMember, to: &TestMember, lane| {
+        let outgoing = from.links.outgoing(to.address.member, lane);
+        outgoing.is_some_and(|outgoing| outgoing.is_connected())
+            && to.links.live_sender(from.address.member, lane) == Some(from.links.local.process)
+    };
+    let is_complete = |lane| is_connected(one, two, lane) && is_connected(two, one, lane);
+    until(|| Lane::ALL.into_iter().all(is_complete)).await;
+}
+
 /// The next inbox item, skipping events about lost connections.
 async fn next(member: &TestMember) -> PeerEvent {
     loop {
@@ -221,9 +232,7 @@ fn raft_and_node_messages_arrive_whole_in_both_directions() {
             .set_peers(vec![one.address.clone(), two.address.clone()]);
         two.links
             .set_peers(vec![one.address.clone(), two.address.clone()]);
-        until(|| one.activity.active_since(2).is_some() && two.activity.active_since(1).is_some())
-            .await;
-        reactor::sleep(Duration::from_millis(50)).await;
+        until_connected(&one, &two).await;
         assert_messages_arrive(&one, &two).await;
         let node_message = Bytes::from_static(b"something of the node");
         let bytes = node_message.clone();
@@ -281,8 +290,7 @@ fn messages_to_a_peer_that_does_not_read_are_dropped() {
         let (one, two) = (start_member(local(1)), start_member(local(2)));
         one.links.set_peers(vec![two.address.clone()]);
         two.links.set_peers(vec![one.address.clone()]);
-        until(|| one.activity.active_since(2).is_some()).await;
-        reactor::sleep(Duration::from_millis(50)).await;
+        until_connected(&one, &two).await;
         // Member 2 does not drain its inbox, so the inbox fills up, then the sockets, then the send queue.
         let message = append(1, 2, 1 << 20);
         let mut unreachable = false;
@@ -597,9 +605,7 @@ fn tls_links_carry_messages_and_reject_an_untrusted_ca() {
         let url = bare.urls[0].to_string().replace("https", "http");
         bare.urls = vec![Url::parse(&url).unwrap()];
         plain.links.set_peers(vec![bare]);
-        until(|| one.activity.active_since(2).is_some() && two.activity.active_since(1).is_some())
-            .await;
-        reactor::sleep(Duration::from_millis(100)).await;
+        until_connected(&one, &two).await;
         assert_messages_arrive(&one, &two).await;
         for member in [&one, &two] {
             assert_eq!(member.activity.active_since(3), None);

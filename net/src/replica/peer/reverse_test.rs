@@ -3,7 +3,7 @@
 use super::links::PeerAddress;
 use super::peer_test::{
     MemberBuilder, TestMember, assert_messages_arrive, local, on_reactor, secured, secured_with,
-    start_member, until,
+    start_member, until, until_connected,
 };
 use crate::config::{TransportSecurity, Url};
 use crate::runtime::reactor;
@@ -18,16 +18,6 @@ fn connect_one_way(dialer: &TestMember, acceptor: &TestMember, urls: Vec<Url>) {
     let member = dialer.address.member;
     dialer.links.set_peers(vec![acceptor.address.clone()]);
     acceptor.links.set_peers(vec![PeerAddress { member, urls }]);
-}
-
-async fn until_connected(one: &TestMember, two: &TestMember) {
-    let is_connected = |from: &TestMember, to: &TestMember, lane| {
-        let outgoing = from.links.outgoing(to.address.member, lane);
-        outgoing.is_some_and(|outgoing| outgoing.is_connected())
-            && to.links.live_sender(from.address.member, lane) == Some(from.links.local.process)
-    };
-    let is_complete = |lane| is_connected(one, two, lane) && is_connected(two, one, lane);
-    until(|| Lane::ALL.into_iter().all(is_complete)).await;
 }
 
 #[test]
