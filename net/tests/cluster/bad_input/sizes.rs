@@ -31,14 +31,13 @@ fn requests_too_large_for_a_raft_entry_are_rejected() {
     if !only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3)
-        .stable_leader()
-        .without_proxies()
-        .start_with(|_, launch| {
-            launch
-                .argument(format!("--max-request-bytes={MAX_REQUEST_BYTES}"))
-                .argument(format!("--max-txn-ops={COMPARES}"))
-        });
+    let mut cluster = Plan::new(3).without_proxies().start_with(|_, launch| {
+        launch
+            // The request timeout is 5 s plus twice this.
+            .argument("--election-timeout=15000")
+            .argument(format!("--max-request-bytes={MAX_REQUEST_BYTES}"))
+            .argument(format!("--max-txn-ops={COMPARES}"))
+    });
     let leader = cluster.leader();
     let value = incompressible(MAX_REQUEST_BYTES - 1000);
     for member in [leader, (leader + 1) % 3] {

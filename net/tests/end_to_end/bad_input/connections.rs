@@ -9,7 +9,7 @@ use reeve_testing::process::{limit_open_files, raise_open_file_limit, resident_b
 use reeve_testing::programs::{only_for_reeve, under_test};
 use reeve_testing::random::incompressible;
 use reeve_testing::server::Launch;
-use reeve_testing::{ports, run, scheduler, tier};
+use reeve_testing::{ports, run, scheduler, tier, wait_until};
 
 /// The allowed server memory per connection.
 const BYTES_PER_CONNECTION: u64 = 256 << 10;
@@ -67,7 +67,14 @@ fn running_out_of_file_descriptors_is_logged() {
     if !only_for_reeve("running_out_of_file_descriptors_is_logged") {
         return;
     }
-    let server = Launch::under_test().start();
+    // Lowering the limit takes away the descriptors that the server has reserved for its WAL. A new member would stop if it
+    // were still creating its spare segment, but a restarted one has it.
+    let mut server = Launch::under_test().start();
+    let spare = server.data_dir().join("member/wal/0000000000000002.wal");
+    wait_until!(LONGEST_WAIT, spare.exists(), "no spare segment");
+    server.terminate();
+    server.restart();
+
     limit_open_files(server.pid(), 10);
     let connections: Vec<_> = (0..20)
         .map(|_| Connection::without_preface(&server.endpoint()))
