@@ -25,9 +25,9 @@ prepare_release_tests() {
 }
 
 # For loads that a development build cannot keep up with.
-use_optimized_server() {
-    [ -n "${REEVE_BIN:-}" ] || cargo build --release --locked --bin reeve
-    export REEVE_BIN=${REEVE_BIN:-$PWD/target/release/reeve}
+use_packaged_server() {
+    [ -n "${REEVE_BIN:-}" ] || REEVE_BIN=$(deploy/release/compile "$(dpkg --print-architecture)")/reeve
+    export REEVE_BIN
 }
 
 # The other tiers run the same tests, but with other sizes and seeds.
@@ -61,19 +61,19 @@ release_clusters() {
 
 release_memory() {
     prepare_release_tests
-    use_optimized_server
+    use_packaged_server
     test_memory
 }
 
 release_twins() {
     prepare_release_tests
-    use_optimized_server
+    use_packaged_server
     run_program reeve-net.cluster twin::
 }
 
 release_overload() {
     prepare_release_tests
-    use_optimized_server
+    use_packaged_server
     run_program reeve-net.cluster overload::
 }
 

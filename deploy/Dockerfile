@@ -1,9 +1,12 @@
 # The image. To build it from source, in the repository root: docker build --file deploy/Dockerfile --tag reeve .
 # deploy/release/build runs the same two scripts on the host and passes their result in place of the stage "root".
 FROM rust:1-bookworm AS build
+# --build-arg COMPILE_FLAGS=--no-profile builds the server once instead of twice, without a profile.
+ARG COMPILE_FLAGS=
+RUN rustup component add llvm-tools
 WORKDIR /build
 COPY . .
-RUN arch=$(dpkg --print-architecture) && binaries=$(deploy/release/compile "$arch") && deploy/release/image-root "$arch" "$binaries" /image
+RUN arch=$(dpkg --print-architecture) && binaries=$(deploy/release/compile $COMPILE_FLAGS "$arch") && deploy/release/image-root "$arch" "$binaries" /image
 
 FROM scratch AS root
 COPY --from=build /image/ /

@@ -25,6 +25,7 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
+      args: [COMPILE_FLAGS=--no-profile]
     hostname: reeve1
     ports: ["127.0.0.1:2379:2379"]
     volumes: ["reeve1:/var/lib/reeve"]

@@ -37,6 +37,7 @@ jobs:
           apt-get install --yes qemu-system-x86
           GOBIN=/usr/local/bin GOTOOLCHAIN=auto go install github.com/anchore/syft/cmd/syft@v1.44.0
           rustup target add aarch64-unknown-linux-gnu
+          rustup component add llvm-tools
           git config --global --add safe.directory "$PWD"
       - run: .ci/run check_release
       - uses: actions/upload-artifact@v4
