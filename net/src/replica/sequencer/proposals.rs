@@ -22,6 +22,8 @@ pub(super) struct Proposal {
 pub(super) struct Proposals {
     pub(super) scheduler: Scheduler<Proposal>,
     parked: ParkedProposals,
+    /// The parked commands are proposed again before the next turn.
+    pub(super) is_retry_due: bool,
     published: Arc<Published>,
 }
 
@@ -35,6 +37,7 @@ impl Proposals {
         Proposals {
             scheduler: Scheduler::new(timeout, election, now),
             parked: ParkedProposals::new(timeout),
+            is_retry_due: false,
             published,
         }
     }

@@ -200,6 +200,12 @@ impl Sequencer {
         let journal = &self.published.journal;
         self.timing.wall_clock.update(&mut self.node, journal);
 
+        // Parked commands are older than this batch, so they come first.
+        if std::mem::take(&mut self.proposals.is_retry_due) {
+            self.proposals
+                .retry_parked(&mut self.node, &mut self.reactors);
+        }
+
         self.proposals.scheduler.begin_batch(now);
         for (priority, submission) in batch.drain(..) {
             self.process_submission(priority, submission, now);
@@ -338,7 +344,7 @@ impl Sequencer {
         self.tokens.update(&self.node, &mut self.turn, now);
         self.monitors.report(&mut self.node, &mut self.turn, now);
 
-        self.retry_proposals();
+        self.schedule_retries();
 
         self.peers.send(&mut self.node, &mut self.turn);
         // Update the links only after sending, because a removed member learns of its removal from the last messages on its link.
@@ -364,28 +370,26 @@ impl Sequencer {
             .sync(&self.node, &self.peers.links, &self.published);
     }
 
-    /// Proposes the parked commands again if the node asks for that or the leadership has changed. Their entries need another turn.
-    fn retry_proposals(&mut self) {
-        let node = &mut self.node;
-        let reactors = &mut self.reactors;
-
-        // Rejected commands are parked first, so that the retries below include them.
-        self.proposals.park_refused(&mut self.turn, reactors);
+    /// Has the parked commands proposed again if the node asks for that or the leadership has changed. They wait for the next turn,
+    /// because this one may be unfinished, and the node takes commands only between turns.
+    fn schedule_retries(&mut self) {
+        self.proposals
+            .park_refused(&mut self.turn, &mut self.reactors);
         if self.turn.take_retry_proposals() && self.proposals.has_parked() {
-            self.proposals.retry_parked(node, reactors);
-            self.turn.work_left = true;
+            self.proposals.is_retry_due = true;
         }
 
         if let Some(leadership) = self.turn.leadership.take() {
             // The published status has the previous leader until `dispatch`.
             let old_leader = self.published.leader();
             self.peers
-                .log_leadership(node.consensus().id(), old_leader, leadership);
+                .log_leadership(self.node.consensus().id(), old_leader, leadership);
             self.proposals.scheduler.abandon_all();
             self.timing.ticks.expect_heartbeat(false);
-            self.proposals.retry_parked(node, reactors);
-            self.turn.work_left = true;
+            self.proposals.is_retry_due = true;
         }
+
+        self.turn.work_left |= self.proposals.is_retry_due;
     }
 
     /// Sends this turn's results to the reactors.
