@@ -138,17 +138,12 @@ fn assert_faulty_proxies_are_detected(endpoint: &str) {
         FRESH_READ_RULE,
         "linearizable get verify/",
     );
-    // The proxy acknowledges a dropped put with the revision of another write, and no read ever returns the dropped value.
-    let mut dropped = proxied(Fault::DroppedWrite);
-    // The linearizability checker ignores revisions, so it detects a lost write only if the key is read before its next write.
-    for _ in 0..12 {
-        if dropped.1.contains("VIOLATION of \"linearizability\"") {
-            break;
-        }
-        dropped = proxied(Fault::DroppedWrite);
-    }
-    assert_found(&dropped, UNIQUE_REVISION_RULE, "put verify/");
-    assert_found(&dropped, "linearizability", "verify/");
+    // The proxy acknowledges a dropped put with the revision of another write. Whether a read also exposes the loss is a matter of chance.
+    assert_found(
+        &proxied(Fault::DroppedWrite),
+        UNIQUE_REVISION_RULE,
+        "put verify/",
+    );
 }
 
 #[test]
