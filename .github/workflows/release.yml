@@ -11,7 +11,17 @@ permissions:
   contents: read
 
 jobs:
-  artifacts:
+  check:
+    strategy:
+      fail-fast: false
+      matrix:
+        parts:
+          - release_readme release_models release_simulators
+          - release_servers
+          - release_clusters
+          - release_upgrades
+          # These share the profile-guided server, which is different in every build.
+          - release_memory release_twins release_overload release_artifacts release_platforms
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
@@ -39,8 +49,9 @@ jobs:
           rustup target add aarch64-unknown-linux-gnu
           rustup component add llvm-tools
           git config --global --add safe.directory "$PWD"
-      - run: .ci/run check_release
+      - run: .ci/run ${{ matrix.parts }}
       - uses: actions/upload-artifact@v4
+        if: contains(matrix.parts, 'release_artifacts')
         with:
           name: dist
           path: target/dist
