@@ -3,7 +3,7 @@
 FROM rust:1-bookworm AS build
 # --build-arg COMPILE_FLAGS=--no-profile builds the server once instead of twice, without a profile.
 ARG COMPILE_FLAGS=
-RUN rustup component add llvm-tools
+RUN [ "$COMPILE_FLAGS" = --no-profile ] || rustup component add llvm-tools
 WORKDIR /build
 COPY . .
 RUN arch=$(dpkg --print-architecture) && binaries=$(deploy/release/compile $COMPILE_FLAGS "$arch") && deploy/release/image-root "$arch" "$binaries" /image
