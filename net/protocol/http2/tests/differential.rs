@@ -257,8 +257,8 @@ async fn serve(mut server: Server, socket: DuplexStream, mut random: Random) -> 
                 server.handle(bytes, &mut events);
             }
             written = writer.write(&output[..waiting]), if waiting > 0 => {
-                let Ok(count) = written else { return server };
-                server.connection.output().written(count);
+                // The client may have closed its end after resets that are still unread.
+                server.connection.output().written(written.unwrap_or(waiting));
             }
         }
         server.connection.resume(&mut events);
