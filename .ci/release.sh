@@ -4,7 +4,7 @@
 
 check_release() {
     local part
-    for part in readme models simulators servers clusters memory twins overload upgrades artifacts platforms; do
+    for part in readme models simulators servers clusters power_cuts memory twins overload upgrades artifacts platforms; do
         run_step "release_$part"
     done
 }
@@ -55,8 +55,14 @@ release_servers() {
 
 release_clusters() {
     prepare_release_tests
-    run_program reeve-net.cluster --skip twin:: --skip overload::
+    run_program reeve-net.cluster --skip twin:: --skip overload:: --skip power_loss::
     test_with_latency
+}
+
+release_power_cuts() {
+    prepare_release_tests
+    use_packaged_server
+    run_program reeve-net.cluster power_loss::
 }
 
 release_memory() {

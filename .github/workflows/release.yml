@@ -21,7 +21,7 @@ jobs:
           - release_clusters
           - release_upgrades
           # These share the profile-guided server, which is different in every build.
-          - release_memory release_twins release_overload release_artifacts release_platforms
+          - release_power_cuts release_memory release_twins release_overload release_artifacts release_platforms
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:

@@ -25,8 +25,9 @@ use crate::members::{Cluster, Plan};
 use disk::{Disk, FileSystem};
 use writers::{Ledger, Writers};
 
+/// Cuts per test. In the release tier, the six tests make 500 together.
 fn cuts() -> u64 {
-    tier::size(2, 2, 4)
+    tier::size(2, 2, 84)
 }
 
 fn report(test: &str, cuts: u64, ledger: &Ledger) {
