@@ -247,6 +247,14 @@ fn rounds(run: &Run, is_selected: fn(&str) -> bool) -> String {
     }
 }
 
+/// How the measured Reeve was built, as a phrase that follows its name.
+fn build(run: &Run) -> String {
+    match &run.build {
+        Some(command) => format!("built with `{command}`"),
+        None => "as a prebuilt binary".to_owned(),
+    }
+}
+
 fn host(run: &Run, opening: &str, parent: &str) -> String {
     let (host, date) = (&run.environment, &run.date);
     let rounds = rounds(run, |_| true);
@@ -259,11 +267,7 @@ fn host(run: &Run, opening: &str, parent: &str) -> String {
     let others =
         Vec::from_iter(others.into_iter().map(|product| versioned(run, product))).join(", ");
     let directory = link(run, parent);
-    let build = run
-        .build
-        .as_ref()
-        .map(|command| format!("built with `{command}`"));
-    let build = build.unwrap_or_else(|| "as a prebuilt binary".to_owned());
+    let build = build(run);
     let mut text = format!(
         "{opening} on {date}, with {rounds} ([results]({directory}/results.json)).\n\
          It measured {} at commit {commit}, {build}.\n\
@@ -345,9 +349,11 @@ fn headline_table(run: &Run) -> String {
 fn headlines(run: &Run, ranking: &Ranking) -> String {
     format!(
         "\n<!-- perf/run publish generates this section. -->\n\n\
-         Compared with {} in {}, on {} cores that the servers share with the load generator:\n\n{}\n\n\
+         Reeve, {}, compared with {} in {}, on {} cores that the servers share with the load generator.\n\
+         A ratio is the median of the rounds' ratios, with their range in parentheses.\n\n{}\n\n\
          {} [Performance]({PAGE}) has [the causes]({PAGE}#where-etcd-wins), the other figures, the host\n\
          and the method.\n",
+        build(run),
         versioned(run, Product::Etcd),
         rounds(run, is_headline),
         run.environment.processors,
@@ -372,16 +378,18 @@ mod tests {
                 neutral("share", rss),
             ]
         };
-        let run = run_of(vec![
+        let mut run = run_of(vec![
             ("sustained", Etcd, 1, figures(100.0, 9.0, 2.0)),
             ("sustained", Reeve, 1, figures(700.0, 1.0, 3.0)),
             ("sustained", Baseline, 1, figures(555.0, 1.0, 3.0)),
             ("gets", Reeve, 1, vec![]),
         ]);
+        run.build = Some("make".to_owned());
         let old = "# Reeve\n\n## Performance\n\nold\n\n## Limits\n";
         let (page, readme) = generate(run, include_str!("../../page.md.in"), old).unwrap();
         for text in [&page, &readme] {
             assert!(text.contains("| 100 | 700 | 7.00 |\n"), "{text}");
+            assert!(text.contains("built with `make`"), "{text}");
             assert!(text.contains("ahead in 1 of 3 comparisons") && text.contains("one round"));
             assert!(!text.contains("555") && !text.contains("Baseline") && !text.contains('$'));
         }

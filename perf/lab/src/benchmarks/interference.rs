@@ -26,7 +26,7 @@ pub(super) const FLOODS: Benchmark = Benchmark {
     name: "floods",
     title: "one client's puts during floods of writes",
     method: "The leader of three members receives 4,000 concurrent puts of 256 bytes (small) or 500 of 200 KB (large) on 20 connections. \
-        A bystander sends one put at a time to a follower, 10 ms apart. Each phase lasts 4 s.",
+        A bystander sends one put at a time to a follower, 10 ms apart. Each phase lasts 4 s, so a slow bystander gives few samples.",
     guards_regressions: true,
     seconds: 37,
     measure: floods,
