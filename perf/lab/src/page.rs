@@ -349,7 +349,7 @@ fn headline_table(run: &Run) -> String {
 fn headlines(run: &Run, ranking: &Ranking) -> String {
     format!(
         "\n<!-- perf/run publish generates this section. -->\n\n\
-         Reeve, {}, compared with {} in {}, on {} cores that the servers share with the load generator.\n\
+         The table compares Reeve, {}, with {} in {}, on {} cores that the servers share with the load generator.\n\
          A ratio is the median of the rounds' ratios, with their range in parentheses.\n\n{}\n\n\
          {} [Performance]({PAGE}) has [the causes]({PAGE}#where-etcd-wins), the other figures, the host\n\
          and the method.\n",
