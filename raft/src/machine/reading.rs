@@ -170,7 +170,8 @@ impl Raft {
     /// A round proves that each member of a quorum was still in this term at some time after the reads arrived, so that no later
     /// leader can have committed anything before then. The request proves that for `peer`, which sent it after its reads arrived,
     /// and handling it proves that for the leader. `docs/internals/replication.md` has the full argument.
-    fn is_confirmed_by_request(&self, peer: MemberId) -> bool {
+    #[must_use]
+    pub fn is_confirmed_by_request(&self, peer: MemberId) -> bool {
         let configuration = &self.configuration;
         let is_quorum = configuration.is_voter(self.config.id)
             && configuration.is_voter(peer)
