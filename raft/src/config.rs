@@ -94,6 +94,20 @@ impl Config {
     }
 }
 
+/// A member's part in follower commit, by which a follower of a cluster with two or three voters commits an entry once it and the
+/// leader have it on disk. See [`Raft::set_follower_commit`](crate::Raft::set_follower_commit).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FollowerCommit {
+    /// The member neither makes nor accepts offers.
+    #[default]
+    Off,
+    /// As a follower, the member commits what its leader offers. As the leader, it makes no offers.
+    Accept,
+    /// As the leader, the member also makes offers. That saves followers a round trip, for one more message per fsync and follower.
+    Offer,
+}
+
 /// The state on a member's disk at startup. For a new member, use [`Recovered::fresh`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {

@@ -6,7 +6,7 @@
 //!
 //! Each member of a cluster owns one [`Raft`], which it creates from a [`Config`] and the [`Recovered`] state of its disk. The
 //! crate implements elections with pre-vote, pipelined replication, ReadIndex and lease reads, learners, single-member
-//! configuration changes, leadership transfer and the coordination of snapshots. The application provides the storage, the network,
+//! configuration changes, leadership transfer, [follower commit](FollowerCommit) and the coordination of snapshots. The application provides the storage, the network,
 //! the timer and the state machine.
 //!
 //! | To | Call | Then handle |
@@ -142,7 +142,8 @@
 //! 8. **Reading back.** [`Output::log_reads`] requests entries that are no longer in memory. The application responds, at any later
 //!    time, with [`Raft::entries_read`] or [`Raft::entries_unavailable`].
 //! 9. **Reads.** A read in [`Output::reads`] may be served once its index is applied. With one voter, [`Raft::local_reads_valid`]
-//!    makes the read index unnecessary.
+//!    makes the read index unnecessary. With [`FollowerCommit`], a follower may apply an entry before the leader commits it, so only
+//!    a read index covers everything that any member has applied; the leader's commit index does not.
 //! 10. **After a failed write** the application stops and never calls this object again.
 //! 11. **At startup** [`Recovered`] holds the log as it is on disk. [`Config::incarnation`] is new each time.
 //!
@@ -172,7 +173,7 @@ mod random;
 mod reads;
 mod writes;
 
-pub use config::{Config, Recovered};
+pub use config::{Config, FollowerCommit, Recovered};
 pub use configuration::{ChangeKind, ConfigurationChange, ConfigurationState};
 pub use entry::{ENTRY_OVERHEAD, Entry, EntryKind, LogPoint};
 pub use error::{

@@ -19,6 +19,20 @@ pub const MAX_TERM_LEAP: u64 = 1 << 32;
 /// Snapshots above this index are rejected, so that the log after a snapshot can still grow.
 pub(crate) const MAX_SNAPSHOT_INDEX: u64 = MAX_PLAUSIBLE / 2;
 
+// Follower commit adds no kind of message and no field, so that members without it need not know of it. It uses the highest bits of
+// two counters instead, which such members echo or never set.
+
+/// In the round of a heartbeat: the leader makes offers, and asks for a report.
+pub(crate) const ASKS_FOR_REPORT: u64 = 1 << 63;
+
+/// In the round of a heartbeat response: it is a report. Its commit index covers everything that the sender has ever committed in
+/// this term, and the sender accepts offers.
+pub(crate) const IS_REPORT: u64 = 1 << 62;
+
+/// In [`ReadContext::number`] of a request: the sender accepts a provisional read index, which may not be committed yet. In a
+/// response: the index is provisional.
+pub(crate) const PROVISIONAL: u64 = 1 << 63;
+
 /// A message from one member to another. Any message may be lost, duplicated, delayed or reordered. Delivering [`Body::Append`]
 /// messages in order saves the leader from probing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +55,7 @@ pub struct Message {
 pub struct ReadContext {
     /// [`Config::incarnation`](crate::Config::incarnation) of the requesting process.
     pub incarnation: u64,
-    /// A counter within that process.
+    /// A counter within that process. Its highest bit is a flag of follower commit.
     pub number: u64,
 }
 
@@ -82,7 +96,8 @@ pub enum Body {
         /// The leader's commit index.
         commit: u64,
     },
-    /// The sender's log matches the leader's and is durable up to `index`.
+    /// The sender's log matches the leader's and is durable up to `index`. From the leader, this is an offer: see
+    /// [`FollowerCommit`](crate::FollowerCommit).
     AppendResponse {
         /// The last index that matches and is durable.
         index: u64,
@@ -96,7 +111,8 @@ pub enum Body {
     },
     /// The leader is alive.
     Heartbeat {
-        /// The latest ReadIndex round. A response confirms it and all earlier rounds.
+        /// The latest ReadIndex round. A response confirms it and all earlier rounds. The two highest bits are flags of follower
+        /// commit.
         round: u64,
     },
     /// The response to [`Body::Heartbeat`].

@@ -19,4 +19,22 @@ pub enum PlantedBug {
     TwoConfigurationChanges,
     /// A leader takes a peer's ReadIndex request as the confirmation of its leadership, although the two are not a quorum.
     ReadConfirmedByMinority,
+    /// A leader offers entries that it has not fsynced.
+    OfferBeforeFsync,
+    /// A leader makes offers to a member with which it is not a quorum.
+    OfferWithoutQuorum,
+    /// A follower commits offered entries that it has not fsynced.
+    OfferTakenBeforeFsync,
+    /// A follower commits an offered index although its own entry there is of an earlier term.
+    OfferOfOldTerm,
+    /// A follower keeps an offer when the term changes.
+    OfferSurvivesTerm,
+    /// A read index covers only the leader's commit index.
+    ReadIgnoresOffers,
+    /// A round ends after one report, although another follower holds an offer too.
+    OneReportEndsRound,
+    /// A restarted follower reports its commit index as if it had forgotten nothing.
+    ReportForgetsRestart,
+    /// A follower hands out a provisional read index at once.
+    ProvisionalIndexReleased,
 }

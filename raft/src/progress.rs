@@ -63,6 +63,12 @@ pub(crate) struct Progress {
     pub(crate) active: bool,
     /// The latest ReadIndex round that the peer has confirmed.
     pub(crate) round: u64,
+    /// The peer's last heartbeat response was a report, and it has not been silent since.
+    pub(crate) takes_offers: bool,
+    /// The highest index offered to the peer. It never decreases within a term.
+    pub(crate) offered: u64,
+    /// The latest ReadIndex round for which the peer has sent a report.
+    pub(crate) reported_round: u64,
 }
 
 impl Progress {
@@ -82,6 +88,9 @@ impl Progress {
             is_append_due: false,
             active: false,
             round: 0,
+            takes_offers: false,
+            offered: 0,
+            reported_round: 0,
         }
     }
 
@@ -182,6 +191,10 @@ impl Progress {
         self.rejections_of_match = 0;
         self.matched = self.matched.max(index);
         self.next = self.next.max(self.matched + 1);
+        if is_new {
+            // The peer commits these entries itself. If the offer was lost, its next heartbeat response says so.
+            self.sent_commit = self.sent_commit.max(index.min(self.offered));
+        }
         match self.phase {
             PeerPhase::Replicate => self.inflight.free_up_to(index),
             PeerPhase::Probe if index >= self.matched => {

@@ -20,8 +20,8 @@ pub(crate) enum Reader {
 #[derive(Debug)]
 pub(crate) struct Round {
     pub(crate) number: u64,
-    /// The commit index when the round began.
-    pub(crate) index: u64,
+    /// The highest index that any member may have committed when the round began.
+    pub(crate) exposed: u64,
     /// A time before any of its heartbeats were sent.
     pub(crate) started_at: u64,
     pub(crate) readers: Vec<Reader>,
@@ -32,6 +32,8 @@ pub(crate) struct Round {
 struct ForwardedReads {
     number: u64,
     age_ticks: u32,
+    /// A read index that was not committed when the leader sent it.
+    provisional: Option<u64>,
     readers: Vec<Reader>,
 }
 
@@ -77,22 +79,23 @@ impl Reads {
     }
 
     /// Starts a round for all waiting reads.
-    pub(crate) fn begin(&mut self, index: u64, started_at: u64) {
+    pub(crate) fn begin(&mut self, exposed: u64, started_at: u64) {
         self.last_round += 1;
         let readers = std::mem::take(&mut self.waiting);
         self.rounds.push_back(Round {
             number: self.last_round,
-            index,
+            exposed,
             started_at,
             readers,
         });
     }
 
-    /// Ends the oldest round if its number is at most `confirmed`.
-    pub(crate) fn finish(&mut self, confirmed: u64) -> Option<Round> {
-        if self.rounds.front()?.number > confirmed {
-            return None;
-        }
+    pub(crate) fn oldest_round(&self) -> Option<&Round> {
+        self.rounds.front()
+    }
+
+    /// Ends the oldest round.
+    pub(crate) fn finish(&mut self) -> Option<Round> {
         self.rounds.pop_front()
     }
 
@@ -108,6 +111,7 @@ impl Reads {
         self.forwarded.push_back(ForwardedReads {
             number,
             age_ticks: 0,
+            provisional: None,
             readers,
         });
         number
@@ -127,6 +131,22 @@ impl Reads {
         for reader in group.readers {
             self.complete_local(reader, index);
         }
+    }
+
+    /// Records a provisional read index for a group.
+    pub(crate) fn hold_until(&mut self, number: u64, index: u64) {
+        let mut groups = self.forwarded.iter_mut();
+        if let Some(group) = groups.find(|group| group.number == number) {
+            group.provisional.get_or_insert(index);
+        }
+    }
+
+    /// The number and the provisional index of a group whose index is at most `commit`.
+    pub(crate) fn held_up_to(&self, commit: u64) -> Option<(u64, u64)> {
+        self.forwarded.iter().find_map(|group| {
+            let index = group.provisional.filter(|index| *index <= commit)?;
+            Some((group.number, index))
+        })
     }
 
     /// Gives a local reader its index.
@@ -152,10 +172,12 @@ impl Reads {
         }
     }
 
-    /// The numbers of the groups that have waited for another `interval` ticks.
+    /// The numbers of the groups that have waited for another `interval` ticks, or that have only a provisional index.
     pub(crate) fn overdue(&self, interval: u32) -> Vec<u64> {
         let groups = self.forwarded.iter();
-        let overdue = groups.filter(|group| group.age_ticks.is_multiple_of(interval));
+        let overdue = groups.filter(|group| {
+            group.provisional.is_some() || group.age_ticks.is_multiple_of(interval)
+        });
         overdue.map(|group| group.number).collect()
     }
 

@@ -1,6 +1,7 @@
 //! Tests of whole members and clusters, in one binary so that shared code is compiled once.
 
 mod claims;
+mod exhaustive;
 mod hostile;
 mod network;
 mod scripts;

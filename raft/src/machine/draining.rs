@@ -13,10 +13,13 @@ impl Raft {
         match self.role {
             Role::Leader => {
                 self.replicate();
+                self.make_offers();
                 self.serve_reads();
             }
             Role::Follower => {
                 self.acknowledge();
+                self.commit_offered();
+                self.release_provisional_reads();
                 self.forward_reads();
             }
             Role::PreCandidate | Role::Candidate => {}

@@ -1,11 +1,12 @@
 //! Timers, campaigns and votes.
 
-use super::{Election, FollowerState, LeaderState, Raft};
+use super::{Election, LeaderState, Raft};
 use crate::MemberId;
 use crate::config::Config;
 use crate::entry::{EntryKind, LogPoint};
 use crate::message::{Body, MAX_PLAUSIBLE};
 use crate::output::Role;
+use crate::planted::PlantedBug;
 use crate::progress::Progress;
 use crate::quorum::{self, Tally};
 use crate::random::Random;
@@ -281,7 +282,10 @@ impl Raft {
         self.writes.term_changed();
         self.held_messages.clear();
         self.reads.restart();
-        self.following = FollowerState::default();
+        let ended = std::mem::take(&mut self.following);
+        if self.planted(PlantedBug::OfferSurvivesTerm) {
+            self.following.offer = ended.offer;
+        }
     }
 
     /// Follows `leader`, or waits for one, in `term`.

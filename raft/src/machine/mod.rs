@@ -1,11 +1,12 @@
 //! The Raft state machine of one member. Each submodule implements one part: `election` (timers and votes), `replication` (the
-//! leader's side of the log), `following` (the follower's side), `membership`, `reading`, `snapshots`, `receiving` (incoming
-//! messages) and `draining` (output).
+//! leader's side of the log), `following` (the follower's side), `offers` (follower commit), `membership`, `reading`, `snapshots`,
+//! `receiving` (incoming messages) and `draining` (output).
 
 mod draining;
 mod election;
 mod following;
 mod membership;
+mod offers;
 mod reading;
 mod receiving;
 mod replication;
@@ -14,9 +15,9 @@ mod status;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::config::{Config, Recovered};
+use crate::config::{Config, FollowerCommit, Recovered};
 use crate::configuration::{ChangeKind, ConfigurationChange, ConfigurationState};
-use crate::entry::{Entry, EntryKind};
+use crate::entry::{Entry, EntryKind, LogPoint};
 use crate::error::StartError;
 use crate::log::Log;
 use crate::message::{Body, Message, SnapshotPoint};
@@ -49,6 +50,11 @@ pub struct Raft {
     leading: LeaderState,
     reads: Reads,
     lease: Lease,
+    follower_commit: FollowerCommit,
+    /// See [`Raft::follower_commits`].
+    follower_commits: u64,
+    /// The end of the log at startup.
+    recovered_last: LogPoint,
     /// Messages that are ready to be sent.
     outbox: Vec<Message>,
     /// Held-back messages in sending order, each with the number of the write that must be durable before it is sent.
@@ -123,6 +129,10 @@ struct FollowerState {
     acknowledged: u64,
     /// The leader expects an acknowledgement once this index is durable.
     ack_due_at: Option<u64>,
+    /// The leader's last heartbeat asked for a report, and this member accepts offers.
+    expects_offers: bool,
+    /// The highest index that the leader has offered.
+    offer: u64,
 }
 
 /// A leader's state in the current term.
@@ -193,6 +203,7 @@ impl Raft {
         let mut raft = Self {
             writes: Writes::recovered(hard, log.last_index()),
             election: Election::new(&config),
+            recovered_last: log.last(),
             config,
             hard,
             log,
@@ -204,6 +215,8 @@ impl Raft {
             leading: LeaderState::default(),
             reads: Reads::default(),
             lease: Lease::default(),
+            follower_commit: FollowerCommit::default(),
+            follower_commits: 0,
             outbox: Vec::new(),
             held_messages: VecDeque::new(),
             held_ticks: 0,

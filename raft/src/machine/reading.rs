@@ -2,7 +2,7 @@
 
 use super::Raft;
 use crate::error::ReadError;
-use crate::message::{Body, ReadContext};
+use crate::message::{Body, PROVISIONAL, ReadContext};
 use crate::output::Role;
 use crate::planted::PlantedBug;
 use crate::quorum;
@@ -51,7 +51,7 @@ impl Raft {
         let may_be_deposed = self.leading.may_be_deposed
             || self.is_leaving()
             || self.apply.first_configuration().is_some();
-        if !self.is_term_committed() || may_be_deposed {
+        if !self.is_term_committed() || may_be_deposed || self.exposed_index() > self.hard.commit {
             return None;
         }
         let end = if self.is_alone() {
@@ -64,6 +64,11 @@ impl Raft {
 
     /// Starts one heartbeat round for all waiting reads, unless the maximum number of rounds is already in flight.
     pub(super) fn serve_reads(&mut self) {
+        // A confirmed round may have been waiting for the commit index.
+        if self.reads.oldest_round().is_some() {
+            self.confirm_rounds();
+        }
+
         if !self.reads.has_waiting() || !self.is_term_committed() {
             return;
         }
@@ -82,11 +87,11 @@ impl Raft {
             "a read round must wait for a commit in the current term"
         );
         if self.reads.can_begin() {
-            self.reads.begin(self.hard.commit, self.lease.now);
+            self.reads.begin(self.exposed_index(), self.lease.now);
         }
     }
 
-    /// Ends the rounds that a majority has confirmed.
+    /// Ends the rounds that a majority has confirmed, and whose read index is known to be committed.
     pub(super) fn confirm_rounds(&mut self) {
         let own_id = self.config.id;
         let progress = &self.leading.progress;
@@ -103,15 +108,26 @@ impl Raft {
                 }),
         );
         let confirmed = quorum::quorum_value(scratch);
-        while let Some(round) = self.reads.finish(confirmed) {
+
+        while self.may_end_round(confirmed)
+            && let Some(round) = self.reads.finish()
+        {
             if round.number > self.lease.invalid_up_to {
                 self.lease.confirmed = self.lease.confirmed.max(Some(round.started_at));
             }
-            self.respond_to_readers(round.readers, round.index);
+            self.respond_to_readers(round.readers, round.exposed.min(self.hard.commit));
         }
     }
 
-    fn respond_to_readers(&mut self, readers: Vec<Reader>, index: u64) {
+    /// Whether the oldest round may end. The reports make reads independent of the followers' fsyncs, which may hang.
+    fn may_end_round(&self, confirmed: u64) -> bool {
+        self.reads.oldest_round().is_some_and(|round| {
+            round.number <= confirmed
+                && (round.exposed <= self.hard.commit || self.has_reports_for(round.number))
+        })
+    }
+
+    fn respond_to_readers(&mut self, readers: impl IntoIterator<Item = Reader>, index: u64) {
         for reader in readers {
             match reader {
                 Reader::Local(_) => self.reads.complete_local(reader, index),
@@ -128,7 +144,12 @@ impl Raft {
             return;
         };
         if self.reads.can_forward() {
-            let number = self.reads.forward();
+            let flag = if self.following.expects_offers {
+                PROVISIONAL
+            } else {
+                0
+            };
+            let number = self.reads.forward() | flag;
             let context = ReadContext {
                 incarnation: self.config.incarnation,
                 number,
@@ -138,7 +159,8 @@ impl Raft {
     }
 
     /// Repeats the requests that have had no response for three heartbeat intervals, because a reconnection loses messages. A request
-    /// keeps its number, so a response that is only late still counts.
+    /// keeps its number, so a response that is only late still counts. A provisional index may never be committed, so a request that
+    /// has one is repeated at once, and no repetition accepts another.
     pub(super) fn repeat_forwarded_reads(&mut self) {
         let (Role::Follower, Some(leader)) = (self.role, self.leader) else {
             return;
@@ -157,11 +179,20 @@ impl Raft {
         if self.role != Role::Leader || !self.configuration.contains(from) {
             return;
         }
-        if self.is_confirmed_by_request(from) {
-            let index = self.hard.commit;
-            self.send(from, Body::ReadIndexResponse { context, index });
+        let index = self.exposed_index();
+        let accepts_provisional = context.number & PROVISIONAL != 0;
+        let unflagged = ReadContext {
+            number: context.number & !PROVISIONAL,
+            ..context
+        };
+
+        let is_confirmed = self.is_confirmed_by_request(from);
+        if is_confirmed && index == self.hard.commit {
+            self.respond_to_readers([Reader::Peer(from, unflagged)], index);
+        } else if is_confirmed && accepts_provisional {
+            self.respond_to_readers([Reader::Peer(from, context)], index);
         } else if self.reads.len() < self.config.max_waiting_reads {
-            self.reads.add(Reader::Peer(from, context));
+            self.reads.add(Reader::Peer(from, unflagged));
         }
     }
 
@@ -182,8 +213,22 @@ impl Raft {
     }
 
     pub(super) fn handle_read_index_response(&mut self, context: ReadContext, index: u64) {
-        if context.incarnation == self.config.incarnation {
-            self.reads.handle_response(context.number, index);
+        if context.incarnation != self.config.incarnation {
+            return;
+        }
+        let number = context.number & !PROVISIONAL;
+        if context.number == number || self.planted(PlantedBug::ProvisionalIndexReleased) {
+            self.reads.handle_response(number, index);
+        } else {
+            self.reads.hold_until(number, index);
+        }
+    }
+
+    /// Hands out the provisional read indexes that are now committed. The application never sees the others, whose entries could be
+    /// lost in an election.
+    pub(super) fn release_provisional_reads(&mut self) {
+        while let Some((number, index)) = self.reads.held_up_to(self.hard.commit) {
+            self.reads.handle_response(number, index);
         }
     }
 }

@@ -147,6 +147,7 @@ impl Raft {
                 );
             }
             Body::Heartbeat { round } => {
+                let round = self.echo_round(round);
                 let (commit, matched) = (self.hard.commit, self.following.matched);
                 self.send(
                     from,
@@ -171,6 +172,9 @@ impl Raft {
             Body::Propose { id, kind, data } => self.handle_proposal(from, id, kind, data),
             Body::ProposeRefused { id } => self.requests.refused.push(id),
             Body::NewerTerm => {}
+            Body::AppendResponse { index } if self.role != Role::Leader => {
+                self.handle_offer(from, index);
+            }
             Body::AppendResponse { .. }
             | Body::AppendRejected { .. }
             | Body::HeartbeatResponse { .. } => return self.handle_follower_response(from, &body),

@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::entry::{Entry, EntryKind, LogPoint};
 use crate::error::{LogReadError, ProposeError, StepError};
 use crate::log::Log;
-use crate::message::{Body, Message};
+use crate::message::{ASKS_FOR_REPORT, Body, IS_REPORT, Message};
 use crate::output::{LogRead, LogReadPurpose, PeerPhase, Role};
 use crate::planted::PlantedBug;
 use crate::progress::Progress;
@@ -192,14 +192,17 @@ impl Raft {
         commit: u64,
         matched: u64,
     ) {
-        let last_round = self.reads.last_round();
+        let is_report = round & IS_REPORT != 0;
+        let round = (round & !(ASKS_FOR_REPORT | IS_REPORT)).min(self.reads.last_round());
         let Some(progress) = self.leading.progress.get_mut(&from) else {
             return;
         };
         progress.resume(matched, self.log.last_index());
         progress.sent_commit = progress.sent_commit.min(commit);
         progress.known_commit = progress.known_commit.max(commit);
-        progress.round = progress.round.max(round.min(last_round));
+        progress.round = progress.round.max(round);
+
+        self.handle_report(from, is_report.then_some(round), commit);
         self.confirm_rounds();
         self.finish_leaving();
     }
@@ -222,7 +225,7 @@ impl Raft {
     }
 
     pub(super) fn send_heartbeats(&mut self) {
-        let round = self.reads.last_round();
+        let round = self.reads.last_round() | self.heartbeat_flag();
         let (from, term) = (self.config.id, self.hard.term);
         let peers = self.leading.progress.keys();
         let body = Body::Heartbeat { round };
@@ -242,6 +245,8 @@ impl Raft {
             Some(*voter == own_id || progress.get(voter).is_some_and(|progress| progress.active))
         }));
         for progress in progress.values_mut() {
+            // Reads would have to wait for a silent peer's reports, or for the fsync of each entry that it was offered.
+            progress.takes_offers &= progress.active;
             progress.active = false;
         }
         active == quorum::Tally::Won

@@ -10,5 +10,6 @@ mod extensions;
 mod figure_2_append;
 mod figure_2_rules;
 mod figure_2_vote;
+mod follower_commit;
 mod follower_reads;
 mod lab;

@@ -17,6 +17,10 @@ pub(crate) struct Checks {
     committed: BTreeMap<u64, (LogPoint, u64)>,
     /// The state machine's hash at each index.
     states: BTreeMap<u64, u64>,
+    /// The highest commit index of any member. Its entries may not have been delivered yet.
+    commit_index: u64,
+    /// By term, the index of each configuration that its leader has used, with the voters.
+    voters: BTreeMap<u64, Vec<(u64, Vec<MemberId>)>>,
 }
 
 impl Checks {
@@ -25,6 +29,43 @@ impl Checks {
         self.committed
             .last_key_value()
             .map_or(0, |(index, _)| *index)
+    }
+
+    /// Records a member's commit index, and a leader's voters.
+    pub(crate) fn observe(&mut self, raft: &Raft) {
+        self.commit_index = self.commit_index.max(raft.commit_index());
+        if raft.is_leader() {
+            let known = self.voters.entry(raft.term()).or_default();
+            let voters = raft.configuration().voters();
+            if known.last().is_none_or(|(_, last)| last != voters) {
+                known.push((raft.applied_index(), voters.to_vec()));
+            }
+        }
+    }
+
+    /// A read index is committed. Otherwise an election could lose it, and the read would never be served.
+    pub(crate) fn read_index(&self, raft: &Raft, index: u64) -> Result<(), String> {
+        if index > self.commit_index {
+            return Err(format!(
+                "{} has the uncommitted read index {index}",
+                raft.id()
+            ));
+        }
+        Ok(())
+    }
+
+    /// An entry that a follower has committed on an offer is durable on a majority of the voters that its leader counts for it.
+    pub(crate) fn durable_when_offered<'a>(
+        &self,
+        raft: &Raft,
+        point: LogPoint,
+        disk: impl Fn(MemberId) -> &'a Disk,
+    ) -> Result<(), String> {
+        let mut known = self.voters[&raft.term()].iter().rev();
+        let (_, voters) = known
+            .find(|(since, _)| *since < point.index)
+            .unwrap_or(&self.voters[&raft.term()][0]);
+        check_majority(raft, point, voters, disk)
     }
 
     /// Election safety, and leader completeness.
@@ -105,18 +146,7 @@ impl Checks {
         point: LogPoint,
         disk: impl Fn(MemberId) -> &'a Disk,
     ) -> Result<(), String> {
-        let voters = raft.configuration().voters();
-        let holders = voters
-            .iter()
-            .filter(|&&voter| disk(voter).holds(point))
-            .count();
-        if holders <= voters.len() / 2 {
-            let id = raft.id();
-            return Err(format!(
-                "leader {id} commits {point:?}, durable on {holders} of {voters:?}"
-            ));
-        }
-        Ok(())
+        check_majority(raft, point, raft.configuration().voters(), disk)
     }
 
     /// All members go through the same states.
@@ -130,4 +160,23 @@ impl Checks {
         }
         Ok(())
     }
+}
+
+fn check_majority<'a>(
+    raft: &Raft,
+    point: LogPoint,
+    voters: &[MemberId],
+    disk: impl Fn(MemberId) -> &'a Disk,
+) -> Result<(), String> {
+    let holders = voters
+        .iter()
+        .filter(|&&voter| disk(voter).holds(point))
+        .count();
+    if holders <= voters.len() / 2 {
+        let (role, id) = (raft.role(), raft.id());
+        return Err(format!(
+            "{role} {id} commits {point:?}, durable on {holders} of {voters:?}"
+        ));
+    }
+    Ok(())
 }

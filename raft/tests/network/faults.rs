@@ -73,6 +73,17 @@ impl World {
         }
     }
 
+    /// Sometimes restarts a follower that has just committed on an offer. Returns whether it did.
+    pub(crate) fn maybe_forget_commit(&mut self, id: MemberId) -> bool {
+        let permille = self.options.offer_crash_permille;
+        let restarts = !self.faults_stopped && permille > 0 && self.random.chance(permille);
+        if restarts {
+            self.crash(id);
+            self.schedule(0, Event::Restart(id));
+        }
+        restarts
+    }
+
     /// Deposes a leader by crashing or partitioning it.
     pub(crate) fn depose(&mut self, id: MemberId) {
         if self.faults_stopped {

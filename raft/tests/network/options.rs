@@ -1,7 +1,7 @@
 //! Derives the cluster and the faults from a seed. Each seed enables a different subset of faults, so that rare combinations get
 //! tested (swarm testing).
 
-use reeve_raft::{Config, MemberId};
+use reeve_raft::{Config, FollowerCommit, MemberId};
 
 use super::random::Random;
 
@@ -38,6 +38,8 @@ pub(crate) struct Options {
     pub(crate) depose_permille: u64,
     /// How often a member crashes during an fsync.
     pub(crate) fsync_crash_permille: u64,
+    /// How often a follower restarts after it has committed on an offer, before it has acknowledged those entries.
+    pub(crate) offer_crash_permille: u64,
     /// Average time between requests of clients.
     pub(crate) propose: u64,
     pub(crate) read: u64,
@@ -85,6 +87,7 @@ impl Options {
             control_call: every(r, 300, SECOND),
             depose_permille: r.pick(&[0, 0, 300, 700]),
             fsync_crash_permille: r.pick(&[0, 0, 5, 50]),
+            offer_crash_permille: 0,
             propose: every(r, 1000, 20 * MILLISECOND),
             read: every(r, 1000, 40 * MILLISECOND),
             config,
@@ -93,6 +96,8 @@ impl Options {
             calm.leader_churn(r)
         } else if seed % 10 == 5 {
             calm.busy_readers()
+        } else if seed % 16 == 7 {
+            calm.forgetful_followers()
         } else {
             calm
         }
@@ -118,6 +123,16 @@ impl Options {
         }
     }
 
+    /// Three voters with slow disks and many reads, whose followers often restart right after they have committed on an offer.
+    fn forgetful_followers(self) -> Self {
+        Self {
+            voters: 3,
+            flush: 50 * MILLISECOND,
+            offer_crash_permille: 300,
+            ..self.busy_readers()
+        }
+    }
+
     /// A small, fast cluster whose leaders fail right after their election. This reaches the rare interleavings of elections, old
     /// entries and configuration changes.
     fn leader_churn(self, r: &mut Random) -> Self {
@@ -140,6 +155,16 @@ impl Options {
             read: 15 * MILLISECOND,
             config,
             ..self
+        }
+    }
+
+    /// Half of the seeds make offers everywhere, and a quarter mix all modes.
+    pub(crate) fn follower_commit(&self, id: MemberId) -> FollowerCommit {
+        use FollowerCommit::{Accept, Off, Offer};
+        match self.seed / 2 % 4 {
+            0 => Off,
+            1 => [Offer, Off, Offer, Accept][((self.seed / 8 + id) % 4) as usize],
+            _ => Offer,
         }
     }
 

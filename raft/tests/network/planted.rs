@@ -29,12 +29,12 @@ fn check_planted(bug: PlantedBug, likely_seed: u64) {
 
 #[test]
 fn finds_a_vote_that_is_not_synced() {
-    check_planted(PlantedBug::VoteNotSynced, 38);
+    check_planted(PlantedBug::VoteNotSynced, 8);
 }
 
 #[test]
 fn finds_an_old_term_entry_committed_by_counting_replicas() {
-    check_planted(PlantedBug::CommitOfOldTerm, 88);
+    check_planted(PlantedBug::CommitOfOldTerm, 234);
 }
 
 #[test]
@@ -44,10 +44,50 @@ fn finds_a_stale_read_index() {
 
 #[test]
 fn finds_two_configuration_changes_at_once() {
-    check_planted(PlantedBug::TwoConfigurationChanges, 2);
+    check_planted(PlantedBug::TwoConfigurationChanges, 14);
 }
 
 #[test]
 fn finds_a_read_that_a_minority_confirms() {
     check_planted(PlantedBug::ReadConfirmedByMinority, 5);
+}
+
+#[test]
+fn finds_an_offer_before_the_leaders_fsync() {
+    check_planted(PlantedBug::OfferBeforeFsync, 10);
+}
+
+#[test]
+fn finds_an_offer_without_a_quorum() {
+    check_planted(PlantedBug::OfferWithoutQuorum, 4);
+}
+
+#[test]
+fn finds_an_offer_taken_before_the_followers_fsync() {
+    check_planted(PlantedBug::OfferTakenBeforeFsync, 10);
+}
+
+#[test]
+fn finds_an_offer_that_survives_its_term() {
+    check_planted(PlantedBug::OfferSurvivesTerm, 12);
+}
+
+#[test]
+fn finds_a_read_that_ignores_offers() {
+    check_planted(PlantedBug::ReadIgnoresOffers, 12);
+}
+
+#[test]
+fn finds_a_round_that_ends_after_one_report() {
+    check_planted(PlantedBug::OneReportEndsRound, 84);
+}
+
+#[test]
+fn finds_a_report_that_forgets_a_restart() {
+    check_planted(PlantedBug::ReportForgetsRestart, 7);
+}
+
+#[test]
+fn finds_a_provisional_index_that_is_released() {
+    check_planted(PlantedBug::ProvisionalIndexReleased, 18);
 }

@@ -7,6 +7,7 @@ pub(crate) struct Summary {
     pub(crate) delivered: u64,
     pub(crate) terms: u64,
     pub(crate) committed: u64,
+    pub(crate) follower_commits: u64,
     pub(crate) reads: u64,
     pub(crate) lease_reads: u64,
     pub(crate) crashes: u64,
@@ -27,6 +28,7 @@ impl Summary {
         self.delivered += other.delivered;
         self.terms += other.terms;
         self.committed += other.committed;
+        self.follower_commits += other.follower_commits;
         self.reads += other.reads;
         self.lease_reads += other.lease_reads;
         self.crashes += other.crashes;
@@ -46,6 +48,7 @@ impl Summary {
             self.delivered,
             self.terms,
             self.committed,
+            self.follower_commits,
             self.reads,
             self.lease_reads,
             self.crashes,

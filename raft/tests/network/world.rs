@@ -71,6 +71,8 @@ pub(crate) struct Node {
     applying: bool,
     /// The commit index up to which durability on a majority has been checked.
     checked_index: u64,
+    /// The entries that this process has committed on an offer, as of that check.
+    follower_commits: u64,
     /// Pending reads, with the minimum index that each must see.
     pub(crate) reads: BTreeMap<u64, u64>,
 }
@@ -112,7 +114,8 @@ impl World {
             let mut config = world.options.config.clone();
             config.id = id;
             config.seed = world.random.next();
-            let host = Host::new(config, configuration(&world.options.initial_voters(), &[]));
+            let mut host = Host::new(config, configuration(&world.options.initial_voters(), &[]));
+            host.set_follower_commit(world.options.follower_commit(id));
             let clock_rate_permille = world.random.between(950, 1050);
             world.nodes.insert(
                 id,
@@ -124,6 +127,7 @@ impl World {
                     flushing: false,
                     applying: false,
                     checked_index: 0,
+                    follower_commits: 0,
                     reads: BTreeMap::new(),
                 },
             );
@@ -179,7 +183,10 @@ impl World {
         self.run_until(end)?;
         self.end_faults()?;
         // Allow time for an election, and then for all members to catch up.
+        self.run_until(end + 29 * SECOND)?;
+        let last_request = self.counter;
         self.run_until(end + 30 * SECOND)?;
+        self.check_reads_finish(last_request)?;
         self.check_recovery()
     }
 
@@ -333,6 +340,7 @@ impl World {
             self.summary.installs += u64::from(write.install.is_some());
         }
         self.checks.committed(raft, &drained.committed)?;
+        self.checks.observe(raft);
         if drained.leadership.is_some() {
             self.checks.leader(raft)?;
             self.summary.terms = self.summary.terms.max(raft.term());
@@ -347,9 +355,14 @@ impl World {
                     ready.index
                 ));
             }
+            self.checks.read_index(raft, ready.index)?;
         }
         self.summary.refused += drained.refused.len() as u64;
+        let has_taken_offer = raft.follower_commits() > node.follower_commits;
         self.check_durability(id)?;
+        if has_taken_offer && self.maybe_forget_commit(id) {
+            return Ok(());
+        }
         if drained
             .leadership
             .is_some_and(|leadership| leadership.role == Role::Leader)
@@ -400,10 +413,23 @@ impl World {
             }
         }
         let commit = raft.commit_index();
+        let follower_commits = raft.follower_commits();
+        if follower_commits > node.follower_commits {
+            let term = raft.term_at(commit).unwrap();
+            let point = reeve_raft::LogPoint {
+                index: commit,
+                term,
+            };
+            self.checks
+                .durable_when_offered(raft, point, |voter| &self.nodes[&voter].host.disk)?;
+            self.summary.follower_commits += follower_commits - node.follower_commits;
+        }
+
         let trace = (commit, raft.term(), raft.last_point().index, id);
         let mixed = trace.0 ^ trace.1 << 20 ^ trace.2 << 40 ^ trace.3 << 60 ^ self.now;
         self.summary.trace = self.summary.trace.rotate_left(5).wrapping_add(mixed);
-        self.nodes.get_mut(&id).unwrap().checked_index = commit;
+        let node = self.nodes.get_mut(&id).unwrap();
+        (node.checked_index, node.follower_commits) = (commit, follower_commits);
         Ok(())
     }
 
@@ -540,6 +566,7 @@ impl World {
         node.flushing = false;
         node.applying = false;
         node.checked_index = 0;
+        node.follower_commits = 0;
         node.reads.clear();
         self.summary.crashes += 1;
     }
@@ -553,6 +580,26 @@ impl World {
         for id in self.options.all() {
             self.nodes.get_mut(&id).unwrap().paused_until = 0;
             self.restart(id)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the leader's cluster has finished every read up to the ID `last`.
+    fn check_reads_finish(&self, last: u64) -> Result<(), String> {
+        let leaders = self
+            .nodes
+            .values()
+            .filter_map(|node| node.host.raft.as_ref());
+        let leader = leaders
+            .filter(|raft| raft.is_leader())
+            .max_by_key(|raft| raft.term());
+        for id in leader
+            .iter()
+            .flat_map(|raft| raft.configuration().members())
+        {
+            if let Some((read, _)) = self.nodes[&id].reads.range(..=last).next() {
+                return Err(format!("recovery: {id} has not finished read {read}"));
+            }
         }
         Ok(())
     }

@@ -8,9 +8,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
 use reeve_raft::{
-    Body, Config, ConfigurationChange, ConfigurationState, Entry, EntryKind, HardState, Leadership,
-    LogPoint, LogRead, LogReadPurpose, MemberId, Message, Output, ProposalId, Raft, ReadReady,
-    Recovered, SnapshotPoint,
+    Body, Config, ConfigurationChange, ConfigurationState, Entry, EntryKind, FollowerCommit,
+    HardState, Leadership, LogPoint, LogRead, LogReadPurpose, MemberId, Message, Output,
+    ProposalId, Raft, ReadReady, Recovered, SnapshotPoint,
 };
 
 /// The state machine: a hash of the applied entries.
@@ -157,6 +157,7 @@ pub(crate) struct Drained {
 /// One member with its disk.
 pub(crate) struct Host {
     pub(crate) config: Config,
+    follower_commit: FollowerCommit,
     /// The Raft core; `None` while the member is down.
     pub(crate) raft: Option<Raft>,
     pub(crate) disk: Disk,
@@ -175,6 +176,7 @@ impl Host {
         let disk = Disk::fresh(configuration);
         let mut host = Self {
             config,
+            follower_commit: FollowerCommit::Off,
             raft: None,
             machine: Machine::default(),
             disk,
@@ -205,6 +207,13 @@ impl Host {
         self.config.incarnation += 1;
         self.machine = self.disk.checkpoint.machine.clone();
         self.raft = Some(Raft::new(self.config.clone(), self.disk.recovered(tail)).unwrap());
+        self.set_follower_commit(self.follower_commit);
+    }
+
+    /// Sets the mode of a member that is up. It lasts through restarts.
+    pub(crate) fn set_follower_commit(&mut self, mode: FollowerCommit) {
+        self.follower_commit = mode;
+        self.raft().set_follower_commit(mode);
     }
 
     /// Crashes the member. The first `keep` pending writes survive, and so do the first `parts` parts of the next write, counted in

@@ -1,0 +1,140 @@
+//! Follower commit. If the leader and one follower are a quorum, that follower commits an entry as soon as both have it on disk,
+//! without waiting for its acknowledgement to reach the leader and for the commit index to come back.
+//!
+//! The leader *offers* its durable index, and records each offer. A follower may then expose entries that the leader has not yet
+//! committed, so a read must cover the offers: see `reading`. `docs/internals/replication.md` has the full argument.
+
+use super::Raft;
+use crate::MemberId;
+use crate::config::FollowerCommit;
+use crate::message::{ASKS_FOR_REPORT, Body, IS_REPORT};
+use crate::output::{PeerPhase, Role};
+use crate::planted::PlantedBug;
+
+impl Raft {
+    /// Sets this member's part in follower commit. The default is [`FollowerCommit::Off`]. It may change at any time, and may
+    /// differ between members: safety does not depend on it.
+    pub fn set_follower_commit(&mut self, mode: FollowerCommit) {
+        self.follower_commit = mode;
+    }
+
+    /// The number of entries that this process has committed on an offer, before the leader's commit index covered them.
+    #[must_use]
+    pub fn follower_commits(&self) -> u64 {
+        self.follower_commits
+    }
+
+    /// On a leader, offers the entries that have become durable to each follower that could commit them.
+    pub(super) fn make_offers(&mut self) {
+        let durable = if self.planted(PlantedBug::OfferBeforeFsync) {
+            self.log.last_index()
+        } else {
+            self.writes.durable_index()
+        };
+        if self.follower_commit != FollowerCommit::Offer || durable <= self.hard.commit {
+            return;
+        }
+
+        let mut peers = std::mem::take(&mut self.leading.progress);
+        for (&peer, progress) in &mut peers {
+            let index = durable.min(progress.next - 1);
+            let is_useful = progress.takes_offers
+                && progress.phase() == PeerPhase::Replicate
+                && index > progress.offered.max(self.hard.commit);
+            // Only the leader counts voters, because a follower's configuration may be stale.
+            let is_safe =
+                self.is_confirmed_by_request(peer) || self.planted(PlantedBug::OfferWithoutQuorum);
+            if is_useful && is_safe {
+                progress.offered = index;
+                self.send(peer, Body::AppendResponse { index });
+            }
+        }
+        self.leading.progress = peers;
+    }
+
+    /// On a leader, the highest index that any member may have committed.
+    pub(super) fn exposed_index(&self) -> u64 {
+        if self.planted(PlantedBug::ReadIgnoresOffers) {
+            return self.hard.commit;
+        }
+        let peers = self.leading.progress.values();
+        peers.fold(self.hard.commit, |index, peer| index.max(peer.offered))
+    }
+
+    /// The flag that a leader adds to the round of its heartbeats.
+    pub(super) fn heartbeat_flag(&self) -> u64 {
+        let needs_reports = self.follower_commit == FollowerCommit::Offer
+            || self.exposed_index() > self.hard.commit;
+        if needs_reports { ASKS_FOR_REPORT } else { 0 }
+    }
+
+    /// On a leader, handles the commit index in a heartbeat response. `round` is `None` unless the response is a report.
+    pub(super) fn handle_report(&mut self, from: MemberId, round: Option<u64>, commit: u64) {
+        let Some(progress) = self.leading.progress.get_mut(&from) else {
+            return;
+        };
+        progress.takes_offers = round.is_some();
+
+        if let Some(round) = round {
+            progress.reported_round = progress.reported_round.max(round);
+            // The follower's acknowledgement of these entries may have been lost.
+            let committed = commit.min(progress.offered);
+            self.commit_to(committed);
+        }
+    }
+
+    /// On a leader, whether the commit index covers everything that a follower had committed when `round` began.
+    pub(super) fn has_reports_for(&self, round: u64) -> bool {
+        let peers = self.leading.progress.values();
+        let mut ahead = peers.filter(|peer| peer.offered > self.hard.commit);
+        if self.planted(PlantedBug::OneReportEndsRound) {
+            return ahead.any(|peer| peer.reported_round >= round);
+        }
+        ahead.all(|peer| peer.reported_round >= round)
+    }
+
+    /// On a follower, the round with which to respond to a heartbeat.
+    pub(super) fn echo_round(&mut self, round: u64) -> u64 {
+        self.following.expects_offers =
+            round & ASKS_FOR_REPORT != 0 && self.follower_commit != FollowerCommit::Off;
+
+        // An earlier process may have committed the recovered entries of this term on an offer, without writing its commit index.
+        let recovered = self.recovered_last;
+        let knows_its_commits = recovered.term < self.hard.term
+            || recovered.index <= self.hard.commit
+            || self.planted(PlantedBug::ReportForgetsRestart);
+        if self.following.expects_offers && knows_its_commits {
+            round | IS_REPORT
+        } else {
+            round
+        }
+    }
+
+    /// Records an offer. A former leader may still receive acknowledgements of its term, which are not offers.
+    pub(super) fn handle_offer(&mut self, from: MemberId, index: u64) {
+        let is_from_leader = self.role == Role::Follower && self.leader == Some(from);
+        if is_from_leader && self.follower_commit != FollowerCommit::Off {
+            self.following.offer = self.following.offer.max(index);
+        }
+    }
+
+    /// On a follower, commits the offered entries that are durable here.
+    pub(super) fn commit_offered(&mut self) {
+        let durable = if self.planted(PlantedBug::OfferTakenBeforeFsync) {
+            self.log.last_index()
+        } else {
+            self.writes.durable_index()
+        };
+        let index = self.following.offer.min(durable);
+        if index <= self.hard.commit {
+            return;
+        }
+
+        // Only an entry of this term is known to be the leader's, and may be committed by counting copies (Raft paper, figure 8).
+        if self.log.term(index) == Some(self.hard.term) || self.planted(PlantedBug::OfferOfOldTerm)
+        {
+            self.follower_commits += index - self.hard.commit;
+            self.commit_to(index);
+        }
+    }
+}
