@@ -1,6 +1,7 @@
 //! The values of the flags that have no field in [`Config`].
 
 use super::defaults::Config;
+use super::follower_commit::FollowerCommitPolicy;
 use super::ignored::IgnoredPassword;
 use super::origins::Origins;
 use reeve_import::access::WiderAccess;
@@ -12,6 +13,8 @@ use std::collections::BTreeSet;
 pub(crate) struct Settings {
     /// `--detect-iops-limit`: WAL commits are spaced out on a volume that stalls at its IOPS limit.
     pub(crate) detect_iops_limit: bool,
+    /// `--follower-commit`.
+    pub(crate) follower_commit: FollowerCommitPolicy,
     /// `--self-repair`: a corrupt or diverged member rebuilds itself from its peers.
     pub(crate) self_repair: bool,
     /// `--watch-progress-on-read`: a read of a watched prefix causes a progress notification.
@@ -26,6 +29,7 @@ impl Default for Settings {
     fn default() -> Self {
         Settings {
             detect_iops_limit: true,
+            follower_commit: FollowerCommitPolicy::default(),
             self_repair: false,
             watch_progress_on_read: true,
             accepted_access: BTreeSet::new(),

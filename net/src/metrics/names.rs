@@ -81,6 +81,7 @@ table! {
         V2Expiries => ("etcd_debugging_store_expires_total", "Expired v2 keys and directories that this member has deleted."),
         LeasesRenewed => ("etcd_debugging_lease_renewed_total", "Lease renewals served by this member."),
         WatchEvents => ("etcd_debugging_mvcc_events_total", "Events sent to watchers."),
+        FollowerCommits => ("reeve_follower_commits_total", "Entries that this member committed as a follower, without waiting for the leader's commit index."),
         PageMisses => ("reeve_page_misses_total", "Pages of 8 KiB that were needed and had to be read from disk."),
         CompactedChanges => ("etcd_debugging_mvcc_db_compaction_keys_total", "Key revisions removed by compaction."),
     }

@@ -11,6 +11,7 @@ use reeve_launch::{Member, Process, Signal};
 use tempfile::TempDir;
 
 use super::command::{has_failed, isolated};
+use super::http1::Http;
 pub use super::log::Log;
 use super::{ports, programs, target};
 
@@ -107,11 +108,11 @@ impl Launch {
         io_backend.filter(|_| self.is_reeve_under_test())
     }
 
-    /// The flag that `REEVE_REACTORS` asks for. A test's own `--reactors` follows it, and so takes precedence.
-    fn reactors_flag(&self) -> Option<String> {
-        let count = std::env::var("REEVE_REACTORS").ok()?;
+    /// The flag that a variable of the test run asks for. A test's own flag follows it, and so takes precedence.
+    fn flag_from(&self, variable: &str, flag: &str) -> Option<String> {
+        let value = std::env::var(variable).ok()?;
         self.is_reeve_under_test()
-            .then(|| format!("--reactors={count}"))
+            .then(|| format!("--{flag}={value}"))
     }
 
     fn is_reeve_under_test(&self) -> bool {
@@ -262,7 +263,8 @@ impl Launch {
                 self.io_backend()
                     .map(|io_backend| format!("--io={io_backend}")),
             )
-            .args(self.reactors_flag())
+            .args(self.flag_from("REEVE_REACTORS", "reactors"))
+            .args(self.flag_from("REEVE_FOLLOWER_COMMIT", "follower-commit"))
             .args(&self.arguments);
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         if let Some(id) = self.user {
@@ -442,6 +444,15 @@ impl Server {
 
     pub fn client_url(&self) -> String {
         self.launch.client_url()
+    }
+
+    /// The value of a counter or gauge without labels.
+    pub fn metric(&self, name: &str) -> u64 {
+        let response = Http::connect(&self.endpoint()).request("GET", "/metrics", &[], "");
+        let mut samples = response.body.lines();
+        let value = samples.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        let value = value.unwrap_or_else(|| panic!("there is no metric {name}"));
+        value.parse::<f64>().expect("a metric must be a number") as u64
     }
 
     /// Whether the process still runs.

@@ -28,6 +28,8 @@ mod elections;
 #[cfg(test)]
 mod faults;
 #[cfg(test)]
+mod follower_commit;
+#[cfg(test)]
 mod history;
 #[cfg(test)]
 mod leaderless;

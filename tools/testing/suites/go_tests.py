@@ -44,6 +44,8 @@ def run(binary: Path, flags: Sequence[str], directory: Path, environment: Mappin
     isolate = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
     if os.geteuid() != 0:
         isolate.append("--map-root-user")
+    if mode := os.environ.get("REEVE_FOLLOWER_COMMIT"):
+        environment = {"ETCD_FOLLOWER_COMMIT": mode, **environment}
     log.parent.mkdir(parents=True, exist_ok=True)
     with log.open("wb") as output:
         exit_code = subprocess.call(

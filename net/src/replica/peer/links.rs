@@ -258,6 +258,13 @@ impl Links {
         !self.activity.unreachable().is_empty()
     }
 
+    /// The shortest round trip to a connected peer, on either lane.
+    pub(crate) fn shortest_round_trip(&self, member: MemberId) -> Option<Duration> {
+        let peers = self.peers.borrow();
+        let lanes = peers.get(&member)?.lanes.iter();
+        lanes.filter_map(|lane| lane.shortest_round_trip()).min()
+    }
+
     /// This member's peer URLs.
     pub(super) fn own_urls(&self) -> Vec<String> {
         self.own_urls.borrow().clone()

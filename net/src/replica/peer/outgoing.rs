@@ -53,6 +53,8 @@ pub(super) struct Outgoing {
     blocked: Signal,
     /// When the oldest unanswered ping was sent.
     ping_sent_at: Cell<Option<Instant>>,
+    /// The shortest round trip of a ping on this connection.
+    shortest_round_trip: Cell<Option<Duration>>,
     counts: Arc<PeerCounts>,
     /// Rate-limits the warnings about failed connection attempts.
     warnings: RepeatedLines,
@@ -97,6 +99,7 @@ impl Outgoing {
             redial_now: Signal::default(),
             blocked: Signal::default(),
             ping_sent_at: Cell::default(),
+            shortest_round_trip: Cell::default(),
             counts: metrics::peer(peer),
             warnings: RepeatedLines::every(WARNING_INTERVAL),
             offered: Cell::default(),
@@ -121,6 +124,11 @@ impl Outgoing {
     /// Whether the peer has accepted the connection.
     pub(super) fn is_connected(&self) -> bool {
         self.state.borrow().stream.is_some()
+    }
+
+    /// The delay of the network itself, without queues; `None` until the current connection has answered a ping.
+    pub(super) fn shortest_round_trip(&self) -> Option<Duration> {
+        self.shortest_round_trip.get()
     }
 
     /// The URL at which the lane is connected, unless it uses a reverse link.
@@ -193,18 +201,23 @@ impl Outgoing {
             return;
         }
         if state.output.is_empty() || !state.is_blocked {
-            state.push_ping(origin);
-            self.ping_sent_at
-                .set(self.ping_sent_at.get().or(Some(Instant::now())));
+            self.push_ping(&mut state, origin);
         }
         drop(state);
         self.flush();
     }
 
+    fn push_ping(&self, state: &mut State, origin: Option<StatedOrigin>) {
+        let content = origin.map_or(vec![0; 8], StatedOrigin::to_bytes);
+        state.output.push_frame(FrameKind::Ping, &content.into());
+        self.ping_sent_at
+            .set(self.ping_sent_at.get().or(Some(Instant::now())));
+    }
+
     /// Sends the origin ahead of all later messages, because the peer may have seen an earlier one.
     pub(super) fn restate_origin(&self, origin: Option<StatedOrigin>) {
         if origin.is_some() && self.is_connected() {
-            self.state.borrow_mut().push_ping(origin);
+            self.push_ping(&mut self.state.borrow_mut(), origin);
             self.flush();
         }
     }
@@ -376,7 +389,7 @@ impl Outgoing {
                     FrameKind::Pong => {
                         self.last_received.set(Instant::now());
                         if let Some(sent_at) = self.ping_sent_at.take() {
-                            self.counts.record_round_trip(sent_at.elapsed());
+                            self.record_round_trip(sent_at.elapsed());
                         }
                     }
                     kind => return Err(format!("unexpected {kind:?} frame from the peer")),
@@ -385,7 +398,14 @@ impl Outgoing {
         }
     }
 
+    fn record_round_trip(&self, took: Duration) {
+        self.counts.record_round_trip(took);
+        let shortest = self.shortest_round_trip.get().unwrap_or(took);
+        self.shortest_round_trip.set(Some(shortest.min(took)));
+    }
+
     fn handle_disconnect(&self, links: &Links, reason: &str) {
+        self.shortest_round_trip.take();
         self.counts.disconnected();
         links.disconnected(self.peer, self.lane, reason);
     }
@@ -433,11 +453,6 @@ impl Outgoing {
 }
 
 impl State {
-    fn push_ping(&mut self, origin: Option<StatedOrigin>) {
-        let content = origin.map_or(vec![0; 8], StatedOrigin::to_bytes);
-        self.output.push_frame(FrameKind::Ping, &content.into());
-    }
-
     /// Writes until the queue is empty or the socket is full. Returns the number of bytes written.
     fn write(&mut self) -> usize {
         let mut sent = 0;

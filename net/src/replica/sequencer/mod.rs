@@ -6,6 +6,7 @@ mod defragmentation;
 mod event_ring;
 #[cfg(test)]
 mod event_ring_test;
+mod follower_commit;
 mod freeze;
 mod handle;
 #[cfg(test)]

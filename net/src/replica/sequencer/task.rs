@@ -7,6 +7,7 @@
 //! The rest of its state belongs to components. No component sees the sequencer: its methods only call the components in order,
 //! and pass results between them.
 
+use super::follower_commit::FollowerCommitSwitch;
 use super::leadership_transfer::LeadershipTransfer;
 use super::lease_batches::LeaseBatches;
 use super::load::Progress;
@@ -23,6 +24,7 @@ use super::{
     EventRing, LeaseQuery, NodeStatus, Pager, Published, ReadKind, Reply, StoreReplacements,
     Submission, ToReactor, consensus,
 };
+use crate::config::FollowerCommitPolicy;
 use crate::metrics::{PutTracePoint, TimedDisk, record_catch_ups, record_trace_point};
 use crate::replica::auth::Authentication;
 use crate::replica::peer::Links;
@@ -65,6 +67,8 @@ pub(crate) struct SequencerSetup {
     pub(crate) timeout: Duration,
     /// The election timeout, which also limits a leadership transfer.
     pub(crate) election: Duration,
+    /// `--follower-commit`.
+    pub(crate) follower_commit: FollowerCommitPolicy,
     /// Called for each entry that was slow to apply.
     pub(crate) on_slow_entry: SlowEntryHook,
     /// The peers known at bootstrap: the initial cluster, or the cluster being joined.
@@ -80,6 +84,7 @@ pub(crate) struct Sequencer {
     proposals: Proposals,
     lease_batches: LeaseBatches,
     peers: Peers,
+    follower_commit: FollowerCommitSwitch,
     membership: Membership,
     transfer: LeadershipTransfer,
     tokens: Tokens,
@@ -103,6 +108,7 @@ impl Sequencer {
             proposals: Proposals::new(setup.published, setup.timeout, setup.election, now),
             lease_batches: LeaseBatches::new(setup.timeout),
             peers: Peers::new(setup.links),
+            follower_commit: FollowerCommitSwitch::new(setup.follower_commit),
             membership: Membership::new(&node, setup.known_members, setup.tick, now),
             transfer: LeadershipTransfer::new(setup.election),
             tokens: Tokens::new(setup.authentication),
@@ -285,6 +291,7 @@ impl Sequencer {
         }
         node.report_page_loads(self.pages.pager.progress());
         node.report_connections(|peer| published.activity.active_since(peer).is_some());
+        self.follower_commit.tick(node, &self.peers.links);
         node.tick();
 
         if published.stall.update(node.stall(), node.is_left_behind()) {

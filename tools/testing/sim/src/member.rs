@@ -19,7 +19,7 @@ use reeve_node::{
     AutoCompaction, CheckpointOptions, MemberRecord, Node, NodeOptions, SimulatedPageFiles, Turn,
     recover_page_files, usable_checkpoints,
 };
-use reeve_raft::MemberId;
+use reeve_raft::{FollowerCommit, MemberId};
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -319,6 +319,9 @@ impl Member {
         let started = started.map_err(text)?;
         let mut node = started.node;
         node.keep_events(true);
+        if options.seed / 2 % 2 == 1 {
+            node.set_follower_commit(FollowerCommit::Offer);
+        }
         if follows_load {
             node.follow_load(reeve_node::LogRetention::OnDemand);
         }

@@ -3,6 +3,7 @@
 use super::iops_limit::IopsLimit;
 use super::{LogRetention, Node};
 use reeve_engine::disk::Disk;
+use reeve_raft::FollowerCommit;
 
 impl<D: Disk> Node<D> {
     /// Sets whether watch events are collected for the roots that are published from now on. The default is `true`.
@@ -62,6 +63,11 @@ impl<D: Disk> Node<D> {
     /// Gives the cluster a new identity once this member leads it, as `--force-new-cluster` does.
     pub fn renew_cluster_identity(&mut self) {
         self.version_proposals.has_left_cluster = true;
+    }
+
+    /// Sets this member's part in follower commit, which is off by default.
+    pub fn set_follower_commit(&mut self, mode: FollowerCommit) {
+        self.raft.set_follower_commit(mode);
     }
 
     /// Turns off the detection of an IOPS limit, so that commits and checkpoints are never delayed for one.

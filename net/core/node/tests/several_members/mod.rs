@@ -196,6 +196,9 @@ fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
     (cluster.adjust_options)(&mut options);
     let files = catch_up::WithFreeSpace(page_files(device), cluster.free_bytes);
     let mut started = Node::start(options, disk, log, opened, Box::new(files))?;
+    started
+        .node
+        .set_follower_commit(reeve_raft::FollowerCommit::Offer);
     if cluster.shortest_segment.is_some() {
         started.node.follow_load(reeve_node::LogRetention::OnDemand);
     }

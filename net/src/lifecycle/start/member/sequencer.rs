@@ -98,6 +98,7 @@ impl Member {
             tick,
             timeout: self.settings.timeout,
             election: self.settings.election,
+            follower_commit: self.config.settings().follower_commit,
             on_slow_entry: {
                 let limit = self.settings.slow_apply;
                 Box::new(move |took, command| log_slow_entry(limit, took, command))
