@@ -18,6 +18,8 @@ ENV PATH=/usr/local/bin:/usr/bin
 # The user and working directory are those of etcd's image. kubeadm's manifest names no user and mounts a directory that only root
 # can read, and `etcd` without --data-dir keeps its data in the working directory.
 WORKDIR /var/lib/etcd
+# etcd's older images work in /, where their users mount a relative data directory.
+ENV REEVE_FALLBACK_WORKDIR=/
 VOLUME /var/lib/reeve
 EXPOSE 2379 2380
 CMD ["reeve-start"]

@@ -49,6 +49,8 @@ pub mod origin;
 pub mod pages;
 mod planted;
 pub mod rows;
+#[doc(hidden)]
+pub mod seccomp;
 pub mod snapshot;
 mod sync;
 pub mod value;

@@ -21,6 +21,7 @@ const USAGE_ERROR: u8 = 2;
 const DATA_ERROR: u8 = 65;
 
 fn main() -> ExitCode {
+    reeve_engine::seccomp::probe();
     reactor::block_unused_signals();
     // Without the handler, only the explanation of a disk failure is lost.
     let _ = reeve_engine::pages::exit_on_bus_error();
@@ -162,7 +163,7 @@ fn refuse(error: &ConfigError, arguments: &[String]) -> ExitCode {
 /// Why a command with a valid configuration has failed.
 #[derive(Debug, thiserror::Error)]
 enum RunError {
-    /// The stop signals cannot be blocked, or the logger cannot be started.
+    /// The signals, the logger or the working directory cannot be set up.
     #[error(transparent)]
     Process(#[from] io::Error),
     #[error(transparent)]
@@ -191,7 +192,7 @@ fn rebuild(loaded: &Loaded, client: &ClientOptions, arguments: &[String]) -> Res
     Ok(())
 }
 
-/// Sets up the allocator, the signals and the logger. Returns the configuration with a disk I/O backend that works on this host.
+/// Sets up the allocator, the signals and the logger. Returns the configuration for this host.
 fn prepare_process(loaded: &Loaded, arguments: &[String]) -> Result<Config, RunError> {
     let Loaded { config, notices } = loaded;
 
@@ -213,10 +214,10 @@ fn prepare_process(loaded: &Loaded, arguments: &[String]) -> Result<Config, RunE
     notices.iter().for_each(log_notice);
     prepared?;
 
-    Ok(Config {
-        io: config.io.chosen()?,
-        ..config.clone()
-    })
+    let mut config = config.clone();
+    config.io = config.io.chosen()?;
+    start::adapt_to_host(&mut config)?;
+    Ok(config)
 }
 
 fn log_arguments(arguments: &[String]) {

@@ -33,6 +33,13 @@ impl Config {
         Ok(members)
     }
 
+    /// This member's part of `--initial-cluster`.
+    pub(crate) fn initial_cluster_entries(&self) -> String {
+        let entry = |url: &Url| format!("{}={url}", self.name);
+        let entries = self.initial_advertise_peer_urls.iter().map(entry);
+        entries.collect::<Vec<_>>().join(",")
+    }
+
     /// Validates the initial flags for a new cluster, and returns its members. The errors are etcd's.
     pub fn verify_bootstrap(&self) -> Result<BTreeMap<String, Vec<Url>>, String> {
         let members = self.initial_members()?;

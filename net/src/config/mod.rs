@@ -2,6 +2,7 @@
 
 mod bootstrap;
 mod compaction;
+mod default_host;
 mod defaults;
 mod described;
 mod etcd_versions;

@@ -21,6 +21,10 @@ pub(crate) struct Settings {
     pub(crate) watch_progress_on_read: bool,
     /// `--accept-wider-access`: the cases in which a migration may give clients access that etcd refused.
     pub(crate) accepted_access: BTreeSet<WiderAccess>,
+    /// `--initial-cluster` was derived from `--name` and the advertised peer URLs.
+    pub(super) is_cluster_derived: bool,
+    /// The advertised peer URL has the address of the host's default route.
+    pub(super) is_peer_url_detected: bool,
     pub(super) ignored_password: Option<IgnoredPassword>,
     pub(super) origins: Origins,
 }
@@ -33,6 +37,8 @@ impl Default for Settings {
             self_repair: false,
             watch_progress_on_read: true,
             accepted_access: BTreeSet::new(),
+            is_cluster_derived: false,
+            is_peer_url_detected: false,
             ignored_password: None,
             origins: Origins::default(),
         }

@@ -55,13 +55,8 @@ pub(super) fn complete(config: &mut Config, is_from_file: bool, notices: &mut Ve
         config.initial_cluster_token = [&*config.discovery.token, &config.discovery.url].concat();
     }
     if config.name != DEFAULT_NAME && config.initial_cluster == DEFAULT_CLUSTER {
-        let pair = |url: &Url| format!("{}={url}", config.name);
-        let pairs: Vec<String> = config
-            .initial_advertise_peer_urls
-            .iter()
-            .map(pair)
-            .collect();
-        config.initial_cluster = pairs.join(",");
+        config.initial_cluster = config.initial_cluster_entries();
+        config.settings_mut().is_cluster_derived = true;
     }
     if config.warning_unary_request_duration.is_zero() {
         config.warning_unary_request_duration = Duration::from_millis(300);

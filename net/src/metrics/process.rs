@@ -67,7 +67,11 @@ fn times() -> (f64, u64, f64) {
     let boot_time = BOOT_TIME.get_or_init(|| {
         let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
         let line = stat.lines().find_map(|line| line.strip_prefix("btime "));
-        line.and_then(|text| text.parse().ok()).unwrap_or(0.0)
+        // systemd's `ProcSubset=pid` hides that file.
+        line.and_then(|text| text.parse().ok()).unwrap_or_else(|| {
+            let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+            now.as_secs() as f64 - rustix::system::sysinfo().uptime as f64
+        })
     });
     (
         cpu_seconds,

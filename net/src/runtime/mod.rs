@@ -6,6 +6,7 @@ pub(crate) mod budget;
 #[cfg_attr(not(feature = "full"), path = "../lean/client.rs")]
 pub(crate) mod client;
 pub(crate) mod client_load;
+pub(crate) mod default_route;
 pub mod log;
 pub(crate) mod planted;
 pub mod reactor;

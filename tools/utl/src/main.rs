@@ -27,6 +27,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    reeve_engine::seccomp::probe();
     // Without the handler, only the explanation of a disk failure is lost.
     let _ = reeve_engine::pages::exit_on_bus_error();
     let options = match options::read(std::env::args_os()) {

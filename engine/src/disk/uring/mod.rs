@@ -69,6 +69,10 @@ impl UringDisk {
     /// # Errors
     /// If io_uring is unavailable. The message suggests a fix.
     pub fn with_entries(entries: u32) -> Result<Self, UringUnavailable> {
+        if crate::seccomp::Optional::IoUring.is_fatal() {
+            return Err(UringUnavailable::Forbidden);
+        }
+
         let errno = |error: io::Error| error.raw_os_error().unwrap_or(libc::EIO);
         let ring = IoUring::new(entries.max(2))
             .map_err(|error| UringUnavailable::from_errno(errno(error)))?;

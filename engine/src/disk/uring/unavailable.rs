@@ -30,9 +30,9 @@ pub enum UringUnavailable {
     },
     /// A seccomp profile or security module forbids it.
     #[error(
-        "io_uring is forbidden to this process, most likely by a container's seccomp profile. \
+        "io_uring is forbidden to this process, most likely by a seccomp profile. \
          Allow the system calls io_uring_setup, io_uring_enter and io_uring_register in it (Docker: \
-         --security-opt seccomp=<profile>; Kubernetes: securityContext.seccompProfile)"
+         --security-opt seccomp=<profile>; Kubernetes: securityContext.seccompProfile; systemd: SystemCallFilter=)"
     )]
     Forbidden,
     /// The limit on locked memory is too small for the ring. Some kernels charge it with the rings of all of the user's processes.

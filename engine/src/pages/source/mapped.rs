@@ -5,6 +5,7 @@ use super::PageSource;
 use super::bus_error::WatchedMapping;
 use crate::pages::fault::CorruptionKind;
 use crate::pages::identity::{PAGE_BYTES, PageNumber};
+use crate::seccomp::Optional;
 use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -54,7 +55,9 @@ impl MappedSource {
         set_readahead(&file, libc::POSIX_FADV_RANDOM);
         // Exempt the mapping from `mlockall`, because the file may be larger than memory. If nothing is locked, an error does not
         // matter.
-        drop(mapping.unlock());
+        if !Optional::MemoryLock.is_fatal() {
+            drop(mapping.unlock());
+        }
         let watched = WatchedMapping::new(mapping.as_ptr(), mapping.len());
         Ok(MappedSource {
             _watched: watched,
@@ -125,6 +128,9 @@ impl MappedSource {
                 && offset + length <= self.mapping.len().next_multiple_of(kernel_page),
             "the range must be aligned, inside the mapping and within MINCORE_PAGES"
         );
+        if Optional::Mincore.is_fatal() {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
         // SAFETY: the range is inside the page-aligned mapping, and `present` has a byte for each of its kernel pages.
         let result = unsafe {
             let address = self.mapping.as_mut_ptr().add(offset);

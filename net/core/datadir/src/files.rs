@@ -1,9 +1,10 @@
 //! File operations that are durable when they return, and whose errors name the path.
 
 use crate::failure::Failure;
+use reeve_engine::seccomp::Optional;
 use rustix::fs::{
-    AtFlags, CWD, IFlags, StatxAttributes, StatxFlags, fstatfs, ioctl_getflags, ioctl_setflags,
-    statx,
+    AtFlags, CWD, Gid, IFlags, StatxAttributes, StatxFlags, Uid, chownat, fstatfs, ioctl_getflags,
+    ioctl_setflags, statx,
 };
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -148,9 +149,25 @@ pub(crate) fn has_attribute(path: &Path, attributes: StatxAttributes) -> bool {
 /// Gives a file the owner of `model`. Only root can, and the files of any other user stay that user's.
 #[doc(hidden)]
 pub fn copy_owner(model: &Path, path: &Path) {
-    if let Ok(model) = model.metadata() {
-        let _ = std::os::unix::fs::lchown(path, Some(model.uid()), Some(model.gid()));
+    if let Ok(model) = model.metadata()
+        && !Optional::Owner.is_fatal()
+    {
+        let (user, group) = (Uid::from_raw(model.uid()), Gid::from_raw(model.gid()));
+        let _ = chownat(
+            CWD,
+            path,
+            Some(user),
+            Some(group),
+            AtFlags::SYMLINK_NOFOLLOW,
+        );
     }
+}
+
+/// Like [`Path::canonicalize`]. That calls `faccessat2` for a trailing slash, for which an older seccomp filter kills the process.
+#[doc(hidden)]
+#[must_use]
+pub fn resolve(path: &Path) -> Option<PathBuf> {
+    path.components().as_path().canonicalize().ok()
 }
 
 /// Whether two paths lead to the same file or directory.

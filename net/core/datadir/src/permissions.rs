@@ -4,6 +4,7 @@ use crate::failure::Failure;
 use crate::files;
 use crate::names::TRIAL;
 use crate::plan::{Plan, Step};
+use reeve_engine::seccomp::Optional;
 use rustix::fs::{Access, AtFlags, CWD, Mode, StatxAttributes, accessat};
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -51,7 +52,12 @@ fn check_writable(directory: &Path) -> io::Result<()> {
     }
     // An fsync of the directory needs read permission.
     let access = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
-    Ok(accessat(CWD, directory, access, AtFlags::EACCESS)?)
+    let check = |flags| accessat(CWD, directory, access, flags);
+    // Where a seccomp filter forbids `faccessat2`, the real user stands in for the effective one.
+    match (!Optional::EffectiveAccess.is_fatal()).then(|| check(AtFlags::EACCESS)) {
+        None | Some(Err(rustix::io::Errno::PERM)) => Ok(check(AtFlags::empty())?),
+        Some(result) => Ok(result?),
+    }
 }
 
 /// Moves a new file from one directory to the other. Modes do not show what a security module or a project quota forbids.

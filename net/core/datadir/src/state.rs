@@ -78,7 +78,7 @@ impl Entry {
                 ..Entry::default()
             };
         }
-        let (target, listing) = (explicit.canonicalize().ok(), files::list(&explicit));
+        let (target, listing) = (files::resolve(&explicit), files::list(&explicit));
         let mut ancestors = target.iter().flat_map(|target| target.ancestors());
         let holder = ancestors.find(|path| path.is_dir());
         Entry {

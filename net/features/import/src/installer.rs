@@ -13,7 +13,7 @@ pub struct BuiltInEtcd;
 /// Fails for a data directory of k3s or RKE2. Both use `db/etcd` below their own directory, and store the member's name there.
 pub fn check(data_dir: &Path) -> Result<(), BuiltInEtcd> {
     let is_theirs = |path: &Path| path.ends_with("db/etcd");
-    let resolved = data_dir.canonicalize().unwrap_or_default();
+    let resolved = reeve_datadir::files::resolve(data_dir).unwrap_or_default();
     if (is_theirs(data_dir) || is_theirs(&resolved)) && data_dir.join("name").is_file() {
         return Err(BuiltInEtcd);
     }

@@ -3,9 +3,7 @@
 use super::Error;
 use super::ports::{ReservedPorts, has_port_zero};
 use super::server::{Prepared, Server};
-use crate::config::{
-    self, Config, ConfigError, Loaded, Outcome, RootPassword, RootPasswordError, Url,
-};
+use crate::config::{self, Config, ConfigError, Loaded, Outcome, RootPassword, RootPasswordError};
 use crate::lifecycle::start;
 use crate::replica::storage::FatalError;
 use crate::runtime::log::Level;
@@ -339,16 +337,9 @@ fn reserve_ports(config: &mut Config) -> Result<ReservedPorts, Error> {
     let ports = ReservedPorts::assign(config)?;
     // The default `--initial-cluster` was derived from the peer URLs while they still had port 0.
     if picks_peer_port && !config.initial_cluster.is_empty() {
-        config.initial_cluster = initial_cluster_entries(config);
+        config.initial_cluster = config.initial_cluster_entries();
     }
     Ok(ports)
-}
-
-/// This member's part of `--initial-cluster`.
-pub(super) fn initial_cluster_entries(config: &Config) -> String {
-    let entry = |url: &Url| format!("{}={url}", config.name);
-    let entries = config.initial_advertise_peer_urls.iter().map(entry);
-    entries.collect::<Vec<_>>().join(",")
 }
 
 fn temporary_directory() -> Result<TempDir, Error> {

@@ -1,6 +1,5 @@
 //! A cluster whose members all run in this process.
 
-use super::builder::initial_cluster_entries;
 use super::{Builder, Error, Server};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -70,7 +69,9 @@ impl Cluster {
             let reason = "each member needs its own name and data directory";
             return Err(Error::Config(reason.to_owned()));
         }
-        let entries: Vec<String> = configs().map(initial_cluster_entries).collect();
+        let entries: Vec<String> = configs()
+            .map(crate::config::Config::initial_cluster_entries)
+            .collect();
         let members = Vec::new();
         let mut cluster = Cluster { members };
         for mut member in prepared {

@@ -17,6 +17,11 @@ pub(super) const NO_HARD_LINK: &str =
 
 /// Tries the settings, so that invalid ones fail while etcd can still start, and opens the ports.
 pub(super) fn start(config: &Config) -> Result<(PeerClient, Standby), SetupError> {
+    let fatal = reeve_engine::seccomp::fatal_required_calls();
+    if !fatal.is_empty() {
+        return Err(SetupError::Seccomp(fatal.join(" ")));
+    }
+
     reeve_import::installer::check(&config.data_directory())?;
     config
         .check_bootstrap(false)

@@ -9,6 +9,11 @@ pub(super) enum SetupError {
     /// The message of the code that validates the flags and loads the files that they name.
     #[error("{0}")]
     Settings(String),
+    #[error(
+        "the seccomp filter would kill Reeve for the system calls {0}. Add them to SystemCallFilter= in the systemd unit, or to the \
+         container's profile"
+    )]
+    Seccomp(String),
     #[error(transparent)]
     Installer(#[from] BuiltInEtcd),
     #[error(transparent)]

@@ -46,6 +46,11 @@ pub(super) fn default_reactors(cores: usize, memory: Option<u64>) -> usize {
 /// # Errors
 /// The process is not allowed to lock that much memory.
 pub fn lock_memory() -> Result<(), String> {
+    if reeve_engine::seccomp::Optional::MemoryLock.is_fatal() {
+        let reason = "--memory-mlock: the seccomp filter forbids it. Add @memlock to SystemCallFilter= in the systemd unit";
+        return Err(reason.to_owned());
+    }
+
     let is_privileged =
         capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::IPC_LOCK));
     if let Some(limit) = getrlimit(Resource::Memlock)

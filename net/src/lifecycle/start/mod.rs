@@ -2,6 +2,7 @@
 
 mod announce;
 mod control;
+mod host;
 mod launch;
 mod member;
 mod memory;
@@ -19,6 +20,7 @@ pub use crate::lifecycle::binding::bind_peers;
 pub use crate::lifecycle::migration::rehearse;
 pub use crate::lifecycle::open_error::OpenError;
 pub(crate) use control::{Control, Phase};
+pub use host::adapt_to_host;
 pub use launch::{
     LaunchError, ReactorSetup, STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, Service, launch,
     reactor_count,

@@ -2,7 +2,9 @@
 
 use crate::config::{ClusterState, Config};
 use crate::lifecycle::bootstrap::force_new_cluster::markers;
-use crate::lifecycle::bootstrap::{Bootstrap, BootstrapError, Wiped, find_by_srv};
+use crate::lifecycle::bootstrap::{
+    Bootstrap, BootstrapError, Wiped, find_by_srv, with_known_peer_url,
+};
 use crate::lifecycle::open_error::OpenError;
 use crate::lifecycle::{migration, notify};
 use crate::replica::storage::{DataDirectory, FatalError};
@@ -56,6 +58,7 @@ pub(super) fn open_directory(config: &Config) -> Result<Opened, FatalError> {
     let layout = Layout::new(&data, wal);
     let source = prepare_directory(config, &layout)?;
 
+    let config = with_known_peer_url(config, layout.member());
     let config = with_initial_cluster(config, &source)?;
     let credentials = Credentials::for_peers(&config)?;
 
@@ -122,8 +125,7 @@ fn source_without_data(config: &Config, layout: &Layout) -> Result<IdentitySourc
 }
 
 /// The configuration with the members that SRV discovery finds. Its bootstrap flags are validated as far as `source` needs them.
-fn with_initial_cluster(config: &Config, source: &IdentitySource) -> Result<Config, FatalError> {
-    let mut config = config.clone();
+fn with_initial_cluster(mut config: Config, source: &IdentitySource) -> Result<Config, FatalError> {
     match source {
         IdentitySource::Wal => config.check_bootstrap(false)?,
         IdentitySource::Record(_) => {}

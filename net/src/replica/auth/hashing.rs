@@ -156,7 +156,9 @@ impl HashingThread {
             .name("passwords".to_owned())
             .spawn(crate::runtime::scope::awaited(move || {
                 // If this is not permitted, the thread keeps its normal priority.
-                let _ = rustix::process::nice(NICENESS);
+                if !reeve_engine::seccomp::Optional::Priority.is_fatal() {
+                    let _ = rustix::process::nice(NICENESS);
+                }
                 serve(&for_thread);
             }))?;
         Ok(HashingThread(Arc::new(StopOnDrop(shared))))

@@ -117,6 +117,20 @@ impl ClusterClient {
         }
     }
 
+    /// Makes the new member keep the peer URLs of the last of `records` that describes it. They may have a host name where the flags
+    /// have an address, which can change.
+    pub(super) fn keeping_urls<'a>(
+        mut self,
+        records: impl Iterator<Item = &'a MemberRecord>,
+    ) -> Self {
+        let records: Vec<&MemberRecord> = records.collect();
+        let is_own = |record: &&MemberRecord| urls_equivalent(&record.peer_urls, &self.own_urls);
+        if let Some(own) = records.into_iter().rfind(is_own) {
+            self.own_urls.clone_from(&own.peer_urls);
+        }
+        self
+    }
+
     /// Removes `member_to_remove`, if any, and adds a learner with this member's peer URLs, unless an unstarted one already
     /// exists. Returns the learner's ID and the new member list. The list is fetched again before each step, so a lost response is
     /// harmless.

@@ -19,7 +19,7 @@ pub use client_options::ClientOptions;
 pub(crate) use error::RebuildError;
 
 use super::joining::{JOIN_TIMEOUT, fetch, url_strings};
-use super::{Bootstrap, Rebuilt, discovery};
+use super::{Bootstrap, Rebuilt, discovery, with_known_peer_url};
 use crate::config::{Config, Url, urls_equivalent};
 use crate::replica::peer::http::PeerClient;
 use crate::replica::storage::DataDirectory;
@@ -74,6 +74,7 @@ fn rebuild_for(
     let interrupted = layout.inspect().finish_rebuild().unwrap_or_default();
     interrupted.run()?;
     let directory = DataDirectory::open(&data, wal)?;
+    let config = &with_known_peer_url(config, directory.member());
     let previous = PreviousIdentity::read(&data, &directory);
     let peer_client = PeerClient {
         timeout: JOIN_TIMEOUT,
@@ -126,7 +127,9 @@ fn rebuild_for(
     };
     begin(&layout, &plan).map_err(|error| RebuildError::Unmovable { error })?;
     let member_to_remove = summary.old.filter(|_| unstarted_learner.is_none());
-    let (member, peers) = others.replace_member(member_to_remove)?;
+    let (member, peers) = others
+        .keeping_urls(previous.peers().chain(old))
+        .replace_member(member_to_remove)?;
     let quarantined_paths = commit(&layout, plan, member, peers)?;
     Ok(summary.rebuilt_message(member, &quarantined_paths))
 }

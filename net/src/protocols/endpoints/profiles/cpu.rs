@@ -60,6 +60,12 @@ fn record_profile(time: Duration, is_awaited: impl Fn() -> bool) -> Result<Vec<u
         Err(TryLockError::Poisoned(guard)) => guard.into_inner(),
         Ok(guard) => guard,
     };
+    if reeve_engine::seccomp::Optional::Profiler.is_fatal() {
+        let reason =
+            "the seccomp filter forbids it; add @timer to SystemCallFilter= in the systemd unit";
+        return Err(CpuError::Failed(reason.to_owned()));
+    }
+
     let mut sampler = Sampler::start()?;
     let end = Instant::now() + time;
     loop {

@@ -1,0 +1,40 @@
+//! The defaults of the `reeve` program that depend on its host. An embedded member has none of them.
+
+use crate::config::Config;
+use crate::runtime::default_route::default_host;
+use std::io;
+use std::path::PathBuf;
+
+/// The container image sets this variable to `/`, the working directory of etcd's older images.
+const FALLBACK_WORKDIR: &str = "REEVE_FALLBACK_WORKDIR";
+
+/// Completes the advertised URLs, and enters the directory that holds a relative data directory.
+///
+/// # Errors
+/// That directory cannot be entered.
+#[doc(hidden)]
+pub fn adapt_to_host(config: &mut Config) -> io::Result<()> {
+    let detect = || {
+        default_host().unwrap_or_else(|error| {
+            crate::info!("failed to detect default host", "error" => error.to_string());
+            None
+        })
+    };
+    if let Some(host) = config.advertise_default_host(detect) {
+        crate::info!("detected default host for advertise", "host" => host.to_string());
+    }
+
+    // Otherwise a member would serve an empty store next to the volume with its data.
+    let data = config.data_directory();
+    if let Some(fallback) = std::env::var_os(FALLBACK_WORKDIR).map(PathBuf::from)
+        && !data.exists()
+        && fallback.join(&data).is_dir()
+    {
+        std::env::set_current_dir(&fallback)?;
+        crate::info!(
+            "changed the working directory to the one that has the data directory",
+            "path" => fallback.display().to_string(),
+        );
+    }
+    Ok(())
+}
