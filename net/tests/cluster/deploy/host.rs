@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::os::fd::AsFd as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
@@ -28,7 +28,8 @@ impl Host {
     }
 
     /// Creates one host per name, plus a last host that holds the bridge and can reach them all. The hosts resolve each other's
-    /// names. Prints a skip notice and returns `None` if namespaces are not permitted.
+    /// names, and have IPv6 and default routes, which end at the bridge.
+    /// Prints a skip notice and returns `None` if namespaces are not permitted.
     pub fn several(test: &str, names: &[&str]) -> Option<Vec<Host>> {
         let (process, group) = (
             std::process::id(),
@@ -49,10 +50,22 @@ impl Host {
         Some(hosts)
     }
 
+    /// The name of the namespace.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// A command that runs on this host.
+    pub fn command(&self, program: &Path) -> Command {
+        let mut command = reeve_testing::command::isolated("ip");
+        command.args(["netns", "exec", &self.name]).arg(program);
+        command
+    }
+
     /// A shell command that runs on this host.
     pub fn shell(&self, script: &str) -> Command {
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.name, "sh", "-c", script]);
+        let mut command = self.command(Path::new("sh"));
+        command.args(["-c", script]);
         command
     }
 
@@ -124,7 +137,12 @@ fn join(hosts: &[Host], names: &[&str]) {
                 "eth0",
             ],
         );
+        let ipv6 = format!("fd00:213::{}/64", number + 1);
+        run(host, &["address", "add", &ipv6, "dev", "eth0", "nodad"]);
         run(host, &["link", "set", "eth0", "up"]);
+        for gateway in [&*address(names.len()), "fd00:213::ffff"] {
+            run(host, &["route", "add", "default", "via", gateway]);
+        }
         run(hub, &["link", "set", &port, "master", "bridge"]);
         run(hub, &["link", "set", &port, "up"]);
         std::fs::create_dir_all(host.config_dir()).expect("mkdir failed");

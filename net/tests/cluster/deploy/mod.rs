@@ -1,17 +1,25 @@
 //! Tests the files in `deploy/` by running their exact command lines. The Procfile and the Compose file must each start three
 //! members, the image's command must start one member, and a member must be able to serve under the seccomp profile.
+//! Compose files and systemd units that were written for etcd must work too.
 //!
 //! No container engine is needed: network namespaces replace the container network, and the tests load the seccomp profile
 //! themselves.
 
+mod client;
 mod compose;
+mod default_host;
 mod hard_links;
 mod host;
 mod image;
+mod machine;
 mod procfile;
 mod profile;
+mod public_compose;
+mod public_units;
 mod rpm;
+mod sandbox;
 mod seccomp;
+mod systemd;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -29,6 +37,11 @@ fn file(name: &str) -> String {
         .join("../deploy")
         .join(name);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// Reads a file in `public/`.
+fn public_file(name: &str) -> String {
+    file(&format!("../net/tests/cluster/deploy/public/{name}"))
 }
 
 /// Creates a directory that contains the server under test as `reeve`, the name that the files use.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::cases::{self, Case};
-use super::{Results, expected_results};
+use super::{Results, expected_results, host};
 use reeve_testing::command::Running;
 use reeve_testing::programs::Oracle;
 use reeve_testing::random::Random;
@@ -53,20 +53,12 @@ const IGNORED_FIELDS: [&str; 21] = [
     "downgrade-check-interval",
 ];
 
-/// Runs etcd in its own network namespace, where all ports are free.
-fn run(oracle: &Oracle, case: &Case) -> Value {
+/// Runs a server on a host of its own, where all ports are free. `changes` are as for [`host::command`].
+pub fn run(program: &Path, changes: &str, case: &Case) -> Value {
     let folder =
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
-    let mut command = Command::new("unshare");
+    let mut command = host::command(program, changes);
     command
-        .args([
-            "--net",
-            "--",
-            "sh",
-            "-c",
-            "ip link set lo up && exec \"$0\" \"$@\"",
-        ])
-        .arg(oracle.etcd())
         .args(case.arguments)
         .current_dir(folder.path())
         .env_clear()
@@ -154,7 +146,7 @@ fn results(oracle: &Oracle, cases: &[Case]) -> Results {
         for _ in 0..CONCURRENCY {
             scope.spawn(|| {
                 while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let result = run(oracle, case);
+                    let result = run(&oracle.etcd(), "", case);
                     found
                         .lock()
                         .expect("poisoned mutex")
@@ -184,11 +176,15 @@ fn results(oracle: &Oracle, cases: &[Case]) -> Results {
 }
 
 /// Creating a network namespace requires root.
-fn can_create_namespaces() -> bool {
+pub fn can_create_namespaces(test: &str) -> bool {
     let probe = Command::new("unshare")
         .args(["--net", "--", "ip", "link", "set", "lo", "up"])
         .output();
-    probe.is_ok_and(|output| output.status.success())
+    let is_permitted = probe.is_ok_and(|output| output.status.success());
+    if !is_permitted {
+        reeve_testing::skip(&format!("{test}: it needs root for network namespaces"));
+    }
+    is_permitted
 }
 
 #[test]
@@ -198,8 +194,7 @@ fn the_recorded_results_match_etcd() {
     let Some(oracle) = Oracle::find(name) else {
         return;
     };
-    if !can_create_namespaces() {
-        reeve_testing::skip(&format!("{name}: it needs root for network namespaces"));
+    if !can_create_namespaces(name) {
         return;
     }
     let found = results(&oracle, &cases_to_run(name));

@@ -1,6 +1,7 @@
 //! Compares how Reeve and etcd interpret configuration files, environment variables and flags.
 //!
-//! `etcd.json` holds etcd 3.7.3's result for each case. To regenerate it, run `REEVE_WRITE_SETTINGS=1 cargo test --workspace --test
+//! `etcd.json` holds etcd 3.7.5's result for each case, on the network of `host`.
+//! To regenerate it, run `REEVE_WRITE_SETTINGS=1 cargo test --workspace --test
 //! end_to_end settings::etcd`.
 
 mod cases;
@@ -8,6 +9,7 @@ mod clients;
 mod differences;
 mod effects;
 mod etcd;
+mod host;
 mod installers;
 mod restrictions;
 mod sources;
@@ -54,7 +56,8 @@ fn reeve(case: &Case, folder: &Path) -> (Value, Vec<String>) {
     let environment = environment.map(|(name, value)| (name.to_string(), value.to_string()));
     let refusal = |exit: u8, text: &str| json!({ "exit": exit, "text": text });
     match config::load(&arguments, &environment.collect()) {
-        Ok(Outcome::Run(loaded)) => {
+        Ok(Outcome::Run(mut loaded)) => {
+            (loaded.config).advertise_default_host(|| Some(host::DEFAULT_HOST));
             let defaults = settings_of(&Config::default());
             let fields = settings_of(&loaded.config).into_iter();
             let fields = fields.filter(|(name, value)| defaults.get(name) != Some(value));
