@@ -304,6 +304,7 @@ const FEATURES: &[Flag] = &[
 const REEVE: &[Flag] = &[
     Flag::new("reactors", "0", number!(reactors), "Number of reactor (event loop) threads. 0 means one per core, plus one on two or three cores, but at most max(2, memory / 64 MiB)."),
     Flag::new("io", "auto", text!(io, str::parse), "Disk I/O backend: 'uring' (io_uring), 'threads' (a thread pool; 'epoll' is an alias), or 'auto' (io_uring if available, otherwise the thread pool)."),
+    Flag::new("leader-rank", "0", number!(feature_gates.settings.leader_rank), "Preference for leadership; lower is preferred. A leader hands over to a voter of a lower rank that is up to date and has been healthy for 10 s. Set it on members that should lead only if no other can, such as a distant one."),
     Flag::new("self-repair", "false", Kind::Bool(|config, value| config.settings_mut().self_repair = value), "If this member's data is corrupt or diverged, rebuild it from the other members, as 'reeve rebuild' does. The old files are kept. A member repairs itself at most once an hour."),
     Flag::new("import-etcd", "true", switch!(import_etcd), "If the data directory contains etcd's data, import it. If false, refuse to start on such a directory."),
     Flag::new("accept-wider-access", "", text!(feature_gates.settings.accepted_access, reeve_import::access::WiderAccess::parse_list), "Comma-separated cases in which to import etcd's data although Reeve then accepts requests that etcd refused: 'v2-auth', 'v2-keys', 'enable-v2', 'peer-san', 'pprof', 'tls-keys', 'grpc-gateway', 'http-urls' or 'allowed-names'."),

@@ -23,6 +23,7 @@ mod peers;
 pub(crate) mod process;
 mod promotions;
 mod puts;
+mod ranks;
 mod requests;
 mod snapshots;
 mod streams;
@@ -43,6 +44,7 @@ pub(crate) use promotions::count_failed_promotion;
 pub(crate) use puts::{
     PutTracePoint, begin_put, end_put, record_put_sent, record_trace_point, trace_puts,
 };
+pub(crate) use ranks::record_ranks;
 pub(crate) use snapshots::{begin_transfer, end_transfer, record_catch_ups};
 pub(crate) use streams::count_failed_stream;
 pub(crate) use text::{Exposition, Kind};
@@ -76,6 +78,7 @@ pub(crate) fn expose(readings: String) -> String {
     clients::write(&sums, &mut readings);
     promotions::write(&mut readings);
     peers::write(&mut readings);
+    ranks::write(&mut readings);
     snapshots::write(&mut readings);
     streams::write(&mut readings);
     checkpoints::write(&mut readings);

@@ -4,13 +4,14 @@ use super::errors;
 use crate::protocols::grpc::{RequestContext, Status};
 use crate::replica::sequencer::SequencerHandle;
 
-/// Rejects a call that requires a leader (`hasleader` metadata) while there is none.
+/// Rejects a call that requires a leader (`hasleader` metadata) while there is none. A planned transfer between ranked members
+/// is no outage, so the call then waits for the new leader like any other.
 pub(crate) fn check_leader(
     handle: &SequencerHandle,
     context: &RequestContext,
 ) -> Result<(), Status> {
     let wants_leader = context.metadata().get("hasleader") == Some("true");
-    if wants_leader && handle.published.leader() == 0 {
+    if wants_leader && handle.published.leader() == 0 && !handle.published.expects_new_leader() {
         Err(errors::no_leader())
     } else {
         Ok(())

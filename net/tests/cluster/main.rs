@@ -54,6 +54,8 @@ mod power_loss;
 #[cfg(test)]
 mod proxy;
 #[cfg(test)]
+mod ranks;
+#[cfg(test)]
 mod rebuild;
 #[cfg(test)]
 mod recipes;

@@ -40,6 +40,7 @@ pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
     found.0.extend(super::origin::findings(cluster));
     found.check_quorum(cluster);
     found.check_leader(cluster);
+    found.0.extend(super::ranks::findings(cluster));
     cluster
         .alarms
         .iter()

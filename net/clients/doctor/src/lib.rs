@@ -9,6 +9,7 @@ mod history;
 pub mod metrics;
 mod origin;
 mod paging;
+mod ranks;
 #[doc(hidden)]
 pub mod reported;
 mod state;
@@ -21,4 +22,6 @@ pub use finding::{Finding, Severity};
 pub use history::HISTORY_METRICS;
 #[doc(hidden)]
 pub use origin::ORIGIN_METRIC;
+#[doc(hidden)]
+pub use ranks::{HANDOVER_WAIT_METRIC, RANK_METRIC};
 pub use state::{ClusterState, Member};

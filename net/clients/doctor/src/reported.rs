@@ -35,6 +35,7 @@ pub fn needed_metrics(text: &str) -> String {
             .chain(&crate::CATCH_UP_METRICS)
             .chain(&crate::HISTORY_METRICS)
             .chain(&crate::paging::METRICS)
+            .chain(&crate::ranks::METRICS)
             .any(|name| line.starts_with(name))
     };
     text.split_inclusive('\n').filter(is_needed).collect()

@@ -49,7 +49,7 @@ pub use node::{
     Status, StepRefusal, TooManyLeaseRequests, Turn, recover_page_files,
 };
 #[doc(hidden)]
-pub use node::{CatchUpStatus, LogRetention, Stall, TurnStage};
+pub use node::{CatchUpStatus, HandoverWait, LogRetention, Obstacle, Stall, TurnStage};
 pub use node_message::{NodeMessage, NodeMessageError};
 pub use planted::Planted;
 pub use reeve_engine::members::{AgreedVersion, MemberRecord, MemberTable};

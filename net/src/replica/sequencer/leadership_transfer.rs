@@ -50,6 +50,8 @@ impl LeadershipTransfer {
 }
 
 fn start(node: &mut Node<TimedDisk>, activity: &Activity, now: Instant) -> TransferState {
+    node.report_shutdown();
+
     let own = node.consensus().id();
     let local = format!("{own:x}");
     if !node.consensus().is_leader() {
@@ -68,7 +70,8 @@ fn start(node: &mut Node<TimedDisk>, activity: &Activity, now: Instant) -> Trans
     }
 
     let peers = node.consensus().peers();
-    let transferee = transferee(peers, |member| activity.active_since(member));
+    let order = |peer: &PeerStatus| node.successor_order(peer);
+    let transferee = transferee(peers, order, |member| activity.active_since(member));
     let begun = transferee.filter(|to| node.transfer_leadership(*to).is_ok());
     let Some(to) = begun else {
         crate::warn!(
@@ -111,15 +114,23 @@ fn check_end(raft: &Raft, to: MemberId, took: Duration, timeout: Duration) -> bo
 
 /// Picks the transferee: the reachable voter with the longest log, because writes are blocked until the transferee has caught up.
 /// This also avoids a member with a full or slow disk, whose log lags. Ties go to a member that has responded since the last quorum
-/// check, and then to the member that has been continuously reachable the longest.
+/// check, and then to the member that has been continuously reachable the longest. Leader ranks (`order`) come before all of
+/// that.
 fn transferee(
     peers: impl Iterator<Item = PeerStatus>,
+    order: impl Fn(&PeerStatus) -> u64,
     reachable_since: impl Fn(MemberId) -> Option<Instant>,
 ) -> Option<MemberId> {
     let voters = peers.filter(|peer| !peer.learner);
     let reachable = voters.filter_map(|peer| {
         let since = Reverse(reachable_since(peer.member)?);
-        Some((peer.matched, peer.active, since, Reverse(peer.member)))
+        Some((
+            Reverse(order(&peer)),
+            peer.matched,
+            peer.active,
+            since,
+            Reverse(peer.member),
+        ))
     });
     let (.., Reverse(transferee)) = reachable.max()?;
     Some(transferee)
@@ -144,7 +155,7 @@ mod tests {
         };
         // In this test, members with lower IDs have been reachable for longer.
         let seconds = |member: MemberId| Some(begin + Duration::from_secs(member));
-        let of = |peers: &[PeerStatus]| transferee(peers.iter().copied(), seconds);
+        let of = |peers: &[PeerStatus]| transferee(peers.iter().copied(), |_| 0, seconds);
         assert_eq!(of(&[]), None);
         assert_eq!(of(&[peer(2, 10), peer(3, 90), peer(4, 50)]), Some(3));
         assert_eq!(of(&[peer(4, 90), peer(3, 90), peer(2, 10)]), Some(3));
@@ -162,6 +173,8 @@ mod tests {
         assert_eq!(of(&[silent(peer(2, 90)), peer(4, 10)]), Some(2));
         let cut_off = |member| Some(begin).filter(|_| member != 3);
         let peers = [peer(2, 10), peer(3, 90)];
-        assert_eq!(transferee(peers.into_iter(), cut_off), Some(2));
+        assert_eq!(transferee(peers.into_iter(), |_| 0, cut_off), Some(2));
+        let by_id = |peer: &PeerStatus| peer.member;
+        assert_eq!(transferee(peers.into_iter(), by_id, seconds), Some(2));
     }
 }

@@ -35,6 +35,8 @@ pub(crate) struct Published {
     elected_ms: AtomicU64,
     term: AtomicU64,
     leader: AtomicU64,
+    /// A planned transfer between ranked members has just begun.
+    expects_new_leader: AtomicBool,
     committed: AtomicU64,
     applied: AtomicU64,
     linearizable: AtomicBool,
@@ -85,6 +87,7 @@ const EMPTY_STORE_BYTES: u64 = 96 << 10;
 pub(crate) struct NodeStatus {
     pub(crate) term: u64,
     pub(crate) leader: u64,
+    pub(crate) expects_new_leader: bool,
     pub(crate) committed: u64,
     pub(crate) applied: u64,
     pub(crate) linearizable: bool,
@@ -108,6 +111,7 @@ impl NodeStatus {
         NodeStatus {
             term: status.term,
             leader: status.leader,
+            expects_new_leader: node.expects_new_leader(),
             committed: status.committed,
             applied: status.applied,
             linearizable: status.local_reads_valid,
@@ -141,6 +145,7 @@ impl Published {
             elected_ms: AtomicU64::default(),
             term: AtomicU64::default(),
             leader: AtomicU64::default(),
+            expects_new_leader: AtomicBool::default(),
             committed: AtomicU64::default(),
             applied: AtomicU64::default(),
             linearizable: AtomicBool::default(),
@@ -168,9 +173,14 @@ impl Published {
         }
     }
 
+    pub(crate) fn expects_new_leader(&self) -> bool {
+        self.expects_new_leader.load(Ordering::Relaxed)
+    }
+
     /// Publishes the status after a turn.
     pub(crate) fn update(&self, status: &NodeStatus) {
         self.term.store(status.term, Ordering::Relaxed);
+        (self.expects_new_leader).store(status.expects_new_leader, Ordering::Relaxed);
         if self.leader() != status.leader {
             let now = self.elapsed_ms();
             self.leader_changed_ms.store(now, Ordering::Relaxed);

@@ -25,7 +25,9 @@ use super::{
     Submission, ToReactor, consensus,
 };
 use crate::config::FollowerCommitPolicy;
-use crate::metrics::{PutTracePoint, TimedDisk, record_catch_ups, record_trace_point};
+use crate::metrics::{
+    PutTracePoint, TimedDisk, is_warming_up, record_catch_ups, record_ranks, record_trace_point,
+};
 use crate::replica::auth::Authentication;
 use crate::replica::peer::Links;
 use crate::runtime::reactor::{self, MailboxReceiver, MailboxSender, Priority, Watched};
@@ -292,6 +294,7 @@ impl Sequencer {
         node.report_page_loads(self.pages.pager.progress());
         node.report_connections(|peer| published.activity.active_since(peer).is_some());
         self.follower_commit.tick(node, &self.peers.links);
+        node.report_warm_up(is_warming_up());
         node.tick();
 
         if published.stall.update(node.stall(), node.is_left_behind()) {
@@ -301,6 +304,7 @@ impl Sequencer {
         published.journal.save();
         members::publish_diverged(node, published);
         record_catch_ups(node.catching_up().collect());
+        record_ranks(node.leader_rank(), node.handover_waits());
 
         node.set_has_unreachable_peer(self.peers.links.has_unreachable_peer());
         let events = &self.reactors.events;

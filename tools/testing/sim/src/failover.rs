@@ -75,7 +75,7 @@ impl World {
         })
     }
 
-    fn highest_term(&self) -> u64 {
+    pub(crate) fn highest_term(&self) -> u64 {
         let running = self.members.values().flat_map(|member| &member.running);
         let terms = running.map(|running| running.node.consensus().term());
         terms.max().unwrap_or(0)

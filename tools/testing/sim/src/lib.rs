@@ -26,6 +26,7 @@ mod operators;
 mod options;
 pub mod program;
 mod random;
+mod ranks;
 mod responses;
 mod summary;
 mod turns;

@@ -322,6 +322,7 @@ impl Member {
         if options.seed / 2 % 2 == 1 {
             node.set_follower_commit(FollowerCommit::Offer);
         }
+        node.set_leader_rank(options.rank_of(self.id));
         if follows_load {
             node.follow_load(reeve_node::LogRetention::OnDemand);
         }

@@ -30,6 +30,8 @@ pub struct Options {
     pub(crate) voters: u64,
     /// Whether authentication is enabled, with an administrator changing users and roles.
     pub(crate) users: bool,
+    /// Whether the members have random leader ranks.
+    pub(crate) has_ranks: bool,
     pub(crate) fault_phase: u64,
     pub(crate) traffic: Traffic,
     pub(crate) network: Network,
@@ -163,6 +165,7 @@ impl Options {
             planted_name: None,
             voters: r.pick(&[3, 3, 5]),
             users: false,
+            has_ranks: seed % 5 == 3,
             fault_phase: FAULT_PHASE,
             traffic: Traffic {
                 clients: r.pick(&[4, 6, 8]),
@@ -225,6 +228,7 @@ impl Options {
     pub(crate) fn healthy(seed: u64, voters: u64) -> Self {
         Self {
             voters,
+            has_ranks: false,
             fault_phase: 45 * SECOND,
             traffic: Traffic {
                 clients: 3,
@@ -371,6 +375,12 @@ impl Options {
             planted_name,
             ..self
         })
+    }
+
+    /// A member's leader rank.
+    pub(crate) fn rank_of(&self, id: MemberId) -> u32 {
+        let rank = Random::new(self.seed ^ id << 32).pick(&[0, 1, 2]);
+        if self.has_ranks { rank } else { 0 }
     }
 
     /// The initial members.

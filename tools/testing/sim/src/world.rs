@@ -157,7 +157,11 @@ impl World {
         let end = disk_clocks.fold(self.now, u64::max);
         self.run_until(end + RECOVERY_PHASE / 2)?;
         self.clients.stopped = true;
-        self.run_until(end + RECOVERY_PHASE)?;
+        if self.options.has_ranks {
+            self.settle_ranks()?;
+        } else {
+            self.run_until(end + RECOVERY_PHASE)?;
+        }
         self.check_recovery(end)?;
         self.summary
             .count_many("revisions", self.ledger.revision().unsigned_abs());

@@ -22,7 +22,7 @@ const SEEDS: u64 = 60;
 const SEEDS_PER_BUG: u64 = 200;
 
 /// Events that must occur at least once in the release tier.
-const EXPECTED_EVENTS: [&str; 33] = [
+const EXPECTED_EVENTS: [&str; 34] = [
     "lease responses",
     "membership changes",
     "commands proposed again",
@@ -50,6 +50,7 @@ const EXPECTED_EVENTS: [&str; 33] = [
     "partitions",
     "one-way partitions",
     "pauses",
+    "ranked runs",
     "serializable reads",
     "slow disks",
     "snapshots installed",

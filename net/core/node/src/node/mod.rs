@@ -39,7 +39,7 @@ pub use checkpoint_options::CheckpointOptions;
 pub use entry_size::ProposalRefusal;
 pub use leases::{LeaseRequest, LeaseResponse, TooManyLeaseRequests};
 #[doc(hidden)]
-pub use progress::Stall;
+pub use progress::{HandoverWait, Obstacle, Stall};
 pub use recovery::Started;
 #[doc(hidden)]
 pub use retention::LogRetention;
@@ -208,6 +208,8 @@ impl<D: Disk> Node<D> {
     /// which compete for that space.
     fn feed_raft(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         self.collect_completions(now_ms)?;
+        // The notice of a requested transfer leaves together with Raft's messages.
+        self.progress.ranks.flush(turn);
         if self.options.checkpoints.pace > 0 {
             (self.iops_limit).space_commits(&mut self.storage.wal, now_ms, turn);
         }

@@ -70,6 +70,12 @@ impl<D: Disk> Node<D> {
         self.raft.set_follower_commit(mode);
     }
 
+    /// Sets this member's leader rank; the default is 0. A leader hands over to a fit voter of a lower rank.
+    #[doc(hidden)]
+    pub fn set_leader_rank(&mut self, rank: u32) {
+        self.progress.ranks.host.rank = rank;
+    }
+
     /// Turns off the detection of an IOPS limit, so that commits and checkpoints are never delayed for one.
     pub fn ignore_iops_limit(&mut self) {
         self.iops_limit = IopsLimit::disabled();

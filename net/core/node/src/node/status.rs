@@ -1,7 +1,7 @@
 //! The node's state, as the host can read it.
 
 use super::members::is_alone;
-use super::{Node, Stall};
+use super::{HandoverWait, Node, Stall};
 use crate::membership::FOUNDING_TERM;
 use bytes::Bytes;
 use reeve_engine::alarms::AlarmTable;
@@ -12,7 +12,7 @@ use reeve_engine::lease::Lessor;
 use reeve_engine::members::MemberTable;
 use reeve_engine::mvcc::State;
 use reeve_engine::origin::LogOrigin;
-use reeve_raft::{ConfigurationState, MemberId};
+use reeve_raft::{ConfigurationState, MemberId, PeerStatus};
 
 /// The status of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -92,6 +92,34 @@ impl<D: Disk> Node<D> {
     #[must_use]
     pub fn is_left_behind(&self) -> bool {
         self.progress.is_left_behind()
+    }
+
+    /// This member's leader rank.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leader_rank(&self) -> u32 {
+        self.progress.ranks.host.rank
+    }
+
+    /// On a leader, why each voter of a better leader rank does not lead.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handover_waits(&self) -> Vec<HandoverWait> {
+        self.progress.ranks.waits(&self.raft)
+    }
+
+    /// On a leader, the order in which the leader ranks prefer a successor; lower is better. Without ranks, all peers are equal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn successor_order(&self, peer: &PeerStatus) -> u64 {
+        self.progress.ranks.successor_order(peer)
+    }
+
+    /// Whether a planned transfer has just begun in a cluster with leader ranks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expects_new_leader(&self) -> bool {
+        self.progress.ranks.expects_new_leader()
     }
 
     /// Creates a reader of the store. Each reactor thread needs its own.

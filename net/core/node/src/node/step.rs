@@ -11,7 +11,10 @@ use super::full_disk::has_space_for;
 use super::leases::{
     KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES, LeaseRequest, TooManyLeaseRequests,
 };
-use super::progress::{KIND_DELIVERY_QUERY, KIND_DELIVERY_REPORT};
+use super::progress::{
+    KIND_DELIVERY_QUERY, KIND_DELIVERY_REPORT, KIND_RANK_QUERY, KIND_RANK_REPORT,
+    KIND_TRANSFER_NOTICE,
+};
 use super::snapshots::{Ack, KIND_ACK, KIND_PART, Part};
 use super::wal_space::Origin;
 use crate::membership::{MemberChange, is_readable};
@@ -146,7 +149,21 @@ impl<D: Disk> Node<D> {
         let raft = &self.raft;
         let voters = raft.configuration().voters().iter().copied();
         let others = voters.filter(|id| *id != raft.id() && Some(*id) != raft.leader());
-        self.progress.delivery.unreachable_voters = others.filter(|id| !is_connected(*id)).count();
+        let unreachable: Vec<MemberId> = others.filter(|id| !is_connected(*id)).collect();
+        self.progress.delivery.unreachable_voters = unreachable.len();
+        self.progress.ranks.host.unreachable_voters = unreachable;
+    }
+
+    /// Reports whether the host is still reading the store into the page cache. Call it before each tick.
+    #[doc(hidden)]
+    pub fn report_warm_up(&mut self, is_warming_up: bool) {
+        self.progress.ranks.host.is_warming_up = is_warming_up;
+    }
+
+    /// Reports that the host has begun to shut down. In a cluster with leader ranks, this member then declines the leadership.
+    #[doc(hidden)]
+    pub fn report_shutdown(&mut self) {
+        self.progress.ranks.begin_shutdown(&mut self.raft);
     }
 
     /// Handles a node message (a peer message outside Raft) from the member `from`.
@@ -181,6 +198,9 @@ impl<D: Disk> Node<D> {
             }
             KIND_DELIVERY_QUERY => delivery.handle_query(raft, from, &body),
             KIND_DELIVERY_REPORT => delivery.handle_report(from),
+            KIND_RANK_QUERY | KIND_RANK_REPORT | KIND_TRANSFER_NOTICE => {
+                (self.progress.ranks).handle_message(raft, from, kind, &body)?;
+            }
             KIND_LEASE_REQUESTS => self.leases.requests.handle_requests(raft, from, &body)?,
             KIND_LEASE_RESPONSES => self.leases.requests.handle_responses(&body)?,
             KIND_AUTH_STATE_REQUEST => self.reads.auth.handle_request(raft, from),
@@ -351,12 +371,12 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Transfers leadership to another voter.
+    /// Transfers leadership to another voter, which keeps it for ten minutes even if a voter has a better leader rank.
     ///
     /// # Errors
     /// [`TransferError`].
     pub fn transfer_leadership(&mut self, to: MemberId) -> Result<(), TransferError> {
-        self.raft.transfer_leadership(to)
+        self.progress.ranks.transfer_on_request(&mut self.raft, to)
     }
 
     /// Reports that the connection to a member is down, so messages in flight may be lost.

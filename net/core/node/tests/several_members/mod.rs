@@ -12,6 +12,7 @@ mod leases;
 mod load;
 mod membership;
 mod progress;
+mod ranks;
 mod sizes;
 mod slow_disks;
 mod snapshots;

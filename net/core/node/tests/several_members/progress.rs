@@ -26,13 +26,18 @@ fn is_fsync(request: &Request<'_>) -> bool {
 
 impl Cluster {
     /// Makes the selected disk operations of a member take `milliseconds` from now on.
-    fn delay(&self, id: MemberId, milliseconds: u64, is_selected: fn(&Request<'_>) -> bool) {
+    pub(super) fn delay(
+        &self,
+        id: MemberId,
+        milliseconds: u64,
+        is_selected: fn(&Request<'_>) -> bool,
+    ) {
         self.devices[&id].set_fault_injector(move |request: &Request<'_>| {
             IoOutcome::after(u64::from(is_selected(request)) * milliseconds * 1_000_000)
         });
     }
 
-    fn term(&self) -> u64 {
+    pub(super) fn term(&self) -> u64 {
         let terms = self
             .members
             .values()
@@ -41,7 +46,7 @@ impl Cluster {
     }
 
     /// Writes a new key through `via` in every tick. Returns the longest time in which that member's revision did not advance.
-    fn write_for(&mut self, via: MemberId, bytes: usize, milliseconds: u64) -> u64 {
+    pub(super) fn write_for(&mut self, via: MemberId, bytes: usize, milliseconds: u64) -> u64 {
         let (until, mut advanced_at, mut longest) = (self.now_ms + milliseconds, self.now_ms, 0);
         while self.now_ms < until {
             let (key, value) = (format!("key {}", self.now_ms), vec![7; bytes]);
@@ -61,7 +66,7 @@ impl Cluster {
         longest
     }
 
-    fn idle_for(&mut self, milliseconds: u64) {
+    pub(super) fn idle_for(&mut self, milliseconds: u64) {
         let until = self.now_ms + milliseconds;
         while self.now_ms < until {
             self.tick();

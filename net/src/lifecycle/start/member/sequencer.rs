@@ -71,6 +71,7 @@ impl Member {
                 node.tick();
             }
         }
+        node.set_leader_rank(self.config.settings().leader_rank);
         if !self.config.settings().detect_iops_limit {
             node.ignore_iops_limit();
         }

@@ -5,6 +5,7 @@
 use crate::random::{between, chance, pick};
 use crate::scheduler::{MICROSECOND, MILLISECOND, SECOND};
 use reeve_node::Planted;
+use reeve_random::SplitMix64;
 
 /// Declares the kinds of fault and their names in the summary.
 macro_rules! faults {
@@ -125,6 +126,8 @@ pub(crate) struct Options {
     pub(crate) faults: Vec<Fault>,
     /// How long the clients run and faults are injected.
     pub(crate) duration: u64,
+    /// Determines the leader ranks, if the members have any.
+    pub(crate) rank_seed: Option<u64>,
     /// Whether the run ends with a restore from a disk snapshot.
     pub(crate) restores: bool,
     /// Whether the temporary faults are followed by a [liveness check](crate::liveness).
@@ -217,6 +220,7 @@ impl Options {
             workload,
             faults,
             duration: pick(&[5000, 6000, 9000]) * MILLISECOND,
+            rank_seed: None,
             restores: chance(15),
             checks_liveness: false,
             permanent_fault: 0,
@@ -250,6 +254,12 @@ impl Options {
             permanent_fault: seed,
             ..self
         }
+    }
+
+    /// The leader rank of the machine with this number.
+    pub(crate) fn rank_of(&self, number: usize) -> u64 {
+        let draw = |seed: u64| SplitMix64::new(seed ^ (number as u64) << 32).draw() % 3;
+        self.rank_seed.map_or(0, draw)
     }
 
     pub(crate) fn has(&self, wanted: SeedProperty) -> bool {

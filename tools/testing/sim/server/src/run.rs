@@ -78,6 +78,7 @@ impl Run {
 
     fn draw_options(&self, planted: Planted) -> Options {
         let mut options = Options::draw(planted);
+        options.rank_seed = (self.seed % 5 == 3).then_some(self.seed);
         if let Some(reactors) = self.reactors {
             options.hardware.reactors = reactors.get().into();
         }

@@ -5,6 +5,7 @@ use crate::clients::{
     Client, auth, bulk, demanding, flood, get_all, kv, leases, operator, put, watches,
 };
 use crate::options::{Fault, SeedProperty};
+use crate::platform::Machine;
 use crate::random::{chance, pick};
 use crate::report::{self, Check, fail};
 use crate::scheduler::{self, MILLISECOND, SECOND, now, sleep, spawn, timeout};
@@ -20,6 +21,8 @@ const RECOVERY_TIMEOUT: u64 = 30 * SECOND;
 const STEP_TIMEOUT: u64 = 10 * SECOND;
 /// How long a lease may outlive its TTL: the election timeout by which a new leader extends it, plus one second.
 const EXPIRY_SLACK: u64 = 2 * SECOND;
+/// Longer than any backoff that the faults of a run can cause.
+const RANK_TIMEOUT: u64 = 60 * SECOND;
 const POLL_INTERVAL: u64 = 200 * MILLISECOND;
 
 /// Runs a step, and fails `check` if it does not finish within `limit`.
@@ -64,6 +67,10 @@ pub(crate) async fn run(world: Rc<World>) {
     )
     .await;
     check_elections(&world, world.term.get() - first_term, injected);
+    if options.rank_seed.is_some() {
+        let settled = settle_ranks(&world);
+        require(available, RANK_TIMEOUT, "the best rank to lead", settled).await;
+    }
 
     world.phase.set(Phase::Stopping);
     require(
@@ -209,6 +216,8 @@ async fn read_every_member(world: &Rc<World>) {
 /// Checks that the leader does not change without faults, and that link resets cause no election storm.
 fn check_elections(world: &World, elections: u64, faults: u64) {
     report::count_many("elections", elections);
+    // With three ranks, leadership can improve twice.
+    let elections = elections.saturating_sub(world.options.rank_seed.map_or(0, |_| 2));
     if world.options.has(SeedProperty::OnlyLinkResets) {
         report::count_many("link resets without other faults", faults);
         report::count_many("elections after link resets", elections);
@@ -222,6 +231,31 @@ fn check_elections(world: &World, elections: u64, faults: u64) {
     } else if world.options.is_fault_free() && elections > 0 {
         fail!(Availability, "{elections} elections without any fault");
     }
+}
+
+/// Waits until the best rank leads, while the clients go on, and checks that the term then stops rising.
+async fn settle_ranks(world: &Rc<World>) {
+    // An operator's choice outlasts the run.
+    if world.options.faults.contains(&Fault::LeaderTransfer) {
+        return;
+    }
+    let rank = |machine: &Rc<Machine>| world.options.rank_of(machine.number);
+    let best = world.machines().iter().map(rank).min();
+    while operator::find_leader(world).await.as_ref().map(rank) != best {
+        sleep(POLL_INTERVAL).await;
+    }
+
+    use_every_member(world).await;
+    let term = world.term.get();
+    sleep(2 * SECOND).await;
+    use_every_member(world).await;
+    if world.term.get() > term {
+        fail!(
+            Availability,
+            "the best rank led in term {term}, but was deposed"
+        );
+    }
+    report::count("ranked runs");
 }
 
 /// Checks that all leases expire, now that none is renewed.

@@ -42,6 +42,7 @@ const EXPECTED_EVENTS: &[&str] = &[
     "members added",
     "open-ended deletes",
     "progress notifications checked",
+    "ranked runs",
     "restores",
     "slow reads",
     "snapshots checked",

@@ -5,7 +5,7 @@
 use super::{SLOW_WAL_LAG_MS, Stall};
 use crate::node::Turn;
 use crate::phrases::{DISK_FULL, NO_PROGRESS, SLOW_DISK};
-use reeve_raft::{MemberId, Raft};
+use reeve_raft::{MemberId, PeerStatus, Raft};
 use std::cmp::Reverse;
 
 /// The pause after every suitable voter has declined. Proposals are rejected during an attempt.
@@ -30,12 +30,12 @@ pub(super) struct Handover {
 }
 
 impl Handover {
-    /// Starts a transfer to the most up-to-date voter that responds and has the entry at `index`. Returns whether it has started.
+    /// Starts a transfer to the voter with the lowest `order`, and among equals to the most up-to-date one. A voter without an
+    /// order is not suitable. Returns whether the transfer has started.
     pub(super) fn attempt(
         &mut self,
         reason: Reason,
-        index: u64,
-        responds: impl Fn(MemberId) -> bool,
+        order: impl Fn(&PeerStatus) -> Option<u64>,
         raft: &mut Raft,
         now_ms: u64,
         turn: &mut Turn,
@@ -47,15 +47,11 @@ impl Handover {
         if now_ms < self.paused_until_ms || raft.transferring_to().is_some() {
             return false;
         }
-        let is_suitable = |member| match reason {
-            Reason::FullDisk(to) => member == to,
-            Reason::Stalled(_) | Reason::SlowWal => responds(member),
-        };
         let best = (raft.peers())
-            .filter(|peer| !peer.learner && peer.matched >= index && is_suitable(peer.member))
-            .filter(|peer| !self.tried.contains(&peer.member))
-            .max_by_key(|peer| (peer.matched, Reverse(peer.member)));
-        let Some(to) = best.map(|peer| peer.member) else {
+            .filter(|peer| !peer.learner && !self.tried.contains(&peer.member))
+            .filter_map(|peer| Some((order(&peer)?, Reverse(peer.matched), peer.member)))
+            .min();
+        let Some((.., to)) = best else {
             if !std::mem::take(&mut self.tried).is_empty() {
                 self.paused_until_ms = now_ms + PAUSE_MS;
             }

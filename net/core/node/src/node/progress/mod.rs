@@ -8,13 +8,18 @@
 //! A stalled member may still serve current reads and events, so clients are sent elsewhere only if it is also *left behind*: another
 //! member leads, and a linearizable read makes no progress. A follower with a sign of trouble sends such reads itself.
 //!
+//! A healthy leader hands over only if the cluster has leader ranks (`ranks`).
+//!
 //! Time is counted in ticks, so a pause of the process is not mistaken for a stall.
 
 mod delivery;
 mod handover;
+mod ranks;
 mod watched_disk;
 
 pub(super) use delivery::{KIND_DELIVERY_QUERY, KIND_DELIVERY_REPORT};
+pub use ranks::{HandoverWait, Obstacle};
+pub(super) use ranks::{KIND_RANK_QUERY, KIND_RANK_REPORT, KIND_TRANSFER_NOTICE};
 pub(super) use watched_disk::WatchedDisk;
 
 use super::Turn;
@@ -23,8 +28,9 @@ use super::storage::Storage;
 use crate::{NodeOptions, Planted};
 use delivery::Delivery;
 use handover::{Handover, Reason};
+use ranks::Ranks;
 use reeve_engine::wal::Space;
-use reeve_raft::{MemberId, Raft};
+use reeve_raft::{MemberId, PeerStatus, Raft};
 use std::collections::VecDeque;
 
 /// The timeouts are multiples of the election timeout, but not of less than this: disks are no faster in a cluster with a short one.
@@ -135,6 +141,7 @@ pub(super) struct Progress {
     handover: Handover,
     planted: Planted,
     pub(super) delivery: Delivery,
+    pub(super) ranks: Ranks,
     /// The host's last report for [`Work::page_loads`].
     pub(super) page_loads: Option<u64>,
 }
@@ -146,6 +153,7 @@ impl Progress {
             tick_ms: (options.election_ms / u64::from(options.election_ticks.max(1))).max(1),
             timeout_ms,
             delivery: Delivery::new(options.election_ms, timeout_ms),
+            ranks: Ranks::new(timeout_ms),
             planted: options.planted,
             ..Progress::default()
         }
@@ -178,7 +186,8 @@ impl Progress {
         let elsewhere = self.sample_other_voters(raft);
         let lags = (raft.durable_index() < elsewhere).then_some(0);
         let slow_since = (self.waits.slow_wal).observe(lags, self.now, SLOW_WAL_TIMEOUT_MS);
-        raft.yield_elections(is_overdue || slow_since.is_some() || self.delivery.is_suspect());
+        let is_faulty = is_overdue || slow_since.is_some() || self.delivery.is_suspect();
+        raft.yield_elections(is_faulty || self.ranks.declines_transfers());
 
         let stalled = (self.storage_stall).map(|(stall, since)| (Reason::Stalled(stall), since));
         let request = slow_since.map(|since| (Reason::SlowWal, since)).or(stalled);
@@ -187,6 +196,11 @@ impl Progress {
             .map(|(reason, since)| (reason, since.last_index))
             .filter(|(_, index)| elsewhere >= *index);
         self.report(work, raft, storage);
+
+        let fault = (storage.is_disk_full().then_some(Obstacle::DiskFull))
+            .or((is_faulty || self.reported.is_some()).then_some(Obstacle::Faulty));
+        self.ranks.tick(self.now.ms, raft, fault, elsewhere);
+
         // Heartbeats carry no commit index, so only a read shows whether the cluster goes on without this member.
         let has_doubt = is_overdue || self.delivery.lacks_entries();
         if has_doubt && !raft.is_leader() && raft.waiting_reads() == 0 {
@@ -278,7 +292,7 @@ impl Progress {
     }
 
     /// Gives up the leadership if the last tick asked for that, or transfers it to `has_space`, a peer whose write did not fit.
-    /// Returns whether Raft has new output.
+    /// Otherwise follows the ranks. Returns whether Raft has new output.
     pub(super) fn act(
         &mut self,
         raft: &mut Raft,
@@ -292,10 +306,19 @@ impl Progress {
             return true;
         }
         let request = has_space.map(|to| (Reason::FullDisk(to), 0));
-        let Some((reason, index)) = request.or(self.transfer_request.take()) else {
-            return false;
-        };
         let responds = |member| self.delivery.responds(member);
-        (self.handover).attempt(reason, index, responds, raft, self.now.ms, turn)
+        if let Some((reason, index)) = request.or(self.transfer_request.take()) {
+            let order = |peer: &PeerStatus| {
+                let is_suitable = match reason {
+                    Reason::FullDisk(to) => peer.member == to,
+                    Reason::Stalled(_) | Reason::SlowWal => responds(peer.member),
+                };
+                (is_suitable && peer.matched >= index).then(|| self.ranks.successor_order(peer))
+            };
+            if (self.handover).attempt(reason, order, raft, self.now.ms, turn) {
+                return true;
+            }
+        }
+        self.ranks.act(raft, responds, turn)
     }
 }

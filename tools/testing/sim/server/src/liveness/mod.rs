@@ -94,10 +94,23 @@ pub(crate) async fn run(world: &Rc<World>, temporary: Vec<Task<()>>) {
         services,
         is_connected,
         max_pause,
+        outranked: outranked_members(world),
     };
     observer.run(until).await;
     scheduler::join(tasks).await;
     report::count("liveness checks");
+}
+
+/// The members that hand over to a better rank even if they are healthy.
+fn outranked_members(world: &World) -> Vec<u64> {
+    let rank = |machine: &Rc<Machine>| world.options.rank_of(machine.number);
+    let mut machines = world.machines();
+    let best = machines.iter().map(rank).min();
+    machines.retain(|machine| Some(rank(machine)) > best);
+    machines
+        .iter()
+        .map(|machine| machine.bootstrap.member)
+        .collect()
 }
 
 /// Returns the healthy and the faulty machines. The leader is usually faulty.
@@ -152,6 +165,8 @@ struct Observer {
     /// No link is faulty. Otherwise a faulty leader may serve through only those members that it reaches.
     is_connected: bool,
     max_pause: u64,
+    /// The members that need not keep the leadership.
+    outranked: Vec<u64>,
 }
 
 impl Observer {
@@ -183,8 +198,10 @@ impl Observer {
             let is_leader = |machine: &Rc<Machine>| machine.bootstrap.member == newest.leader;
             // An election that began before the majority was healed may still depose its leader.
             let is_late = newest.at > healed_at + self.max_pause / 2;
+            let must_stay =
+                self.healthy.iter().any(is_leader) && !self.outranked.contains(&newest.leader);
             match settled {
-                None if is_late && self.healthy.iter().any(is_leader) => {
+                None if is_late && must_stay => {
                     settled = Some((newest.term, newest.at));
                 }
                 Some((term, _)) if newest.term > term => {

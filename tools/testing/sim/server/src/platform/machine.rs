@@ -9,7 +9,7 @@ use crate::scheduler::{self, MICROSECOND, MILLISECOND, SECOND, now};
 use reeve_engine::btree::Reader;
 use reeve_engine::disk::SimulatedDevice;
 use reeve_net::bootstrap::Bootstrap;
-use reeve_net::config::{Config, Url};
+use reeve_net::config::{self, Config, Url};
 use reeve_net::start::{Member, PoolUsage, STOP_REMOVED, SimulatedProcess};
 use reeve_sim_checks::Ledger;
 use reeve_sim_interpose::{live_bytes, outside, set_owner, set_time, take_allocator_calls};
@@ -181,6 +181,21 @@ impl Machine {
             watch_progress_notify_interval: Duration::from_millis(500),
             // The check would delay every replacement of a member by five seconds.
             strict_reconfig_check: false,
+            ..self.config_from_flags()
+        }
+    }
+
+    /// The settings that have no field in [`Config`].
+    fn config_from_flags(&self) -> Config {
+        let flags = [format!(
+            "--leader-rank={}",
+            self.options().rank_of(self.number)
+        )];
+        let Ok(config::Outcome::Run(loaded)) = config::load(&flags, &Default::default()) else {
+            unreachable!("invalid flags: {flags:?}");
+        };
+        Config {
+            feature_gates: loaded.config.feature_gates,
             ..Config::default()
         }
     }
