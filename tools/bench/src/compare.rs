@@ -29,7 +29,7 @@ use super::summary::{Case, Summary};
 use super::threads::ThreadCosts;
 use super::thresholds::{Breaches, Thresholds};
 
-pub use super::summary::{figures_of, median};
+pub use super::figures::{figures_of, median};
 
 const NAMES: [&str; 2] = ["A", "B"];
 

@@ -21,6 +21,7 @@ mod deprecated;
 pub mod environment;
 pub mod error;
 mod expected_events;
+mod figures;
 pub mod files;
 pub mod http2;
 pub mod keys;

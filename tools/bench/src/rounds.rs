@@ -1,10 +1,11 @@
 //! Measures two servers in alternating rounds.
 
 use crate::error::BenchResult;
+use crate::figures::{Measure, figures_of};
 use crate::report::printer;
 use crate::result::Comparison;
 use crate::run::Outcome;
-use crate::summary::{Case, Measure, figures_of};
+use crate::summary::Case;
 use crate::threads::ThreadCosts;
 
 /// Calls `run` with 0 and with 1 in each round. An error is returned only if no round has completed.

@@ -7,8 +7,9 @@ use plotters::style::RGBColor;
 use super::charts::{Axes, Line, Pen, lines_with, server_colour, server_lines};
 use super::comparison::{Report, format_figure};
 use super::html::{LATENCY_OVER_RATE, PERCENTILES, escape, percentile_curve};
+use crate::figures::Measure;
 use crate::result::{Comparison, RunResult, counted_rounds};
-use crate::summary::{Case, Measure};
+use crate::summary::Case;
 
 const RATE_BY_ROUND: Axes<'_> = Axes {
     x: "round",

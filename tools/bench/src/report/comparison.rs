@@ -8,10 +8,11 @@ use super::number::{number, spread};
 use super::printer;
 use super::table::{latency, size};
 use crate::error::{BenchError, BenchResult};
+use crate::figures::Measure;
 use crate::metrics::product;
-use crate::result::{Comparison, RunResult, WATCH_EVENT, counted_rounds};
+use crate::result::{RunResult, WATCH_EVENT};
 use crate::sessions::mix::{KEYS_READ, LOST_RACES, MISSED_DELETIONS, MISSED_GETS};
-use crate::summary::{Bottleneck, Case, Measure, small_samples_warning};
+use crate::summary::{Bottleneck, Case, small_samples_warning};
 use crate::thresholds::{Breaches, Thresholds};
 
 #[derive(Default)]
@@ -25,11 +26,19 @@ pub(crate) struct Report<'a> {
     pub(crate) notes: Vec<String>,
 }
 
+/// A row of the first table.
+struct Headline<'a> {
+    /// `None` for a figure of the whole run.
+    operation: Option<&'a str>,
+    measure: Measure,
+    values: [Option<f64>; 2],
+}
+
 pub(super) fn format_figure(measure: Measure, value: f64) -> String {
     match measure {
         Measure::Rate | Measure::Swaps => number(value),
         Measure::Memory => size(value as u64),
-        Measure::Cpu => number(value) + " us",
+        Measure::Cpu | Measure::GeneratorCpu => number(value) + " us",
         _ => latency(value),
     }
 }
@@ -120,15 +129,17 @@ impl<'a> Report<'a> {
             Measure::EventP99 => "watch event p99".to_owned(),
             Measure::Cpu => format!("CPU per {}", self.cost_unit()),
             Measure::Memory => "peak RSS".to_owned(),
+            Measure::Stall => "longest time without a response".to_owned(),
+            Measure::GeneratorCpu => format!("generator CPU per {}", self.cost_unit()),
         }
     }
 
     /// The answer must fit on one screen, but never by omitting a figure that etcd wins.
-    fn headline_figures(&self, case: &Case) -> Vec<(String, Measure, [Option<f64>; 2])> {
+    fn headlines(&self, case: &'a Case) -> Vec<Headline<'a>> {
         let first_wins =
             |values: [Option<f64>; 2]| matches!(values, [Some(a), Some(b)] if b >= a * TIE_RATIO);
         let mut figures = Vec::new();
-        for measure in Measure::ALL {
+        for measure in Measure::SUMMARY {
             let values = case.values(measure);
             let is_shown = match measure {
                 Measure::Rate => true,
@@ -141,18 +152,26 @@ impl<'a> Report<'a> {
                 }
                 _ => values != [None; 2],
             };
-            figures.extend(is_shown.then(|| (self.label(measure), measure, values)));
+            figures.extend(is_shown.then_some(Headline {
+                operation: None,
+                measure,
+                values,
+            }));
         }
 
         // The percentiles of all requests together can hide an operation, such as a rare list.
-        for figure in case.comparison.iter().flat_map(|all| &all.figures) {
-            let values = [Some(figure.a), Some(figure.b)];
-            if let Some(operation) = figure.name.strip_suffix(" p99 us")
-                && operation != WATCH_EVENT
+        for figure in &case.details {
+            let (operation, values) = (figure.operation.as_deref(), figure.values.map(Some));
+            if figure.measure == Measure::P99
+                && operation != Some(WATCH_EVENT)
                 && first_wins(values)
                 && !first_wins(case.values(Measure::P99))
             {
-                figures.push((format!("{operation} p99"), Measure::P99, values));
+                figures.push(Headline {
+                    operation,
+                    measure: figure.measure,
+                    values,
+                });
             }
         }
         figures
@@ -162,7 +181,16 @@ impl<'a> Report<'a> {
         let mut grid = Grid::new(&["", "", &self.names[0], &self.names[1], "better"]);
         for case in self.cases {
             let mut name = case.name.clone();
-            for (label, measure, values) in self.headline_figures(case) {
+            for Headline {
+                operation,
+                measure,
+                values,
+            } in self.headlines(case)
+            {
+                let label = match operation {
+                    Some(operation) => format!("{operation} p99"),
+                    None => self.label(measure),
+                };
                 let [a, b] = [0, 1].map(|side| match values[side] {
                     Some(value) => format_figure(measure, value),
                     None if case.has_failed(side) => "failed".to_owned(),
@@ -267,26 +295,24 @@ impl<'a> Report<'a> {
     }
 
     /// Every figure of every operation.
-    fn details(&self, comparison: &Comparison) -> Grid {
-        let counted = counted_rounds(&comparison.rounds).count();
-        let rounds = format!("{counted} of {} rounds counted", comparison.rounds.len());
+    fn details(&self, case: &Case, rounds: usize) -> Grid {
+        let counted = case.counted_rounds();
+        let rounds = format!("{counted} of {rounds} rounds counted");
         let [a, b] = self.labels();
         let mut grid = Grid::new(&[&rounds, a, b, &format!("{b} / {a}"), "spread"]);
-        for figure in &comparison.figures {
+
+        for figure in &case.details {
             let (ratio, min, max) = figure.ratio;
-            let name = figure
-                .name
-                .replace("us per request", &format!("us per {}", self.cost_unit()));
-            let spread = if counted > 1 {
-                spread(min, max)
-            } else {
-                "-".to_owned()
+            let [ratio, spread] = match counted {
+                1 => [number(ratio), "-".to_owned()],
+                _ => [number(ratio), spread(min, max)],
             };
+            let named = figure.named(self.cost_unit());
             grid.rows.push(vec![
-                name,
-                number(figure.a),
-                number(figure.b),
-                number(ratio),
+                named.name,
+                number(named.a),
+                number(named.b),
+                ratio,
                 spread,
             ]);
         }
@@ -323,7 +349,7 @@ impl<'a> Report<'a> {
             let Some(comparison) = &case.comparison else {
                 continue;
             };
-            let details = self.details(comparison);
+            let details = self.details(case, comparison.rounds.len());
             html_details += &format!("<h2>{}</h2>{}", escape(&case.name), details.html());
             html_details += &self.round_charts(comparison);
             if self.cases.len() == 1 {
