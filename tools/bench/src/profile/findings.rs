@@ -6,12 +6,15 @@ use super::flame_graph;
 use super::pprof::ProfileError;
 use super::stacks::Stacks;
 use super::write_time::WriteTime;
-use crate::report::html::escape;
+use crate::report::html::{escape, paragraph};
 use crate::report::table::latency;
 
 /// How many functions the terminal and the page list.
 const PRINTED_FUNCTIONS: usize = 5;
 const LISTED_FUNCTIONS: usize = 10;
+
+/// With fewer samples, the margins of the hottest functions are about as large as their shares.
+const MIN_SAMPLES: u64 = 500;
 
 /// Widens the page for the flame graph.
 const STYLE: &str = "<style>body{max-width:1400px}iframe{width:100%;border:0}small{color:#666}\
@@ -46,8 +49,10 @@ impl Findings {
             Ok(stacks) => {
                 let _ = write!(text, "hottest functions, of {} samples:", stacks.samples());
                 for function in stacks.hottest(PRINTED_FUNCTIONS) {
-                    let _ = write!(text, "\n{:>8}  {}", percent(function.own), function.name);
+                    let share = percent(function.own, stacks.samples());
+                    let _ = write!(text, "\n{share:>14}  {}", function.name);
                 }
+                text.extend(few_samples(stacks).map(|why| format!("\nNOTE: {why}")));
             }
             Err(error) => text += &format!("NOTE: no flame graph: {error}"),
         }
@@ -78,7 +83,7 @@ fn function_table(stacks: &Stacks) -> String {
     let mut html = format!(
         "<table><tr><th>function<th>own CPU time<th>with callees</tr>{}</table>",
         String::from_iter(stacks.hottest(LISTED_FUNCTIONS).iter().map(|function| {
-            let (own, total) = (percent(function.own), percent(function.total));
+            let [own, total] = [function.own, function.total].map(|share| percent(share, samples));
             format!("<tr><td>{}<td>{own}<td>{total}</tr>", escape(function.name))
         }))
     );
@@ -86,6 +91,7 @@ fn function_table(stacks: &Stacks) -> String {
         html,
         "<small>{samples} samples. Time in the kernel counts toward the function that made the system call.</small>"
     );
+    html.extend(few_samples(stacks).map(|why| paragraph("note", &why)));
     html
 }
 
@@ -114,6 +120,44 @@ fn seconds(seconds: f64) -> String {
     latency(seconds * 1e6)
 }
 
-fn percent(share: f64) -> String {
-    format!("{:.1} %", share * 100.0)
+/// A share of the samples with its margin at 95 % confidence, and without digits that the margin makes meaningless.
+fn percent(share: f64, samples: u64) -> String {
+    // The interval of Agresti and Coull, which also holds for shares near 0 and 1.
+    let count = samples as f64 + 4.0;
+    let centre = (share * samples as f64 + 2.0) / count;
+    let margin = 196.0 * (centre * (1.0 - centre) / count).sqrt();
+
+    let decimals = usize::from(margin < 0.95);
+    format!("{:.decimals$} ± {margin:.decimals$} %", share * 100.0)
+}
+
+fn few_samples(stacks: &Stacks) -> Option<String> {
+    let samples = stacks.samples();
+    (samples < MIN_SAMPLES).then(|| {
+        format!("{samples} samples are too few to rank the functions; add load with --conns and --clients, or raise --duration")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_share_is_no_more_precise_than_its_samples() {
+        assert_eq!(percent(14.0 / 114.0, 114), "12 ± 6 %");
+        assert_eq!(percent(0.123, 10_000), "12.3 ± 0.6 %");
+
+        for (samples, is_few) in [(114, true), (1_000, false)] {
+            let mut stacks = Stacks::default();
+            stacks.add(["main"].into_iter(), samples);
+            let findings = Findings {
+                member: String::new(),
+                stacks: Ok(stacks),
+                write_time: None,
+            };
+            for report in [findings.text(), findings.html()] {
+                assert_eq!(report.contains("too few to rank"), is_few);
+            }
+        }
+    }
 }
