@@ -7,10 +7,10 @@ use std::time::Duration;
 use super::error::BenchResult;
 use super::keys::Inserts;
 use super::load::load;
-use super::options::{RateList, Workload};
+use super::options::{RateList, RunOptions, Workload};
 use super::plan::Plan;
 use super::report::printer;
-use super::result::{Campaign, MIN_ACHIEVED_SHARE, RunResult};
+use super::result::{Campaign, OperationResult, RunResult};
 use super::run::{Outcome, run_with_threads};
 use super::servers::Servers;
 use super::threads::ThreadCosts;
@@ -172,61 +172,81 @@ pub fn search(
     stop: &Arc<AtomicBool>,
     mut each: impl FnMut(f64, &RunResult),
 ) -> BenchResult<Campaign> {
-    let limit_us = limit.as_secs_f64() * 1e6;
-    let first = workload
-        .run_options()
-        .rate
-        .0
-        .first()
-        .copied()
-        .unwrap_or(FIRST_RATE);
-    let (mut sustained_rate, mut failed): (Option<f64>, Option<f64>) = (None, None);
+    let mut search = RateSearch::new(workload.run_options(), limit);
     let mut campaign = Campaign {
-        limit_p99_us: Some(limit_us),
+        limit_p99_us: Some(search.limit_us),
         ..Campaign::default()
     };
     let inserts = Inserts::default();
-    for _ in 0..MAX_RUNS {
-        let rate = match (sustained_rate, failed) {
-            (None, None) => first,
-            (Some(sustained_rate), None) => sustained_rate * 2.0,
-            (None, Some(failed)) => failed / 2.0,
-            (Some(sustained_rate), Some(failed)) if failed / sustained_rate < SEARCH_PRECISION => {
-                break;
-            }
-            (Some(sustained_rate), Some(failed)) => sustained_rate.midpoint(failed),
-        };
-        // With fewer requests, the 99th percentile is meaningless.
-        let has_too_few_requests =
-            rate * workload.run_options().duration.as_secs_f64() < MIN_REQUESTS;
-        if has_too_few_requests && !campaign.runs.is_empty() {
-            break;
-        }
+
+    while let Some(rate) = search.next_rate() {
         let Some(result) = campaign.try_rate(workload, rate, &inserts, servers, stop)? else {
             break;
         };
         each(rate, result);
-        let is_within_limit = sustains(result, rate, limit_us);
-        let should_stop = result.ended_early.is_some() || stop.load(Ordering::Relaxed);
-        if should_stop {
+        if result.ended_early.is_some() || stop.load(Ordering::Relaxed) {
             break;
         }
-        if is_within_limit {
-            sustained_rate = Some(rate);
-        } else {
-            failed = Some(rate);
-        }
+        search.record(rate, result);
     }
-    campaign.highest_rate = sustained_rate;
+
+    campaign.highest_rate = search.sustained;
     Ok(campaign)
 }
 
-/// Whether a run achieved its target rate within the latency limit and without failures.
-fn sustains(result: &RunResult, rate: f64, limit_us: f64) -> bool {
-    let is_within_limit = |operation: &super::result::OperationResult| {
-        operation.count == 0 || operation.latency_us.p99 <= limit_us
-    };
-    result.failure().is_none()
-        && result.request_rate() >= rate * MIN_ACHIEVED_SHARE
-        && result.operations.iter().all(is_within_limit)
+/// The bounds of a search for the highest rate within a p99 latency limit.
+pub(crate) struct RateSearch {
+    limit_us: f64,
+    first: f64,
+    seconds_per_run: f64,
+    runs: usize,
+    /// The highest rate within the limit, and the lowest beyond it.
+    sustained: Option<f64>,
+    failed: Option<f64>,
+}
+
+impl RateSearch {
+    pub(crate) fn new(run: &RunOptions, limit: Duration) -> Self {
+        Self {
+            limit_us: limit.as_secs_f64() * 1e6,
+            first: run.rate.0.first().copied().unwrap_or(FIRST_RATE),
+            seconds_per_run: run.duration.as_secs_f64(),
+            runs: 0,
+            sustained: None,
+            failed: None,
+        }
+    }
+
+    /// `None` ends the search.
+    pub(crate) fn next_rate(&self) -> Option<f64> {
+        let rate = match (self.sustained, self.failed) {
+            (None, None) => return Some(self.first),
+            (Some(sustained), None) => sustained * 2.0,
+            (None, Some(failed)) => failed / 2.0,
+            (Some(sustained), Some(failed)) if failed / sustained < SEARCH_PRECISION => {
+                return None;
+            }
+            (Some(sustained), Some(failed)) => sustained.midpoint(failed),
+        };
+        (self.runs < MAX_RUNS && rate * self.seconds_per_run >= MIN_REQUESTS).then_some(rate)
+    }
+
+    /// Returns whether the run achieved `rate` within the latency limit and without failures.
+    pub(crate) fn record(&mut self, rate: f64, result: &RunResult) -> bool {
+        let is_fast = |one: &OperationResult| one.count == 0 || one.latency_us.p99 <= self.limit_us;
+        let is_sustained = result.holds(rate) && result.operations.iter().all(is_fast);
+
+        if is_sustained {
+            self.runs += 1;
+            self.sustained = Some(rate);
+        } else {
+            self.record_failure(rate);
+        }
+        is_sustained
+    }
+
+    pub(crate) fn record_failure(&mut self, rate: f64) {
+        self.runs += 1;
+        self.failed = Some(rate);
+    }
 }

@@ -48,3 +48,11 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         format!("invalid duration {text:?}: expected a value such as 500ms, 10s or 1m30s")
     })
 }
+
+/// Like [`parse_duration`], but requires a unit, because a bare number would mean seconds where milliseconds were meant.
+pub(crate) fn parse_latency(text: &str) -> Result<Duration, String> {
+    if text.parse::<f64>().is_ok() {
+        return Err(format!("a unit is required, as in {text}ms"));
+    }
+    parse_duration(text)
+}

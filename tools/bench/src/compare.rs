@@ -8,7 +8,7 @@ use clap::{Args, CommandFactory, FromArgMatches};
 use serde::Serialize;
 
 use super::arguments;
-use super::campaign::{connect, load_keys, next_run, validate, with_rate};
+use super::campaign::{connect, load_keys, next_run, validate};
 use super::cleanup::GeneratedKeys;
 use super::compactions::compact;
 use super::error::{BenchError, BenchResult};
@@ -25,6 +25,7 @@ use super::result::Comparison;
 use super::rounds::run_rounds;
 use super::run::Outcome;
 use super::servers::Servers;
+use super::settle;
 use super::summary::{Case, Summary};
 use super::threads::ThreadCosts;
 use super::thresholds::{Breaches, Thresholds};
@@ -80,13 +81,11 @@ pub(crate) fn compare_with(
     let output = output_files(options, a.run_options())?;
     check_compaction(&a, cleanup)?;
     let sides = [Side::prepare(&a, cleanup)?, Side::prepare(&b, cleanup)?];
-    for side in &sides {
-        side.write_keys(stop)?;
-    }
+    write_keys(&sides.each_ref(), stop)?;
 
     let rate = a.run_options().rate.0.first().copied();
     let mut cases = [run_rounds(options.rounds, NAMES, |side| {
-        sides[side].run(rate, stop)
+        sides[side].run(|_| {}, stop)
     })?];
     cases[0].rate = rate;
 
@@ -236,9 +235,33 @@ fn check_compaction(workload: &Workload, options: &CleanupOptions) -> BenchResul
     Ok(())
 }
 
+/// Gives the servers the same data, and lets them finish the work that follows. One may have the keys from an earlier run, with other
+/// values.
+pub(crate) fn write_keys(sides: &[&Side], stop: &Arc<AtomicBool>) -> BenchResult<()> {
+    for side in sides {
+        for (space, values) in &side.plan.to_load {
+            put_all(
+                space,
+                values,
+                side.workload.run_options(),
+                &side.servers,
+                stop,
+            )?;
+        }
+    }
+
+    let spaces = || sides.iter().take(1).flat_map(|side| &side.plan.to_load);
+    let keys = spaces().map(|(space, _)| space.count()).sum();
+    let bytes = spaces()
+        .map(|(space, values)| space.count().saturating_mul(values.largest() as u64))
+        .sum();
+    let clusters = Vec::from_iter(sides.iter().map(|side| &side.servers));
+    settle::after_loading(keys, bytes, &clusters, stop)
+}
+
 /// One of the two servers. Dropping it removes the keys that the comparison has created.
-pub(crate) struct Side<'a> {
-    workload: &'a Workload,
+pub(crate) struct Side {
+    workload: Workload,
     plan: Plan,
     inserts: Inserts,
     servers: Servers,
@@ -246,59 +269,49 @@ pub(crate) struct Side<'a> {
     compacts: bool,
 }
 
-impl<'a> Side<'a> {
-    fn prepare(workload: &'a Workload, options: &CleanupOptions) -> BenchResult<Self> {
+impl Side {
+    fn prepare(workload: &Workload, options: &CleanupOptions) -> BenchResult<Self> {
         let (servers, plan) = connect(workload)?;
         let unused_keys = || GeneratedKeys::if_unused(&workload.run_options().data, &servers);
         Ok(Self {
             keys_to_delete: (!options.keep_data).then(unused_keys).flatten(),
             compacts: options.compact,
             inserts: Inserts::default(),
-            workload,
+            workload: workload.clone(),
             plan,
             servers,
         })
     }
 
     /// A cluster that is deleted afterwards, so it needs no cleanup, and its history may be discarded.
-    pub(crate) fn temporary(workload: &'a Workload) -> BenchResult<Self> {
+    pub(crate) fn temporary(workload: Workload) -> BenchResult<Self> {
         // `range` reads existing keys, and a new cluster has none.
         let plan = match workload.clone() {
             Workload::Range { read, run, .. } => validate(&Workload::Get { read, run })?,
-            _ => validate(workload)?,
+            _ => validate(&workload)?,
         };
         Ok(Self {
             servers: Servers::connect(&workload.run_options().target)?,
             keys_to_delete: None,
-            compacts: !reads_history(workload),
+            compacts: !reads_history(&workload),
             inserts: Inserts::default(),
             workload,
             plan,
         })
     }
 
-    /// Gives both servers the same data. One may have the keys from an earlier run, with other values.
-    pub(crate) fn write_keys(&self, stop: &Arc<AtomicBool>) -> BenchResult<()> {
-        let options = self.workload.run_options();
-        for (space, values) in &self.plan.to_load {
-            put_all(space, values, options, &self.servers, stop)?;
-        }
-        Ok(())
-    }
-
+    /// Runs the workload once, with the changes that `adjust` makes to its options.
     pub(crate) fn run(
         &self,
-        rate: Option<f64>,
+        adjust: impl FnOnce(&mut RunOptions),
         stop: &Arc<AtomicBool>,
     ) -> BenchResult<(Outcome, ThreadCosts)> {
         // The previous run may have deleted keys.
-        load_keys(self.workload, &self.plan, &self.servers, stop)?;
-        let (outcome, threads) = next_run(
-            &with_rate(self.workload, rate),
-            &self.inserts,
-            &self.servers,
-            stop,
-        )?;
+        load_keys(&self.workload, &self.plan, &self.servers, stop)?;
+
+        let mut workload = self.workload.clone();
+        adjust(workload.run_options_mut());
+        let (outcome, threads) = next_run(&workload, &self.inserts, &self.servers, stop)?;
         if outcome.result.ended_early.is_none() {
             self.compact()?;
         }
@@ -325,7 +338,7 @@ impl<'a> Side<'a> {
     }
 }
 
-impl Drop for Side<'_> {
+impl Drop for Side {
     fn drop(&mut self) {
         if let Err(error) = self.delete_keys() {
             printer::error_line(format!("NOTE: cleanup failed: {error}"));

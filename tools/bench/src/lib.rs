@@ -17,6 +17,8 @@ pub mod compare;
 mod control_plane;
 #[cfg(test)]
 mod data_test;
+#[doc(hidden)]
+pub mod delay;
 mod deprecated;
 pub mod environment;
 pub mod error;
@@ -55,6 +57,7 @@ pub mod run;
 pub mod servers;
 pub mod session;
 pub mod sessions;
+mod settle;
 pub mod sizes;
 pub mod storm;
 mod summary;

@@ -141,7 +141,7 @@ fn check_result(result: &RunResult) -> BenchResult<()> {
         let why = format!("every {} failed: {}", operation.name, errors());
         return Err(BenchError::Partial(why));
     }
-    if result.operations.iter().all(|one| one.count == 0) {
+    if result.total_rate() == 0.0 {
         return Err(BenchError::Partial("nothing completed".into()));
     }
     Ok(())

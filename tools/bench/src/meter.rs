@@ -38,8 +38,8 @@ pub struct Schedule {
     pub measure: Nanos,
     /// When the load and the measurement end; `Nanos::MAX` for a run with `--total`.
     pub end: Nanos,
-    /// Completions are recorded until this time. It is later than `end` in an open loop, so that late responses to requests
-    /// scheduled before `end` are included.
+    /// Completions are recorded until this time. It is later than `end`, so that late responses to requests that began
+    /// before `end` are included.
     pub accept_until: Nanos,
     /// Length of an interval of the time series.
     pub interval: Nanos,

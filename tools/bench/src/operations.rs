@@ -13,13 +13,13 @@ use super::http2::{Code, Status};
 use super::meter::{Meter, Report, Schedule};
 use super::pacing::{Arrivals, IdleClients};
 use super::pool::{ConnectionId, ConnectionPool};
-use super::result::UNANSWERED;
+use super::result::{TIMED_OUT, UNANSWERED};
 use super::session::{Caller, Next, STREAM_TAG, Session};
 use super::worker::{Driver, Finish, Turn};
 
 /// Interval between checks for timed-out requests.
 const TIMEOUT_CHECK_INTERVAL: Nanos = SECOND / 10;
-/// How long to wait for in-flight requests after the run ends.
+/// How long to wait for in-flight requests once their responses are no longer recorded.
 const DRAIN_TIMEOUT: Nanos = 2 * SECOND;
 /// A run ends when every connection has been down for this long.
 const OUTAGE_TIMEOUT: Nanos = 5 * SECOND;
@@ -293,12 +293,7 @@ impl<S: Session> OperationDriver<S> {
                 pool.cancel(self.connection_of(client), client);
                 self.in_flight -= 1;
                 self.session.reset(client);
-                self.count_failure(
-                    client,
-                    "no response within --timeout",
-                    Code::DEADLINE_EXCEEDED,
-                    now,
-                );
+                self.count_failure(client, TIMED_OUT, Code::DEADLINE_EXCEEDED, now);
                 self.continue_client(pool, client, now);
             }
         }
@@ -463,8 +458,7 @@ impl<S: Session> Driver for OperationDriver<S> {
         if next == Next::Done {
             self.outcomes[operation as usize].0 += 1;
             if let Some(meter) = &mut self.meter {
-                let is_open = self.load.arrivals.is_some();
-                self.late_responses += u64::from(is_open && now >= meter.schedule().accept_until);
+                self.late_responses += u64::from(now >= meter.schedule().accept_until);
                 meter.completed(operation as usize, since, now);
             }
         } else {

@@ -169,8 +169,11 @@ fn parse_arguments(
         .filter(|word| *word == PROFILE || *word == VERSUS)
         && let Some(parent) = program.find_subcommand(name)
     {
-        let rest = args.split_off(1);
-        args.extend(subcommand_first(parent, rest));
+        let mut rest = subcommand_first(parent, args.split_off(1));
+        if parent.get_name() == VERSUS {
+            VersusOptions::add_default_workload(parent, &mut rest);
+        }
+        args.extend(rest);
     }
     let mut matches = program.try_get_matches_from_mut(&args)?;
     if let Some(invocation) = trace_command(&matches, &variable)? {

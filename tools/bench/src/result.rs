@@ -13,7 +13,14 @@ pub use super::clock::micros;
 pub const FORMAT: u32 = 1;
 
 /// The name of the counter for the open-loop requests that the latencies omit.
-pub(crate) const UNANSWERED: &str = "requests that were due but had no response when the run ended";
+#[doc(hidden)]
+pub const UNANSWERED: &str = "requests that were due but had no response when the run ended";
+
+/// The error of a request that the generator gave up on.
+pub(crate) const TIMED_OUT: &str = "no response within --timeout";
+
+/// The error of watchers that still lack events when they give up.
+pub(crate) const MISSING_EVENTS: &str = "watch events of acknowledged puts did not arrive";
 
 /// The name of the operation that measures the watchers' events.
 pub(crate) const WATCH_EVENT: &str = "watch event";
@@ -317,11 +324,21 @@ impl RunResult {
                 return Some(format!("{count} {UNANSWERED}"));
             }
             // No request fails if the server hangs for less than the request timeout, which is longer than a default run.
-            let is_empty = self.operations.iter().all(|one| one.count == 0);
+            let is_empty = self.total_rate() == 0.0;
             return is_empty.then(|| "no request completed during the measurement".to_owned());
         }
         let errors = self.errors.iter();
         Some(Vec::from_iter(errors.map(|(text, count)| format!("{count} x {text}"))).join("; "))
+    }
+
+    /// Whether an open loop achieved its target `rate` without failures.
+    pub(crate) fn holds(&self, rate: f64) -> bool {
+        self.failure().is_none() && self.request_rate() >= rate * MIN_ACHIEVED_SHARE
+    }
+
+    /// Whether the clients waited for each response, rather than following a schedule.
+    pub(crate) fn is_closed_loop(&self) -> bool {
+        self.lateness_us.is_none() && self.workload != "replay"
     }
 
     pub(crate) fn requests(&self) -> impl Iterator<Item = &OperationResult> {

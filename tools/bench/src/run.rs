@@ -208,11 +208,11 @@ fn schedule(run: &RunOptions) -> Schedule {
         Some(_) => Nanos::MAX,
         None => measure + nanos(run.duration),
     };
-    let open_loop = !run.rate.0.is_empty();
-    let accept_until = if open_loop {
-        end.saturating_add(LATE_RESPONSE_TIMEOUT)
+    // The last requests of a closed loop either complete or time out, so none escapes the results.
+    let accept_until = if run.rate.0.is_empty() {
+        Nanos::MAX
     } else {
-        end
+        end.saturating_add(LATE_RESPONSE_TIMEOUT)
     };
     let is_long_run = run.duration > Duration::from_secs(120);
     Schedule {

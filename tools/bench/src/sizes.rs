@@ -153,6 +153,10 @@ impl Values {
         (self.sizes.smallest()..=self.sizes.largest()).contains(&length)
     }
 
+    pub(crate) fn largest(&self) -> usize {
+        self.sizes.largest()
+    }
+
     /// Draws a value.
     pub fn draw(&self, random: &mut fastrand::Rng) -> &[u8] {
         let size = self.sizes.draw(random);

@@ -11,12 +11,15 @@ use super::messages::requests::Range;
 use super::meter::{Meter, Report, Schedule};
 use super::method::Method;
 use super::pool::{ConnectionId, ConnectionPool};
+use super::result::TIMED_OUT;
 use super::worker::{Driver, Finish, Turn};
 
 /// Pause after a failed connection, so that a dead server is not hammered.
 const RETRY_DELAY: Nanos = SECOND / 10;
 /// A run ends when this many connections failed and none succeeded.
 const MAX_INITIAL_FAILURES: u64 = 200;
+/// The default of `--timeout`.
+const DEFAULT_TIMEOUT: Nanos = 30 * SECOND;
 /// A run ends when every connection attempt has failed for this long.
 const OUTAGE_TIMEOUT: Nanos = 5 * SECOND;
 
@@ -29,6 +32,8 @@ pub struct StormDriver {
     meter: Option<Meter>,
     /// When each client may connect again; `None` while it is connected or connecting.
     reconnect_at: Vec<Option<Nanos>>,
+    /// Request timeout.
+    timeout: Nanos,
     /// The key to read.
     key: Vec<u8>,
     succeeded: u64,
@@ -61,11 +66,27 @@ impl StormDriver {
             sender,
             meter: None,
             reconnect_at: vec![Some(0); clients],
+            timeout: DEFAULT_TIMEOUT,
             key,
             succeeded: 0,
             failed: 0,
             failing_since: None,
             failure: None,
+        }
+    }
+
+    pub(crate) fn with_timeout(self, timeout: Nanos) -> Self {
+        Self { timeout, ..self }
+    }
+
+    fn fail_overdue_reads(&mut self, pool: &mut ConnectionPool, now: Nanos) {
+        for connection in 0..self.reconnect_at.len() {
+            let age = now.saturating_sub(pool.opened_at(connection));
+            if self.reconnect_at[connection].is_none() && age > self.timeout {
+                self.count_failure(Self::FIRST_RESPONSE, TIMED_OUT, now);
+                self.reconnect_at[connection] = Some(now);
+                pool.close(connection);
+            }
         }
     }
 
@@ -158,13 +179,17 @@ impl Driver for StormDriver {
         }
         meter.tick(now);
         let is_over = now >= meter.schedule().end || self.total == Some(0);
-        if is_over || self.failure.is_some() || self.stop.load(Ordering::Relaxed) {
+        self.fail_overdue_reads(pool, now);
+
+        // The last reads either complete or time out, so none escapes the results.
+        let mut open = self.reconnect_at.iter().filter(|at| at.is_none()).count() as u64;
+        if (is_over && open == 0) || self.failure.is_some() || self.stop.load(Ordering::Relaxed) {
             return Turn::Done;
         }
 
-        let mut open = self.reconnect_at.iter().filter(|at| at.is_none()).count() as u64;
         for connection in 0..self.reconnect_at.len() {
-            if self.reconnect_at[connection].is_some_and(|at| now >= at)
+            if !is_over
+                && self.reconnect_at[connection].is_some_and(|at| now >= at)
                 && self.total.is_none_or(|left| open < left)
             {
                 open += 1;

@@ -59,6 +59,32 @@ pub(crate) fn small_samples_warning<'a>(
     })
 }
 
+/// Whether a closed loop had enough clients to reach a server's limit.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Limit {
+    /// More clients did not raise the rate.
+    Found,
+    /// The workload or its flags fix the number of clients.
+    NotSought,
+    /// The largest trial still raised the rate.
+    StillRising,
+    TrialFailed,
+}
+
+/// What a case sets out to find.
+#[derive(Clone, Copy, Default, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Goal {
+    /// The servers' figures under one given load.
+    #[default]
+    GivenLoad,
+    /// Each server's highest rate in a closed loop.
+    Limits([Limit; 2]),
+    /// Each server's highest rate within a latency.
+    HighestRate { limit_p99_us: f64 },
+}
+
 /// One workload at one rate, on both servers.
 #[derive(Default, Serialize)]
 pub(crate) struct Case {
@@ -66,6 +92,7 @@ pub(crate) struct Case {
     pub(crate) command: String,
     /// The target of an open loop, per second.
     pub(crate) rate: Option<f64>,
+    pub(crate) goal: Goal,
     pub(crate) summary: [Summary; 2],
     #[serde(skip)]
     pub(crate) details: Vec<Compared>,
@@ -132,6 +159,16 @@ impl Case {
     pub(crate) fn counted_rounds(&self) -> usize {
         let comparison = self.comparison.as_ref();
         comparison.map_or(0, |all| counted_rounds(&all.rounds).count())
+    }
+
+    /// Whether a ratio of `measure` is meaningful: a round must count, and latencies must come from the same load.
+    pub(crate) fn has_ratio(&self, measure: Measure) -> bool {
+        let is_same_load = !matches!(self.goal, Goal::HighestRate { .. })
+            && self
+                .runs(0)
+                .zip(self.runs(1))
+                .all(|(a, b)| a.shape.clients == b.shape.clients);
+        self.counted_rounds() > 0 && (is_same_load || !measure.is_latency())
     }
 
     /// A case that could not start is not the failure of a particular server.

@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 
-use crate::clock::parse_duration;
+use crate::clock::parse_latency;
 use crate::error::{BenchError, BenchResult};
 use crate::options::Workload;
-use crate::result::{Campaign, RunResult, UNANSWERED};
+use crate::result::{Campaign, MISSING_EVENTS, RunResult, TIMED_OUT, UNANSWERED};
 use crate::units::latency;
+
+/// The share of a closed loop's time that may pass without a response before its percentiles no longer describe it.
+const MAX_STALL_SHARE: f64 = 0.1;
 
 /// A sentence for each threshold that was missed.
 pub(crate) type Breaches = Vec<String>;
@@ -27,12 +30,32 @@ pub(crate) struct Thresholds {
     max_errors: Option<u64>,
 }
 
-/// A bare number would mean seconds, so a limit that was meant in milliseconds would always pass.
-fn parse_latency(text: &str) -> Result<Duration, String> {
-    if text.parse::<f64>().is_ok() {
-        return Err(format!("a unit is required, as in {text}ms"));
-    }
-    parse_duration(text)
+/// Why the percentiles of `run` hide a server that hangs for longer than `limit`, if they do.
+fn hidden_wait(run: &RunResult, limit: Duration) -> Option<String> {
+    let never_finished = [
+        run.counters
+            .get(UNANSWERED)
+            .map(|count| format!("{count} {UNANSWERED}")),
+        run.errors
+            .get(TIMED_OUT)
+            .map(|count| format!("{count} x {TIMED_OUT}")),
+        run.errors
+            .get(MISSING_EVENTS)
+            .map(|_| MISSING_EVENTS.to_owned()),
+    ];
+
+    // A closed loop sends nothing during a stall, so each client contributes one slow request however long it lasts.
+    let stall = run.longest_stall_ms / 1e3;
+    let is_long = stall > limit.as_secs_f64().max(run.seconds * MAX_STALL_SHARE);
+    let stalled = (run.is_closed_loop() && is_long).then(|| {
+        format!(
+            "no response arrived for {} of the run's {:.1} s",
+            latency(stall * 1e6),
+            run.seconds
+        )
+    });
+
+    never_finished.into_iter().flatten().next().or(stalled)
 }
 
 impl Thresholds {
@@ -70,12 +93,8 @@ impl Thresholds {
         let unanswered = run.counters.get(UNANSWERED);
         let errors = run.errors.values().chain(unanswered).sum();
         let mut breaches = self.check_figures(p99s, run.request_rate(), errors);
-        // The percentiles omit these requests, so a server that hangs would pass.
-        breaches.extend(
-            self.max_p99
-                .and(unanswered)
-                .map(|count| format!("--max-p99 cannot be checked: {count} {UNANSWERED}")),
-        );
+        let hidden = self.max_p99.and_then(|limit| hidden_wait(run, limit));
+        breaches.extend(hidden.map(|why| format!("--max-p99 cannot be checked: {why}")));
         breaches
     }
 

@@ -13,6 +13,7 @@ use super::messages::{requests, responses};
 use super::meter::{Meter, Report, Schedule};
 use super::method::Method;
 use super::pool::{ConnectionId, ConnectionPool};
+use super::result::MISSING_EVENTS;
 use super::worker::{Driver, Finish, Turn};
 
 /// After the writers finish, watchers wait until no event has arrived for this long.
@@ -255,7 +256,7 @@ impl Driver for WatchDriver {
     fn finish(&mut self, now: Nanos) -> Finish {
         let is_incomplete = self.lacks_events() && !self.stop.load(Ordering::Relaxed);
         if let Some(meter) = self.meter.as_mut().filter(|_| is_incomplete) {
-            meter.count_error("watch events of acknowledged puts did not arrive");
+            meter.count_error(MISSING_EVENTS);
         }
         let mut counters = Vec::new();
         if self.cancelled > 0 {

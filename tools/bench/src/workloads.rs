@@ -341,6 +341,7 @@ impl Plan {
             threads,
             total,
             rate,
+            timeout,
             ..
         } = CommonOptions::new(run)?;
         if rate.is_some() {
@@ -352,14 +353,17 @@ impl Plan {
             let total =
                 total.map(|total| share(total as usize, context.index, context.threads) as u64);
             let (stop, sender) = (Arc::clone(&context.stop), context.sender.clone());
-            Box::new(StormDriver::new(
-                context.links,
-                key.clone(),
-                context.operations,
-                total,
-                stop,
-                sender,
-            ))
+            Box::new(
+                StormDriver::new(
+                    context.links,
+                    key.clone(),
+                    context.operations,
+                    total,
+                    stop,
+                    sender,
+                )
+                .with_timeout(timeout),
+            )
         });
         Ok(Self {
             name: "conn-storm".into(),

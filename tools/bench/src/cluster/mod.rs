@@ -18,6 +18,7 @@ use tempfile::TempDir;
 
 use self::binary::server_command;
 use crate::arguments;
+use crate::delay::Proxy;
 use crate::error::{BenchError, BenchResult, check_stop};
 use crate::options::{TargetOptions, Workload};
 use crate::report::printer;
@@ -37,6 +38,16 @@ pub(crate) struct Cluster {
     pub(crate) name: String,
     members: Vec<Member>,
     tls: Option<Certificates>,
+    /// One in front of each member's peer port, if the members are apart.
+    proxies: Vec<Proxy>,
+}
+
+/// How the members are connected.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Network<'a> {
+    pub(crate) tls: Option<&'a Certificates>,
+    /// The emulated round trip between any two members.
+    pub(crate) round_trip: Option<Duration>,
 }
 
 struct Member {
@@ -95,7 +106,15 @@ pub(crate) fn warn_of_development_build(
     let directory = temporary_directory(parent).ok()?;
     let ports = reserve_ports(None, 2).ok()?;
     let flags = ["--log-level=info".to_owned()];
-    let cluster = Cluster::start(reeve, directory.path(), &ports, &flags, None, stop).ok()?;
+    let cluster = Cluster::start(
+        reeve,
+        directory.path(),
+        &ports,
+        &flags,
+        Network::default(),
+        stop,
+    )
+    .ok()?;
     let log = fs::read(&cluster.members.first()?.log).ok()?;
     if !String::from_utf8_lossy(&log).contains("development build") {
         return None;
@@ -115,23 +134,33 @@ impl Cluster {
         directory: &Path,
         ports: &[u16],
         extra_flags: &[String],
-        tls: Option<&Certificates>,
+        Network { tls, round_trip }: Network<'_>,
         stop: &AtomicBool,
     ) -> BenchResult<Self> {
         let (client_ports, peer_ports) = ports.split_at(ports.len() / 2);
-        let scheme = if tls.is_some() { "https" } else { "http" };
-        let name = |index: usize| format!("{}-{}", binary.product, index + 1);
-        let peer_url = |index: usize| format!("{scheme}://127.0.0.1:{}", peer_ports[index]);
-        let peers =
-            (0..peer_ports.len()).map(|index| format!("{}={}", name(index), peer_url(index)));
-        let peers = Vec::from_iter(peers).join(",");
+        let proxies = peer_ports
+            .iter()
+            .filter_map(|port| Some(Proxy::start(*port, round_trip?)));
         let mut cluster = Self {
             name: binary.name.clone(),
             members: Vec::new(),
             tls: tls.cloned(),
+            proxies: proxies.collect::<BenchResult<_>>()?,
         };
+        let advertised = match round_trip {
+            Some(_) => cluster.proxies.iter().map(Proxy::port).collect(),
+            None => peer_ports.to_vec(),
+        };
+
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let name = |index: usize| format!("{}-{}", binary.product, index + 1);
+        let url = |port: u16| format!("{scheme}://127.0.0.1:{port}");
+        let peers = advertised.iter().enumerate();
+        let peers = peers.map(|(index, port)| format!("{}={}", name(index), url(*port)));
+        let peers = Vec::from_iter(peers).join(",");
+
         for (index, port) in client_ports.iter().enumerate() {
-            let (name, peer_url) = (name(index), peer_url(index));
+            let (name, peer_url) = (name(index), url(advertised[index]));
             let endpoint = format!("127.0.0.1:{port}");
             let log = directory.join(format!("{name}.log"));
             let mut command = server_command(&binary.path);
@@ -142,7 +171,7 @@ impl Cluster {
                 format!("--name={name}"),
                 format!("--listen-client-urls={scheme}://{endpoint}"),
                 format!("--advertise-client-urls={scheme}://{endpoint}"),
-                format!("--listen-peer-urls={peer_url}"),
+                format!("--listen-peer-urls={}", url(peer_ports[index])),
                 format!("--initial-advertise-peer-urls={peer_url}"),
                 format!("--initial-cluster={peers}"),
                 format!("--quota-backend-bytes={QUOTA_BYTES}"),

@@ -104,11 +104,7 @@ pub(crate) fn run(
 
 /// Waits for the servers to finish their background work, such as compaction, and returns their usage at that time. Returns `None`
 /// if there is no local server, or if the wait times out or is interrupted.
-pub(crate) fn usage_when_idle(
-    servers: &Servers,
-    timeout: Duration,
-    stop: &AtomicBool,
-) -> Option<Usage> {
+fn usage_when_idle(servers: &Servers, timeout: Duration, stop: &AtomicBool) -> Option<Usage> {
     let end = now() + nanos(timeout);
     let mut usage = Usage::read(servers);
     while usage.processes > 0 && now() < end && sleep_until(now() + nanos(IDLE_INTERVAL), stop) {

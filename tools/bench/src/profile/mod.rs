@@ -21,7 +21,7 @@ use self::pprof::ProfileError;
 use self::write_time::WriteTime;
 use crate::campaign::prepare;
 use crate::cluster::{
-    Binary, Cluster, reserve_ports, temporary_directory, warn_of_development_build,
+    Binary, Cluster, Network, reserve_ports, temporary_directory, warn_of_development_build,
 };
 use crate::control_plane::ControlPlaneOptions;
 use crate::error::{BenchError, BenchResult, check_stop};
@@ -177,7 +177,7 @@ impl<'a> Profiler<'a> {
         self.warning = warn_of_development_build(&reeve, path, self.stop);
         let ports = reserve_ports(None, 2 * options.members.unwrap_or(1))?;
         let flags = [flags, &["--enable-pprof".to_owned()], &options.server_flag].concat();
-        let cluster = Cluster::start(&reeve, path, &ports, &flags, None, self.stop)?;
+        let cluster = Cluster::start(&reeve, path, &ports, &flags, Network::default(), self.stop)?;
         printer::line(format!("started {} in {}", reeve.name, path.display()));
         cluster.set_target(&mut run.target);
         run.target.target_leader = true;

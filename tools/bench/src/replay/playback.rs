@@ -17,7 +17,7 @@ use super::window::MAX_IN_FLIGHT;
 use crate::client::Client;
 use crate::clock::nanos;
 use crate::compactions::compact;
-use crate::control_plane::{Usage, usage_when_idle};
+use crate::control_plane::Usage;
 use crate::error::{BenchError, BenchResult};
 use crate::messages::responses;
 use crate::method::Method;
@@ -27,6 +27,7 @@ use crate::plan::{Group, Plan};
 use crate::result::RunResult;
 use crate::run::{Outcome, run_with_threads};
 use crate::servers::Servers;
+use crate::settle;
 use crate::target::Target;
 use crate::threads::ThreadCosts;
 
@@ -162,6 +163,8 @@ impl Destination {
             compacts: self.compacts,
         };
         self.load(settings, &shared, stop)?;
+        let (keys, bytes) = (script.contents.keys, script.contents.bytes);
+        settle::after_loading(keys, bytes, &[&self.servers], stop)?;
 
         settings.phase = Phase::Changes;
         settings.speed = speed;
@@ -208,7 +211,6 @@ impl Destination {
         shared: &Arc<Mutex<Shared>>,
         stop: &Arc<AtomicBool>,
     ) -> BenchResult<()> {
-        let loading = Instant::now();
         for phase in [Phase::Leases, Phase::Keys] {
             let (outcome, _) =
                 self.run_phase(Settings { phase, ..settings }, Duration::ZERO, shared, stop)?;
@@ -216,12 +218,6 @@ impl Destination {
                 return Err(BenchError::Partial(format!("loading: {reason}")));
             }
         }
-        // The background work of a long load would count toward the measurement.
-        usage_when_idle(
-            &self.servers,
-            Duration::from_secs(loading.elapsed().as_secs().min(30)),
-            stop,
-        );
         Ok(())
     }
 

@@ -215,7 +215,9 @@ impl Report<'_> {
         self.servers.iter().find_map(&value)?;
         let mut row = self.text_row(name, |column| value(column).map_or("-".to_owned(), format));
         if let [a, b] = &self.servers[..] {
-            row.push(winner(["etcd", "Reeve"], [value(a), value(b)], better));
+            let counts = [a, b].iter().all(|column| column.run.check("").is_ok());
+            let values = [a, b].map(|column| value(column).filter(|_| counts));
+            row.push(winner(["etcd", "Reeve"], values, better));
         }
         Some(row)
     }
@@ -370,6 +372,7 @@ impl Report<'_> {
         let failures = self.problems().map(|problem| format!("FAILED: {problem}"));
         Document {
             title: format!("Replay on {}", self.names().join(" and ")),
+            verdicts: Vec::new(),
             alerts: fidelity.alert().into_iter().chain(failures).collect(),
             answer,
             conditions,

@@ -45,7 +45,7 @@ fn median_round(comparison: &Comparison) -> Option<(&RunResult, &RunResult)> {
 }
 
 impl Report<'_> {
-    /// A pair of bars for each case, as text and as HTML.
+    /// A pair of bars for each case that counts, as text and as HTML.
     pub(super) fn bars(&self, measure: Measure) -> (String, String) {
         let direction = if measure == Measure::Rate {
             "longer"
@@ -63,10 +63,12 @@ impl Report<'_> {
             .flatten()
             .fold(0.0, f64::max);
 
-        for case in self.cases {
+        let mut is_empty = true;
+        for case in self.cases.iter().filter(|case| case.has_ratio(measure)) {
             let [Some(a), Some(b)] = case.values(measure) else {
                 continue;
             };
+            is_empty = false;
             let _ = write!(text, "\n{}", reeve_client::escape_controls(&case.name));
             let _ = write!(
                 html,
@@ -88,7 +90,12 @@ impl Report<'_> {
                 );
             }
         }
-        (text, html + "</table>")
+
+        if is_empty {
+            Default::default()
+        } else {
+            (text, html + "</table>")
+        }
     }
 
     /// Both servers' percentiles at each target rate. It is empty unless there are several rates.

@@ -7,6 +7,7 @@ use super::html::escape;
 use super::number::{number, spread};
 use super::printer;
 use super::table::{latency, size};
+use super::verdict::verdict;
 use crate::error::{BenchError, BenchResult};
 use crate::figures::Measure;
 use crate::metrics::product;
@@ -80,14 +81,15 @@ impl<'a> Report<'a> {
 
     /// Describes the workload, if all cases share it.
     pub(crate) fn load(&self) -> String {
-        let shape = self.runs(0).next().map(|run| {
-            let connections = counted(run.shape.conns, "connection");
-            format!(
-                "{}, {connections} in all",
-                counted(run.shape.clients, "client")
-            )
-        });
-        format!("{}: {}", self.workload, shape.unwrap_or_default())
+        let range = |count: fn(&RunResult) -> usize, noun| {
+            let counts = || self.runs(0).chain(self.runs(1)).map(count);
+            let (min, max) = (counts().min().unwrap_or(0), counts().max().unwrap_or(0));
+            let from = (min < max).then(|| format!("{min} to "));
+            from.unwrap_or_default() + &counted(max, noun)
+        };
+        let clients = range(|run| run.shape.clients, "client");
+        let connections = range(|run| run.shape.conns, "connection");
+        format!("{}: {clients}, {connections} in all", self.workload)
     }
 
     /// Applies the thresholds to every run of the second server. Unless every round was counted, it prints the breaches and fails.
@@ -164,6 +166,7 @@ impl<'a> Report<'a> {
             let (operation, values) = (figure.operation.as_deref(), figure.values.map(Some));
             if figure.measure == Measure::P99
                 && operation != Some(WATCH_EVENT)
+                && case.has_ratio(figure.measure)
                 && first_wins(values)
                 && !first_wins(case.values(Measure::P99))
             {
@@ -196,7 +199,8 @@ impl<'a> Report<'a> {
                     None if case.has_failed(side) => "failed".to_owned(),
                     None => "-".to_owned(),
                 });
-                let verdict = match measure {
+                let better = match measure {
+                    _ if !case.has_ratio(measure) => "-".to_owned(),
                     // A server exceeds the target only by catching up on the warm-up, which is no advantage.
                     Measure::Rate if (0..2).all(|side| case.reaches_target(side) == Some(true)) => {
                         "equal".to_owned()
@@ -205,7 +209,7 @@ impl<'a> Report<'a> {
                     _ => winner(self.labels(), values, Better::Lower),
                 };
                 grid.rows
-                    .push(vec![std::mem::take(&mut name), label, a, b, verdict]);
+                    .push(vec![std::mem::take(&mut name), label, a, b, better]);
             }
         }
         grid
@@ -264,6 +268,10 @@ impl<'a> Report<'a> {
         }));
         warnings.extend(self.overloads());
         warnings.extend(self.small_samples());
+        let differs = |case: &Case| case.has_ratio(Measure::Rate) && !case.has_ratio(Measure::P99);
+        warnings.extend(self.scope(differs).map(|scope| {
+            format!("The latencies have no ratio{scope}, because the servers had different loads; compare them with --rate.")
+        }));
 
         // Requests that find no key or lose a race are cheaper than the others, and one server may have more of them.
         let [first, second] = self.labels();
@@ -304,6 +312,7 @@ impl<'a> Report<'a> {
         for figure in &case.details {
             let (ratio, min, max) = figure.ratio;
             let [ratio, spread] = match counted {
+                _ if !case.has_ratio(figure.measure) => ["-", "-"].map(str::to_owned),
                 1 => [number(ratio), "-".to_owned()],
                 _ => [number(ratio), spread(min, max)],
             };
@@ -349,7 +358,16 @@ impl<'a> Report<'a> {
             let Some(comparison) = &case.comparison else {
                 continue;
             };
-            let details = self.details(case, comparison.rounds.len());
+            let rounds = comparison.rounds.len();
+            if case.counted_rounds() == 0 {
+                alerts.push(format!(
+                    "0 of {rounds} rounds counted ({}), so there are no ratios.",
+                    case.name
+                ));
+                continue;
+            }
+
+            let details = self.details(case, rounds);
             html_details += &format!("<h2>{}</h2>{}", escape(&case.name), details.html());
             html_details += &self.round_charts(comparison);
             if self.cases.len() == 1 {
@@ -357,7 +375,15 @@ impl<'a> Report<'a> {
             }
         }
 
+        let sentence = |side: usize| {
+            Some(format!(
+                "{} {}.",
+                self.names[side],
+                verdict(self.cases, side)?
+            ))
+        };
         Document {
+            verdicts: (0..2).filter_map(sentence).collect(),
             title: format!("{} on {}", self.workload, self.names.join(" and ")),
             alerts,
             answer: self.answer(),

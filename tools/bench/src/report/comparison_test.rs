@@ -6,10 +6,10 @@ use super::comparison::Report;
 use super::document::Document;
 use crate::environment::Environment;
 use crate::result::{
-    Comparison, FORMAT, GeneratorCost, Latency, OperationResult, RunResult, Shape,
+    Comparison, FORMAT, GeneratorCost, Latency, OperationResult, RunResult, Shape, UNANSWERED,
 };
 use crate::sessions::mix::{LOST_RACES, SWAPS};
-use crate::summary::Case;
+use crate::summary::{Case, Goal, Limit};
 
 /// A run of one second. Each operation has a name and a count.
 fn run(workload: &str, operations: &[(&str, u64)]) -> RunResult {
@@ -50,7 +50,7 @@ fn run(workload: &str, operations: &[(&str, u64)]) -> RunResult {
 }
 
 /// The median of all requests together is 1 us on both servers.
-fn document([a, b]: [RunResult; 2], rate: Option<f64>) -> Document {
+fn case([a, b]: [RunResult; 2], rate: Option<f64>) -> Case {
     let comparison = Comparison {
         workload: a.workload.clone(),
         rounds: vec![(a, b)],
@@ -61,9 +61,28 @@ fn document([a, b]: [RunResult; 2], rate: Option<f64>) -> Document {
         p50: 1.0,
         ..Latency::default()
     };
-    let mut cases = [Case::new(comparison, &[[latency; 2]], ["A", "B"])];
-    cases[0].rate = rate;
-    Report::of_endpoints(&cases, None).document()
+    Case {
+        rate,
+        ..Case::new(comparison, &[[latency; 2]], ["A", "B"])
+    }
+}
+
+fn document(runs: [RunResult; 2], rate: Option<f64>) -> Document {
+    Report::of_endpoints(&[case(runs, rate)], None).document()
+}
+
+fn puts(counts: [u64; 2]) -> [RunResult; 2] {
+    counts.map(|count| run("put", &[("put", count)]))
+}
+
+fn versus(cases: &[Case]) -> Document {
+    let names = ["etcd", "Reeve"].map(str::to_owned);
+    Report {
+        names,
+        cases,
+        ..Report::default()
+    }
+    .document()
 }
 
 fn verdict<'a>(document: &'a Document, label: &str) -> Option<&'a str> {
@@ -121,4 +140,73 @@ fn a_rare_operation_gets_the_warning_of_small_samples() {
     let operations = [("write", 999), ("read", 1000), ("compaction", 1)];
     let report = document([(); 2].map(|()| run("replay", &operations)), None);
     assert!(report.warnings.concat().contains("samples of write, which"));
+}
+
+#[test]
+fn the_first_lines_say_which_rates_each_server_held() {
+    let steps = [
+        case(puts([1_000, 1_000]), Some(1e3)),
+        case(puts([6_000, 9_900]), Some(1e4)),
+    ];
+    assert_eq!(
+        versus(&steps).verdicts,
+        [
+            "etcd held 1,000/s: p50 1.00 us. It did not hold 10,000/s and served 6,000/s: p50 1.00 us.",
+            "Reeve held 10,000/s: p50 1.00 us."
+        ]
+    );
+}
+
+#[test]
+fn a_round_that_does_not_count_has_figures_but_no_ratio() {
+    let mut runs = puts([9_900, 9_900]);
+    runs[0].counters.insert(UNANSWERED.to_owned(), 100);
+    let report = versus(&[case(runs, Some(1e4))]);
+
+    assert_eq!(
+        report.verdicts[0],
+        "etcd did not hold 10,000/s and served 9,900/s."
+    );
+    assert_eq!(report.answer.rows[0][2..], ["9,900", "9,900", "-"]);
+    assert!(report.answer.rows.iter().all(|row| row[4] == "-"));
+    assert_eq!(report.text_details.trim(), "");
+}
+
+#[test]
+fn latencies_under_different_loads_have_no_ratio() {
+    let mut runs = puts([100, 400]);
+    runs[1].shape.clients = 64;
+    let limits = Case {
+        goal: Goal::Limits([Limit::Found, Limit::StillRising]),
+        ..case(runs, None)
+    };
+    let search = Case {
+        goal: Goal::HighestRate { limit_p99_us: 1e4 },
+        ..case(puts([100, 400]), None)
+    };
+
+    for (case, expected) in [
+        (
+            limits,
+            [
+                "reached its limit on this host at 100/s",
+                "Its limit was not found",
+            ],
+        ),
+        (
+            search,
+            ["within 10.0 ms up to 100/s", "within 10.0 ms up to 400/s"],
+        ),
+    ] {
+        let report = versus(&[case]);
+        assert!(
+            report
+                .verdicts
+                .iter()
+                .zip(expected)
+                .all(|(line, text)| line.contains(text))
+        );
+        assert_eq!(verdict(&report, "requests/s"), Some("Reeve 4.00x"));
+        assert_eq!(verdict(&report, "p50"), Some("-"));
+    }
 }

@@ -46,6 +46,8 @@ impl Grid {
 /// The parts of a report, in their order.
 pub(crate) struct Document {
     pub(crate) title: String,
+    /// The answer in one sentence per server.
+    pub(crate) verdicts: Vec<String>,
     /// Reasons not to believe the answer.
     pub(crate) alerts: Vec<String>,
     pub(crate) answer: Grid,
@@ -60,7 +62,7 @@ impl Document {
     pub(crate) fn print(&self) {
         let print = |text: &String| printer::line(escape_controls(text));
         printer::line("");
-        self.alerts.iter().for_each(print);
+        self.verdicts.iter().chain(&self.alerts).for_each(print);
         printer::line(self.answer.text());
         self.conditions.iter().for_each(print);
         for warning in &self.warnings {
@@ -71,7 +73,8 @@ impl Document {
 
     pub(crate) fn html(&self) -> String {
         let conditions = Vec::from_iter(self.conditions.iter().map(|line| escape(line)));
-        let mut body = String::from_iter(self.alerts.iter().map(|text| paragraph("bad", text)));
+        let mut body = String::from_iter(self.verdicts.iter().map(|text| paragraph("", text)));
+        body.extend(self.alerts.iter().map(|text| paragraph("bad", text)));
         body += &format!(
             "<div class=answer>{}</div><p>{}</p>",
             self.answer.html(),

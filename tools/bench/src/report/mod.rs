@@ -13,3 +13,4 @@ pub mod number;
 pub mod printer;
 pub mod table;
 mod thread_costs;
+mod verdict;

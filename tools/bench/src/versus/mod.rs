@@ -1,8 +1,10 @@
 //! `reeve-bench versus`: starts an etcd cluster and a Reeve cluster, and runs etcd's published benchmarks or a workload on both.
 
+mod load;
 mod options;
 mod replay;
 mod testbed;
+mod workload;
 
 pub(crate) use options::VersusOptions;
 
@@ -10,28 +12,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use serde::Serialize;
-
 use self::options::VersusWorkload;
 use self::testbed::Testbed;
-use crate::campaign::{once, once_with_threads, validate};
-use crate::cluster::{Cluster, temporary_directory};
+use crate::campaign::{once, once_with_threads};
+use crate::cluster::Cluster;
 use crate::compactions::compact;
-use crate::compare::Side;
 use crate::error::{BenchError, BenchResult, check_stop};
-use crate::files::{check_writable, publish_document, write};
+use crate::files::{check_writable, write};
 use crate::messages::requests;
 use crate::method::Method;
-use crate::mix_warnings::warn_of_ignored_settings;
-use crate::options::Workload;
 use crate::profile::{Recording, flame_graph};
-use crate::report::comparison::Report;
-use crate::report::{charts, printer};
+use crate::report::printer;
 use crate::rounds::run_rounds;
 use crate::summary::Case;
 use crate::thresholds::Breaches;
-
-const DEFAULT_REPORT: &str = "versus.html";
 
 pub(crate) const ABOUT: &str = "Start etcd and Reeve on this host, and compare them with etcd's published benchmarks, a workload or a trace";
 
@@ -80,7 +74,7 @@ fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchRe
     }
     match &options.workload {
         None => run_benchmarks(options, stop),
-        Some(VersusWorkload::Run(workload)) => run_workload(options, workload, stop),
+        Some(VersusWorkload::Run(workload)) => workload::run(options, workload, stop),
         Some(VersusWorkload::Replay {
             replay,
             capacity_duration,
@@ -93,117 +87,16 @@ fn run_benchmarks(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResul
     let clusters = testbed.start_both(testbed.directory.path(), stop)?;
     let mut cases = Vec::new();
     for benchmark in &BENCHMARKS {
-        cases.push(measure(benchmark, &clusters, options, stop));
+        cases.push(measure(benchmark, &clusters, &testbed, stop));
         check_stop(stop)?;
     }
 
     let report = testbed.report("etcd's benchmarks", &cases);
-    publish(&testbed, &report, options.html.as_deref())?;
+    testbed.publish(&report, options.html.as_deref())?;
     if let Some(path) = &options.flame_graph {
         write_flame_graph(&clusters[1], path, options.profile_seconds, stop)?;
     }
     report.check(&options.thresholds)
-}
-
-fn run_workload(
-    options: &VersusOptions,
-    workload: &Workload,
-    stop: &Arc<AtomicBool>,
-) -> BenchResult<Breaches> {
-    options.thresholds.validate_for_comparison()?;
-    let page = options.html.as_deref().unwrap_or(Path::new(DEFAULT_REPORT));
-    check_writable(page)?;
-    let name = validate(workload)?.name;
-    let notes = warn_of_ignored_settings(workload)?;
-
-    let testbed = Testbed::new(options, stop)?;
-    let run = workload.run_options();
-    let mut cases = Vec::new();
-    // A failure can outlast its rate, as a NOSPACE alarm or a crash does, so the remaining rates get new clusters.
-    while cases.len() < run.rate.0.len().max(1) {
-        let outcome = measure_until_failure(&testbed, workload, &mut cases, stop);
-        check_stop(stop)?;
-        match outcome {
-            Ok(()) => {}
-            Err(error) if cases.is_empty() => return Err(error),
-            Err(error) => cases.push(Case::failed(error)),
-        }
-    }
-    for (index, case) in cases.iter_mut().enumerate() {
-        case.rate = run.rate.0.get(index).copied();
-        case.name = case
-            .rate
-            .map_or(name.clone(), |rate| format!("at {rate}/s"));
-        case.command.clone_from(&name);
-    }
-
-    let mut report = testbed.report(&name, &cases);
-    report.notes = notes;
-    let compaction = run
-        .compact_every
-        .map(|interval| format!(", compaction every {interval:?}"));
-    report
-        .conditions
-        .push(report.load() + &compaction.unwrap_or_default());
-    publish(&testbed, &report, Some(page))?;
-    if let Some(path) = &options.svg {
-        let captions = [
-            &report.conditions[..],
-            &report.alerts,
-            &report.bottlenecks(),
-            &report.overloads(),
-        ]
-        .concat();
-        write(
-            path,
-            &charts::standalone(&report.latency_chart(), &captions),
-        )?;
-    }
-    report.check(&options.thresholds)
-}
-
-/// Starts both clusters, and continues with the rates that `cases` lacks.
-fn measure_until_failure(
-    testbed: &Testbed<'_>,
-    workload: &Workload,
-    cases: &mut Vec<Case>,
-    stop: &Arc<AtomicBool>,
-) -> BenchResult<()> {
-    let directory = temporary_directory(testbed.directory.path())?;
-    let clusters = testbed.start_both(directory.path(), stop)?;
-    let [etcd, reeve] = clusters.each_ref().map(|cluster| {
-        let mut workload = workload.clone();
-        cluster.set_target(&mut workload.run_options_mut().target);
-        workload
-    });
-    let sides = [Side::temporary(&etcd)?, Side::temporary(&reeve)?];
-    sides.iter().try_for_each(|side| side.write_keys(stop))?;
-
-    let names = clusters.each_ref().map(|cluster| cluster.name.as_str());
-    let rates = &workload.run_options().rate.0;
-    loop {
-        let run = |side: usize| sides[side].run(rates.get(cases.len()).copied(), stop);
-        let case = run_rounds(testbed.options.rounds.into(), names, run)?;
-        let has_failed = !case.failures.is_empty();
-        cases.push(case);
-        if has_failed || cases.len() >= rates.len() {
-            return Ok(());
-        }
-    }
-}
-
-fn publish(testbed: &Testbed<'_>, report: &Report<'_>, page: Option<&Path>) -> BenchResult<()> {
-    #[derive(Serialize)]
-    struct Json<'a> {
-        /// etcd and Reeve, which are A and B in each comparison.
-        servers: &'a [String; 2],
-        benchmarks: &'a [Case],
-    }
-    publish_document(&report.document(), page)?;
-    testbed.write_json(Json {
-        servers: &report.names,
-        benchmarks: report.cases,
-    })
 }
 
 fn write_flame_graph(
@@ -236,9 +129,10 @@ fn write_flame_graph(
 fn measure(
     benchmark: &Benchmark,
     clusters: &[Cluster; 2],
-    options: &VersusOptions,
+    testbed: &Testbed<'_>,
     stop: &Arc<AtomicBool>,
 ) -> Case {
+    let options = testbed.options;
     let total = benchmark
         .total
         .min(options.max_requests.unwrap_or(u64::MAX));
@@ -253,10 +147,10 @@ fn measure(
         let put_key = |out: &mut Vec<u8>| requests::put(out, b"YOUR_KEY", &[b'v'; 256], 0);
         servers.client()?.call(Method::Put, put_key)?;
         compact(&servers, true)?;
-        once_with_threads(&workload, &servers, stop)
+        testbed.measure(side, || once_with_threads(&workload, &servers, stop))
     };
-    let names = [&*clusters[0].name, &*clusters[1].name];
-    let case = run_rounds(options.rounds.into(), names, run_on).unwrap_or_else(Case::failed);
+    let case =
+        run_rounds(options.rounds.into(), testbed.names(), run_on).unwrap_or_else(Case::failed);
     Case {
         name: benchmark.name.to_owned(),
         command,

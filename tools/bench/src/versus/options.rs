@@ -1,5 +1,6 @@
 //! The command line of `versus`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,13 +9,13 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, FromArgMatches, Subcommand, value_parser};
 
 use crate::arguments::command_of;
-use crate::clock::parse_duration;
+use crate::clock::{parse_duration, parse_latency};
 use crate::options::{Command, Workload};
 use crate::replay::ReplayOptions;
 use crate::thresholds::Thresholds;
 
 /// The flags of a workload that describe running servers or a single run.
-const FOREIGN_FLAGS: [&str; 10] = [
+const FOREIGN_FLAGS: [&str; 9] = [
     "endpoints",
     "cacert",
     "cert",
@@ -22,10 +23,20 @@ const FOREIGN_FLAGS: [&str; 10] = [
     "insecure_skip_tls_verify",
     "user",
     "server_pid",
-    "search_p99",
     "hdr_log",
     "probe_dir",
 ];
+
+/// Beyond this, the default election timeout of 1 s no longer keeps a leader.
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
+
+fn parse_round_trip(text: &str) -> Result<Duration, String> {
+    let round_trip = parse_latency(text)?;
+    if round_trip.is_zero() || round_trip > MAX_ROUND_TRIP {
+        return Err(format!("must be above zero and at most {MAX_ROUND_TRIP:?}"));
+    }
+    Ok(round_trip)
+}
 
 /// Options of `versus`.
 #[derive(Debug, Args)]
@@ -42,6 +53,9 @@ pub(crate) struct VersusOptions {
     /// Use TLS with client certificates, for clients and between members
     #[arg(long, global = true)]
     pub(super) tls: bool,
+    /// Emulate this round-trip time between the members, as in 2ms; the clients are not delayed
+    #[arg(long, global = true, value_parser = parse_round_trip)]
+    pub(super) rtt: Option<Duration>,
     /// A flag for the members of both clusters; may be repeated
     #[arg(long, global = true, value_name = "FLAG", allow_hyphen_values = true)]
     server_flag: Vec<String>,
@@ -82,6 +96,9 @@ pub(crate) struct VersusOptions {
     pub(super) workload: Option<VersusWorkload>,
     #[arg(skip)]
     pub(super) thresholds: Thresholds,
+    /// Whether the command line sets the workload's `--conns`.
+    #[arg(skip)]
+    pub(super) has_conns: bool,
 }
 
 /// Replaces etcd's benchmarks.
@@ -101,12 +118,32 @@ pub(super) enum VersusWorkload {
 
 impl VersusOptions {
     pub(crate) fn add_to(command: clap::Command) -> clap::Command {
-        let hide = |flag: clap::Arg| {
-            let is_foreign = FOREIGN_FLAGS.contains(&flag.get_id().as_str());
-            if is_foreign { flag.hide(true) } else { flag }
+        let adapt = |flag: clap::Arg| {
+            match flag.get_id().as_str() {
+            "conns" => flag.hide_default_value(true).help("Total number of connections [default: 1 per client, up to 100]"),
+            "clients" => flag.help(
+                "Total number of clients, each with one request in flight [default: enough for --rate or for each server's limit; \
+                 with --conns, 1 per connection, or 256 per connection with --rate]",
+            ),
+            id if FOREIGN_FLAGS.contains(&id) => flag.hide(true),
+            _ => flag,
+        }
         };
         Thresholds::add_to_workloads(Self::augment_args(command))
-            .mut_subcommands(|workload| workload.mut_args(hide))
+            .mut_subcommands(|workload| workload.mut_args(adapt))
+    }
+
+    /// Inserts the workload `put` if `arguments`, which begin with `versus`, have a flag that needs a workload but name none.
+    pub(crate) fn add_default_workload(command: &clap::Command, arguments: &mut Vec<OsString>) {
+        let has_workload = arguments
+            .get(1)
+            .is_some_and(|word| command.find_subcommand(word).is_some());
+        let mut flags = arguments
+            .iter()
+            .filter_map(|word| word.to_str()?.split('=').next());
+        if !has_workload && flags.any(|flag| ["--rate", "--search-p99"].contains(&flag)) {
+            arguments.insert(1, "put".into());
+        }
     }
 
     /// Refuses every flag that would have no effect.
@@ -126,8 +163,14 @@ impl VersusOptions {
             && let Command::Run(with_fitting_prefix) = command_of(matches)?
         {
             *workload = with_fitting_prefix;
-            rates = workload.run_options().rate.0.len();
+            let run = workload.run_options();
+            rates = if run.search_p99.is_some() {
+                0
+            } else {
+                run.rate.0.len()
+            };
             let is_set = |id: &&str| flags.value_source(id) == Some(ValueSource::CommandLine);
+            options.has_conns = is_set(&"conns");
             if let Some(id) = FOREIGN_FLAGS.into_iter().find(is_set) {
                 let flag = id.replace('_', "-");
                 return refuse(&format!(
@@ -137,6 +180,9 @@ impl VersusOptions {
         }
 
         match &options.workload {
+            _ if options.rtt.is_some() && options.members == 1 => {
+                refuse("--rtt delays the traffic between members, so it needs at least two")
+            }
             _ if options.svg.is_some() && rates < 2 => {
                 refuse("--svg needs a workload with several rates, as in put --rate 1000,2000")
             }

@@ -107,5 +107,11 @@ fn replay_on(
     cluster.set_target(&mut run.target);
     let mut destination = Destination::connect(&run)?;
     destination.repetition = repetition.cloned();
-    destination.replay(script, speed, &mut (), stop)
+
+    let replay = || destination.replay(script, speed, &mut (), stop);
+    // The reported latencies are those of the first replay.
+    match repetition {
+        None => testbed.measure(side, replay),
+        Some(_) => replay(),
+    }
 }

@@ -1,6 +1,8 @@
 //! The programs, the directory and the settings from which `versus` starts its clusters.
 
+use std::cell::RefCell;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use reeve_cli::counted;
@@ -9,15 +11,35 @@ use tempfile::TempDir;
 
 use super::options::VersusOptions;
 use crate::cluster::{
-    Binary, Certificates, Cluster, reserve_ports, temporary_directory, warn_of_development_build,
+    Binary, Certificates, Cluster, Network, reserve_ports, temporary_directory,
+    warn_of_development_build,
 };
+use crate::compare::{Side, write_keys};
+use crate::delay::ping_during;
 use crate::environment::Environment;
 use crate::error::{BenchError, BenchResult};
-use crate::files::{to_json, write};
+use crate::files::{publish_document, to_json, write};
+use crate::options::Workload;
 use crate::report::comparison::Report;
 use crate::report::document::conditions;
 use crate::report::printer;
 use crate::summary::Case;
+use crate::units::latency;
+
+/// A cluster and its workload. The fields are in the order in which they must be dropped.
+pub(super) struct Contender {
+    pub(super) side: Side,
+    _cluster: Cluster,
+    _directory: TempDir,
+}
+
+/// The round trip that `--rtt` asked for, and the one that was measured during each server's runs.
+#[derive(Serialize)]
+struct RoundTrip {
+    requested_us: f64,
+    p50_us: [Option<f64>; 2],
+    p99_us: [Option<f64>; 2],
+}
 
 pub(super) struct Testbed<'a> {
     pub(super) options: &'a VersusOptions,
@@ -28,6 +50,8 @@ pub(super) struct Testbed<'a> {
     environment: Environment,
     /// Set if Reeve is a development build.
     pub(super) warning: Option<String>,
+    /// The pings during each server's measured runs, in microseconds.
+    round_trips: RefCell<[Vec<f64>; 2]>,
 }
 
 impl<'a> Testbed<'a> {
@@ -47,7 +71,12 @@ impl<'a> Testbed<'a> {
             warning: warn_of_development_build(&reeve, directory.path(), stop),
             binaries: [etcd, reeve],
             directory,
+            round_trips: RefCell::default(),
         })
+    }
+
+    pub(super) fn names(&self) -> [&str; 2] {
+        self.binaries.each_ref().map(|binary| binary.name.as_str())
     }
 
     /// Starts etcd (0) or Reeve (1). The user's flags override `flags`.
@@ -65,8 +94,18 @@ impl<'a> Testbed<'a> {
             .map(|port| port + count * side as u16);
         let ports = reserve_ports(first, count)?;
         let flags = [flags, &self.options.server_flags(side)].concat();
-        let tls = self.certificates.as_ref();
-        Cluster::start(&self.binaries[side], directory, &ports, &flags, tls, stop)
+        let network = Network {
+            tls: self.certificates.as_ref(),
+            round_trip: self.options.rtt,
+        };
+        Cluster::start(
+            &self.binaries[side],
+            directory,
+            &ports,
+            &flags,
+            network,
+            stop,
+        )
     }
 
     pub(super) fn start_both(
@@ -85,12 +124,102 @@ impl<'a> Testbed<'a> {
         ])
     }
 
+    /// Starts new clusters of these `sides`, with the keys that `workload` reads.
+    pub(super) fn prepare<const N: usize>(
+        &self,
+        sides: [usize; N],
+        workload: &Workload,
+        stop: &Arc<AtomicBool>,
+    ) -> BenchResult<[Contender; N]> {
+        let mut contenders = Vec::new();
+        for side in sides {
+            let directory = temporary_directory(self.directory.path())?;
+            let cluster = self.start(side, directory.path(), &[], stop)?;
+            let mut workload = workload.clone();
+            cluster.set_target(&mut workload.run_options_mut().target);
+            contenders.push(Contender {
+                side: Side::temporary(workload)?,
+                _cluster: cluster,
+                _directory: directory,
+            });
+        }
+
+        write_keys(
+            &Vec::from_iter(contenders.iter().map(|one| &one.side)),
+            stop,
+        )?;
+        Ok(contenders
+            .try_into()
+            .unwrap_or_else(|_| unreachable!("each side has one contender")))
+    }
+
+    /// Runs `work`, and also returns the round trips meanwhile. There are none without `--rtt`.
+    pub(super) fn pinging<T>(
+        &self,
+        work: impl FnOnce() -> BenchResult<T>,
+    ) -> BenchResult<(T, Vec<f64>)> {
+        let (outcome, round_trips) = match self.options.rtt {
+            Some(round_trip) => ping_during(round_trip, work)?,
+            None => (work(), Vec::new()),
+        };
+        Ok((outcome?, round_trips))
+    }
+
+    pub(super) fn add_round_trips(&self, side: usize, round_trips: Vec<f64>) {
+        let all = &mut self.round_trips.borrow_mut()[side];
+        all.extend(round_trips);
+        all.sort_by(f64::total_cmp);
+    }
+
+    /// Makes a run that the report shows, and keeps its round trips for the report.
+    pub(super) fn measure<T>(
+        &self,
+        side: usize,
+        run: impl FnOnce() -> BenchResult<T>,
+    ) -> BenchResult<T> {
+        let (outcome, round_trips) = self.pinging(run)?;
+        self.add_round_trips(side, round_trips);
+        Ok(outcome)
+    }
+
+    fn round_trip(&self) -> Option<RoundTrip> {
+        let sorted = self.round_trips.borrow();
+        let at = |percent: usize| {
+            sorted
+                .each_ref()
+                .map(|all| all.get(all.len() * percent / 100).copied())
+        };
+        Some(RoundTrip {
+            requested_us: self.options.rtt?.as_secs_f64() * 1e6,
+            p50_us: at(50),
+            p99_us: at(99),
+        })
+    }
+
     pub(super) fn conditions(&self) -> Vec<String> {
         let members = counted(self.options.members, "member") + " each";
         let line = conditions(&members, Some([self.options.tls; 2]), &self.environment);
         let mut lines = vec![
             line + " shared with the load generator; CPU and memory are sums over the members",
         ];
+
+        if let Some(RoundTrip {
+            requested_us,
+            p50_us,
+            p99_us,
+        }) = self.round_trip()
+        {
+            let [etcd, reeve] = [0, 1].map(|side| {
+                let [p50, p99] =
+                    [p50_us, p99_us].map(|values| values[side].map_or("-".to_owned(), latency));
+                format!("{p50} (p99 {p99})")
+            });
+            lines.push(format!(
+                "emulated round trip of {} between members, none to clients; measured {etcd} with etcd, {reeve} with Reeve",
+                latency(requested_us)
+            ));
+        }
+
         for (side, binary) in self.binaries.iter().enumerate() {
             let flags = self.options.server_flags(side).join(" ");
             lines.extend((!flags.is_empty()).then(|| format!("{} flags: {flags}", binary.product)));
@@ -109,12 +238,28 @@ impl<'a> Testbed<'a> {
         }
     }
 
+    pub(super) fn publish(&self, report: &Report<'_>, page: Option<&Path>) -> BenchResult<()> {
+        #[derive(Serialize)]
+        struct Json<'a> {
+            /// etcd and Reeve, which are A and B in each comparison.
+            servers: &'a [String; 2],
+            benchmarks: &'a [Case],
+        }
+        publish_document(&report.document(), page)?;
+        self.write_json(Json {
+            servers: &report.names,
+            benchmarks: report.cases,
+        })
+    }
+
     /// Writes `results` and their conditions, if `--json` is set.
     pub(super) fn write_json(&self, results: impl Serialize) -> BenchResult<()> {
         #[derive(Serialize)]
         struct Json<'a, T> {
             members: u16,
             tls: bool,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            round_trip: Option<RoundTrip>,
             server_flags: [Vec<String>; 2],
             environment: &'a Environment,
             warning: &'a Option<String>,
@@ -124,6 +269,7 @@ impl<'a> Testbed<'a> {
         let json = Json {
             members: self.options.members,
             tls: self.options.tls,
+            round_trip: self.round_trip(),
             server_flags: [0, 1].map(|side| self.options.server_flags(side)),
             environment: &self.environment,
             warning: &self.warning,

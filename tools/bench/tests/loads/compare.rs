@@ -311,7 +311,7 @@ fn the_answer_shows_a_slower_operation_and_the_rate_of_a_server_that_fell_behind
     let unanswered = "requests that were due but had no response when the run ended";
     comparison.rounds[0].0.counters.insert(unanswered.into(), 9);
     let text = answer(&mut comparison);
-    assert!(text.contains("<td>200<td>600<td>B 3.00x"), "{text}");
+    assert!(text.contains("<td>200<td>600<td>-"), "{text}");
 
     comparison.rounds[0].0.errors.insert("no space".into(), 9);
     assert!(answer(&mut comparison).contains("<td>failed<td>600<td>-"));

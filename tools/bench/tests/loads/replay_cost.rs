@@ -105,6 +105,32 @@ fn capacity_repeats_the_trace_and_is_withheld_if_the_replay_is_too_cheap() {
 }
 
 #[test]
+fn the_work_that_follows_the_loading_of_keys_is_not_counted() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    // The keys make up 2 MB that load quickly, and the only write comes after the checkpoint of an idle member.
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut keys = Vec::from_iter(
+        (0..20).map(|_| String::from_iter((0..100_000).map(|_| random.alphanumeric()))),
+    );
+    keys.sort();
+    let mut records = Vec::from_iter(keys.iter().map(|key| (KEY, 0, key.as_str())));
+    records.push((PUT, 3_000_000, "late"));
+    write_trace_until(&workspace, &records, &[], 3_000_000);
+
+    let server = workspace.empty_server();
+    workspace.run(
+        &format!("replay trace --json=json --endpoints={}", server.endpoint()),
+        0,
+        &[],
+    );
+    let json: Value = serde_json::from_str(&workspace.read("json")).unwrap();
+    let written = json["servers"][0]["written_bytes"].as_u64().unwrap();
+    assert!(written < 500_000, "{written}");
+}
+
+#[test]
 fn an_empty_recording_suggests_no_replay() {
     let Some(workspace) = Workspace::new() else {
         return;

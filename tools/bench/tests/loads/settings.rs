@@ -106,6 +106,34 @@ fn a_missed_threshold_sets_the_exit_code_and_keeps_the_results() {
 }
 
 #[test]
+fn the_mix_files_that_the_manual_names_exist_and_run_without_a_warning() {
+    let Some(etcd) =
+        Etcd::start("the_mix_files_that_the_manual_names_exist_and_run_without_a_warning")
+    else {
+        return;
+    };
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let read = |path: &str| std::fs::read_to_string(root.join(path)).expect(path);
+    let text = read("README.md") + &read("docs/reference/reeve-bench.md");
+    let named = text
+        .split(" mix ")
+        .skip(1)
+        .filter_map(|rest| rest.split([' ', '`', '\n']).next());
+    let files = std::collections::BTreeSet::from_iter(named.filter(|word| word.ends_with(".toml")));
+    assert!(!files.is_empty());
+
+    for file in files {
+        let line = format!(
+            "mix mix --total=100 --no-load --endpoints={}",
+            etcd.endpoint
+        );
+        let (_, text) = run(&line, &read(file), 0);
+        let mut warnings = text.lines().filter(|line| line.contains("WARNING"));
+        assert!(warnings.all(|line| line.contains("--no-load")), "{text}");
+    }
+}
+
+#[test]
 fn errors_are_counted_against_their_threshold() {
     for (limit, code) in [(1, 0), (0, 5)] {
         let server = Fake::start(Fault::RefusesFirstPut);
@@ -118,6 +146,53 @@ fn errors_are_counted_against_their_threshold() {
             code,
         );
     }
+}
+
+#[test]
+fn thresholds_see_the_requests_that_are_unanswered_at_the_end_of_a_closed_loop() {
+    std::thread::scope(|scope| {
+        for workload in ["put", "conn-storm"] {
+            scope.spawn(move || {
+                let server = Fake::start(Fault::Hangs);
+                let line = format!(
+                    "{workload} --endpoints={} --warm-up=0s --duration=2s --timeout=3s --max-p99=1h --max-errors=0",
+                    server.endpoint()
+                );
+                let (_, text) = run(&line, "", 5);
+                for breach in ["the error count is 1,", "--max-p99 cannot be checked: 1 x no response"] {
+                    assert!(text.contains(breach), "{text}");
+                }
+            });
+        }
+    });
+}
+
+#[test]
+fn a_response_after_the_end_of_a_closed_loop_is_recorded_and_is_not_an_error() {
+    let server = Fake::start(Fault::Slow);
+    let line = format!(
+        "put --endpoints={} --clients=10 --warm-up=0s --duration=1s --max-errors=0",
+        server.endpoint()
+    );
+    let (json, _) = run(&line, "", 0);
+    assert_eq!(
+        json["operations"][0]["count"],
+        server.puts_by_connection()[0]
+    );
+}
+
+#[test]
+fn the_p99_limit_sees_a_stall_that_a_closed_loop_hides() {
+    let server = Fake::start(Fault::Stalls);
+    let line = format!(
+        "put --endpoints={} --warm-up=0s --duration=2s --max-p99=900ms",
+        server.endpoint()
+    );
+    let (_, text) = run(&line, "", 5);
+    assert!(
+        text.contains("cannot be checked: no response arrived for"),
+        "{text}"
+    );
 }
 
 #[test]

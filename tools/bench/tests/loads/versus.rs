@@ -223,6 +223,9 @@ fn bad_input_is_reported_and_leaves_nothing_behind() {
     );
     assert_fails("put --max-errors=1", 128, "must be 0");
     assert_fails("replay trace --max-errors=1", 128, "must be 0");
+    assert_fails("put --rtt=2", 128, "a unit is required");
+    assert_fails("put --rtt=1s", 128, "at most 400ms");
+    assert_fails("put --rtt=2ms", 128, "at least two");
     assert_fails("put --svg=v.svg", 128, "several rates");
     assert_fails("--max-requests=1 put", 128, "see --total");
     assert_fails("put --etcd-flag=--typo", 2, "etcd 3.7.5 failed to start");
@@ -358,4 +361,104 @@ fn a_failure_at_one_rate_does_not_fail_the_next() {
     for (step, side) in [(0, 1), (1, 0), (1, 1)] {
         assert!(json["benchmarks"][step]["summary"][side]["cpu_us"].is_number());
     }
+}
+
+/// Runs a comparison that must succeed. Returns the lines of its report, and its JSON.
+fn report(host: &Host, flags: &str) -> (Vec<String>, serde_json::Value) {
+    let output = host
+        .versus(&format!("--json=v.json {flags}"))
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_success!(output.status.code(), "{text}{}", errors(&output));
+    host.assert_nothing_is_left();
+
+    // An empty line follows the progress.
+    let lines = text.lines().skip_while(|line| !line.is_empty()).skip(1);
+    let json = serde_json::from_str(&read(&host.path("v.json"))).unwrap();
+    (lines.map(str::to_owned).collect(), json)
+}
+
+fn first_round(json: &serde_json::Value) -> [RunResult; 2] {
+    serde_json::from_value(json["benchmarks"][0]["comparison"]["rounds"][0].clone()).unwrap()
+}
+
+#[test]
+fn a_round_trip_delays_the_members_and_the_report_begins_with_the_verdicts() {
+    let Some(host) =
+        Host::new("a_round_trip_delays_the_members_and_the_report_begins_with_the_verdicts")
+    else {
+        return;
+    };
+    let (lines, json) = report(&host, "--rtt=20ms put --rate=20 --duration=2s --warm-up=0s");
+    for (line, name) in lines.iter().zip(["etcd", "Reeve"]) {
+        assert!(
+            line.starts_with(name) && line.contains(" 20/s") && line.contains("of CPU per request"),
+            "{line}"
+        );
+    }
+    for condition in [
+        "emulated round trip of 20.0 ms",
+        "100 connections in all, spread over all members",
+    ] {
+        assert!(lines.concat().contains(condition), "{lines:#?}");
+    }
+
+    for (side, run) in first_round(&json).iter().enumerate() {
+        assert!(run.operations[0].latency_us.min >= 20_000.0);
+        assert!(json["round_trip"]["p50_us"][side].as_f64().unwrap() >= 20_000.0);
+        // Each member receives about a third of the 40 values of 256 bytes.
+        for metrics in &run.metrics {
+            let received = metrics["etcd_network_client_grpc_received_bytes_total"];
+            assert!(received.after - received.before > 10.0 * 256.0);
+        }
+    }
+}
+
+#[test]
+fn a_closed_loop_looks_for_the_limit_unless_its_clients_are_set() {
+    let Some(host) = Host::new("a_closed_loop_looks_for_the_limit_unless_its_clients_are_set")
+    else {
+        return;
+    };
+    // One lock has one holder, so the trials end soon.
+    let (_, json) = report(&host, "--members=1 lock --duration=1s --warm-up=0s");
+    assert_ne!(json["benchmarks"][0]["goal"]["limits"][0], "not_sought");
+    assert!(first_round(&json).iter().all(|run| run.shape.clients >= 4));
+
+    let (lines, json) = report(&host, "--members=1 put --conns=2 --clients=3 --total=10");
+    assert!(
+        lines[..2]
+            .iter()
+            .all(|line| line.contains("Its limit was not found")),
+        "{lines:#?}"
+    );
+    assert!(
+        first_round(&json)
+            .iter()
+            .all(|run| (run.shape.conns, run.shape.clients) == (2, 3))
+    );
+}
+
+#[test]
+fn a_search_says_so_if_no_rate_is_within_the_limit() {
+    let Some(host) = Host::new("a_search_says_so_if_no_rate_is_within_the_limit") else {
+        return;
+    };
+    // One client and a round trip of 10 ms allow less than 100 puts per second.
+    let flags = "--members=2 --json=v.json --rtt=10ms --search-p99=5s --rate=400 --clients=1 --duration=300ms --warm-up=0s";
+    let output = host.versus(flags).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(3), "{text}{}", errors(&output));
+    assert_eq!(
+        text.matches("kept p99 within 5.00 s at none of the tested rates")
+            .count(),
+        2,
+        "{text}"
+    );
+    assert!(
+        text.contains("only to the leader") && !text.contains('█'),
+        "{text}"
+    );
+    host.assert_nothing_is_left();
 }

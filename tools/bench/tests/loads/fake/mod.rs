@@ -51,6 +51,8 @@ pub(crate) enum Fault {
     Slow,
     /// The first put takes [`STALL`].
     Stalls,
+    /// Only the first five puts and ranges get a response.
+    Hangs,
     /// The first put is rejected.
     RefusesFirstPut,
     /// Every method returns `Unimplemented`.
@@ -353,6 +355,12 @@ fn respond(stream: u32, request: &Request, out: &SharedWriter, shared: &Arc<Shar
         && let Err(refusal) = check_token(&request.token, shared)
     {
         reply(out, stream, Err(refusal));
+        return;
+    }
+    if shared.fault == Fault::Hangs
+        && ["Put", "Range"].contains(&method)
+        && shared.requests.fetch_add(1, Ordering::Relaxed) >= 5
+    {
         return;
     }
     let is_first_put = method == "Put" && log_put(body, shared) == 1;
