@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::Duration;
 
-use reeve_bench::result::{OperationResult, RunResult};
+use reeve_bench::result::{OperationResult, RunResult, UNANSWERED};
 use serde::de::DeserializeOwned;
 
 use crate::command::{self, Job};
@@ -143,8 +143,12 @@ impl Load {
     }
 }
 
-/// The results of the operation called `name`. Failed requests are an error, because they would make a server look fast.
+/// The results of the operation called `name`. Failed and unanswered requests are an error, because they would make a server look fast.
 pub(crate) fn completed<'a>(result: &'a RunResult, name: &str) -> LabResult<&'a OperationResult> {
+    if let Some(count) = result.counters.get(UNANSWERED) {
+        return Err(LabError::WrongResult(format!("{count} {UNANSWERED}")));
+    }
+
     let mut operations = result.operations.iter();
     let found = operations.find(|one| one.name == name && one.count > 0 && one.failures == 0);
     found.ok_or_else(|| {

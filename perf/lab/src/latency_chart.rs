@@ -15,10 +15,8 @@ use crate::error::{LabError, LabResult};
 use crate::lab::{Lab, Product};
 use crate::{command, disk_settle, files, print_line};
 
-const COMMAND: &str =
-    "versus ycsb a --rate 1000,2000,5000,10000,20000 --conns 12 --compact-every 5s";
-const QUICK_COMMAND: &str =
-    "versus ycsb a --rate 50,100 --conns 3 --compact-every 1s --duration 1s --key-space-size 100";
+const LOAD: &str = "--rate 1000,2000,5000,10000,20000 --compact-every 5s --rounds 3";
+const QUICK_LOAD: &str = "--rate 50,100 --compact-every 1s --duration 1s --key-space-size 100";
 
 /// The exit code of `versus` if a server failed at some rate, which is a result too.
 const PARTIAL_RESULT: i32 = 3;
@@ -35,16 +33,17 @@ struct Conditions {
     synced_write_ms: [f64; 3],
 }
 
-/// Measures the chart into `directory`, unless it is already there.
-pub(crate) fn measure(lab: &Lab, directory: &Path) -> LabResult<()> {
+/// Measures the chart of the `versus` command into `directory`, unless it is already there.
+pub(crate) fn measure(lab: &Lab, versus: &str, directory: &Path) -> LabResult<()> {
     if directory.join(CONDITIONS).exists() {
         return Ok(());
     }
-    let (arguments, writes) = if lab.is_quick {
-        (QUICK_COMMAND, 1000)
+    let (load, writes) = if lab.is_quick {
+        (QUICK_LOAD, 1000)
     } else {
-        (COMMAND, 10_000)
+        (LOAD, 10_000)
     };
+    let arguments = format!("{versus} {load}");
     print_line(format!(
         "measuring the host's pauses, and then reeve-bench {arguments}"
     ));
@@ -62,7 +61,7 @@ pub(crate) fn measure(lab: &Lab, directory: &Path) -> LabResult<()> {
     .map_err(LabError::file(&lab.data))?;
 
     let scratch = files::temporary_directory(&lab.data)?;
-    let status = command::new(&lab.generator, arguments)
+    let status = command::new(&lab.generator, &arguments)
         .args(["--svg", SVG, "--json", FIGURES, "--etcd"])
         .arg(lab.binary(Product::Etcd)?)
         .arg("--reeve")
@@ -86,7 +85,7 @@ pub(crate) fn measure(lab: &Lab, directory: &Path) -> LabResult<()> {
     )?;
 
     let conditions = Conditions {
-        command: arguments.to_owned(),
+        command: arguments,
         synced_write_ms,
     };
     files::write(&directory.join(CONDITIONS), &to_json(&conditions)?)

@@ -9,7 +9,6 @@ mod cgroup;
 mod cloud_disk;
 mod cold_store;
 mod command;
-mod delay;
 mod disk_settle;
 mod error;
 mod files;
@@ -17,7 +16,9 @@ mod lab;
 mod large_store;
 mod latency_chart;
 mod page;
+mod parts;
 mod profile;
+mod readme_chart;
 mod results;
 mod runner;
 mod server;
@@ -92,6 +93,14 @@ enum Command {
         #[command(flatten)]
         run: PublishArguments,
     },
+    /// Measure and generate only that page's section "Across zones"
+    PublishZones {
+        /// Only generate the section, from the results in this directory
+        #[arg(long, value_name = "DIRECTORY")]
+        render: Option<PathBuf>,
+        #[command(flatten)]
+        run: PublishArguments,
+    },
     /// Take a store that is larger than memory through a restart, a compaction, a snapshot and a new member
     LargeStore(large_store::LargeStoreArguments),
     /// Make a flame graph of a server under a workload
@@ -147,10 +156,8 @@ fn execute(command: Command) -> LabResult<()> {
             Some(directory) => page::render(&results::Run::read(&directory)?),
             None => runner::publish(&run),
         },
-        Command::PublishLatency { render, run } => match render {
-            Some(directory) => page::render_latency(&results::Run::read(&directory)?),
-            None => runner::publish_latency(&run),
-        },
+        Command::PublishLatency { render, run } => publish_part(&parts::LATENCY, render, &run),
+        Command::PublishZones { render, run } => publish_part(&parts::ZONES, render, &run),
         Command::LargeStore(arguments) => large_store::run(&arguments),
         Command::Profile {
             server,
@@ -158,6 +165,17 @@ fn execute(command: Command) -> LabResult<()> {
             lab,
             workload,
         } => profile::profile(&lab, server, seconds, &workload),
+    }
+}
+
+fn publish_part(
+    part: &parts::Part,
+    render: Option<PathBuf>,
+    run: &PublishArguments,
+) -> LabResult<()> {
+    match render {
+        Some(directory) => page::render_part(part, &results::Run::read(&directory)?),
+        None => runner::publish_part(part, run),
     }
 }
 

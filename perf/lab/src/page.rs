@@ -1,10 +1,9 @@
 //! Generates the performance page and the README's Performance section from the results of one run.
 //!
 //! In the page's template, a line `$NAME NAME...` becomes the table and the methods of those benchmarks. `$summary`, `$host` and
-//! `$etcd_wins` are computed from the whole run. The part on latency has its own template and its own run, so that it can be measured alone.
+//! `$etcd_wins` are computed from the whole run. The [`parts`] are generated separately.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::path::Path;
 
 use reeve_bench::report::number::number;
@@ -13,18 +12,16 @@ use reeve_bench::report::table::size;
 use crate::benchmarks::{self, Benchmark};
 use crate::error::{LabError, LabResult};
 use crate::lab::Product;
+use crate::parts::{self, Part};
 use crate::results::Run;
-use crate::table::{self, Row};
-use crate::{files, latency_chart, print_line};
+use crate::table::{self, Ranges, Row};
+use crate::{files, latency_chart, print_line, readme_chart};
 
 pub(crate) const TEMPLATE: &str = "perf/page.md.in";
-pub(crate) const LATENCY_TEMPLATE: &str = "perf/latency.md.in";
 pub(crate) const RESULTS: &str = "perf/results";
-pub(crate) const LATENCY_RESULTS: &str = "perf/results/latency";
-const LATENCY_START: &str = "<!-- perf/run publish-latency generates this part. -->\n";
-const LATENCY_END: &str = "<!-- End of that part. -->";
 const PAGE: &str = "docs/performance.md";
 const README: &str = "README.md";
+const README_CHART: &str = "docs/images/versus-etcd.svg";
 const README_HEADING: &str = "\n## Performance\n";
 const SUMMARY: &str = "$summary";
 const HOST: &str = "$host";
@@ -68,7 +65,7 @@ fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
     Ok(benchmarks::ALL.into_iter().filter(is_named).collect())
 }
 
-/// Writes the page and the README. For a smoke test, it writes copies into the run's directory instead.
+/// Writes the page, the README and its chart. For a smoke test, it writes copies into the run's directory instead.
 pub(crate) fn render(run: &Run) -> LabResult<()> {
     let (template, readme) = (
         files::read(Path::new(TEMPLATE))?,
@@ -76,25 +73,29 @@ pub(crate) fn render(run: &Run) -> LabResult<()> {
     );
     let (mut page, readme) = generate(run.clone(), &template, &readme)?;
     let old = files::read(Path::new(PAGE))?;
-    page.replace_range(latency_part(&page)?, &old[latency_part(&old)?]);
+    for part in parts::ALL {
+        page.replace_range(part.range_in(&page)?, &old[part.range_in(&old)?]);
+    }
+    let chart = readme_chart::svg(run, &chart_conditions(run));
 
     let paths = if run.is_quick {
-        ["performance.md", README].map(|name| run.directory.join(name))
+        ["performance.md", README, "versus-etcd.svg"].map(|name| run.directory.join(name))
     } else {
-        [PAGE.into(), README.into()]
+        [PAGE.into(), README.into(), README_CHART.into()]
     };
-    for (path, text) in paths.iter().zip([page, readme]) {
+    for (path, text) in paths.iter().zip([page, readme, chart]) {
         files::write(path, &text)?;
         print_line(format!("wrote {}", path.display()));
     }
     Ok(())
 }
 
-/// Replaces only the page's part on latency. For a smoke test, it writes a copy of the page into the run's directory instead.
-pub(crate) fn render_latency(run: &Run) -> LabResult<()> {
-    let template = files::read(Path::new(LATENCY_TEMPLATE))?;
-    let chart = latency_chart::markdown(&run.directory, &link(run, LATENCY_RESULTS))?;
-    let page = with_latency(
+/// Replaces only this part of the page. For a smoke test, it writes a copy of the page into the run's directory instead.
+pub(crate) fn render_part(part: &Part, run: &Run) -> LabResult<()> {
+    let template = files::read(Path::new(part.template))?;
+    let chart = latency_chart::markdown(&run.directory, &link(run, part.results))?;
+    let page = with_part(
+        part,
         files::read(Path::new(PAGE))?,
         run.clone(),
         &template,
@@ -111,27 +112,24 @@ pub(crate) fn render_latency(run: &Run) -> LabResult<()> {
     Ok(())
 }
 
-fn with_latency(mut page: String, mut run: Run, template: &str, chart: &str) -> LabResult<String> {
+fn with_part(
+    part: &Part,
+    mut page: String,
+    mut run: Run,
+    template: &str,
+    chart: &str,
+) -> LabResult<String> {
     run.measurements
         .retain(|one| one.product != Product::Baseline);
     let host = host(
         &run,
         "The figures of this section come from a separate run",
-        LATENCY_RESULTS,
+        part.results,
     );
-    let part = expand(&run, template, &[(HOST, &host), (CHART, chart)])?;
+    let text = expand(&run, template, &[(HOST, &host), (CHART, chart)])?;
 
-    page.replace_range(latency_part(&page)?, &format!("\n{part}\n"));
+    page.replace_range(part.range_in(&page)?, &format!("\n{text}\n"));
     Ok(page)
-}
-
-fn latency_part(page: &str) -> LabResult<Range<usize>> {
-    match (page.find(LATENCY_START), page.find(LATENCY_END)) {
-        (Some(start), Some(end)) if start < end => Ok(start + LATENCY_START.len()..end),
-        _ => Err(LabError::Unsupported(format!(
-            "{PAGE} and its template need the lines {LATENCY_START:?} and {LATENCY_END:?}"
-        ))),
-    }
 }
 
 /// Replaces the lines that name a variable or benchmarks.
@@ -179,7 +177,7 @@ fn generate(mut run: Run, template: &str, readme: &str) -> LabResult<(String, St
         template,
         &[
             (HOST, &host),
-            (SUMMARY, &headline_table(&run)),
+            (SUMMARY, &headline_table(&run, Ranges::All)),
             (ETCD_WINS, &ranking.summary()),
         ],
     )?;
@@ -255,6 +253,16 @@ fn build(run: &Run) -> String {
     }
 }
 
+fn chart_conditions(run: &Run) -> String {
+    format!(
+        "{} and {}, one member on {} cores shared with the load generator. Medians of {}.",
+        versioned(run, Product::Etcd),
+        versioned(run, Product::Reeve),
+        run.environment.processors,
+        rounds(run, is_headline),
+    )
+}
+
 fn host(run: &Run, opening: &str, parent: &str) -> String {
     let (host, date) = (&run.environment, &run.date);
     let rounds = rounds(run, |_| true);
@@ -285,8 +293,8 @@ fn host(run: &Run, opening: &str, parent: &str) -> String {
         );
     }
     text += if run.measurements.iter().any(|one| one.round > 1) {
-        "\nFigures are medians. A ratio is the median of the rounds' ratios, with their range in parentheses. A ratio without a range \
-         comes from one round, so a small difference may be noise."
+        "\nFigures and ratios are the medians of the rounds, with their range in parentheses. One without a range was the same in every \
+         round or comes from a single round, in which a small difference may be noise."
     } else {
         "\nOne round cannot show how much the figures vary, so small differences may be noise."
     };
@@ -328,10 +336,10 @@ fn section(run: &Run, benchmarks: &[&Benchmark]) -> String {
             .trim_end()
             .to_owned();
     }
-    format!("{}\n{list}", table::markdown(&rows))
+    format!("{}\n{list}", table::markdown(&rows, Ranges::All))
 }
 
-fn headline_table(run: &Run) -> String {
+fn headline_table(run: &Run, ranges: Ranges) -> String {
     let rows = HEADLINES.iter().filter_map(|(benchmark, figure, title)| {
         let mut rows = table::rows(&run.measurements, benchmark).into_iter();
         let Some(mut row) = rows.find(|row| row.name == *figure) else {
@@ -343,7 +351,7 @@ fn headline_table(run: &Run) -> String {
         row.name = (*title).to_owned();
         Some(row)
     });
-    table::markdown(&Vec::from_iter(rows))
+    table::markdown(&Vec::from_iter(rows), ranges)
 }
 
 fn headlines(run: &Run, ranking: &Ranking) -> String {
@@ -357,7 +365,7 @@ fn headlines(run: &Run, ranking: &Ranking) -> String {
         versioned(run, Product::Etcd),
         rounds(run, is_headline),
         run.environment.processors,
-        headline_table(run),
+        headline_table(run, Ranges::OfRatios),
         ranking.summary(),
     )
 }
@@ -413,7 +421,14 @@ mod tests {
                 measured(Baseline, 555.0),
             ]);
             run.date = date.to_owned();
-            with_latency(page, run, include_str!("../../latency.md.in"), "the chart").unwrap()
+            with_part(
+                &parts::LATENCY,
+                page,
+                run,
+                include_str!("../../latency.md.in"),
+                "the chart",
+            )
+            .unwrap()
         };
         let empty = include_str!("../../page.md.in");
         let mut page = publish(publish(empty.to_owned(), "Monday"), "Friday");
@@ -428,8 +443,42 @@ mod tests {
         }
         assert!(!page.contains("Monday"));
 
-        page.replace_range(latency_part(&page).unwrap(), "");
+        page.replace_range(parts::LATENCY.range_in(&page).unwrap(), "");
         assert_eq!(page, empty);
+    }
+
+    #[test]
+    fn the_section_on_zones_is_generated_alone() {
+        let measured = |product, value| {
+            (
+                "round-trips",
+                product,
+                1,
+                vec![neutral("Put on a follower", value)],
+            )
+        };
+        let run = run_of(vec![measured(Etcd, 2.0), measured(Reeve, 1.0)]);
+        let old = include_str!("../../../docs/performance.md");
+        let page = with_part(
+            &parts::ZONES,
+            old.to_owned(),
+            run,
+            include_str!("../../zones.md.in"),
+            "the chart",
+        )
+        .unwrap();
+
+        let [before, after] = [old, &page].map(|text| parts::ZONES.range_in(text).unwrap());
+        for text in [
+            "## Across zones",
+            "| Put on a follower | 2 | 1 |\n",
+            "the chart",
+        ] {
+            assert!(page[after.clone()].contains(text), "{text}");
+        }
+        assert!(
+            old[..before.start] == page[..after.start] && old[before.end..] == page[after.end..]
+        );
     }
 
     #[test]

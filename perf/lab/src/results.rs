@@ -1,8 +1,8 @@
 //! The results of a run, as stored in `results.json`.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 use reeve_bench::environment::Environment;
 use reeve_bench::files::to_json;
@@ -24,11 +24,37 @@ pub(crate) enum Better {
     Neither,
 }
 
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Value {
+    Number(f64),
+    /// The server could not do what is measured. The text, such as "did not start", appears in the table.
+    Failed(String),
+}
+
+impl Value {
+    pub(crate) fn number(&self) -> Option<f64> {
+        match self {
+            Self::Number(number) => Some(*number),
+            Self::Failed(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for Value {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Number(number) => write!(formatter, "{number:.3}"),
+            Self::Failed(text) => formatter.write_str(text),
+        }
+    }
+}
+
 /// One measured value. Its name includes the unit, and makes sense outside its table.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Figure {
     pub(crate) name: String,
-    pub(crate) value: f64,
+    pub(crate) value: Value,
     pub(crate) better: Better,
     /// Set if the figure is of another product than its measurement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -38,7 +64,7 @@ pub(crate) struct Figure {
 pub(crate) fn lower(name: impl Into<String>, value: f64) -> Figure {
     Figure {
         name: name.into(),
-        value,
+        value: Value::Number(value),
         better: Better::Lower,
         product: None,
     }
@@ -55,6 +81,18 @@ pub(crate) fn neutral(name: impl Into<String>, value: f64) -> Figure {
     Figure {
         better: Better::Neither,
         ..lower(name, value)
+    }
+}
+
+impl Figure {
+    /// This figure for a server that failed.
+    pub(crate) fn failed(name: impl Into<String>, better: Better, text: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            value: Value::Failed(text.into()),
+            better,
+            product: None,
+        }
     }
 }
 

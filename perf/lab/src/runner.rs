@@ -8,14 +8,15 @@ use crate::bench::Bench;
 use crate::benchmarks::{self, Benchmark};
 use crate::error::{LabError, LabResult};
 use crate::lab::{Lab, LabArguments, Product};
-use crate::results::{Measurement, Run};
+use crate::parts::Part;
+use crate::results::{Measurement, Run, Value};
 use crate::{command, disk_settle, files, latency_chart, page, print_line, table};
 
 const OTHER_RESULTS: &str = "perf/out/results";
 
 #[derive(Debug, clap::Args)]
 struct RoundArguments {
-    /// Number of rounds; each measures every server. `publish` repeats only the benchmarks of the README's figures
+    /// Number of rounds; each measures every server. `publish` repeats only the benchmarks of the README's figures and of tail latencies
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Start no benchmark that is expected to end more than this many minutes after the first began
@@ -51,6 +52,9 @@ pub(crate) struct PublishArguments {
     /// Benchmarks to measure again, although the run has their results
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     again: Vec<String>,
+    /// Further benchmarks to measure in every round, such as one with a doubtful result; their earlier rounds are kept
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    repeat: Vec<String>,
     #[command(flatten)]
     rounds: RoundArguments,
 }
@@ -80,29 +84,24 @@ pub(crate) fn measure(
 
 /// Measures what the run lacks for the performance page, and generates the page even if some measurements have failed.
 pub(crate) fn publish(arguments: &PublishArguments) -> LabResult<()> {
-    publish_part(arguments, page::TEMPLATE, page::RESULTS, |_, run| {
+    measure_and_render(arguments, page::TEMPLATE, page::RESULTS, |_, run| {
         page::render(run)
     })
 }
 
-/// Like [`publish`], for the page's part on latency.
-pub(crate) fn publish_latency(arguments: &PublishArguments) -> LabResult<()> {
-    publish_part(
-        arguments,
-        page::LATENCY_TEMPLATE,
-        page::LATENCY_RESULTS,
-        |lab, run| {
-            latency_chart::measure(lab, &run.directory)?;
-            page::render_latency(run)
-        },
-    )
+/// Like [`publish`], for one part of the page.
+pub(crate) fn publish_part(part: &Part, arguments: &PublishArguments) -> LabResult<()> {
+    measure_and_render(arguments, part.template, part.results, |lab, run| {
+        latency_chart::measure(lab, part.chart, &run.directory)?;
+        page::render_part(part, run)
+    })
 }
 
-fn publish_part(
+fn measure_and_render(
     arguments: &PublishArguments,
     template: &str,
     results: &str,
-    render: fn(&Lab, &Run) -> LabResult<()>,
+    render: impl FnOnce(&Lab, &Run) -> LabResult<()>,
 ) -> LabResult<()> {
     let quick = arguments.rounds.lab.quick;
     let reeve = arguments.rounds.lab.reeve();
@@ -115,6 +114,7 @@ fn publish_part(
         page::benchmarks(template)?,
         benchmarks::select(&arguments.again)?,
     );
+    let repeated = benchmarks::select(&arguments.repeat)?;
     let plan = arguments.rounds.plan(&benchmarks, |benchmark, product| {
         product != Product::Baseline || benchmark.guards_regressions
     })?;
@@ -122,8 +122,15 @@ fn publish_part(
     let parent = if quick { OTHER_RESULTS } else { results };
     let mut run = Run::open(Path::new(parent), &lab)?;
     forget(&mut run, &again);
-    let rounds = &arguments.rounds;
-    rounds.measure(&plan, page::is_headline, &lab, &mut run)?;
+
+    let is_repeated = |benchmark: &Benchmark| {
+        let is_named = repeated.iter().any(|one| one.name == benchmark.name);
+        is_named || benchmark.has_tail_latency || page::is_headline(benchmark.name)
+    };
+    arguments
+        .rounds
+        .measure(&plan, is_repeated, &lab, &mut run)?;
+
     print_table(&run, &benchmarks);
     render(&lab, &run)?;
     check_failures(&run, &plan)
@@ -172,7 +179,7 @@ impl RoundArguments {
     fn measure(
         &self,
         plan: &Plan,
-        is_repeated: fn(&str) -> bool,
+        is_repeated: impl Fn(&Benchmark) -> bool,
         lab: &Lab,
         run: &mut Run,
     ) -> LabResult<()> {
@@ -181,7 +188,7 @@ impl RoundArguments {
         for round in 1..=self.rounds {
             for (benchmark, products) in plan {
                 let (name, mut products) = (benchmark.name, products.clone());
-                if round > 1 && !is_repeated(name) {
+                if round > 1 && !is_repeated(benchmark) {
                     continue;
                 }
                 // A server inherits the state of the host's memory and disk from the one before it, so the order alternates.
@@ -214,7 +221,10 @@ fn measure_once(benchmark: &Benchmark, bench: Bench<'_>, round: u32) -> Measurem
         }
         let figures = (benchmark.measure)(bench)?;
         // JSON cannot store such a value, so the saved run would be unreadable.
-        match figures.iter().find(|figure| !figure.value.is_finite()) {
+        match figures
+            .iter()
+            .find(|figure| matches!(figure.value, Value::Number(value) if !value.is_finite()))
+        {
             Some(figure) => Err(LabError::WrongResult(format!(
                 "{} is {}",
                 figure.name, figure.value
@@ -227,7 +237,7 @@ fn measure_once(benchmark: &Benchmark, bench: Bench<'_>, round: u32) -> Measurem
         Err(error) => (Vec::new(), Some(error.to_string())),
     };
     for figure in &figures {
-        print_line(format!("  {}: {:.3}", figure.name, figure.value));
+        print_line(format!("  {}: {}", figure.name, figure.value));
     }
     if let Some(error) = &error {
         print_line(format!("  failed: {error}"));
@@ -251,7 +261,7 @@ fn print_table(run: &Run, benchmarks: &[&Benchmark]) -> String {
     let rows = benchmarks
         .iter()
         .flat_map(|benchmark| table::rows(&run.measurements, benchmark.name));
-    let table = table::markdown(&Vec::from_iter(rows)) + "\n";
+    let table = table::markdown(&Vec::from_iter(rows), table::Ranges::All) + "\n";
     print_line(format!("\n{table}"));
     table
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use reeve_bench::client::Client;
+use reeve_bench::delay::Proxy;
 use reeve_bench::messages::{requests, responses};
 use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
@@ -14,7 +15,7 @@ use tempfile::TempDir;
 use crate::cgroup::Cgroup;
 use crate::command::{self, Job};
 use crate::error::{LabError, LabResult};
-use crate::{delay, files};
+use crate::files;
 
 /// The settings of a cluster.
 pub(crate) struct Setup {
@@ -30,6 +31,8 @@ pub(crate) struct Setup {
     pub(crate) round_trip: Option<Duration>,
     /// The cgroup of all members.
     pub(crate) cgroup: Option<Cgroup>,
+    /// Where each of the first members keeps its data. If this is empty, they share one directory.
+    pub(crate) volumes: Vec<PathBuf>,
     /// Where members that join keep their data, if not next to the others.
     pub(crate) learner_volume: Option<PathBuf>,
     /// Time allowed for one request, and for one run of the load generator.
@@ -48,6 +51,7 @@ impl Setup {
             variables: Vec::new(),
             round_trip: None,
             cgroup: None,
+            volumes: Vec::new(),
             learner_volume: None,
             timeout: Duration::from_secs(240),
             start_timeout: Duration::from_secs(120),
@@ -62,8 +66,15 @@ impl Setup {
 struct Ports {
     client: u16,
     peer: u16,
+    /// Set if the other members connect through a delay.
+    proxy: Option<Proxy>,
+}
+
+impl Ports {
     /// The port through which the other members connect.
-    advertised: u16,
+    fn advertised(&self) -> u16 {
+        self.proxy.as_ref().map_or(self.peer, Proxy::port)
+    }
 }
 
 /// A cluster of one or more members. Dropping it kills them and deletes their data.
@@ -82,15 +93,13 @@ impl Server {
         let mut ports = Vec::new();
         for _ in 0..setup.members {
             let (client, peer) = (free_port()?, free_port()?);
-            let mut advertised = peer;
-            if let Some(round_trip) = setup.round_trip {
-                advertised = free_port()?;
-                delay::start(advertised, peer, round_trip / 2)?;
-            }
+            let proxy = setup
+                .round_trip
+                .map(|round_trip| Proxy::start(peer, round_trip));
             ports.push(Ports {
                 client,
                 peer,
-                advertised,
+                proxy: proxy.transpose()?,
             });
         }
         let mut server = Self {
@@ -134,16 +143,20 @@ impl Server {
         let scheme = if self.setup.tls { "https" } else { "http" };
         let url = |port: u16| format!("{scheme}://127.0.0.1:{port}");
         let cluster = self.ports.iter().enumerate();
-        let cluster = cluster.map(|(member, ports)| format!("m{member}={}", url(ports.advertised)));
+        let cluster =
+            cluster.map(|(member, ports)| format!("m{member}={}", url(ports.advertised())));
         let (name, ports) = (format!("m{index}"), &self.ports[index]);
-        let volume = self.setup.learner_volume.as_deref();
-        let volume = volume.filter(|_| index >= self.setup.members);
+        let volume = if index < self.setup.members {
+            self.setup.volumes.get(index).map(PathBuf::as_path)
+        } else {
+            self.setup.learner_volume.as_deref()
+        };
         let member = reeve_launch::Member {
             data_dir: volume.unwrap_or(self.directory()).join(&name),
             name,
             client_urls: url(ports.client),
             listen_peer_url: url(ports.peer),
-            peer_url: url(ports.advertised),
+            peer_url: url(ports.advertised()),
             initial_cluster: Vec::from_iter(cluster).join(","),
         };
         let mut flags = member.flags();
@@ -163,7 +176,7 @@ impl Server {
         self.ports.push(Ports {
             client: free_port()?,
             peer,
-            advertised: peer,
+            proxy: None,
         });
         self.setup
             .flags

@@ -6,7 +6,14 @@ use reeve_bench::compare::median;
 use reeve_bench::report::number::{number, spread};
 
 use crate::lab::Product;
-use crate::results::{Better, Measurement};
+use crate::results::{Better, Measurement, Value};
+
+/// Which cells show the range of their rounds.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Ranges {
+    All,
+    OfRatios,
+}
 
 /// One figure of all products.
 #[derive(Debug, Clone)]
@@ -14,7 +21,7 @@ pub(crate) struct Row {
     pub(crate) name: String,
     better: Better,
     /// By product, and then by round.
-    values: BTreeMap<Product, BTreeMap<u32, f64>>,
+    values: BTreeMap<Product, BTreeMap<u32, Value>>,
 }
 
 /// The figures of one benchmark, in the order of their measurement.
@@ -33,22 +40,77 @@ pub(crate) fn rows(measurements: &[Measurement], benchmark: &str) -> Vec<Row> {
             });
             let product = figure.product.unwrap_or(measurement.product);
             let rounds = rows[index].values.entry(product).or_default();
-            rounds.insert(measurement.round, figure.value);
+            rounds.insert(measurement.round, figure.value.clone());
+        }
+    }
+
+    // A measurement that failed as a whole has no figures, and an empty cell would hide that.
+    let failures = measurements
+        .iter()
+        .filter(|one| one.benchmark == benchmark && one.error.is_some());
+    for failure in failures {
+        for row in &mut rows {
+            let rounds = row.values.entry(failure.product).or_default();
+            rounds.insert(failure.round, Value::Failed("failed".to_owned()));
         }
     }
     rows
 }
 
+/// Counts such as round trips are exact, so they get no decimals that suggest a measured value.
+fn figure(value: f64) -> String {
+    if value < 100.0 && (value * 2.0).fract() == 0.0 {
+        value.to_string()
+    } else {
+        number(value)
+    }
+}
+
 impl Row {
-    fn median(&self, product: Product) -> Option<f64> {
-        median(self.values.get(&product)?.values().copied().collect())
+    fn rounds(&self, product: Product) -> impl Iterator<Item = &Value> {
+        self.values
+            .get(&product)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+    }
+
+    /// The median of the rounds that have a number.
+    pub(crate) fn median(&self, product: Product) -> Option<f64> {
+        median(self.rounds(product).filter_map(Value::number).collect())
+    }
+
+    fn cell(&self, product: Product, ranges: Ranges) -> String {
+        let Some(middle) = self.median(product) else {
+            return self
+                .rounds(product)
+                .next()
+                .map(Value::to_string)
+                .unwrap_or_default();
+        };
+        let mut numbers = Vec::from_iter(self.rounds(product).filter_map(Value::number));
+        numbers.sort_by(f64::total_cmp);
+
+        let mut cell = figure(middle);
+        if let [min, .., max] = numbers[..]
+            && figure(min) != figure(max)
+            && ranges == Ranges::All
+        {
+            cell += &format!(" ({} to {})", figure(min), figure(max));
+        }
+
+        let rounds = self.rounds(product).count();
+        if numbers.len() < rounds {
+            cell += &format!(", failed in {} of {rounds} rounds", rounds - numbers.len());
+        }
+        cell
     }
 
     /// Reeve's ratio to `other` in each round that measured both, in ascending order.
     fn ratios(&self, other: Product) -> Vec<f64> {
         let rounds = self.values.get(&Product::Reeve).into_iter().flatten();
-        let ratios =
-            rounds.filter_map(|(round, reeve)| Some(reeve / self.values.get(&other)?.get(round)?));
+        let ratios = rounds.filter_map(|(round, reeve)| {
+            Some(reeve.number()? / self.values.get(&other)?.get(round)?.number()?)
+        });
         let mut ratios: Vec<f64> = ratios.filter(|ratio| ratio.is_finite()).collect();
         ratios.sort_by(f64::total_cmp);
         ratios
@@ -70,28 +132,32 @@ impl Row {
 
     /// Whether etcd's median is better than Reeve's, or `None` if the row does not rank the two.
     pub(crate) fn etcd_wins(&self) -> Option<bool> {
-        let (etcd, reeve) = (self.median(Product::Etcd)?, self.median(Product::Reeve)?);
-        match self.better {
-            Better::Lower => Some(etcd < reeve),
-            Better::Higher => Some(etcd > reeve),
-            Better::Neither => None,
+        let products = [Product::Etcd, Product::Reeve];
+        let is_measured = products
+            .iter()
+            .all(|product| self.values.contains_key(product));
+        match (products.map(|product| self.median(product)), self.better) {
+            _ if !is_measured => None,
+            (_, Better::Neither) | ([None, None], _) => None,
+            ([Some(etcd), Some(reeve)], Better::Lower) => Some(etcd < reeve),
+            ([Some(etcd), Some(reeve)], Better::Higher) => Some(etcd > reeve),
+            // A server that failed loses.
+            ([etcd, _], _) => Some(etcd.is_some()),
         }
     }
 }
 
 /// A Markdown table without a final newline. It has only the columns that hold a value.
-pub(crate) fn markdown(rows: &[Row]) -> String {
+pub(crate) fn markdown(rows: &[Row], ranges: Ranges) -> String {
     let products = BTreeSet::from_iter(rows.iter().flat_map(|row| row.values.keys().copied()));
     let mut others = vec![Product::Etcd, Product::Baseline];
-    others.retain(|other| rows.iter().any(|row| !row.ratios(*other).is_empty()));
+    others.retain(|other| rows.iter().any(|row| !row.ratio_cell(*other).is_empty()));
     let mut headings = Vec::from_iter(products.iter().map(ToString::to_string));
     headings.extend(others.iter().map(|other| format!("Reeve / {other}")));
     let rule = "---:|".repeat(headings.len());
     let mut text = format!("| | {} |\n|---|{rule}", headings.join(" | "));
     for row in rows {
-        let medians = products.iter().map(|product| row.median(*product));
-        let mut cells =
-            Vec::from_iter(medians.map(|median| median.map(number).unwrap_or_default()));
+        let mut cells = Vec::from_iter(products.iter().map(|product| row.cell(*product, ranges)));
         cells.extend(others.iter().map(|other| row.ratio_cell(*other)));
         text += &format!("\n| {} | {} |", row.name, cells.join(" | "));
     }
@@ -101,7 +167,7 @@ pub(crate) fn markdown(rows: &[Row]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::results::{lower, tests::run_of};
+    use crate::results::{Figure, higher, lower, tests::run_of};
     use Product::{Etcd, Reeve};
 
     #[test]
@@ -125,7 +191,25 @@ mod tests {
             ),
         ]);
         let expected = "| | etcd | Reeve | Reeve / etcd |\n|---|---:|---:|---:|\n\
-            | CPU | 150 | 80.0 | 0.30 (0.10 to 0.50) |\n| RSS | 4.00 | 1.00 | 0.25 |";
-        assert_eq!(markdown(&rows(&run.measurements, "puts")), expected);
+            | CPU | 150 (100 to 200), failed in 1 of 3 rounds | 80 (10 to 100) | 0.30 (0.10 to 0.50) |\n\
+            | RSS | 4, failed in 1 of 2 rounds | 1 | 0.25 |";
+        assert_eq!(
+            markdown(&rows(&run.measurements, "puts"), Ranges::All),
+            expected
+        );
+    }
+
+    #[test]
+    fn a_failure_is_saved_and_shown_as_text_and_loses() {
+        let failed = Figure::failed("gets/s", Better::Higher, "did not start");
+        let failed = serde_json::from_str(&serde_json::to_string(&failed).unwrap()).unwrap();
+        let run = run_of(vec![
+            ("gets", Etcd, 1, vec![failed]),
+            ("gets", Reeve, 1, vec![higher("gets/s", 3228.0)]),
+        ]);
+
+        let rows = rows(&run.measurements, "gets");
+        assert!(markdown(&rows, Ranges::All).ends_with("| gets/s | did not start | 3,228 |"));
+        assert_eq!(rows[0].etcd_wins(), Some(false));
     }
 }

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
@@ -52,8 +53,10 @@ impl Volume {
     }
 
     fn unformatted(data: &Path) -> LabResult<Self> {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let (pid, number) = (std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let volume = Self {
-            directory: data.join(format!("reeve-lab-volume-{}", std::process::id())),
+            directory: data.join(format!("reeve-lab-volume-{pid}-{number}")),
             statistics: PathBuf::new(),
         };
         for path in [volume.mount_point(), volume.backing_directory()] {

@@ -10,7 +10,7 @@ use crate::bench::{Bench, completed};
 use crate::cold_store::{ColdStore, SHORT_LOG};
 use crate::error::{LabError, LabResult};
 use crate::lab::Product;
-use crate::results::{Figure, higher, lower, neutral};
+use crate::results::{Better, Figure, higher, lower, neutral};
 use crate::{files, print_line};
 
 const IOPS: u32 = 3000;
@@ -82,8 +82,8 @@ pub(super) const BEYOND_MEMORY: Benchmark = Benchmark {
     name: "beyond-memory",
     title: "gets on a store of four times the memory limit",
     method: "A member with 1 million values of 1,000 bytes and 20 of 200 KB reboots with a memory limit of 256 MiB. After 40,000 gets \
-        have filled its cache, 64 clients get uniformly random keys for 5 s. Only then does the volume have its limits. A rate of 0 means \
-        that the server exited or did not serve within 40 s.",
+        have filled its cache, 64 clients get uniformly random keys for 5 s. Only then does the volume have its limits. A server fails if \
+        it exits or does not serve within 40 s.",
     seconds: 50,
     measure: beyond_memory,
     ..COLD
@@ -198,8 +198,8 @@ fn compaction(bench: Bench<'_>, shortage: Shortage) -> LabResult<Vec<Figure>> {
         let compaction = scope.spawn(|| {
             let start = Instant::now();
             match store.compact() {
-                Err(_) if start.elapsed() >= COMPACTION_TIMEOUT => Ok(COMPACTION_TIMEOUT),
-                outcome => outcome,
+                Err(_) if start.elapsed() >= COMPACTION_TIMEOUT => Ok(None),
+                outcome => outcome.map(Some),
             }
         });
         let figures = store.write_steadily(name, 20, txns_per_second, |time| {
@@ -211,11 +211,16 @@ fn compaction(bench: Bench<'_>, shortage: Shortage) -> LabResult<Vec<Figure>> {
     let time = compacted.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     let reads = store.volume.reads_since(before)?;
 
+    let label = format!("{name}: time, s");
     figures.extend([
-        lower(
-            format!("{name}: time, s (30 means unfinished)"),
-            time.as_secs_f64(),
-        ),
+        match time {
+            Some(time) => lower(label, time.as_secs_f64()),
+            None => Figure::failed(
+                label,
+                Better::Lower,
+                format!("unfinished after {COMPACTION_TIMEOUT:?}"),
+            ),
+        },
         neutral(format!("{name}: read requests"), reads.requests),
     ]);
     Ok(figures)
@@ -234,7 +239,11 @@ fn beyond_memory(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
     match store.server.kill_and_restart() {
         Err(error) if bench.product == Product::Etcd => {
             print_line(format!("  {error}"));
-            return Ok(vec![higher(format!("{name}: gets/s"), 0.0)]);
+            return Ok(vec![Figure::failed(
+                format!("{name}: gets/s"),
+                Better::Higher,
+                "failed",
+            )]);
         }
         started => started?,
     };

@@ -18,6 +18,7 @@ pub(super) const DISTANCE: Benchmark = Benchmark {
     method: "Three members use TLS, and a proxy delays the traffic between them. At 20 ms, one client sends requests to a follower for \
         3 s. At 80 ms, the puts are spread over all members for 17 s.",
     seconds: 33,
+    has_tail_latency: true,
     measure: distance,
     ..DEFAULTS
 };
@@ -39,6 +40,7 @@ pub(super) const IOPS: Benchmark = Benchmark {
     method: "One member's volume is limited to 500 write requests and 125 MB per second, like a small cloud volume. It loads 200,000 \
         values of 560 bytes, and then receives 3,000 puts/s for 25 s.",
     seconds: 41,
+    has_tail_latency: true,
     measure: limited_iops,
     ..DEFAULTS
 };

@@ -38,6 +38,7 @@ pub(super) const ENCRYPTED: Benchmark = Benchmark {
     name: "encrypted",
     title: "a Kubernetes cluster that encrypts its objects",
     method: "1,000 nodes, at full rate for 12 s. The objects are random bytes, so Reeve's compression does not help.",
+    has_tail_latency: true,
     seconds: 23,
     measure: |bench| {
         control_plane(

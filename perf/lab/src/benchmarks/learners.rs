@@ -10,7 +10,7 @@ use crate::cgroup::Cgroup;
 use crate::command;
 use crate::error::{LabError, LabResult};
 use crate::lab::Product;
-use crate::results::{Figure, higher, lower, neutral};
+use crate::results::{Better, Figure, higher, lower, neutral};
 use crate::server::{Server, Setup, free_port};
 use crate::volume::Volume;
 
@@ -37,7 +37,7 @@ pub(super) const UNDER_LOAD: Benchmark = Benchmark {
     name: "busy-learner",
     title: "a new member of a large and busy cluster",
     method: "A learner joins one voter that holds 8 GiB of incompressible values of 10 KB. Clients overwrite 2,000 of them per second, or as \
-        many as the host sustains, and compact every minute. Both members share one disk. A time of 1,200 s means that etcd was stopped.",
+        many as the host sustains, and compact every minute. Both members share one disk.",
     needs_etcd: true,
     seconds: 600,
     measure: under_load,
@@ -109,7 +109,8 @@ fn join(
     if let Some((_, throttle)) = volume {
         throttle.add(server.pids()[1])?;
     }
-    if !catches_up(&mut server)? && bench.product == Product::Reeve {
+    let has_caught_up = catches_up(&mut server)?;
+    if !has_caught_up && bench.product == Product::Reeve {
         return Err(LabError::WrongResult(format!(
             "{name}: the learner did not catch up"
         )));
@@ -117,11 +118,18 @@ fn join(
     let elapsed = start.elapsed();
     let puts = server.status(0, RAFT_INDEX)? - first_index;
     load.check_running()?;
+
+    let label = format!("{name}: time to catch up, s");
     Ok(vec![
-        lower(
-            format!("{name}: time to catch up, s"),
-            elapsed.min(CATCH_UP_TIMEOUT).as_secs_f64(),
-        ),
+        if has_caught_up {
+            lower(label, elapsed.as_secs_f64())
+        } else {
+            Figure::failed(
+                label,
+                Better::Lower,
+                format!("unfinished after {CATCH_UP_TIMEOUT:?}"),
+            )
+        },
         neutral(format!("{name}: snapshots sent"), snapshots_sent(&server)?),
         higher(
             format!("{name}: puts/s meanwhile"),

@@ -11,6 +11,7 @@ mod peers;
 mod saturation;
 mod stores;
 mod sweep;
+mod zones;
 
 use crate::bench::Bench;
 use crate::error::{LabError, LabResult};
@@ -30,6 +31,8 @@ pub(crate) struct Benchmark {
     pub(crate) products: &'static [Product],
     /// Whether `publish` also measures the baseline. The other commands always do.
     pub(crate) guards_regressions: bool,
+    /// Whether it reports a tail latency, which one pause of the host can decide. `publish` measures it in every round.
+    pub(crate) has_tail_latency: bool,
     /// Whether it needs the binary of the cluster tests.
     pub(crate) is_cluster_test: bool,
     /// Whether it runs etcd itself, although etcd is not among its products.
@@ -48,6 +51,7 @@ const DEFAULTS: Benchmark = Benchmark {
     method: "",
     products: &[Product::Etcd, Product::Reeve],
     guards_regressions: false,
+    has_tail_latency: false,
     is_cluster_test: false,
     needs_etcd: false,
     shown: &[],
@@ -56,10 +60,12 @@ const DEFAULTS: Benchmark = Benchmark {
 };
 
 /// All benchmarks in the order of measurement. A time limit cuts off the last ones.
-pub(crate) const ALL: [&Benchmark; 33] = [
+pub(crate) const ALL: [&Benchmark; 35] = [
     &everyday::CLUSTER,
     &everyday::WATCHERS,
     &interference::DISTANCE,
+    &zones::ROUND_TRIPS,
+    &zones::LOAD,
     &saturation::SUSTAINED,
     &saturation::PUTS,
     &saturation::GETS,

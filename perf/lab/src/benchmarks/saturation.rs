@@ -32,6 +32,7 @@ pub(super) const PUTS: Benchmark = Benchmark {
     method: "On a new store, one client sends puts for 4 s and gets for 1 s. Then 1,000 clients on 100 connections send puts for 6 s, \
         after a warm-up of 2 s and without compaction. The synced write is a 4 KiB overwrite plus fsync, measured just before.",
     seconds: 19,
+    has_tail_latency: true,
     measure: puts,
     ..DEFAULTS
 };
@@ -52,6 +53,7 @@ pub(super) const MEMBERS: Benchmark = Benchmark {
     title: "one client's puts on three members",
     method: "One client sends puts for 3 s to the leader of three members, and then to a follower.",
     seconds: 13,
+    has_tail_latency: true,
     measure: members,
     ..DEFAULTS
 };
@@ -74,6 +76,7 @@ pub(super) const FAN_OUT: Benchmark = Benchmark {
     title: "1,000 watchers of one key",
     method: "One member receives 20 puts/s of the watched key for 5 s. Lag is the time from sending a put to receiving its event.",
     seconds: 18,
+    has_tail_latency: true,
     measure: fan_out,
     ..DEFAULTS
 };

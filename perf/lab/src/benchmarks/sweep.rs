@@ -91,9 +91,9 @@ mod tests {
             etcd is cheaper in 1 of 2 cases.\n\n| json/hashkv | 1.0 | 1.0 | 3.00 |\n";
         let run = run_of(vec![("sweep", Product::Reeve, 1, parse(output))]);
         let expected = "| | etcd | Reeve | Reeve / etcd |\n|---|---:|---:|---:|\n\
-            | `small/get`: CPU, µs | 80.0 | 20.0 | 0.25 |\n| `json/hashkv`: CPU, µs | 10.0 | 30.0 | 3.00 |";
+            | `small/get`: CPU, µs | 80 | 20 | 0.25 |\n| `json/hashkv`: CPU, µs | 10 | 30 | 3.00 |";
         assert_eq!(
-            table::markdown(&table::rows(&run.measurements, "sweep")),
+            table::markdown(&table::rows(&run.measurements, "sweep"), table::Ranges::All),
             expected
         );
     }
