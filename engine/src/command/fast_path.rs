@@ -176,6 +176,13 @@ pub(super) fn must_understand(buffer: &[u8]) -> Option<u64> {
     (!input.has_failed.get()).then_some(bits)
 }
 
+/// Whether the command is a put, a delete or a transaction. The rest of the command is not checked.
+#[must_use]
+pub fn changes_only_keys(buffer: &[u8]) -> bool {
+    let kind = Input::new(buffer).root().byte(command::BODY_TYPE);
+    matches!(kind, command::PUT | command::DELETE_RANGE | command::TXN)
+}
+
 /// The key of a put, or of a transaction's first compare. The rest of the command is not checked.
 pub(crate) fn first_key(buffer: &[u8]) -> Option<&[u8]> {
     let input = Input::new(buffer);

@@ -33,6 +33,8 @@ pub use crate::rows::Refusal;
 pub use alarm::{Alarm, AlarmCause};
 pub use auth::AuthCommand;
 pub use encode::Encoder;
+#[doc(hidden)]
+pub use fast_path::changes_only_keys;
 pub use interval::Interval;
 pub use mark::{IDENTITY_FORMAT, TimeMark};
 pub use parse::{CommandError, has_packed_values};

@@ -24,6 +24,8 @@ bugs! {
     ClockInSeconds = "clock-in-seconds",
     /// Administrative requests are authorized without confirming that the auth state is current.
     StaleAuthState = "stale-auth-state",
+    /// A command that the leader has refused for its auth stamp is proposed again without the stamp.
+    RetriedWithoutStamp = "retried-without-stamp",
     /// WAL replay issues expired simple tokens again.
     TokenReplayed = "token-replayed",
     /// A password change does not revoke the user's simple tokens.

@@ -4,13 +4,16 @@ use super::errors;
 use super::failover::unless_left_behind;
 use super::require_leader::check_leader;
 use crate::protocols::grpc::{Method, RequestContext, Router, Status};
-use crate::replica::sequencer::{Failure, Lane, SequencerHandle};
+use crate::replica::auth::Proposer;
+use crate::replica::sequencer::{Failure, Lane, Outcome, SequencerHandle};
 use crate::runtime::planted::{Bug, is_planted};
-use crate::runtime::reactor::{self, yield_if_needed};
+use crate::runtime::reactor::{self, Priority, yield_if_needed};
 use futures_lite::future;
 use reeve_api::policy::{self, Freshness, Rule};
 use reeve_engine::auth::{AuthRefusal, Need, PermissionCheck};
+use reeve_engine::command::Body;
 use reeve_engine::mvcc::{Budget, Step};
+use reeve_node::AuthStamp;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -116,7 +119,14 @@ async fn admit(
     match policy.rule {
         Rule::Public | Rule::Request => Ok(()),
         Rule::User => handle.require_user(context),
-        Rule::Root => handle.require(context, &[Need::Root]).await,
+        Rule::Root => match handle.require(context, &[Need::Root]).await {
+            // This member may have yet to apply the entry that gives the caller the role.
+            Err(_) if policy.freshness == Freshness::InHandler => {
+                check_leader(handle, context)?;
+                handle.require_current_root(context).await
+            }
+            outcome => outcome,
+        },
     }
 }
 
@@ -180,17 +190,55 @@ impl SequencerHandle {
         self.require(context, &[Need::Root]).await
     }
 
-    /// Waits until this member's state is recent enough to authorize a lease request. Permissions on a lease depend on its keys, so
-    /// with auth enabled this waits like a linearizable read. With auth disabled, it only confirms that auth is still disabled. An
-    /// earlier confirmation cannot be reused, because `auth enable` may have been acknowledged since.
-    pub(crate) async fn confirm_for_leases(&self) -> Result<(), Failure> {
-        if !self.published.auth().enabled {
-            self.confirm_auth_state().await?;
+    /// Authorizes an existing user against this member's auth state, and returns the stamp with which the leader can check that the
+    /// state is current. Returns `None` if the caller must confirm the state instead: a refusal may be due to a stale state, and a
+    /// single voter needs no message for a confirmation.
+    pub(super) async fn stamp(
+        &self,
+        context: &RequestContext,
+        needs: &[Need<'_>],
+    ) -> Option<AuthStamp> {
+        if self.published.reads_are_linearizable() {
+            return None;
         }
-        if self.published.auth().enabled {
-            self.linearizable().await?;
+        // The index is read first, so that the check sees at least the auth changes up to it.
+        let stamp = AuthStamp(self.published.applied());
+        let authorized = self.require_existing_user(context, needs).await;
+        authorized.ok().map(|()| stamp)
+    }
+
+    /// Waits until this member can judge the caller by the cluster's current auth state. An earlier confirmation cannot be reused,
+    /// because a change may have been acknowledged since.
+    pub(super) async fn confirm_caller(&self, context: &RequestContext) -> Result<(), Failure> {
+        self.confirm_auth_state().await?;
+        if self.published.auth().enabled && self.is_token_ahead(context) {
+            self.wait_for_token_entry(context).await?;
         }
         Ok(())
+    }
+
+    /// Proposes a command whose caller is not checked when it is applied. The caller must be an existing user with `needs`,
+    /// according to the cluster's current auth state.
+    pub(super) async fn authorize_and_propose(
+        &self,
+        context: &RequestContext,
+        needs: &[Need<'_>],
+        body: &Body<'_>,
+        priority: Priority,
+    ) -> Result<Outcome, Status> {
+        if let Some(stamp) = self.stamp(context, needs).await {
+            let proposer = Proposer::StampedClient(context, stamp);
+            match self.propose(proposer, body, priority).await {
+                Err(Failure::StampRefused) => {}
+                outcome => return Ok(outcome),
+            }
+        }
+
+        self.confirm_caller(context).await?;
+        self.require_existing_user(context, needs).await?;
+        Ok(self
+            .propose(Proposer::Client(context), body, priority)
+            .await)
     }
 
     /// Fails if auth is enabled and the call has no valid credentials.
@@ -204,6 +252,29 @@ impl SequencerHandle {
             0 => Err(AuthRefusal::UserEmpty.into()),
             _ => Ok(()),
         }
+    }
+
+    /// As [`SequencerHandle::require`], but the caller must also be a user that exists.
+    pub(super) async fn require_existing_user(
+        &self,
+        context: &RequestContext,
+        needs: &[Need<'_>],
+    ) -> Result<(), Status> {
+        let state = self.published.auth();
+        if !state.enabled {
+            return Ok(());
+        }
+        self.require(context, needs).await?;
+
+        let caller = self.access.identify(context, &state)?;
+        if caller.revision == 0 {
+            return Err(AuthRefusal::UserEmpty.into());
+        }
+        let exists = self.read(|reader| self.access.has_user(&reader.view(), &caller.user));
+        if !exists.await? {
+            return Err(AuthRefusal::Denied.into());
+        }
+        Ok(())
     }
 
     /// Whether the call's token was issued by a Raft entry that this member has not applied yet.

@@ -251,6 +251,7 @@ impl From<Failure> for Status {
             Failure::BadTransferee => bad_transferee(),
             // Only membership changes fail with `Busy`, and they retry it until they time out.
             Failure::Busy => timed_out(),
+            Failure::StampRefused => auth_state_outdated(),
             Failure::TimedOut => timed_out(),
             Failure::LeaderFailed => timed_out_leader_failed(),
             Failure::ConnectionLost => timed_out_connection_lost(),

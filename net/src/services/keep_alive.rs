@@ -18,7 +18,7 @@ use reeve_api::etcdserverpb as pb;
 use reeve_engine::auth::Need;
 use reeve_engine::command::Interval;
 use reeve_engine::mvcc::State;
-use reeve_node::{LeaseRequest, LeaseResponse};
+use reeve_node::{AuthStamp, LeaseRequest, LeaseResponse};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -39,6 +39,29 @@ struct RenewedBatch {
     leases: Vec<(i64, i64)>,
     /// Ends the stream after these responses.
     failure: Option<Status>,
+}
+
+impl RenewedBatch {
+    fn new(
+        header: pb::ResponseHeader,
+        ids: Vec<i64>,
+        responses: Vec<LeaseResponse>,
+    ) -> Result<Self, Status> {
+        let mut leases = Vec::with_capacity(ids.len());
+        for (id, response) in ids.into_iter().zip(responses) {
+            let LeaseResponse::KeptAlive(ttl) = response else {
+                let text = format!("unexpected response to a keepalive: {response:?}");
+                return Err(Status::internal(text));
+            };
+            count(Count::LeasesRenewed, u64::from(ttl > 0));
+            leases.push((id, ttl));
+        }
+        Ok(RenewedBatch {
+            header: Some(header),
+            leases,
+            failure: None,
+        })
+    }
 }
 
 struct Stream {
@@ -162,41 +185,54 @@ async fn try_renew(
     context: &RequestContext,
     mut ids: Vec<i64>,
 ) -> Result<RenewedBatch, Status> {
+    if is_planted(Bug::KeepAliveNotForwarded) {
+        let responses = vec![LeaseResponse::KeptAlive(1); ids.len()];
+        return RenewedBatch::new(header(handle).await?, ids, responses);
+    }
+    let renewals = |ids: &[i64]| ids.iter().copied().map(LeaseRequest::KeepAlive).collect();
+
+    // Without the root role, the permission depends on the keys of the leases, which a stamp does not cover.
+    if let Some(stamp) = handle.stamp(context, &[Need::Root]).await {
+        // The header is built before the renewal, as in etcd.
+        let header = header(handle).await?;
+        if let Some(responses) = query_with_stamp(handle, renewals(&ids), stamp).await? {
+            return RenewedBatch::new(header, ids, responses);
+        }
+    }
+
+    let refused = authorize(handle, context, &ids).await?;
+    let header = header(handle).await?;
+    let (allowed, failure) = refused.unzip();
+    ids.truncate(allowed.unwrap_or(ids.len()));
+    let responses = if ids.is_empty() {
+        Vec::new()
+    } else {
+        query_leader(handle, renewals(&ids)).await?
+    };
+    Ok(RenewedBatch {
+        failure,
+        ..RenewedBatch::new(header, ids, responses)?
+    })
+}
+
+/// Authorizes renewals against the cluster's current auth state. Returns the position of the first lease that the caller may not
+/// renew, and the reason.
+async fn authorize(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    ids: &[i64],
+) -> Result<Option<(usize, Status)>, Status> {
     handle.confirm_auth_state().await.map_err(leader_error)?;
     // The stream may have been admitted before this member had enabled auth.
     handle.wait_for_stream_token(context).await?;
-    handle.require_user(context)?;
-    let is_allowed = is_certainly_allowed(handle, context, &ids).await;
-    if !is_allowed {
-        // Whether to refuse depends on the current keys of the leases.
-        handle.linearizable().await.map_err(leader_error)?;
+    handle.require_existing_user(context, &[]).await?;
+    if is_certainly_allowed(handle, context, ids).await {
+        return Ok(None);
     }
-    let mut renewed = RenewedBatch {
-        // The header is built before the renewal, as in etcd.
-        header: Some(header(handle).await?),
-        ..RenewedBatch::default()
-    };
-    if !is_allowed && let Some((index, status)) = first_refused(handle, context, &ids).await {
-        ids.truncate(index);
-        renewed.failure = Some(status);
-    }
-    if ids.is_empty() {
-        return Ok(renewed);
-    }
-    if is_planted(Bug::KeepAliveNotForwarded) {
-        renewed.leases = ids.into_iter().map(|id| (id, 1)).collect();
-        return Ok(renewed);
-    }
-    let requests = ids.iter().copied().map(LeaseRequest::KeepAlive).collect();
-    for (id, response) in ids.into_iter().zip(query_leader(handle, requests).await?) {
-        let LeaseResponse::KeptAlive(ttl) = response else {
-            let text = format!("unexpected response to a keepalive: {response:?}");
-            return Err(Status::internal(text));
-        };
-        count(Count::LeasesRenewed, u64::from(ttl > 0));
-        renewed.leases.push((id, ttl));
-    }
-    Ok(renewed)
+
+    // Whether to refuse depends on the current keys of the leases.
+    handle.linearizable().await.map_err(leader_error)?;
+    Ok(first_refused(handle, context, ids).await)
 }
 
 /// Whether the caller may renew all the leases, whatever the effect of the entries that this member has yet to apply. This spares a
@@ -253,7 +289,24 @@ pub(super) async fn query_leader(
     handle: &SequencerHandle,
     requests: Vec<LeaseRequest>,
 ) -> Result<Vec<LeaseResponse>, Status> {
-    let reply = handle.query_leases(LeaseQuery::Leader(requests)).await;
+    let query = LeaseQuery::Leader(requests, None);
+    responses_of(handle.query_leases(query).await)
+}
+
+/// Like [`query_leader`], but returns `None` if the leader does not accept the stamp.
+pub(super) async fn query_with_stamp(
+    handle: &SequencerHandle,
+    requests: Vec<LeaseRequest>,
+    stamp: AuthStamp,
+) -> Result<Option<Vec<LeaseResponse>>, Status> {
+    let query = LeaseQuery::Leader(requests, Some(stamp));
+    match handle.query_leases(query).await {
+        Err(Failure::StampRefused) => Ok(None),
+        reply => responses_of(reply).map(Some),
+    }
+}
+
+fn responses_of(reply: Result<Reply, Failure>) -> Result<Vec<LeaseResponse>, Status> {
     match reply.map_err(leader_error)? {
         Reply::Lease(responses) => Ok(responses),
         other => Err(Status::internal(format!(

@@ -17,6 +17,7 @@ use prost::Message;
 use reeve_api::etcdserverpb as pb;
 use reeve_api::etcdserverpb::kv_methods;
 use reeve_engine::apply::Applied;
+use reeve_engine::auth::Need;
 use reeve_engine::command::{Body, Compact};
 use std::rc::Rc;
 
@@ -228,8 +229,8 @@ async fn compact(
         revision: request.revision,
         physical: request.physical,
     });
-    let proposer = Proposer::Client(&context);
-    match handle.propose(proposer, &body, Priority::System).await {
+    let proposed = handle.authorize_and_propose(&context, &[Need::Root], &body, Priority::System);
+    match proposed.await? {
         Ok(Applied::Compacted {
             revision,
             compacted,

@@ -1,12 +1,11 @@
 //! The Lease service.
 
-use super::keep_alive::{header, keep_alive, leader_error, query_leader};
+use super::keep_alive::{header, keep_alive, leader_error, query_leader, query_with_stamp};
 use super::kv::unexpected;
 use super::require_leader::{check_leader, with_leader};
 use super::{encode, errors};
 use crate::metrics::{Count, DurationHistogram, count, observe};
 use crate::protocols::grpc::{RequestContext, Router, Status, decode};
-use crate::replica::auth::Proposer;
 use crate::replica::sequencer::{Lane, LeaseQuery, Reply, SequencerHandle};
 use crate::runtime::reactor::{Priority, yield_if_needed};
 use bytes::Bytes;
@@ -117,14 +116,10 @@ pub(super) async fn grant_lease(
     id: i64,
     ttl: i64,
 ) -> Result<pb::LeaseGrantResponse, Status> {
-    // Authenticate here: permissions are not checked when a grant is applied, and locks and elections call this function without
-    // the router's check.
-    handle.confirm_for_leases().await?;
-    handle.require_user(context)?;
     let ttl = clamp_ttl(ttl, handle.settings.minimum_lease_ttl);
     let body = Body::LeaseGrant(LeaseGrant { id, ttl });
-    let proposer = Proposer::Client(context);
-    match handle.propose(proposer, &body, Priority::Client).await {
+    let proposed = handle.authorize_and_propose(context, &[], &body, Priority::Client);
+    match proposed.await? {
         Ok(Applied::LeaseGranted { revision, id, ttl }) => {
             count(Count::LeasesGranted, 1);
             // Cap the TTL so that a few very long leases cannot overflow the histogram's sum.
@@ -148,14 +143,13 @@ async fn revoke(
 ) -> Result<Bytes, Status> {
     check_leader(&handle, &context)?;
     let request: pb::LeaseRevokeRequest = decode(message)?;
-    handle.confirm_for_leases().await?;
-    handle.require_user(&context)?;
     let body = Body::LeaseRevoke(LeaseRevoke {
         id: request.id,
         expired_in_term: 0,
     });
-    let proposer = Proposer::Client(&context);
-    match handle.propose(proposer, &body, Priority::Client).await {
+    // Applying checks the permissions on the lease's keys, but lets any caller revoke a lease without keys.
+    let proposed = handle.authorize_and_propose(&context, &[], &body, Priority::Client);
+    match proposed.await? {
         Ok(Applied::LeaseRevoked { revision, .. }) => {
             Ok(encode::header_only(&handle.header(revision)))
         }
@@ -169,9 +163,7 @@ async fn time_to_live(
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
     check_leader(&handle, &context)?;
-    handle.confirm_for_leases().await.map_err(leader_error)?;
-    handle.require_user(&context)?;
-    let responses = query_leader(&handle, vec![LeaseRequest::TimeToLive(request.id)]).await?;
+    let responses = query_time_to_live(&handle, &context, request.id).await?;
     let [LeaseResponse::TimeToLive(times)] = responses[..] else {
         return Err(Status::internal(format!(
             "unexpected response to a TTL request: {responses:?}"
@@ -194,6 +186,23 @@ async fn time_to_live(
         response.keys = attached_keys(&handle, &context, request.id).await?;
     }
     Ok(response)
+}
+
+async fn query_time_to_live(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    id: i64,
+) -> Result<Vec<LeaseResponse>, Status> {
+    let requests = || vec![LeaseRequest::TimeToLive(id)];
+    if let Some(stamp) = handle.stamp(context, &[]).await
+        && let Some(responses) = query_with_stamp(handle, requests(), stamp).await?
+    {
+        return Ok(responses);
+    }
+
+    handle.confirm_caller(context).await.map_err(leader_error)?;
+    handle.require_existing_user(context, &[]).await?;
+    query_leader(handle, requests()).await
 }
 
 async fn attached_keys(

@@ -89,6 +89,16 @@ impl Queue {
         }
     }
 
+    /// A request for the number of keys. Unlike [`Queue::first`], it does not have to sort them.
+    fn count(&self) -> RangeRequest<'_> {
+        RangeRequest {
+            key: &self.start,
+            range_end: &self.end,
+            count_only: true,
+            ..RangeRequest::default()
+        }
+    }
+
     /// A request for the newest key that was created before `revision`.
     fn last_before(&self, revision: i64) -> RangeRequest<'_> {
         RangeRequest {
@@ -112,6 +122,8 @@ pub(super) struct QueueEntry {
     pub(super) store_revision: i64,
     /// The key's value, if it already existed.
     pub(super) value_before: Option<Bytes>,
+    /// Whether the key was the oldest of its queue at `store_revision`.
+    is_first: bool,
     /// Whether dropping this deletes the key.
     delete_on_drop: bool,
 }
@@ -164,10 +176,14 @@ impl LockElectionContext {
             key: &key,
             ..RangeRequest::default()
         };
+        let first = RangeRequest {
+            keys_only: true,
+            ..queue.first()
+        };
         let txn = Txn {
             compares: vec![created_at(&key, 0)],
-            success: vec![Operation::Put(put)],
-            failure: vec![Operation::Range(get)],
+            success: vec![Operation::Put(put), Operation::Range(queue.count())],
+            failure: vec![Operation::Range(get), Operation::Range(first)],
         };
         // Create the `QueueEntry` in the callback. If the client has disconnected by then, the entry is dropped, which deletes its
         // key.
@@ -191,7 +207,13 @@ impl LockElectionContext {
         queue: &Queue,
         entry: &mut QueueEntry,
     ) -> Result<Option<i64>, Status> {
+        if entry.is_first {
+            entry.delete_on_drop = false;
+            return Ok(Some(entry.store_revision));
+        }
+
         loop {
+            // A member that lags could otherwise grant the lock long after the client's lease has expired.
             self.handle.linearizable().await?;
             let (revision, older) = read_key_values(
                 &self.handle,
@@ -307,12 +329,20 @@ impl QueueEntry {
         };
         let (revision, value_before) =
             before.map_or((store_revision, None), |(at, value)| (at, Some(value)));
+        let is_first = match result.results.get(1) {
+            Some(OperationResult::Range { count, .. }) if result.succeeded => *count == 1,
+            Some(OperationResult::Range { pairs, .. }) => {
+                pairs.iter().next().is_some_and(|first| *first.key == *key)
+            }
+            _ => false,
+        };
         Ok(QueueEntry {
             handle,
             context,
             key,
             revision,
             store_revision,
+            is_first,
             // Delete only a key that this call created, because another call may rely on a key that already existed.
             delete_on_drop: result.succeeded,
             value_before,

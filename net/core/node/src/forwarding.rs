@@ -12,6 +12,7 @@
 //! Because a message is valid only in its term, a command forwarded in term T can only become an entry of term T. Once the sender
 //! has applied an entry of a later term without seeing the command, the command is certainly lost and may be proposed again.
 
+use crate::AuthStamp;
 use bytes::Bytes;
 use reeve_engine::command::{Command, RequestId};
 use reeve_raft::{MemberId, ProposalId};
@@ -55,6 +56,9 @@ struct SentGroup {
 #[derive(Debug)]
 pub(crate) struct Forwarding {
     waiting: Vec<Bytes>,
+    /// The waiting commands that have a stamp, and the oldest of their stamps. They get groups of their own, because the leader
+    /// refuses a group as a whole.
+    stamped: Option<(AuthStamp, Vec<Bytes>)>,
     /// Sent groups, oldest first.
     in_flight: VecDeque<SentGroup>,
     /// Term and tick at which each of this process's unanswered requests was sent, by sequence number.
@@ -73,6 +77,7 @@ impl Forwarding {
         let incarnation_hash = incarnation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Forwarding {
             waiting: Vec::new(),
+            stamped: None,
             in_flight: VecDeque::new(),
             unanswered: BTreeMap::new(),
             nonce,
@@ -115,12 +120,31 @@ impl Forwarding {
         self.waiting.push(command);
     }
 
+    /// Like [`Self::add`], for a command that the leader must append only if it accepts the stamp.
+    pub(crate) fn add_stamped(&mut self, command: Bytes, stamp: AuthStamp) {
+        let (oldest, commands) = self.stamped.get_or_insert((stamp, Vec::new()));
+        *oldest = stamp.min(*oldest);
+        commands.push(command);
+    }
+
     /// Groups the waiting commands, which are sent in `term`.
     pub(crate) fn take_groups(&mut self, term: u64) -> Vec<Group> {
+        let waiting = std::mem::take(&mut self.waiting);
+        let mut groups = self.split(waiting, term);
+        if let Some((stamp, commands)) = self.stamped.take() {
+            for mut group in self.split(commands, term) {
+                stamp.add_to(&mut group.commands);
+                groups.push(group);
+            }
+        }
+        groups
+    }
+
+    fn split(&mut self, waiting: Vec<Bytes>, term: u64) -> Vec<Group> {
         let mut groups = Vec::new();
         let mut commands = Vec::new();
         let mut bytes = 0;
-        for command in std::mem::take(&mut self.waiting) {
+        for command in waiting {
             bytes += command.len();
             commands.push(command);
             if bytes >= GROUP_BYTES {
@@ -205,7 +229,7 @@ impl Forwarding {
     /// Asserts the invariants that hold between turns.
     pub(crate) fn check_invariants(&self) {
         debug_assert!(
-            self.waiting.is_empty(),
+            self.waiting.is_empty() && self.stamped.is_none(),
             "a turn must forward or reject all queued commands"
         );
     }

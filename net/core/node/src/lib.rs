@@ -14,6 +14,7 @@
 
 mod applied_entries;
 mod apply;
+mod auth_stamp;
 mod checkpoint_reason;
 mod deprecated;
 mod error;
@@ -34,6 +35,8 @@ mod usable_checkpoints;
 mod writes;
 
 pub use apply::{CommandResult, LongEntry};
+#[doc(hidden)]
+pub use auth_stamp::AuthStamp;
 pub use checkpoint_reason::CheckpointReason;
 #[allow(deprecated)]
 pub use deprecated::{

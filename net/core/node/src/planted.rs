@@ -26,6 +26,10 @@ enum Bug {
     EntryLost,
     /// A former leader keeps expiring leases.
     LeaseExpiredByOldLeader,
+    /// The leader accepts a request that was authorized against an outdated auth state.
+    AuthBarrierIgnored,
+    /// The leader answers a forwarded lease request although it has yet to apply a grant or revocation of that lease.
+    PendingGrantIgnored,
     /// The first entry after startup is applied twice.
     EntryAppliedTwice,
     /// A leader that makes no progress stays the leader for as long as its heartbeats arrive.
@@ -33,7 +37,7 @@ enum Bug {
 }
 
 #[cfg(feature = "planted-bugs")]
-const BUGS_BY_NAME: [(&str, Bug); 16] = [
+const BUGS_BY_NAME: &[(&str, Bug)] = &[
     (
         "vote-not-synced",
         Bug::Consensus(reeve_raft::PlantedBug::VoteNotSynced),
@@ -72,6 +76,8 @@ const BUGS_BY_NAME: [(&str, Bug); 16] = [
         Bug::Engine(reeve_engine::PlantedBug::WatchEventLost),
     ),
     ("lease-expired-by-old-leader", Bug::LeaseExpiredByOldLeader),
+    ("auth-barrier-ignored", Bug::AuthBarrierIgnored),
+    ("pending-grant-ignored", Bug::PendingGrantIgnored),
     ("entry-applied-twice", Bug::EntryAppliedTwice),
     ("unwell-leader-stays", Bug::UnwellLeaderStays),
 ];
@@ -113,6 +119,14 @@ impl Planted {
 
     pub(crate) fn lets_old_leaders_expire(self) -> bool {
         self.bug == Some(Bug::LeaseExpiredByOldLeader)
+    }
+
+    pub(crate) fn ignores_auth_barrier(self) -> bool {
+        self.bug == Some(Bug::AuthBarrierIgnored)
+    }
+
+    pub(crate) fn ignores_pending_grants(self) -> bool {
+        self.bug == Some(Bug::PendingGrantIgnored)
     }
 
     pub(crate) fn applies_twice(self) -> bool {
@@ -173,6 +187,14 @@ impl Planted {
     }
 
     pub(crate) fn lets_old_leaders_expire(self) -> bool {
+        false
+    }
+
+    pub(crate) fn ignores_auth_barrier(self) -> bool {
+        false
+    }
+
+    pub(crate) fn ignores_pending_grants(self) -> bool {
         false
     }
 

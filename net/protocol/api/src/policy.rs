@@ -59,8 +59,7 @@ pub enum Rule {
 pub enum Freshness {
     /// No extra check. The request is authorized when it is applied, or against the same version of the store that it reads.
     WithRequest,
-    /// No check in the router. The handler confirms the auth state itself, either after the checks that need no quorum or once per
-    /// batch.
+    /// No check in the router. The handler confirms the auth state itself, or has the leader check it together with the request.
     InHandler,
     /// The router confirms with a quorum that the auth state is current, even if auth is disabled on this member.
     Confirmed,
@@ -103,7 +102,7 @@ pub const POLICIES: &[Policy] = &[
     row(kv::DELETE_RANGE,             Request, WithRequest, Voters, Some(NonRetryable), Some("DeleteRange"), &["kv/deleterange"]),
     row(kv::TXN,                      Request, WithRequest, Voters, Some(NonRetryable), Some("Txn"), &["kv/txn"]),
     row(kv::RANGE_STREAM,             Request, WithRequest, Voters, Some(ServerStream), None, &[]),
-    row(kv::COMPACT,                  Root,    Confirmed,   Voters, Some(NonRetryable), Some("Compaction"), &["kv/compaction"]),
+    row(kv::COMPACT,                  Root,    InHandler,   Voters, Some(NonRetryable), Some("Compaction"), &["kv/compaction"]),
 
     // Each watcher is authorized when it is created.
     row(watch::WATCH,                 Request, InHandler,   Voters, Some(Watch),        None, &["watch"]),

@@ -8,6 +8,7 @@ use reeve_engine::btree::View;
 use reeve_engine::command::Refusal;
 use reeve_engine::mvcc::{Budget, Step};
 use reeve_engine::pages::Outcome;
+use reeve_node::AuthStamp;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ const MAX_CACHED_TOKENS: usize = 4096;
 pub(crate) enum Proposer<'a> {
     /// The client that sent this request.
     Client(&'a RequestContext),
+    /// The same, if the command is not authorized when it is applied, and this member has not confirmed its auth state.
+    StampedClient(&'a RequestContext, AuthStamp),
     /// This member itself. Commands that require a permission are rejected.
     Member,
     /// A client in an Authenticate request, whose password was checked at this auth revision.
@@ -141,6 +144,12 @@ impl Access {
         })
     }
 
+    /// Whether the user exists in `view`. A JWT or a certificate stays valid after its user has been deleted.
+    pub(crate) fn has_user(&self, view: &impl View, user: &[u8]) -> Outcome<bool> {
+        let (state, mut cache) = (AuthState::load(view)?, self.permission_cache.borrow_mut());
+        Ok(cache.of(view, &state, user)?.is_some())
+    }
+
     /// Checks that `token` belongs to a user with the root role, and returns the refusal if it does not. Always passes while auth
     /// is disabled. Used for HTTP endpoints outside gRPC.
     pub(crate) fn root_refusal(
@@ -201,12 +210,16 @@ impl Access {
         state: &AuthState,
     ) -> Result<CallerIdentity, AuthRefusal> {
         match proposer {
-            Proposer::Client(context) if state.enabled => self.identify(context, state),
+            Proposer::Client(context) | Proposer::StampedClient(context, _) if state.enabled => {
+                self.identify(context, state)
+            }
             Proposer::LoggingIn(revision) => Ok(CallerIdentity {
                 revision,
                 ..CallerIdentity::default()
             }),
-            Proposer::Client(_) | Proposer::Member => Ok(CallerIdentity::default()),
+            Proposer::Client(_) | Proposer::StampedClient(..) | Proposer::Member => {
+                Ok(CallerIdentity::default())
+            }
         }
     }
 }

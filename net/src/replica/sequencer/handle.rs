@@ -25,6 +25,7 @@ use reeve_engine::command::{
     Body, Encoder, Header, PACKED_VALUE_FORMAT, Refusal, RequestId, ValueEncoding, check, size,
 };
 use reeve_engine::pages::{Outcome as PageOutcome, PageAccessError};
+use reeve_node::AuthStamp;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::rc::Rc;
@@ -169,7 +170,7 @@ impl SequencerHandle {
         let bytes = size::message_bytes(body);
         adjust_gauge(Gauge::ProposalsPending, 1);
         let (pending, origin) = match proposer {
-            Proposer::Client(context) => {
+            Proposer::Client(context) | Proposer::StampedClient(context, _) => {
                 let client = &context.connection.load;
                 let (pending, origin) =
                     PendingWrite::new(&self.pending_writes, client, &caller.user, body);
@@ -184,7 +185,11 @@ impl SequencerHandle {
             Ok(ticket) => ticket,
             Err(waiter) => return waiter(Err(Failure::TooManyRequests)),
         };
-        if let Err(failure) = self.send_command(ticket, &caller, body, origin, priority) {
+        let stamp = match proposer {
+            Proposer::StampedClient(_, stamp) => Some(stamp),
+            _ => None,
+        };
+        if let Err(failure) = self.send_command(ticket, &caller, stamp, body, origin, priority) {
             self.abandon(ticket, failure);
         }
     }
@@ -201,7 +206,10 @@ impl SequencerHandle {
         Box::new(move |reply| {
             drop(pending);
             adjust_gauge(Gauge::ProposalsPending, -1);
-            let has_failed = !matches!(reply, Ok(_) | Err(Failure::Refused(_)));
+            let has_failed = !matches!(
+                reply,
+                Ok(_) | Err(Failure::Refused(_) | Failure::StampRefused)
+            );
             count(Count::ProposalsFailed, u64::from(has_failed));
 
             waiter(match reply {
@@ -221,6 +229,7 @@ impl SequencerHandle {
         &self,
         ticket: Ticket,
         caller: &auth::CallerIdentity,
+        stamp: Option<AuthStamp>,
         body: &Body<'_>,
         origin: Origin,
         priority: Priority,
@@ -241,6 +250,7 @@ impl SequencerHandle {
         let submission = Submission::Propose {
             request,
             command,
+            stamp,
             origin,
         };
         self.send(priority, submission)

@@ -3,7 +3,7 @@
 //! The node accepts a limited number of requests. The rest wait here in arrival order, so an overload slows keepalive streams down
 //! instead of failing them. Memory is bounded by the reply slots of the reactors and the batch size of a stream.
 
-use reeve_node::{LeaseRequest, LeaseResponse};
+use reeve_node::{AuthStamp, LeaseRequest, LeaseResponse};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ struct Batch {
     sequence: u64,
     started_at: Instant,
     requests: Vec<LeaseRequest>,
+    stamp: Option<AuthStamp>,
     responses: Vec<Option<LeaseResponse>>,
     missing: usize,
 }
@@ -40,7 +41,13 @@ impl LeaseBatches {
         }
     }
 
-    pub(super) fn add(&mut self, sequence: u64, requests: Vec<LeaseRequest>, now: Instant) {
+    pub(super) fn add(
+        &mut self,
+        sequence: u64,
+        requests: Vec<LeaseRequest>,
+        stamp: Option<AuthStamp>,
+        now: Instant,
+    ) {
         assert!(!requests.is_empty(), "a batch must not be empty");
         self.next += requests.len() as u64;
         let batch = Batch {
@@ -49,6 +56,7 @@ impl LeaseBatches {
             responses: vec![None; requests.len()],
             missing: requests.len(),
             requests,
+            stamp,
         };
         self.batches.insert(self.next, batch);
     }
@@ -59,14 +67,21 @@ impl LeaseBatches {
     }
 
     /// Offers waiting requests to `accept` until it returns false.
-    pub(super) fn submit(&mut self, mut accept: impl FnMut(u64, LeaseRequest) -> bool) {
+    pub(super) fn submit(
+        &mut self,
+        mut accept: impl FnMut(u64, LeaseRequest, Option<AuthStamp>) -> bool,
+    ) {
         if !self.has_backlog() {
             return;
         }
         for (end, batch) in self.batches.range(self.submitted + 1..) {
             let first = end - batch.requests.len() as u64;
             for number in self.submitted.max(first)..*end {
-                if !accept(number, batch.requests[(number - first) as usize]) {
+                if !accept(
+                    number,
+                    batch.requests[(number - first) as usize],
+                    batch.stamp,
+                ) {
                     self.submitted = number;
                     return;
                 }
@@ -96,6 +111,14 @@ impl LeaseBatches {
         Some((batch.sequence, responses.collect()))
     }
 
+    /// Drops the batch of a request that was refused for its stamp, and returns the batch's sequence number.
+    pub(super) fn refuse(&mut self, number: u64) -> Option<u64> {
+        let (&end, batch) = self.batches.range(number + 1..).next()?;
+        // The request's own batch may already have been dropped.
+        number.checked_sub(end - batch.requests.len() as u64)?;
+        self.batches.remove(&end).map(|batch| batch.sequence)
+    }
+
     /// Drops the batches that have timed out.
     pub(super) fn expire(&mut self, now: Instant) {
         while let Some(oldest) = self.batches.first_entry()
@@ -119,7 +142,7 @@ mod tests {
 
     fn submit(batches: &mut LeaseBatches, capacity: usize) -> Vec<LeaseRequest> {
         let mut accepted = Vec::new();
-        batches.submit(|_, request| {
+        batches.submit(|_, request, _| {
             let fits = accepted.len() < capacity;
             accepted.extend(fits.then_some(request));
             fits
@@ -130,8 +153,8 @@ mod tests {
     #[test]
     fn requests_wait_for_capacity_and_responses_keep_their_order() {
         let (mut batches, now) = (LeaseBatches::new(TIMEOUT), Instant::now());
-        batches.add(70, renewals(&[1, 2]), now);
-        batches.add(71, renewals(&[3, 4]), now);
+        batches.add(70, renewals(&[1, 2]), None, now);
+        batches.add(71, renewals(&[3, 4]), None, now);
         assert_eq!(submit(&mut batches, 3), renewals(&[1, 2, 3]));
         assert_eq!(submit(&mut batches, 3), renewals(&[4]));
         assert!(!batches.has_backlog());
@@ -142,10 +165,21 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_ends_only_its_own_batch() {
+        let (mut batches, now) = (LeaseBatches::new(TIMEOUT), Instant::now());
+        batches.add(70, renewals(&[1, 2, 3]), Some(AuthStamp(5)), now);
+        batches.add(71, renewals(&[4]), Some(AuthStamp(6)), now);
+        assert_eq!(submit(&mut batches, 2), renewals(&[1, 2]));
+        assert_eq!((batches.refuse(0), batches.refuse(1)), (Some(70), None));
+        assert_eq!(submit(&mut batches, 9), renewals(&[4]));
+        assert!(batches.respond(3, KeptAlive(40)).is_some());
+    }
+
+    #[test]
     fn a_late_response_does_not_reach_another_batch() {
         let (mut batches, now) = (LeaseBatches::new(TIMEOUT), Instant::now());
-        batches.add(70, renewals(&[1, 2]), now);
-        batches.add(71, renewals(&[3]), now + TIMEOUT);
+        batches.add(70, renewals(&[1, 2]), None, now);
+        batches.add(71, renewals(&[3]), None, now + TIMEOUT);
         assert_eq!(submit(&mut batches, 1), renewals(&[1]));
         batches.expire(now + TIMEOUT);
         assert_eq!(submit(&mut batches, 9), renewals(&[3]));

@@ -62,7 +62,7 @@ use crate::runtime::budget::Charge;
 use bytes::Bytes;
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Refusal, RequestId};
-use reeve_node::{LeaseRequest, LeaseResponse, MemberChange};
+use reeve_node::{AuthStamp, LeaseRequest, LeaseResponse, MemberChange};
 use std::sync::Arc;
 
 /// The watch filter has two to the power of this many slots. A reactor with 100 patterns then gets a false positive in about one of
@@ -78,6 +78,8 @@ pub(crate) enum Submission {
         request: RequestId,
         /// The encoded command.
         command: Bytes,
+        /// Set if the leader must check that the command was authorized against the current auth state.
+        stamp: Option<AuthStamp>,
         /// Used for commands of `Priority::Client`. The others are not scheduled.
         origin: scheduler::Origin,
     },
@@ -111,7 +113,7 @@ pub(crate) enum Submission {
 #[derive(Clone, Debug)]
 pub(crate) enum LeaseQuery {
     /// A non-empty batch of keepalive or time-to-live requests, which the leader must handle.
-    Leader(Vec<LeaseRequest>),
+    Leader(Vec<LeaseRequest>, Option<AuthStamp>),
     /// List the IDs of all leases on this member.
     List,
     /// List the keys that committed but unapplied entries may attach to these leases.
@@ -233,6 +235,9 @@ pub(crate) enum Failure {
     /// A conflicting operation is in progress. The request had no effect.
     #[error("another change is in progress")]
     Busy,
+    /// The leader has not accepted the request's auth stamp. Confirm the auth state, and authorize the request again.
+    #[error("the auth state may have changed")]
+    StampRefused,
     /// The request timed out. It may still be applied.
     #[error("request timed out")]
     TimedOut,

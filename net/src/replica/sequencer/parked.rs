@@ -3,19 +3,32 @@
 //! A command may be retried only if no leader can have accepted it: there is no leader, a leadership transfer is in progress, the
 //! page file must grow first, or the leader has rejected the command. If a leader may have accepted a command, its outcome is
 //! unknown until it is applied, so it is never proposed again.
+//!
+//! A command with an auth stamp is never parked. Its handler has to confirm the auth state first, and then proposes it again.
 
+use super::Failure;
+use crate::runtime::planted::{Bug, is_planted};
 use bytes::Bytes;
 use reeve_engine::command::RequestId;
+use reeve_node::AuthStamp;
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
+
+/// An encoded command and the request that waits for its result.
+#[derive(Debug)]
+pub(super) struct Proposal {
+    pub(super) request: RequestId,
+    pub(super) command: Bytes,
+    pub(super) stamp: Option<AuthStamp>,
+}
 
 /// The waiting commands. Their number is bounded by the reactors' reply slots.
 #[derive(Debug)]
 pub(super) struct ParkedProposals {
     timeout: Duration,
-    waiting: VecDeque<(RequestId, Bytes, Instant)>,
+    waiting: VecDeque<(Proposal, Instant)>,
     /// Commands forwarded to the leader, by sequence number.
-    forwarded: HashMap<u64, (Bytes, Instant)>,
+    forwarded: HashMap<u64, (Proposal, Instant)>,
 }
 
 impl ParkedProposals {
@@ -28,24 +41,27 @@ impl ParkedProposals {
         }
     }
 
-    /// Queues a command for a later attempt.
-    pub(super) fn park(&mut self, request: RequestId, command: Bytes, since: Instant) {
-        self.waiting.push_back((request, command, since));
+    /// Queues a command for a later attempt. Fails if it has a stamp.
+    pub(super) fn park(&mut self, mut proposal: Proposal, since: Instant) -> Result<(), Failure> {
+        if proposal.stamp.take().is_some() && !is_planted(Bug::RetriedWithoutStamp) {
+            return Err(Failure::StampRefused);
+        }
+        self.waiting.push_back((proposal, since));
+        Ok(())
     }
 
     /// Remembers a forwarded command, in case the leader rejects it.
-    pub(super) fn forwarded(&mut self, request: RequestId, command: Bytes, since: Instant) {
-        self.forwarded.insert(request.sequence, (command, since));
+    pub(super) fn forwarded(&mut self, proposal: Proposal, since: Instant) {
+        self.forwarded
+            .insert(proposal.request.sequence, (proposal, since));
     }
 
-    /// Queues a forwarded command for another attempt, after the leader has rejected it. Returns false if no such command was
-    /// forwarded.
-    pub(super) fn refused(&mut self, request: RequestId) -> bool {
-        let Some((command, since)) = self.forwarded.remove(&request.sequence) else {
-            return false;
-        };
-        self.park(request, command, since);
-        true
+    /// Parks a forwarded command after the leader has rejected it. If no such command was forwarded, the leader has rejected a
+    /// membership change, which its caller retries after [`Failure::Busy`].
+    pub(super) fn refused(&mut self, request: RequestId) -> Result<(), Failure> {
+        let forwarded = self.forwarded.remove(&request.sequence);
+        let (proposal, since) = forwarded.ok_or(Failure::Busy)?;
+        self.park(proposal, since)
     }
 
     /// Forgets a command that was applied.
@@ -56,7 +72,7 @@ impl ParkedProposals {
     }
 
     /// Removes all queued commands, to propose them again.
-    pub(super) fn take(&mut self) -> VecDeque<(RequestId, Bytes, Instant)> {
+    pub(super) fn take(&mut self) -> VecDeque<(Proposal, Instant)> {
         std::mem::take(&mut self.waiting)
     }
 
@@ -68,7 +84,7 @@ impl ParkedProposals {
     /// Drops the commands whose requests have timed out.
     pub(super) fn expire(&mut self, now: Instant) {
         let fresh = |since: Instant| now.saturating_duration_since(since) < self.timeout;
-        self.waiting.retain(|(_, _, since)| fresh(*since));
+        self.waiting.retain(|(_, since)| fresh(*since));
         self.forwarded.retain(|_, (_, since)| fresh(*since));
     }
 }
@@ -85,24 +101,28 @@ mod tests {
     }
 
     #[test]
-    fn only_rejected_commands_are_proposed_again() {
+    fn only_rejected_commands_without_a_stamp_are_proposed_again() {
         let mut parked = ParkedProposals::new(Duration::from_secs(7));
         let now = Instant::now();
-        for sequence in 1..=3 {
-            parked.forwarded(request(sequence), Bytes::from(vec![sequence as u8]), now);
+        for sequence in 1..=4 {
+            let proposal = Proposal {
+                request: request(sequence),
+                command: Bytes::new(),
+                stamp: (sequence == 4).then_some(AuthStamp(9)),
+            };
+            parked.forwarded(proposal, now);
         }
         parked.applied(1);
-        parked.refused(request(1));
-        parked.refused(request(2));
-        parked.refused(request(2));
-        let again: Vec<u64> = parked
-            .take()
-            .iter()
-            .map(|(request, ..)| request.sequence)
-            .collect();
-        assert_eq!(again, [2]);
+        assert_eq!(parked.refused(request(1)), Err(Failure::Busy));
+        assert_eq!(parked.refused(request(2)), Ok(()));
+        assert_eq!(parked.refused(request(2)), Err(Failure::Busy));
+        assert_eq!(parked.refused(request(4)), Err(Failure::StampRefused));
+        let again = parked.take();
+        let again = again.iter().map(|(proposal, _)| proposal.request);
+        assert_eq!(Vec::from_iter(again), [request(2)]);
+
         parked.expire(now + Duration::from_secs(7));
-        parked.refused(request(3));
+        assert_eq!(parked.refused(request(3)), Err(Failure::Busy));
         assert!(parked.is_empty());
     }
 }

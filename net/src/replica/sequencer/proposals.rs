@@ -1,23 +1,15 @@
 //! The reactors' commands, from their submission to their result. A command may wait in the scheduler for its share of the Raft
 //! log, or be parked until a leader can accept it.
 
-use super::parked::ParkedProposals;
+use super::parked::{ParkedProposals, Proposal};
 use super::reactors::Reactors;
 use super::scheduler::{Origin, Scheduler, Write};
 use super::{Failure, Published, SlotReply, undelivered};
 use crate::metrics::{DurationHistogram, PutTracePoint, TimedDisk, observe, record_trace_point};
-use bytes::Bytes;
-use reeve_engine::command::RequestId;
 use reeve_node::{Node, ProposalRefusal, Turn};
 use reeve_raft::ProposeError;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-/// An encoded command and the request that waits for its result.
-pub(super) struct Proposal {
-    pub(super) request: RequestId,
-    pub(super) command: Bytes,
-}
 
 pub(super) struct Proposals {
     pub(super) scheduler: Scheduler<Proposal>,
@@ -76,8 +68,9 @@ impl Proposals {
         while node.consensus().leader().is_none()
             && let Some(write) = self.scheduler.take(now)
         {
-            let Proposal { request, command } = write.command;
-            self.parked.park(request, command, write.arrived_at);
+            if let Err(failure) = self.parked.park(write.command, write.arrived_at) {
+                reactors.reply(write.sequence, Err(failure));
+            }
         }
     }
 
@@ -97,20 +90,28 @@ impl Proposals {
     pub(super) fn propose(
         &mut self,
         node: &mut Node<TimedDisk>,
-        Proposal { request, command }: Proposal,
+        proposal: Proposal,
         since: Instant,
     ) -> Result<(), Failure> {
         if node.consensus().leader().is_none() {
-            self.parked.park(request, command, since);
-            return Ok(());
+            return self.parked.park(proposal, since);
         }
 
         let is_leader = node.consensus().is_leader();
         // The node consumes the command, even if this member or the leader rejects it. The copy shares its bytes.
-        let copy = command.clone();
-        match node.propose(command) {
+        let command = proposal.command.clone();
+        let proposed = match proposal.stamp {
+            None => node.propose(command),
+            Some(stamp) => {
+                if !node.propose_stamped(command, stamp) {
+                    return Err(Failure::StampRefused);
+                }
+                Ok(())
+            }
+        };
+        match proposed {
             Ok(()) if is_leader => {}
-            Ok(()) => self.parked.forwarded(request, copy, since),
+            Ok(()) => self.parked.forwarded(proposal, since),
             Err(
                 ProposalRefusal::AwaitsRoom
                 | ProposalRefusal::Consensus(
@@ -118,7 +119,7 @@ impl Proposals {
                     | ProposeError::Transferring { .. }
                     | ProposeError::Leaving,
                 ),
-            ) => self.parked.park(request, copy, since),
+            ) => self.parked.park(proposal, since)?,
             Err(ProposalRefusal::TooLarge { .. }) => return Err(Failure::TooLarge),
             Err(ProposalRefusal::NoSpace) => {
                 self.published.refused_for_space();
@@ -138,9 +139,10 @@ impl Proposals {
         if self.parked.is_empty() || node.consensus().leader().is_none() {
             return;
         }
-        for (request, command, since) in self.parked.take() {
-            if let Err(failure) = self.propose(node, Proposal { request, command }, since) {
-                reactors.reply(request.sequence, Err(failure));
+        for (proposal, since) in self.parked.take() {
+            let sequence = proposal.request.sequence;
+            if let Err(failure) = self.propose(node, proposal, since) {
+                reactors.reply(sequence, Err(failure));
             }
         }
     }
@@ -148,9 +150,9 @@ impl Proposals {
     /// Parks the forwarded commands that the leader has rejected.
     pub(super) fn park_refused(&mut self, turn: &mut Turn, reactors: &mut Reactors) {
         for request in std::mem::take(&mut turn.refused) {
-            if !self.parked.refused(request) {
-                // The leader rejected a membership change rather than a command. The caller retries it.
-                reactors.reply(request.sequence, Err(Failure::Busy));
+            if let Err(failure) = self.parked.refused(request) {
+                self.scheduler.cancel(request.sequence);
+                reactors.reply(request.sequence, Err(failure));
             }
         }
     }

@@ -192,7 +192,6 @@ impl Published {
         }
         let was_full = self.is_out_of_space();
         self.committed.store(status.committed, Ordering::Relaxed);
-        self.applied.store(status.applied, Ordering::Relaxed);
         self.file_bytes.store(status.file_bytes, Ordering::Relaxed);
         self.used_bytes.store(status.used_bytes, Ordering::Relaxed);
         self.reclaimed_revision
@@ -213,6 +212,8 @@ impl Published {
             .store(status.agreed_format, Ordering::Relaxed);
         let auth = status.auth.revision << 1 | u64::from(status.auth.enabled);
         self.auth.store(auth, Ordering::Release);
+        // An auth stamp relies on the auth state and the tokens being at least as new as this index.
+        self.applied.store(status.applied, Ordering::Release);
         self.auth_outdated
             .store(status.auth_outdated, Ordering::Release);
         self.linearizable
@@ -245,7 +246,7 @@ impl Published {
     }
 
     pub(crate) fn applied(&self) -> u64 {
-        self.applied.load(Ordering::Relaxed)
+        self.applied.load(Ordering::Acquire)
     }
 
     pub(crate) fn file_bytes(&self) -> u64 {

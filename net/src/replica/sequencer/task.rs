@@ -14,15 +14,16 @@ use super::load::Progress;
 use super::measured::{Monitors, SlowEntryHook, turn_with_measurements};
 use super::members::{self, Membership};
 use super::pages::Pages;
+use super::parked::Proposal;
 use super::peers::Peers;
-use super::proposals::{Proposal, Proposals};
+use super::proposals::Proposals;
 use super::reactors::Reactors;
 use super::scrubber::Scrubber;
 use super::timing::Timing;
 use super::tokens::Tokens;
 use super::{
-    EventRing, LeaseQuery, NodeStatus, Pager, Published, ReadKind, Reply, StoreReplacements,
-    Submission, ToReactor, consensus,
+    EventRing, Failure, LeaseQuery, NodeStatus, Pager, Published, ReadKind, Reply,
+    StoreReplacements, Submission, ToReactor, consensus,
 };
 use crate::config::FollowerCommitPolicy;
 use crate::metrics::{
@@ -223,8 +224,10 @@ impl Sequencer {
         // The queue is served only now, so that its fair order includes the commands of this batch.
         self.proposals
             .propose_scheduled(&mut self.node, &mut self.reactors, now);
-        self.lease_batches
-            .submit(|number, request| self.node.submit_lease_request(number, request).is_ok());
+        self.lease_batches.submit(|number, request, stamp| {
+            let submitted = (self.node).submit_stamped_lease_request(number, request, stamp);
+            submitted.is_ok()
+        });
     }
 
     fn process_submission(&mut self, priority: Priority, submission: Submission, now: Instant) {
@@ -233,10 +236,15 @@ impl Sequencer {
             Submission::Propose {
                 request,
                 command,
+                stamp,
                 origin,
             } => {
                 record_trace_point(PutTracePoint::Dequeued);
-                let proposal = Proposal { request, command };
+                let proposal = Proposal {
+                    request,
+                    command,
+                    stamp,
+                };
                 let accepted = match priority {
                     Priority::Client => self.proposals.schedule(node, origin, proposal, now),
                     Priority::System => self.proposals.propose(node, proposal, now),
@@ -262,7 +270,9 @@ impl Sequencer {
                     let keys = node.pending_lease_keys(&leases);
                     self.reactors.reply(sequence, Ok(Reply::PendingKeys(keys)));
                 }
-                LeaseQuery::Leader(batch) => self.lease_batches.add(sequence, batch, now),
+                LeaseQuery::Leader(batch, stamp) => {
+                    self.lease_batches.add(sequence, batch, stamp, now)
+                }
             },
             Submission::ChangeMember(change) => {
                 if let Some(failure) = consensus::propose_change(node, &change) {
@@ -423,6 +433,12 @@ impl Sequencer {
             self.turn.work_left |= self.lease_batches.has_backlog();
             if let Some((sequence, responses)) = self.lease_batches.respond(number, response) {
                 self.reactors.reply(sequence, Ok(Reply::Lease(responses)));
+            }
+        }
+        for number in self.node.take_refused_lease_requests() {
+            self.turn.work_left |= self.lease_batches.has_backlog();
+            if let Some(sequence) = self.lease_batches.refuse(number) {
+                self.reactors.reply(sequence, Err(Failure::StampRefused));
             }
         }
 

@@ -2,7 +2,7 @@
 //! follower may change the cluster or reveal newer data.
 
 use reeve_testing::random::incompressible;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -10,6 +10,7 @@ use reeve_api::etcdserverpb::{
     self as pb, auth_methods, cluster_methods, kv_methods, lease_methods, maintenance_methods,
     watch_methods,
 };
+use reeve_api::v3lockpb::{LockRequest, lock_methods};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt as _;
@@ -73,7 +74,11 @@ fn requests(member: u64) -> Vec<(&'static str, Bytes)> {
         id: LEASE,
         keys: false,
     };
-    let list = pb::MemberListRequest { linearizable: true };
+    // Without a lease, the member first grants one.
+    let lock = LockRequest {
+        name: "lock".into(),
+        lease: 0,
+    };
     vec![
         (kv_methods::PUT, encoded(&put)),
         (kv_methods::COMPACT, encoded(&compact)),
@@ -83,13 +88,17 @@ fn requests(member: u64) -> Vec<(&'static str, Bytes)> {
         (cluster_methods::MEMBER_ADD, encoded(&add)),
         (cluster_methods::MEMBER_UPDATE, encoded(&update)),
         (cluster_methods::MEMBER_REMOVE, encoded(&remove)),
-        (cluster_methods::MEMBER_LIST, encoded(&list)),
+        (
+            cluster_methods::MEMBER_LIST,
+            encoded(&pb::MemberListRequest { linearizable: true }),
+        ),
         (auth_methods::ROLE_ADD, encoded(&role)),
         (auth_methods::USER_LIST, Bytes::new()),
         (lease_methods::LEASE_GRANT, encoded(&grant)),
         (lease_methods::LEASE_REVOKE, encoded(&revoke)),
         (lease_methods::LEASE_TIME_TO_LIVE, encoded(&ttl)),
         (lease_methods::LEASE_KEEP_ALIVE, encoded(&revoke)),
+        (lock_methods::LOCK, encoded(&lock)),
     ]
 }
 
@@ -112,6 +121,36 @@ async fn cluster_state(root: &mut Client) -> String {
         "{revision:?} {cluster:?} {:?} {:?}",
         roles.roles, leases.leases
     )
+}
+
+/// The remaining TTL of [`LEASE`], and the term, because a new leader renews every lease.
+async fn remaining_ttl(root: &mut Client) -> (i64, Option<u64>) {
+    let request = pb::LeaseTimeToLiveRequest {
+        id: LEASE,
+        keys: false,
+    };
+    let response: pb::LeaseTimeToLiveResponse =
+        call(root, lease_methods::LEASE_TIME_TO_LIVE, request).await;
+    (response.ttl, response.header.map(|header| header.raft_term))
+}
+
+/// Waits until a renewal would show in the remaining TTL. Returns a check that there has been none.
+async fn watch_for_renewals(root: &mut Client) -> impl AsyncFnOnce(&mut Client) + use<> {
+    let (before, term) = loop {
+        match remaining_ttl(root).await {
+            (598.., _) => sleep(Duration::from_millis(200)).await,
+            aged => break aged,
+        }
+    };
+    let since = Instant::now();
+    async move |root: &mut Client| {
+        let at_most = before - since.elapsed().as_secs().cast_signed();
+        let (after, later_term) = remaining_ttl(root).await;
+        assert!(
+            after <= at_most || later_term != term,
+            "the lease was renewed"
+        );
+    }
 }
 
 /// Writes through the leader until the follower has stopped applying.
@@ -245,7 +284,9 @@ fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
             // The follower can still learn from the leader that its auth state is outdated.
             requests.push((maintenance_methods::HASH_KV, Bytes::new()));
             requests.push((maintenance_methods::DEFRAGMENT, Bytes::new()));
-        } else {
+        }
+        let check_not_renewed = watch_for_renewals(&mut root).await;
+        if disk.is_none() {
             (1..3).for_each(|from| cluster.network().set(from, STALE_FOLLOWER, Rule::Held));
         }
         let mut root = revoke_permissions(root, change).await;
@@ -281,6 +322,7 @@ fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
         };
         assert_eq!(end.as_ref().map_err(Status::code), Err(Code::Unavailable));
         assert_eq!(cluster_state(&mut root).await, before);
+        check_not_renewed(&mut root).await;
     });
 }
 

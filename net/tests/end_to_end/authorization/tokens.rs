@@ -1,7 +1,8 @@
 //! Logins and token validity.
 
 use super::{AuthServer, PASSWORD, call_ok, describe, log_in, run};
-use reeve_api::etcdserverpb::{self as pb, auth_methods};
+use prost::Message as _;
+use reeve_api::etcdserverpb::{self as pb, auth_methods, lease_methods};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::Oracle;
 use reeve_testing::scheduler;
@@ -190,6 +191,49 @@ fn with_jwt(folder: &std::path::Path, program: Launch) -> Launch {
         key.display()
     );
     program.argument(options)
+}
+
+/// etcd checks only the signature.
+#[test]
+fn the_jwt_of_a_deleted_user_cannot_use_leases() {
+    let _permit = scheduler::shared();
+    let test = "the_jwt_of_a_deleted_user_cannot_use_leases";
+    if !reeve_testing::programs::only_for_reeve(test) {
+        return;
+    }
+    let etcd = Oracle::find(test).map(|oracle| (Launch::program(oracle.etcd()), Ok(())));
+    let denied = Err("PermissionDenied: etcdserver: permission denied".to_owned());
+    let folder = tempfile::tempdir().expect("failed to create a temp dir");
+    let use_lease = async |client: &mut Client| {
+        let grant = pb::LeaseGrantRequest { ttl: 600, id: 7 }.encode_to_vec();
+        let lease = pb::LeaseRevokeRequest { id: 7 }.encode_to_vec();
+        let mut outcomes = Vec::new();
+        for (path, request) in [
+            (lease_methods::LEASE_GRANT, &grant),
+            (lease_methods::LEASE_KEEP_ALIVE, &lease),
+            (lease_methods::LEASE_TIME_TO_LIVE, &lease),
+            (lease_methods::LEASE_REVOKE, &lease),
+        ] {
+            let outcome = client.call_raw(path, request.clone().into()).await;
+            outcomes.push(outcome.map(drop).map_err(|status| describe(&status)));
+        }
+        outcomes
+    };
+
+    run(async {
+        for (launch, expected) in etcd.into_iter().chain([(Launch::under_test(), denied)]) {
+            let mut auth = AuthServer::start(with_jwt(folder.path(), launch), &[]).await;
+            // A keepalive stream keeps its token, so the change of another user must not affect it.
+            super::add_user(&mut auth.root, "eve", false).await;
+            assert_eq!(use_lease(&mut auth.ann).await, vec![Ok(()); 4]);
+
+            let name = "ann".to_owned();
+            let request = pb::AuthUserDeleteRequest { name };
+            let path = auth_methods::USER_DELETE;
+            let _: pb::AuthUserDeleteResponse = call_ok(&mut auth.root, path, request).await;
+            assert_eq!(use_lease(&mut auth.ann).await, vec![expected; 4]);
+        }
+    });
 }
 
 #[test]

@@ -146,6 +146,7 @@ impl<D: Disk> Node<D> {
             waits_for_pages: self.applying.waits_for_pages(),
             lacks_space: self.admission.lacks_space(),
             holds_entries: self.admission.holds_appends() || self.incoming.is_busy(),
+            awaits_lease_responses: self.leases.requests.is_overdue(),
             oldest_operation: self.disk.tick(),
         };
         let awaits_snapshot = |peer| self.outgoing.is_queued(peer);
@@ -223,7 +224,7 @@ impl<D: Disk> Node<D> {
         (self.version_proposals).propose_if_due(raft, marks, &self.storage.pipeline, &self.options);
         self.receive_snapshot(now_ms, turn)?;
         let (requests, lessor) = (&mut self.leases.requests, &mut self.leases.lessor);
-        requests.start(&mut self.raft, lessor, now_ms, turn);
+        requests.start(&mut self.raft, lessor, &self.leases.appended, now_ms, turn);
         Ok(())
     }
 

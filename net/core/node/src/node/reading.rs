@@ -76,7 +76,9 @@ impl Reads {
         if leases.requests.waits_beyond(scanned) || auth.waits_beyond(scanned) {
             turn.work_left |= lookahead.scan(pipeline.unpublished_after(scanned));
         }
-        (leases.requests).end_rounds(applied, &leases.lessor, lookahead, waiting, now_ms, turn);
+        let (requests, lessor) = (&mut leases.requests, &mut leases.lessor);
+        requests.answer_confirmed(raft, lessor, &leases.appended, now_ms, turn);
+        requests.end_rounds(applied, lessor, lookahead, waiting, now_ms, turn);
         auth.advance(raft, pipeline, lookahead, turn);
     }
 

@@ -30,6 +30,8 @@ impl<D: Disk> Node<D> {
                 return Ok(());
             }
 
+            self.leases.appended.note(raft, &output.entries);
+
             // Messages may be sent before this output's write is durable, because Raft holds back the messages that must wait.
             // Raft's snapshot messages are dropped, because the first part of a snapshot transfer carries the same information.
             let messages = output.messages.drain(..);

@@ -9,7 +9,8 @@ use super::corruption_check::{
 use super::entry_size::{check_entry_size, check_entry_sizes};
 use super::full_disk::has_space_for;
 use super::leases::{
-    KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES, LeaseRequest, TooManyLeaseRequests,
+    KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES, KIND_STAMP_REFUSALS, KIND_STAMPED_LEASE_REQUESTS,
+    LeaseRequest, TooManyLeaseRequests,
 };
 use super::progress::{
     KIND_DELIVERY_QUERY, KIND_DELIVERY_REPORT, KIND_RANK_QUERY, KIND_RANK_REPORT,
@@ -19,7 +20,7 @@ use super::snapshots::{Ack, KIND_ACK, KIND_PART, Part};
 use super::wal_space::Origin;
 use crate::membership::{MemberChange, is_readable};
 use crate::node_message::open;
-use crate::{NodeMessageError, ProposalRefusal};
+use crate::{AuthStamp, NodeMessageError, ProposalRefusal};
 use bytes::Bytes;
 use reeve_engine::command::{Command, CommandError};
 use reeve_engine::disk::Disk;
@@ -88,7 +89,7 @@ impl<D: Disk> Node<D> {
     ///
     /// # Errors
     /// [`StepRefusal`]; the message had no effect.
-    pub fn step(&mut self, from: MemberId, message: Message) -> Result<(), StepRefusal> {
+    pub fn step(&mut self, from: MemberId, mut message: Message) -> Result<(), StepRefusal> {
         if message.from != from {
             let named = message.from;
             return Err(StepRefusal::Sender { from, named });
@@ -96,9 +97,10 @@ impl<D: Disk> Node<D> {
         check_entry_sizes(&self.storage.wal, &message.body)
             .map_err(|source| StepRefusal::Size { from, source })?;
         self.progress.delivery.note_message(&self.raft, &message);
-        match &message.body {
+        match &mut message.body {
             Body::Snapshot { .. } => return Err(StepRefusal::Snapshot { from }),
             Body::Propose { id, kind, data } => {
+                let stamp = AuthStamp::take_from(data);
                 if *kind == EntryKind::Command {
                     let unreadable = data.iter().find_map(|data| Command::parse(data).err());
                     if let Some(source) = unreadable {
@@ -111,8 +113,12 @@ impl<D: Disk> Node<D> {
                 if self.is_duplicate(message.term, from, *id) {
                     return Ok(());
                 }
+                if stamp.is_some_and(|stamp| !self.leases.appended.accepts(&self.raft, stamp)) {
+                    self.raft.refuse(from, *id);
+                    return Ok(());
+                }
             }
-            _ if !has_space_for(&self.storage, &message.body) => return Ok(()),
+            body if !has_space_for(&self.storage, body) => return Ok(()),
             _ => {}
         }
         let holds_commands = matches!(
@@ -201,7 +207,11 @@ impl<D: Disk> Node<D> {
             KIND_RANK_QUERY | KIND_RANK_REPORT | KIND_TRANSFER_NOTICE => {
                 (self.progress.ranks).handle_message(raft, from, kind, &body)?;
             }
-            KIND_LEASE_REQUESTS => self.leases.requests.handle_requests(raft, from, &body)?,
+            KIND_LEASE_REQUESTS | KIND_STAMPED_LEASE_REQUESTS => {
+                let appended = &self.leases.appended;
+                (self.leases.requests).handle_requests(raft, appended, from, kind, &body)?;
+            }
+            KIND_STAMP_REFUSALS => self.leases.requests.handle_refusals(&body)?,
             KIND_LEASE_RESPONSES => self.leases.requests.handle_responses(&body)?,
             KIND_AUTH_STATE_REQUEST => self.reads.auth.handle_request(raft, from),
             KIND_AUTH_STATE_RESPONSE => self.reads.auth.handle_response(&body)?,
@@ -248,6 +258,26 @@ impl<D: Disk> Node<D> {
             self.forwarding.add(command);
         }
         Ok(())
+    }
+
+    /// Like [`propose`](Self::propose), but the command is appended only if the auth state has not changed after `stamp`. Returns
+    /// false if this member refuses the command, for any reason. A refusal by the leader appears in
+    /// [`Turn::refused`](super::Turn::refused). In both cases, confirm the auth state and authorize the request again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn propose_stamped(&mut self, command: Bytes, stamp: AuthStamp) -> bool {
+        if self.raft.is_leader() {
+            return self.leases.appended.accepts(&self.raft, stamp)
+                && self.propose(command).is_ok();
+        }
+
+        let may_forward = self.raft.leader().is_some()
+            && self.leases.requests.may_send_stamps(&self.raft)
+            && check_entry_size(&self.storage.wal, command.len()).is_ok();
+        if may_forward {
+            self.forwarding.add_stamped(command, stamp);
+        }
+        may_forward
     }
 
     /// Returns the index of the entry.
@@ -310,7 +340,28 @@ impl<D: Disk> Node<D> {
         host_request_id: u64,
         request: LeaseRequest,
     ) -> Result<(), TooManyLeaseRequests> {
-        self.leases.requests.submit(host_request_id, request)
+        self.submit_stamped_lease_request(host_request_id, request, None)
+    }
+
+    /// Like [`submit_lease_request`](Self::submit_lease_request), but the request is served only if the auth state has not changed
+    /// after `stamp`. Otherwise its ID appears in [`take_refused_lease_requests`](Self::take_refused_lease_requests).
+    ///
+    /// # Errors
+    /// Too many requests are pending.
+    #[doc(hidden)]
+    pub fn submit_stamped_lease_request(
+        &mut self,
+        host_request_id: u64,
+        request: LeaseRequest,
+        stamp: Option<AuthStamp>,
+    ) -> Result<(), TooManyLeaseRequests> {
+        self.leases.requests.submit(host_request_id, request, stamp)
+    }
+
+    /// Takes the IDs of the lease requests that were refused for their stamps. Call it after each turn.
+    #[doc(hidden)]
+    pub fn take_refused_lease_requests(&mut self) -> Vec<u64> {
+        self.leases.requests.take_refused()
     }
 
     /// Like [`read`](Self::read), but `id` is returned as soon as the published root is known to contain every change to users,

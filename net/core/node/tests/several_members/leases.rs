@@ -1,8 +1,8 @@
 //! Lease requests on leaders and followers.
 
 use super::Cluster;
-use reeve_engine::command::{Body, LeaseGrant, Put};
-use reeve_node::{LeaseRequest, LeaseResponse};
+use reeve_engine::command::{AuthCommand, Body, LeaseGrant, Put};
+use reeve_node::{AuthStamp, LeaseRequest, LeaseResponse};
 use reeve_raft::MemberId;
 
 impl Cluster {
@@ -24,6 +24,34 @@ impl Cluster {
     ) -> Vec<(u64, LeaseResponse)> {
         self.node(id).submit_lease_request(1, request).unwrap();
         self.lease_answers(id)
+    }
+
+    fn stamp(&mut self, id: MemberId) -> AuthStamp {
+        AuthStamp(self.node(id).status().applied)
+    }
+
+    /// Grants a new lease and renews it, both with `stamp`. Returns whether they were served; if not, both were refused.
+    fn serves_stamp(&mut self, id: MemberId, stamp: AuthStamp) -> bool {
+        let lease = self.sequence.cast_signed() + 1;
+        let (request, grant) =
+            self.command(id, &Body::LeaseGrant(LeaseGrant { id: lease, ttl: 5 }));
+        let is_proposed = self.node(id).propose_stamped(grant, stamp);
+        self.settle();
+        let is_served = self.node(id).lessor().contains(lease);
+        assert_eq!(is_served, is_proposed && !self.refused.contains(&request));
+
+        let renewal = LeaseRequest::KeepAlive(lease);
+        self.node(id)
+            .submit_stamped_lease_request(1, renewal, Some(stamp))
+            .unwrap();
+        let responses = self.lease_answers(id);
+        let outcome = (responses, self.node(id).take_refused_lease_requests());
+        if is_served {
+            assert_eq!(outcome, (vec![(1, LeaseResponse::KeptAlive(5))], vec![]));
+        } else {
+            assert_eq!(outcome, (vec![], vec![1]));
+        }
+        is_served
     }
 }
 
@@ -61,6 +89,88 @@ fn a_lease_can_be_renewed_through_any_member() {
             unknown
         );
     }
+}
+
+#[test]
+fn a_stamp_is_valid_until_the_next_auth_change_or_term() {
+    for voters in [3, 5] {
+        let mut cluster = Cluster::new(voters, 0, 1 << 20);
+        let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+        for id in [leader, follower] {
+            let stamp = cluster.stamp(id);
+            cluster.put(leader, b"key", b"value");
+            assert!(cluster.serves_stamp(id, stamp));
+
+            let stamp = cluster.stamp(id);
+            let role = id.to_le_bytes();
+            cluster.propose(leader, &Body::Auth(AuthCommand::RoleAdd { role: &role }));
+            cluster.settle();
+            assert!(!cluster.serves_stamp(id, stamp));
+        }
+
+        // The new leader does not know what the entries of earlier terms have changed.
+        let old_stamp = cluster.stamp(leader);
+        cluster.node(leader).transfer_leadership(follower).unwrap();
+        cluster.wait_until(|cluster| cluster.leader() == Some(follower));
+        for id in [leader, follower] {
+            assert!(!cluster.serves_stamp(id, old_stamp));
+            let stamp = cluster.stamp(id);
+            assert!(cluster.serves_stamp(id, stamp));
+        }
+    }
+}
+
+#[test]
+fn an_auth_change_invalidates_stamps_before_the_leader_has_committed_it() {
+    let mut cluster = Cluster::new(3, 0, 1 << 20);
+    let leader = cluster.leader().unwrap();
+    cluster.partitioned.insert(leader);
+    let stamp = cluster.stamp(leader);
+    cluster.propose(leader, &Body::Auth(AuthCommand::RoleAdd { role: b"role" }));
+    cluster.settle();
+    assert!(!cluster.serves_stamp(leader, stamp));
+}
+
+#[test]
+fn no_stamp_is_sent_to_a_leader_that_is_not_known_to_check_it() {
+    const KIND_STAMP_REFUSALS: u8 = 19;
+    // Like a leader of 0.6.0, the members do not respond to the question.
+    let mut cluster = Cluster::configured(3, 0, 1 << 20, 64 << 10, |cluster| {
+        cluster.drop_filters = (1..=3).map(|id| (id, KIND_STAMP_REFUSALS)).collect();
+    });
+    let follower = cluster.follower();
+    let stamp = cluster.stamp(follower);
+    assert!(!cluster.serves_stamp(follower, stamp));
+
+    // If only the response was lost, the next request repeats the question.
+    cluster.drop_filters.clear();
+    let (_, grant) = cluster.command(follower, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));
+    assert!(!cluster.node(follower).propose_stamped(grant, stamp));
+    cluster.settle();
+    assert!(cluster.serves_stamp(follower, stamp));
+}
+
+#[test]
+fn a_forwarded_renewal_confirms_the_leader_only_if_the_two_members_are_a_quorum() {
+    for (voters, is_quorum) in [(3, true), (5, false)] {
+        let mut cluster = Cluster::new(voters, 0, 1 << 20);
+        let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+        cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));
+        cluster.settle();
+        cluster.loses_heartbeats = Some(leader);
+        let responses = cluster.submit_lease_request(follower, LeaseRequest::KeepAlive(9));
+        assert_eq!(responses.len(), usize::from(is_quorum));
+    }
+}
+
+#[test]
+fn a_follower_whose_renewals_do_not_reach_the_leader_is_left_behind() {
+    let mut cluster = Cluster::new(3, 0, 1 << 20);
+    let follower = cluster.follower();
+    cluster.loses_messages = Some(follower);
+    let responses = cluster.submit_lease_request(follower, LeaseRequest::KeepAlive(9));
+    assert_eq!(responses, []);
+    cluster.wait_until(|cluster| cluster.members[&follower].node.is_left_behind());
 }
 
 #[test]

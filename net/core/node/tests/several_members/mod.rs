@@ -60,6 +60,8 @@ struct Cluster {
     loses_large_packets: Option<MemberId>,
     /// The heartbeats of this member are lost.
     loses_heartbeats: Option<MemberId>,
+    /// All messages of this member are lost, but it still receives.
+    loses_messages: Option<MemberId>,
     dead: BTreeSet<MemberId>,
     keep_entries: u64,
     /// Entries after which an idle member starts a checkpoint.
@@ -236,6 +238,7 @@ impl Cluster {
             partitioned: BTreeSet::new(),
             loses_large_packets: None,
             loses_heartbeats: None,
+            loses_messages: None,
             dead: BTreeSet::new(),
             keep_entries,
             checkpoint_entries: 1,
@@ -363,6 +366,8 @@ impl Cluster {
             self.refused.append(&mut member.turn.refused);
         }
         busy |= !messages.is_empty() || !node_messages.is_empty();
+        messages.retain(|message| self.loses_messages != Some(message.from));
+        node_messages.retain(|(from, _)| self.loses_messages != Some(*from));
         messages.retain(|message| !self.is_lost(message));
         node_messages.retain(|(from, message)| !self.is_too_large(*from, &message.bytes));
         for message in messages {

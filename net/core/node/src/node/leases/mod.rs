@@ -4,17 +4,21 @@
 //! commits, and a client's write never queues behind more than one window of revokes. While there is a backlog, each grant adds one
 //! revoke to the next batch, so that clients cannot create leases faster than they are revoked.
 
+mod appended;
 mod requests;
 mod wire;
 
 pub use requests::TooManyLeaseRequests;
-pub(super) use wire::{KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES};
+pub(super) use wire::{
+    KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES, KIND_STAMP_REFUSALS, KIND_STAMPED_LEASE_REQUESTS,
+};
 pub use wire::{LeaseRequest, LeaseResponse};
 
 use super::Turn;
 use super::internal_commands::InternalCommands;
 use crate::NodeOptions;
 use crate::apply::CommandResult;
+use appended::AppendedChanges;
 use bytes::Bytes;
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, LeaseRevoke, RequestId};
@@ -39,6 +43,7 @@ const RETRY_MS: u64 = 10;
 pub(super) struct Leases {
     pub(super) lessor: Lessor,
     pub(super) requests: LeaseRequests,
+    pub(super) appended: AppendedChanges,
     next_check_ms: u64,
     /// Log indexes of the revokes in the window, ascending.
     pending_revokes: VecDeque<u64>,
@@ -52,6 +57,7 @@ impl Leases {
         Leases {
             lessor,
             requests: LeaseRequests::new(options.incarnation, options.election_ticks),
+            appended: AppendedChanges::new(options.planted),
             next_check_ms: 0,
             pending_revokes: VecDeque::new(),
             grants_in_backlog: None,

@@ -5,8 +5,18 @@
 //! that round began and gives every lease its full TTL again, so the renewal survives a leader change. A response reflects all entries
 //! up to the round's read index, so a lease that one of them revokes is not reported as alive. A request waits for those entries
 //! to be applied only if one of them grants or revokes its lease.
+//!
+//! If the leader and the sender are a quorum, the request itself confirms the leadership, as for a follower's read. The leader then
+//! responds without a round, unless it has yet to apply a grant or revocation of the lease.
+//!
+//! A request with an [`AuthStamp`] is served only by a leader that accepts the stamp. Otherwise it is refused and has no effect.
 
-use super::wire::{self, KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES, LeaseRequest, LeaseResponse};
+use super::appended::AppendedChanges;
+use super::wire::{
+    self, KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES, KIND_STAMP_REFUSALS,
+    KIND_STAMPED_LEASE_REQUESTS, LeaseRequest, LeaseResponse,
+};
+use crate::AuthStamp;
 use crate::lookahead::Lookahead;
 use crate::node::Turn;
 use crate::node_message::NodeMessageError;
@@ -47,6 +57,7 @@ struct PendingRequest {
     /// The host's ID for the request.
     host_request_id: u64,
     request: LeaseRequest,
+    stamp: Option<AuthStamp>,
     submitted_at_tick: u64,
     /// The tick at which the request was last sent to the leader; `None` while it waits to be sent.
     sent_at_tick: Option<u64>,
@@ -71,6 +82,8 @@ pub(crate) struct LeaseRequests {
     timeout_ticks: u64,
     /// Requests for the leader to process in the next turn.
     leader_queue: Vec<LeaderRequest>,
+    /// Requests that have confirmed the leadership themselves. The next turn answers them after it has applied entries.
+    self_confirmed: Vec<LeaderRequest>,
     /// Requests that wait for a ReadIndex round, by the round's ID.
     rounds: BTreeMap<ReadId, Vec<LeaderRequest>>,
     /// The rounds that have their read index and have not been checked against the unapplied entries, oldest first.
@@ -82,6 +95,14 @@ pub(crate) struct LeaseRequests {
     has_changed: bool,
     /// Responses received from the leader.
     leader_responses: Vec<(u64, LeaseResponse)>,
+    /// The last term whose leader is known to check stamps.
+    stamp_term: u64,
+    /// The next turn asks the leader whether it checks stamps.
+    is_stamp_query_due: bool,
+    /// The peers that wait for a message with refusals, and the numbers of their refused requests.
+    refusals: BTreeMap<MemberId, Vec<u64>>,
+    /// The host's IDs of the refused local requests.
+    refused: Vec<u64>,
 }
 
 impl LeaseRequests {
@@ -96,12 +117,17 @@ impl LeaseRequests {
             ticks: 0,
             timeout_ticks: u64::from(election_ticks.saturating_mul(EXPIRY_ELECTION_TIMEOUTS)),
             leader_queue: Vec::new(),
+            self_confirmed: Vec::new(),
             rounds: BTreeMap::new(),
             confirmed: VecDeque::new(),
             next_round: FIRST_ROUND,
             awaiting_revoke: BTreeMap::new(),
             has_changed: false,
             leader_responses: Vec::new(),
+            stamp_term: 0,
+            is_stamp_query_due: false,
+            refusals: BTreeMap::new(),
+            refused: Vec::new(),
         }
     }
 
@@ -123,6 +149,24 @@ impl LeaseRequests {
         }
     }
 
+    /// Whether a request has had no response for so long that it was resent.
+    pub(crate) fn is_overdue(&self) -> bool {
+        let oldest = self.outstanding.first_key_value();
+        oldest.is_some_and(|(_, oldest)| self.ticks - oldest.submitted_at_tick >= RETRY_TICKS)
+    }
+
+    /// Whether this follower's leader is known to check stamps. If not, the next turn asks it.
+    pub(crate) fn may_send_stamps(&mut self, raft: &Raft) -> bool {
+        let is_known = self.stamp_term == raft.term();
+        self.is_stamp_query_due |= !is_known;
+        is_known
+    }
+
+    /// Takes the host's IDs of the requests that were refused for their stamps.
+    pub(crate) fn take_refused(&mut self) -> Vec<u64> {
+        std::mem::take(&mut self.refused)
+    }
+
     /// Moves the lease rounds out of `reads`, which have just received their read index.
     pub(crate) fn take_from(&mut self, reads: &mut Vec<ReadReady>) {
         let rounds = reads.extract_if(.., |read| read.id >= FIRST_ROUND);
@@ -139,9 +183,9 @@ impl LeaseRequests {
         self.has_changed = true;
     }
 
-    /// Whether requests wait to be sent to the leader.
+    /// Whether messages wait to be sent to the leader.
     pub(crate) fn has_unsent(&self) -> bool {
-        !self.unsent.is_empty()
+        !self.unsent.is_empty() || self.is_stamp_query_due
     }
 
     /// Whether a keepalive waits for a revoke.
@@ -151,7 +195,10 @@ impl LeaseRequests {
 
     /// Schedules all pending requests for the new leader, which may be this member.
     pub(crate) fn restart(&mut self) {
+        self.is_stamp_query_due = true;
         self.leader_queue.clear();
+        self.self_confirmed.clear();
+        self.refusals.clear();
         self.rounds.clear();
         self.confirmed.clear();
         self.awaiting_revoke.clear();
@@ -165,6 +212,7 @@ impl LeaseRequests {
     fn count_of(&self, member: MemberId) -> usize {
         let pending = self.rounds.values().flatten().chain(&self.leader_queue);
         let requesters = pending
+            .chain(&self.self_confirmed)
             .map(|pending| &pending.requester)
             .chain(self.awaiting_revoke.keys());
         requesters
@@ -177,6 +225,7 @@ impl LeaseRequests {
         &mut self,
         host_request_id: u64,
         request: LeaseRequest,
+        stamp: Option<AuthStamp>,
     ) -> Result<(), TooManyLeaseRequests> {
         if self.outstanding.len() >= MAX_WAITING {
             return Err(TooManyLeaseRequests);
@@ -186,6 +235,7 @@ impl LeaseRequests {
         let outstanding = PendingRequest {
             host_request_id,
             request,
+            stamp,
             submitted_at_tick: self.ticks,
             sent_at_tick: None,
         };
@@ -195,21 +245,25 @@ impl LeaseRequests {
     }
 
     /// Takes the requests that are due and marks them as sent.
-    fn take_unsent(&mut self) -> Vec<(u64, LeaseRequest)> {
+    fn take_unsent(&mut self) -> Vec<(u64, LeaseRequest, Option<AuthStamp>)> {
         let mut taken = Vec::new();
         for number in std::mem::take(&mut self.unsent) {
             // The request may have been answered or have expired.
             if let Some(outstanding) = self.outstanding.get_mut(&number) {
                 outstanding.sent_at_tick = Some(self.ticks);
-                taken.push((number, outstanding.request));
+                taken.push((number, outstanding.request, outstanding.stamp));
             }
         }
         taken
     }
 
     /// Queues the due local requests for this member, which is the leader.
-    fn queue_local_requests(&mut self) {
-        for (number, request) in self.take_unsent() {
+    fn queue_local_requests(&mut self, raft: &Raft, appended: &AppendedChanges) {
+        for (number, request, stamp) in self.take_unsent() {
+            if stamp.is_some_and(|stamp| !appended.accepts(raft, stamp)) {
+                self.refuse(number);
+                continue;
+            }
             self.leader_queue.push(LeaderRequest {
                 requester: Requester::Local(number),
                 request,
@@ -237,24 +291,50 @@ impl LeaseRequests {
         &mut self,
         raft: &mut Raft,
         lessor: &mut Lessor,
+        appended: &AppendedChanges,
         now_ms: u64,
         turn: &mut Turn,
     ) {
         self.deliver_responses(turn);
         if !raft.is_leader() {
             if let Some(leader) = raft.leader() {
-                self.forward(leader, raft.term(), turn);
+                self.forward(leader, raft, turn);
             }
         } else if lessor.is_primary() {
-            self.queue_local_requests();
+            for (to, numbers) in std::mem::take(&mut self.refusals) {
+                let body = wire::encode_refusals(raft.term(), &numbers);
+                turn.send(to, KIND_STAMP_REFUSALS, &body);
+            }
+            self.queue_local_requests(raft, appended);
             self.process(raft, lessor, now_ms);
         }
+        self.is_stamp_query_due = false;
     }
 
-    fn forward(&mut self, leader: MemberId, term: u64, turn: &mut Turn) {
-        let unsent = self.take_unsent();
-        for requests in unsent.chunks(wire::MAX_PER_MESSAGE) {
-            let body = wire::encode_requests(term, requests);
+    fn forward(&mut self, leader: MemberId, raft: &Raft, turn: &mut Turn) {
+        let mut by_stamp: BTreeMap<Option<AuthStamp>, Vec<_>> = BTreeMap::new();
+        for (number, request, stamp) in self.take_unsent() {
+            if stamp.is_none() || self.may_send_stamps(raft) {
+                by_stamp.entry(stamp).or_default().push((number, request));
+            } else {
+                self.refuse(number);
+            }
+        }
+
+        let term = raft.term();
+        for (stamp, requests) in by_stamp {
+            for requests in requests.chunks(wire::MAX_PER_MESSAGE) {
+                if let Some(stamp) = stamp {
+                    let body = wire::encode_stamped_requests(stamp, term, requests);
+                    turn.send(leader, KIND_STAMPED_LEASE_REQUESTS, &body);
+                } else {
+                    let body = wire::encode_requests(term, requests);
+                    turn.send(leader, KIND_LEASE_REQUESTS, &body);
+                }
+            }
+        }
+        if self.is_stamp_query_due {
+            let body = wire::encode_requests(term, &[]);
             turn.send(leader, KIND_LEASE_REQUESTS, &body);
         }
     }
@@ -274,28 +354,9 @@ impl LeaseRequests {
                     }),
             );
         }
-        if pending.is_empty() {
-            return;
-        }
-        let mut group = Vec::new();
-        for mut request in pending {
-            let renewal = match request.request {
-                LeaseRequest::KeepAlive(id) => lessor.renew(id, now_ms),
-                LeaseRequest::TimeToLive(_) => Renewal::Unknown,
-            };
-            request.renewed = match renewal {
-                Renewal::Renewed(ttl) => Some(ttl),
-                Renewal::Unknown | Renewal::NotPrimary => None,
-                Renewal::Expired => {
-                    let LeaderRequest {
-                        requester, request, ..
-                    } = request;
-                    self.awaiting_revoke.insert(requester, request);
-                    continue;
-                }
-            };
-            group.push(request);
-        }
+        let group: Vec<LeaderRequest> = (pending.into_iter())
+            .filter_map(|request| self.renew(lessor, request, now_ms))
+            .collect();
         if group.is_empty() {
             return;
         }
@@ -306,6 +367,52 @@ impl LeaseRequests {
         } else {
             self.leader_queue = group;
         }
+    }
+
+    /// Renews the lease of a keepalive. Returns the request, unless it has to wait for the revoke of an expired lease.
+    fn renew(
+        &mut self,
+        lessor: &mut Lessor,
+        pending: LeaderRequest,
+        now_ms: u64,
+    ) -> Option<LeaderRequest> {
+        let renewal = match pending.request {
+            LeaseRequest::KeepAlive(id) => lessor.renew(id, now_ms),
+            LeaseRequest::TimeToLive(_) => Renewal::Unknown,
+        };
+        let renewed = match renewal {
+            Renewal::Renewed(ttl) => Some(ttl),
+            Renewal::Unknown | Renewal::NotPrimary => None,
+            Renewal::Expired => {
+                self.awaiting_revoke
+                    .insert(pending.requester, pending.request);
+                return None;
+            }
+        };
+        Some(LeaderRequest { renewed, ..pending })
+    }
+
+    /// Responds to the requests that need no round. Call it after applying, because a client's first renewal can arrive together
+    /// with the acknowledgement that commits its grant.
+    pub(crate) fn answer_confirmed(
+        &mut self,
+        raft: &Raft,
+        lessor: &mut Lessor,
+        appended: &AppendedChanges,
+        now_ms: u64,
+        turn: &mut Turn,
+    ) {
+        let mut answerable = Vec::new();
+        for pending in std::mem::take(&mut self.self_confirmed) {
+            if appended.is_settled(raft, pending.request.lease()) {
+                answerable.extend(self.renew(lessor, pending, now_ms));
+            } else {
+                // The change may never be committed. The round's read index shows whether the request must wait for it.
+                self.leader_queue.push(pending);
+                turn.work_left = true;
+            }
+        }
+        self.respond(answerable, lessor, now_ms, turn);
     }
 
     /// Takes the requests whose response no unapplied entry can change. Removes the completed lease rounds from the turn's reads.
@@ -348,8 +455,19 @@ impl LeaseRequests {
         now_ms: u64,
         turn: &mut Turn,
     ) {
+        let answerable = self.take_answerable(applied_index, lookahead, reads, turn);
+        self.respond(answerable, lessor, now_ms, turn);
+    }
+
+    fn respond(
+        &mut self,
+        answerable: Vec<LeaderRequest>,
+        lessor: &Lessor,
+        now_ms: u64,
+        turn: &mut Turn,
+    ) {
         let mut responses: BTreeMap<MemberId, Vec<(u64, LeaseResponse)>> = BTreeMap::new();
-        for pending in self.take_answerable(applied_index, lookahead, reads, turn) {
+        for pending in answerable {
             let Some(response) = self.response(lessor, pending, now_ms) else {
                 turn.work_left = true;
                 continue;
@@ -397,6 +515,12 @@ impl LeaseRequests {
         }
     }
 
+    fn refuse(&mut self, number: u64) {
+        let refused = self.outstanding.remove(&number);
+        self.refused
+            .extend(refused.map(|refused| refused.host_request_id));
+    }
+
     fn complete(&mut self, number: u64, response: LeaseResponse, turn: &mut Turn) {
         if let Some(outstanding) = self.outstanding.remove(&number) {
             turn.lease_responses_mut()
@@ -408,26 +532,50 @@ impl LeaseRequests {
     pub(crate) fn handle_requests(
         &mut self,
         raft: &Raft,
+        appended: &AppendedChanges,
         from: MemberId,
-        bytes: &[u8],
+        kind: u8,
+        mut bytes: &[u8],
     ) -> Result<(), NodeMessageError> {
+        let stamp = (kind == KIND_STAMPED_LEASE_REQUESTS).then(|| wire::take_stamp(&mut bytes));
+        let stamp = stamp.transpose()?;
         let (term, requests) = wire::decode_requests(bytes)?;
         if !raft.is_leader() || raft.term() != term || !raft.configuration().contains(from) {
             return Ok(());
         }
+
+        if requests.is_empty() || stamp.is_some_and(|stamp| !appended.accepts(raft, stamp)) {
+            let numbers = requests.iter().map(|(number, _)| *number);
+            self.refusals.entry(from).or_default().extend(numbers);
+            return Ok(());
+        }
+
         let mut free_slots = MAX_WAITING.saturating_sub(self.count_of(from));
+        let queue = if raft.is_confirmed_by_request(from) {
+            &mut self.self_confirmed
+        } else {
+            &mut self.leader_queue
+        };
         for (number, request) in requests {
             let requester = Requester::Peer(from, number);
             // A resent request may already be waiting for the revoke.
             if free_slots > 0 && !self.awaiting_revoke.contains_key(&requester) {
                 free_slots -= 1;
-                self.leader_queue.push(LeaderRequest {
+                queue.push(LeaderRequest {
                     requester,
                     request,
                     renewed: None,
                 });
             }
         }
+        Ok(())
+    }
+
+    /// Handles a leader's refusals, which also show that it checks stamps.
+    pub(crate) fn handle_refusals(&mut self, bytes: &[u8]) -> Result<(), NodeMessageError> {
+        let (term, numbers) = wire::decode_refusals(bytes)?;
+        self.stamp_term = self.stamp_term.max(term);
+        numbers.into_iter().for_each(|number| self.refuse(number));
         Ok(())
     }
 
@@ -453,7 +601,9 @@ mod tests {
     #[test]
     fn a_request_is_resent_after_a_leader_change_or_a_timeout() {
         let mut requests = LeaseRequests::new(3, 10);
-        requests.submit(1, LeaseRequest::KeepAlive(5)).unwrap();
+        requests
+            .submit(1, LeaseRequest::KeepAlive(5), None)
+            .unwrap();
         assert_eq!(requests.take_unsent().len(), 1);
         assert_eq!(requests.take_unsent().len(), 0);
         requests.restart();

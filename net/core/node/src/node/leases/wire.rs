@@ -1,12 +1,18 @@
 //! Lease requests and responses, and their wire format. Numbers are little-endian.
 
+use crate::AuthStamp;
 use crate::node_message::NodeMessageError;
 use bytes::{Buf, BufMut, BytesMut};
 
-/// Node message kind of requests to the leader.
+/// Node message kind of requests to the leader. A message without requests asks whether the leader checks auth stamps: a leader of an
+/// older release ignores it, and a newer one responds with [`KIND_STAMP_REFUSALS`].
 pub(crate) const KIND_LEASE_REQUESTS: u8 = 16;
 /// Node message kind of the leader's responses.
 pub(crate) const KIND_LEASE_RESPONSES: u8 = 17;
+/// Node message kind of requests with an auth stamp: the stamp, followed by the body of [`KIND_LEASE_REQUESTS`].
+pub(crate) const KIND_STAMPED_LEASE_REQUESTS: u8 = 18;
+/// Node message kind of a leader that checks auth stamps: its term, followed by the numbers of the requests that it has refused.
+pub(crate) const KIND_STAMP_REFUSALS: u8 = 19;
 
 /// Maximum number of requests or responses in one node message.
 pub(super) const MAX_PER_MESSAGE: usize = 4096;
@@ -87,6 +93,33 @@ pub(super) fn decode_requests(
     Ok((term, requests))
 }
 
+pub(super) fn encode_stamped_requests(
+    stamp: AuthStamp,
+    term: u64,
+    requests: &[(u64, LeaseRequest)],
+) -> Vec<u8> {
+    [&stamp.0.to_le_bytes(), &encode_requests(term, requests)[..]].concat()
+}
+
+/// Removes the stamp from the start of a message.
+pub(super) fn take_stamp(bytes: &mut &[u8]) -> Result<AuthStamp, NodeMessageError> {
+    bytes.try_get_u64_le().map(AuthStamp).map_err(truncated)
+}
+
+pub(super) fn encode_refusals(term: u64, numbers: &[u64]) -> Vec<u8> {
+    let fields = std::iter::once(&term).chain(numbers);
+    fields.flat_map(|field| field.to_le_bytes()).collect()
+}
+
+pub(super) fn decode_refusals(mut bytes: &[u8]) -> Result<(u64, Vec<u64>), NodeMessageError> {
+    let term = bytes.try_get_u64_le().map_err(truncated)?;
+    let mut numbers = Vec::new();
+    while bytes.has_remaining() {
+        numbers.push(bytes.try_get_u64_le().map_err(truncated)?);
+    }
+    Ok((term, numbers))
+}
+
 pub(super) fn encode_responses(responses: &[(u64, LeaseResponse)]) -> BytesMut {
     let mut out = BytesMut::with_capacity(25 * responses.len());
     for (number, response) in responses {
@@ -149,6 +182,19 @@ mod tests {
         ];
         let bytes = encode_responses(&responses);
         assert_eq!(decode_responses(&bytes[..]), Ok(responses.to_vec()));
+    }
+
+    #[test]
+    fn stamped_requests_and_refusals_round_trip() {
+        let requests = vec![(7, LeaseRequest::KeepAlive(-1))];
+        let mut bytes = &encode_stamped_requests(AuthStamp(4), 9, &requests)[..];
+        assert_eq!(take_stamp(&mut bytes), Ok(AuthStamp(4)));
+        assert_eq!(decode_requests(bytes), Ok((9, requests)));
+
+        let bytes = encode_refusals(9, &[7, 8]);
+        assert_eq!(decode_refusals(&bytes), Ok((9, vec![7, 8])));
+        assert_eq!(decode_refusals(&bytes[..8]), Ok((9, Vec::new())));
+        assert!(decode_refusals(&bytes[..7]).is_err() && decode_refusals(&bytes[..9]).is_err());
     }
 
     #[test]

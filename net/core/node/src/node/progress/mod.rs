@@ -83,6 +83,8 @@ pub(super) struct Work {
     pub(super) lacks_space: bool,
     /// This member has data from the leader that it has not passed to Raft yet.
     pub(super) holds_entries: bool,
+    /// The leader has not responded to a lease request in time.
+    pub(super) awaits_lease_responses: bool,
     /// The token of the disk operation that has waited longest, and for how many ticks.
     pub(super) oldest_operation: Option<(u64, u64)>,
 }
@@ -202,7 +204,7 @@ impl Progress {
         self.ranks.tick(self.now.ms, raft, fault, elsewhere);
 
         // Heartbeats carry no commit index, so only a read shows whether the cluster goes on without this member.
-        let has_doubt = is_overdue || self.delivery.lacks_entries();
+        let has_doubt = is_overdue || self.delivery.lacks_entries() || work.awaits_lease_responses;
         if has_doubt && !raft.is_leader() && raft.waiting_reads() == 0 {
             // An empty queue of reads cannot overflow.
             let _ = raft.read_index(PROBE);
