@@ -2,7 +2,8 @@
 //!
 //! Each member is the real server, with several reactors, from the bytes on its sockets to the blocks on its disk. `platform`
 //! provides the machines, `clients` the workload, `faults` the faults, and `checks` verifies what the clients observe. `scenario`
-//! puts them in order, and `liveness` adds a phase with faults that do not end.
+//! puts them in order, and `liveness` adds a phase with faults that do not end. `round_trips` has a scenario without faults,
+//! which counts what each kind of request waits for.
 //! Everything is drawn from one seed, so a seed replays exactly.
 //!
 //! The crate is empty without its `simulation` feature.
@@ -18,6 +19,7 @@ pub mod program;
 mod random;
 mod report;
 mod restore;
+mod round_trips;
 mod run;
 mod scenario;
 mod scheduler;
@@ -26,4 +28,5 @@ mod world;
 pub use liveness::permanent_fault_names;
 pub use options::{FAULT_NAMES, SeedProperty};
 pub use report::{Check, Finding, Summary};
+pub use round_trips::{Caller, Cost, Setting};
 pub use run::{Run, planted_bugs, run_seeds, silence_servers};

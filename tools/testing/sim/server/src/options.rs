@@ -84,6 +84,8 @@ pub(crate) struct Hardware {
     pub(crate) socket_bytes: usize,
     /// The maximum latency of a write or fsync.
     pub(crate) disk_latency: u64,
+    /// Whether latencies are random. Otherwise those of links and fsyncs have their maximum, and clients have none.
+    pub(crate) has_jitter: bool,
 }
 
 /// The storage settings. They are far below the server's defaults, so that a short run has checkpoints, evictions and snapshots.
@@ -205,6 +207,7 @@ impl Options {
                 peer_latency: pick(&[200, 2000, 10_000, 25_000]) * MICROSECOND,
                 socket_bytes: pick(&[64, 256, 1024]) << 10,
                 disk_latency: pick(&[200, 2000, 10_000]) * MICROSECOND,
+                has_jitter: true,
             },
             storage: Storage {
                 segment_bytes: if has_large_values { 4 << 20 } else { 512 << 10 },

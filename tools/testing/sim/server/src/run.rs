@@ -6,8 +6,10 @@ use crate::world::World;
 use crate::{random, scenario, scheduler};
 use reeve_net::log;
 use reeve_node::Planted;
+use std::cell::Cell;
 use std::ops::{ControlFlow, Range};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -55,9 +57,21 @@ impl Run {
     /// # Errors
     /// The first check that failed.
     pub fn run(&self) -> Result<Summary, Finding> {
+        let outcome = self.run_scenario(|options| options, scenario::run);
+        outcome.map(|(summary, ())| summary)
+    }
+
+    /// Runs `scenario` with the options that `adapt` makes of the seed's, and also returns its output.
+    pub(crate) fn run_scenario<T: Default + Send + 'static>(
+        &self,
+        adapt: impl FnOnce(Options) -> Options + Send + 'static,
+        scenario: impl AsyncFnOnce(Rc<World>) -> T + Send + 'static,
+    ) -> Result<(Summary, T), Finding> {
         // The clock, the random numbers and the hash seeds are thread-local, so only a new thread starts from a known state.
         let (run, thread) = (self.clone(), std::thread::Builder::new());
-        let thread = thread.stack_size(STACK_BYTES).spawn(move || run.run_here());
+        let thread = thread
+            .stack_size(STACK_BYTES)
+            .spawn(move || run.run_here(adapt, scenario));
         let outcome = thread.ok().and_then(|thread| thread.join().ok());
         outcome.unwrap_or_else(|| {
             Err(Finding {
@@ -106,7 +120,11 @@ impl Run {
         )
     }
 
-    fn run_here(&self) -> Result<Summary, Finding> {
+    fn run_here<T: Default + 'static>(
+        &self,
+        adapt: impl FnOnce(Options) -> Options,
+        scenario: impl AsyncFnOnce(Rc<World>) -> T + 'static,
+    ) -> Result<(Summary, T), Finding> {
         reeve_sim_interpose::seed_random(self.seed);
         reeve_sim_interpose::set_time(0);
         let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -121,10 +139,11 @@ impl Run {
         let planted = Planted::named(name).unwrap_or_default();
         planted.plant_in_engine();
         reeve_net::plant_bug(name);
-        let options = self.draw_options(planted);
+        let options = adapt(self.draw_options(planted));
         report::log(format_args!("{options:?}"));
         let world = World::new(options);
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| simulate(&world))) {
+        let outcome = catch_unwind(AssertUnwindSafe(|| simulate(&world, scenario)));
+        if let Err(panic) = &outcome {
             reeve_sim_interpose::set_owner(0);
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
@@ -132,12 +151,17 @@ impl Run {
             scheduler::abandon();
             std::mem::forget(world);
         }
-        report::take()
+        Ok((report::take()?, outcome.unwrap_or_default()))
     }
 }
 
-fn simulate(world: &std::rc::Rc<World>) {
-    let scenario = scheduler::spawn(scenario::run(world.clone()));
+fn simulate<T: Default + 'static>(
+    world: &Rc<World>,
+    scenario: impl AsyncFnOnce(Rc<World>) -> T + 'static,
+) -> T {
+    let output = Rc::new(Cell::new(T::default()));
+    let (shared_world, shared_output) = (Rc::clone(world), Rc::clone(&output));
+    let scenario = scheduler::spawn(async move { shared_output.set(scenario(shared_world).await) });
     while !scenario.is_finished() && !report::has_failed() {
         assert!(
             scheduler::step(),
@@ -152,6 +176,7 @@ fn simulate(world: &std::rc::Rc<World>) {
     drop(scenario);
     world.machines().iter().for_each(|machine| machine.retire());
     scheduler::clear();
+    output.take()
 }
 
 /// Runs `template` with each of `seeds`, on `threads` threads. `on_result` gets the outcomes in no particular order, and can end

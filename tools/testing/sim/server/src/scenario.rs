@@ -198,7 +198,7 @@ fn start_watchers(world: &Rc<World>) -> Vec<Task<()>> {
 }
 
 /// Waits until a write has succeeded through each member.
-async fn use_every_member(world: &Rc<World>) {
+pub(crate) async fn use_every_member(world: &Rc<World>) {
     for machine in world.machines() {
         let client = Client::new(world, User::Root).on(&machine);
         client.retry_until_success(|| put(world, ZONES[0])).await;

@@ -6,6 +6,9 @@
     reason = "a test's failure is a panic"
 )]
 
+#[path = "whole_server/round_trips.rs"]
+mod round_trips;
+
 use reeve_server_sim::SeedProperty::{
     Auth, Compactions, Crashes, LargeValues, Latency, Leases, Locks, LongReplays, ManyKeys,
     ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, SlowReaders, Snapshots, Watches,
@@ -236,7 +239,10 @@ planted! {
     keepalive_one_at_a_time: Lease, [NoFaults, ManyLeases, Latency];
     keepalive_not_forwarded: Lease, [Leases];
     clock_in_seconds: Lease, [Leases, NoFaults];
-    stale_auth_state: Permission, [Auth, Latency], 31;
+    stale_auth_state: Permission, [Auth, Latency], 13;
+    auth_barrier_ignored: Permission, [Auth, Latency];
+    retried_without_stamp: Permission, [Auth, Latency];
+    pending_grant_ignored: Lease, [Leases, Latency];
     token_replayed: Permission, [Auth, Crashes, LongReplays], 91;
     token_survives_password_change: Permission, [Auth];
     watch_not_reauthorized: Permission, [Auth, Latency], 9;

@@ -11,9 +11,10 @@ use crate::report::{self, fail};
 use crate::scheduler::{self, MILLISECOND, now, sleep};
 use crate::world::{Phase, World};
 use bytes::Bytes;
+use futures_lite::future::zip;
 use prost::Message;
 use reeve_api::authpb::{Permission, permission::Type};
-use reeve_api::etcdserverpb::{self as pb, auth_methods, cluster_methods};
+use reeve_api::etcdserverpb::{self as pb, auth_methods, cluster_methods, lease_methods};
 use std::rc::Rc;
 
 const ALL_PERMISSIONS: u8 = u8::MAX;
@@ -94,7 +95,7 @@ impl Client {
         }
     }
 
-    async fn enable_auth(&self) {
+    pub(crate) async fn enable_auth(&self) {
         self.world.needs_login.set(true);
         let request = pb::AuthEnableRequest {};
         while !self
@@ -103,6 +104,17 @@ impl Client {
         {
             sleep(100 * MILLISECOND).await;
         }
+    }
+
+    /// Sets the same password again, which revokes the user's tokens. Returns whether that has taken effect.
+    async fn change_password(&self, user: User) -> bool {
+        let request = pb::AuthUserChangePasswordRequest {
+            name: user.name(),
+            password: PASSWORD.to_owned(),
+            ..pb::AuthUserChangePasswordRequest::default()
+        };
+        let path = auth_methods::USER_CHANGE_PASSWORD;
+        self.change(path, &request).await.is_none()
     }
 
     /// Whether the member accepts the client's token. `None` if it does not respond.
@@ -162,9 +174,10 @@ pub(crate) async fn administer(world: Rc<World>) {
     let token_expiry = scheduler::spawn(let_tokens_expire(Rc::clone(&world)));
     while world.is_active() {
         let (user, zone) = (pick(&[User::Alice, User::Bob]), pick(&ZONES));
-        match between(0, 3) {
+        match between(0, 4) {
             0 => revoke_root_role(&admin).await,
             1 => revoke_zone(&admin, user, zone).await,
+            2 => revoke_token(&admin).await,
             _ => {
                 _ = admin
                     .set_zone(user, zone, pick(&[READ, WRITE, READ | WRITE, READ | WRITE]))
@@ -190,8 +203,33 @@ async fn revoke_root_role(admin: &Client) {
         if chance(70) {
             admin.set_root_role(User::Deputy, false).await;
         }
-        deputy.compact(admin.world.revision() - 10).await;
+        let compaction = deputy.compact(admin.world.revision() - 10);
+        zip(compaction, deputy.validate_downgrade()).await;
     }
+}
+
+/// Revokes the deputy's token, and at once sends lease requests with it to a member that may not know that yet.
+async fn revoke_token(admin: &Client) {
+    // The renewals of other users always wait for a confirmation.
+    admin.set_root_role(User::Deputy, true).await;
+    let Some(deputy) = logged_in(&admin.world, User::Deputy).await else {
+        return;
+    };
+    if !admin.change_password(User::Deputy).await {
+        return;
+    }
+
+    let path = pick(&[
+        lease_methods::LEASE_GRANT,
+        lease_methods::LEASE_GRANT,
+        lease_methods::LEASE_KEEP_ALIVE,
+        lease_methods::LEASE_TIME_TO_LIVE,
+    ]);
+    // An empty request is valid for each of these methods.
+    if deputy.call::<()>(path, &()).await.is_ok() {
+        fail!(Permission, "{path} succeeded with a revoked token");
+    }
+    report::count("invalid tokens tried");
 }
 
 /// Revokes a user's permissions on a zone, and at once uses them through a member that may not know that yet.
@@ -270,11 +308,6 @@ async fn let_tokens_expire(world: Rc<World>) {
             && client.is_token_accepted().await == Some(true)
             && let (Some(token), Some(machine)) = (client.token.take(), client.machine())
         {
-            let request = pb::AuthUserChangePasswordRequest {
-                name: User::Visitor.name(),
-                password: PASSWORD.to_owned(),
-                ..pb::AuthUserChangePasswordRequest::default()
-            };
             if !changes_password {
                 let expires_at = now() + TOKEN_TTL + 10 * MILLISECOND;
                 idle.push(IdleToken {
@@ -283,11 +316,7 @@ async fn let_tokens_expire(world: Rc<World>) {
                     expires_at,
                     starts_at_last_rejection: 0,
                 });
-            } else if admin
-                .change(auth_methods::USER_CHANGE_PASSWORD, &request)
-                .await
-                .is_none()
-            {
+            } else if admin.change_password(User::Visitor).await {
                 changes_password = false;
                 let reason = "was issued before a password change";
                 check_invalid(&world, &world.random_machine(), &token, reason).await;

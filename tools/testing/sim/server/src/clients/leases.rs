@@ -67,6 +67,8 @@ impl Client {
 /// A client that renews all its leases through one stream, as etcd's client does.
 struct Holder {
     client: Client,
+    /// Sends the first renewal of a lease, usually to another member than its grant.
+    first_renewer: Client,
     held_leases: RefCell<BTreeSet<i64>>,
 }
 
@@ -77,6 +79,7 @@ impl Holder {
         };
         self.held_leases.borrow_mut().insert(lease);
         if self.held_leases.borrow().len() <= MAX_LEASES_WITH_KEYS {
+            self.renew_at_once(lease).await;
             // Keys from number 5000 on are not overwritten by the other clients.
             let key = key(
                 pick(&ZONES),
@@ -88,6 +91,22 @@ impl Holder {
             if chance(5) {
                 self.attach_many_keys(lease).await;
             }
+        }
+    }
+
+    /// Renews a lease that the leader may not have applied yet.
+    async fn renew_at_once(&self, id: i64) {
+        let (client, request) = (&self.first_renewer, pb::LeaseKeepAliveRequest { id });
+        client.disconnect();
+        let sent_at = now();
+        let outcome = client.call(lease_methods::LEASE_KEEP_ALIVE, &request).await;
+        let history = &client.world.history;
+        match outcome {
+            Ok(pb::LeaseKeepAliveResponse { ttl: 0, .. }) => history.borrow().check_lease_end(id),
+            Ok(response) => history
+                .borrow_mut()
+                .record_renewal(id, sent_at, response.ttl),
+            Err(failure) => _ = client.check_expected_error("a keepalive", &failure, &[]),
         }
     }
 
@@ -184,6 +203,7 @@ impl Holder {
 pub(crate) async fn hold(world: Rc<World>) {
     let holder = Rc::new(Holder {
         client: Client::new(&world, User::Root),
+        first_renewer: Client::new(&world, User::Root),
         held_leases: RefCell::default(),
     });
     let churn = scheduler::spawn(Rc::clone(&holder).churn());

@@ -11,6 +11,7 @@ pub(crate) mod leases;
 pub(crate) mod operator;
 pub(crate) mod probe;
 mod requests;
+pub(crate) mod timed;
 pub(crate) mod watches;
 
 pub(crate) use client::Client;

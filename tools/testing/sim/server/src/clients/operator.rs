@@ -46,6 +46,19 @@ impl Client {
         }
     }
 
+    /// Sends an administrative request that changes nothing, and that the router authorizes after a confirmation.
+    pub(super) async fn validate_downgrade(&self) {
+        let request = pb::DowngradeRequest {
+            action: pb::downgrade_request::DowngradeAction::Validate.into(),
+            version: "3.6".to_owned(),
+        };
+        let sent_at = now();
+        if (self.send_admin_request(maintenance_methods::DOWNGRADE, &request)).await {
+            let (history, needs) = (self.world.history.borrow(), [(b'-', ADMINISTER)]);
+            history.check_permissions(self.user, &needs, sent_at, "a downgrade request");
+        }
+    }
+
     /// Sends a request and discards the response. Returns whether it succeeded.
     async fn send_admin_request(&self, path: &str, request: &impl Message) -> bool {
         self.call::<()>(path, request).await.is_ok()
@@ -65,11 +78,15 @@ impl Client {
 
 /// The machine that a random member believes to be the leader.
 pub(crate) async fn find_leader(world: &Rc<World>) -> Option<Rc<Machine>> {
-    let client = Client::new(world, User::Root).with_timeout(150 * MILLISECOND);
+    ask_for_leader(&Client::new(world, User::Root).with_timeout(150 * MILLISECOND)).await
+}
+
+/// The machine that the client's member believes to be the leader.
+pub(crate) async fn ask_for_leader(client: &Client) -> Option<Rc<Machine>> {
     let request = pb::StatusRequest {};
     let status = client.call::<pb::StatusResponse>(maintenance_methods::STATUS, &request);
     let leader = status.await.ok()?.leader;
-    let mut machines = world.machines().into_iter();
+    let mut machines = client.world.machines().into_iter();
     machines.find(|machine| machine.bootstrap.member == leader)
 }
 

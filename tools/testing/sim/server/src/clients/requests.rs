@@ -230,7 +230,7 @@ fn current(world: &World, key: &[u8]) -> KeyValue {
 }
 
 /// Kubernetes' create or update, for which the engine has a fast path. Some are sent with an outdated revision.
-fn guarded_put(world: &World, key: Bytes) -> TxnRequest {
+pub(super) fn guarded_put(world: &World, key: Bytes) -> TxnRequest {
     let expected = current(world, &key).mod_revision + i64::from(chance(20));
     let condition = (
         CompareTarget::Mod,

@@ -1,6 +1,6 @@
 //! A machine's disk: its latency and faults, and how a process opens its files.
 
-use crate::options::{Fault, Options};
+use crate::options::{Fault, Hardware, Options};
 use crate::scheduler::{MICROSECOND, now};
 use crate::{random, report};
 use reeve_engine::btree::{Store, StoreOptions};
@@ -63,6 +63,8 @@ impl Hang {
 pub(crate) struct DiskFaults {
     /// The maximum latency of a write or fsync.
     pub(crate) latency: Cell<u64>,
+    /// Every operation takes its maximum latency.
+    is_steady: bool,
     /// The factor by which all operations are slower.
     pub(crate) slowdown: Cell<Option<u64>>,
     /// A hang is listed once for each fault that causes it.
@@ -85,7 +87,12 @@ impl DiskFaults {
             Action::Write if request.durable => self.latency.get(),
             _ => self.latency.get() / 20 + 20 * MICROSECOND,
         };
-        let latency = random::between(latency / 10, latency) * self.slowdown.get().unwrap_or(1);
+        let shortest = if self.is_steady {
+            latency
+        } else {
+            latency / 10
+        };
+        let latency = random::between(shortest, latency) * self.slowdown.get().unwrap_or(1);
         let is_held = self.hangs.borrow().iter().any(|hang| hang.holds(request));
         IoOutcome {
             delay: if is_held {
@@ -131,9 +138,12 @@ pub(crate) struct Drive {
 }
 
 impl Drive {
-    pub(super) fn new(device: SimulatedDevice, latency: u64) -> Rc<Self> {
-        let faults = Rc::new(DiskFaults::default());
-        faults.latency.set(latency);
+    pub(super) fn new(device: SimulatedDevice, hardware: &Hardware) -> Rc<Self> {
+        let faults = Rc::new(DiskFaults {
+            latency: Cell::new(hardware.disk_latency),
+            is_steady: !hardware.has_jitter,
+            ..DiskFaults::default()
+        });
         let host = Rc::clone(&faults);
         device.set_fault_injector(move |request: &Request<'_>| host.decide(request));
         Rc::new(Drive {

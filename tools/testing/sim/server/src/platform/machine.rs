@@ -113,7 +113,7 @@ impl Machine {
         Rc::new(Machine {
             number,
             bootstrap,
-            drive: Drive::new(device, hardware.disk_latency),
+            drive: Drive::new(device, hardware),
             format: Cell::new(format),
             forces_new_cluster: Cell::default(),
             starts: Cell::default(),

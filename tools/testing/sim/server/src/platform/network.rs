@@ -108,7 +108,11 @@ impl Network {
     }
 
     fn latency(&self, from: usize, to: usize) -> u64 {
-        if from == CLIENTS || to == CLIENTS {
+        let has_client = from == CLIENTS || to == CLIENTS;
+        if !self.hardware.has_jitter {
+            return u64::from(!has_client) * self.hardware.peer_latency;
+        }
+        if has_client {
             return random::between(CLIENT_LATENCY / 10, CLIENT_LATENCY);
         }
         let (slow, extra) = self.slow_links.get();

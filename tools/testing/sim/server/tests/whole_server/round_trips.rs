@@ -1,0 +1,133 @@
+//! The round trips between members, and the fsyncs, that each kind of request waits for in sequence.
+
+use reeve_server_sim::{Caller, Setting, silence_servers};
+use reeve_tier::size;
+use std::collections::BTreeSet;
+
+/// A request, its round trips with three voters and with five (each on the leader and on a follower), and its fsyncs.
+type Row = (&'static str, [f64; 2], [f64; 2], u64);
+
+/// Events and hand-overs start on the leader or a follower, and end on another follower.
+#[rustfmt::skip]
+const EXPECTED: &[Row] = &[
+    ("put",                           [1.0, 1.0], [1.0, 2.0], 1),
+    ("get",                           [1.0, 1.0], [1.0, 2.0], 0),
+    ("read-only transaction",         [1.0, 1.0], [1.0, 2.0], 0),
+    ("transaction",                   [1.0, 1.0], [1.0, 2.0], 1),
+    ("get, then swap",                [2.0, 2.0], [2.0, 4.0], 1),
+    ("delete",                        [1.0, 1.0], [1.0, 2.0], 1),
+    ("compaction",                    [1.0, 1.0], [1.0, 2.0], 1),
+    ("lease grant",                   [1.0, 1.0], [1.0, 2.0], 1),
+    ("renewal right after the grant", [1.0, 1.0], [1.0, 2.0], 0),
+    ("renewal",                       [1.0, 1.0], [1.0, 2.0], 0),
+    ("TimeToLive",                    [1.0, 1.0], [1.0, 2.0], 0),
+    ("TimeToLive with keys",          [2.0, 2.0], [2.0, 4.0], 0),
+    ("lease list",                    [0.0, 0.0], [0.0, 0.0], 0),
+    ("lease revocation",              [1.0, 1.0], [1.0, 2.0], 1),
+    ("event at another member",       [0.5, 1.0], [1.5, 2.0], 1),
+    ("hand-over of a Go mutex",       [2.5, 3.0], [5.5, 6.0], 1),
+    ("Lock without a lease",          [2.0, 2.0], [2.0, 4.0], 2),
+    ("Unlock",                        [1.0, 1.0], [1.0, 2.0], 1),
+    ("Lock",                          [1.0, 1.0], [1.0, 2.0], 1),
+    ("Lock by its holder",            [1.0, 1.0], [1.0, 2.0], 1),
+    ("hand-over of a Lock",           [1.5, 2.0], [3.5, 4.0], 1),
+    ("Campaign",                      [1.0, 1.0], [1.0, 2.0], 1),
+    ("Proclaim",                      [1.0, 1.0], [1.0, 2.0], 1),
+    ("Leader",                        [1.0, 1.0], [1.0, 2.0], 0),
+    ("Observe",                       [1.0, 1.0], [1.0, 2.0], 0),
+    ("hand-over of an election",      [1.5, 2.0], [3.5, 4.0], 1),
+    ("Resign",                        [1.0, 1.0], [1.0, 2.0], 1),
+];
+
+/// The expected round trips on the leader and on a follower, and the fsyncs. `None` if the caller may not send the request.
+fn expected(setting: Setting, &(name, three, five, fsyncs): &Row) -> Option<([f64; 2], u64)> {
+    let round_trips = if setting.voters == 3 { three } else { five };
+    match setting.caller {
+        Caller::User if name == "compaction" => None,
+        // The permission depends on the keys of the lease, which takes as long as a get.
+        Caller::User if name.starts_with("renewal") => {
+            Some((round_trips.map(|count| 2.0 * count), fsyncs))
+        }
+        _ => Some((round_trips, fsyncs)),
+    }
+}
+
+/// Asserts the round trips of one run. Returns the requests that have waited for more fsyncs than expected, and where.
+fn run(setting: Setting, pause_ms: u64) -> BTreeSet<(&'static str, &'static str)> {
+    let mut measured = setting.count_round_trips(pause_ms).unwrap().into_iter();
+    let mut slow = BTreeSet::new();
+    for row in EXPECTED {
+        let Some((round_trips, fsyncs)) = expected(setting, row) else {
+            continue;
+        };
+        let (name, costs) = measured.next().unwrap();
+        println!("{setting:?}: {name}: {costs:?}");
+        let counted = costs.map(|cost| cost.round_trips);
+        assert_eq!((name, counted), (row.0, round_trips), "{setting:?}");
+
+        for (cost, member) in costs.into_iter().zip(["leader", "follower"]) {
+            assert!(cost.fsyncs >= fsyncs, "{setting:?}: {name} on the {member}");
+            // Next to other writes, each round trip may wait for a group commit in flight, and for the next one.
+            let at_most = if setting.has_other_writes {
+                2 * cost.round_trips.ceil() as u64
+            } else {
+                fsyncs
+            };
+            slow.extend((cost.fsyncs > at_most).then_some((name, member)));
+        }
+    }
+    assert_eq!(measured.next(), None);
+    slow
+}
+
+fn check(voters: usize, has_other_writes: bool) {
+    silence_servers().unwrap();
+    let callers = [Caller::Root, Caller::Anonymous, Caller::User];
+    let count = size(1, if has_other_writes { 2 } else { 3 }, 3);
+    for caller in callers.into_iter().take(count) {
+        let setting = Setting {
+            voters,
+            caller,
+            has_other_writes,
+        };
+        // A request can meet the fsync of a checkpoint's WAL record, but not in two runs with different timing.
+        let slow = run(setting, 0);
+        if !slow.is_empty() {
+            let always_slow = &slow & &run(setting, 330);
+            assert!(always_slow.is_empty(), "{setting:?}: {always_slow:?}");
+        }
+    }
+}
+
+#[test]
+fn three_idle_voters() {
+    check(3, false);
+}
+
+#[test]
+fn three_voters_next_to_other_writes() {
+    check(3, true);
+}
+
+#[test]
+fn five_idle_voters() {
+    check(5, false);
+}
+
+#[test]
+fn five_voters_next_to_other_writes() {
+    check(5, true);
+}
+
+#[test]
+fn a_lease_of_two_seconds_survives_a_round_trip_of_300_ms() {
+    silence_servers().unwrap();
+    for (voters, caller) in [(3, Caller::Anonymous), (3, Caller::User), (5, Caller::Root)] {
+        let setting = Setting {
+            voters,
+            caller,
+            has_other_writes: false,
+        };
+        assert_eq!(setting.keep_short_lease(300), Ok(()), "{setting:?}");
+    }
+}
