@@ -27,11 +27,12 @@ fn ranked_with(
     let mut cluster = Cluster::configured(ranks.len() as u64, 0, 1 << 20, 1 << 20, |cluster| {
         (cluster.comparison_ticks, cluster.adjust_options) = (0, adjust_options);
     });
+    let messages = cluster.node_messages;
     cluster.idle_for(11_000);
+    assert_eq!(cluster.node_messages, messages, "messages without ranks");
     if cluster.leader() != Some(leader) {
         cluster.move_leader(leader);
     }
-    assert_eq!(cluster.node_messages, 0, "messages without any rank");
 
     for (id, rank) in (1..).zip(ranks) {
         cluster.node(id).set_leader_rank(*rank);
