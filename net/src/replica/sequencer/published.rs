@@ -8,6 +8,7 @@ use super::space_alarm::SpaceAlarm;
 use super::stall::PublishedStall;
 use crate::metrics::{Count, TimedDisk, count};
 use crate::replica::peer::{Activity, ForeignPeers};
+use crate::replica::storage::FatalError;
 use crate::runtime::client_load::ClientRegistry;
 use reeve_engine::auth::AuthState;
 use reeve_engine::command::Body;
@@ -75,7 +76,7 @@ pub(crate) struct Published {
     /// Recently applied entries.
     pub(crate) journal: Journal,
     /// The error that stopped the node, such as a disk failure or corruption.
-    failed: Mutex<Option<String>>,
+    failed: Mutex<Option<FatalError>>,
 }
 
 /// Slightly more than the size of an empty store. This space cannot be freed, so it does not count against the quota. As in etcd,
@@ -384,14 +385,19 @@ impl Published {
     }
 
     /// Records why the node has failed, and stops serving.
-    pub(crate) fn fail(&self, why: String) {
+    pub(crate) fn fail(&self, why: impl Into<FatalError>) {
         let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
-        failed.get_or_insert(why);
+        failed.get_or_insert(why.into());
         self.stop();
     }
 
-    /// Why the node has failed, if it has.
+    /// The message of [`Self::fatal_error`].
     pub(crate) fn failure(&self) -> Option<String> {
+        self.fatal_error().map(|error| error.to_string())
+    }
+
+    /// Why the node or its start has failed, if it has.
+    pub(crate) fn fatal_error(&self) -> Option<FatalError> {
         self.failed
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

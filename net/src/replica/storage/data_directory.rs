@@ -115,6 +115,16 @@ impl DataDirectory {
         &self.write_ahead_log
     }
 
+    /// Another handle, which keeps the directories locked too.
+    pub(crate) fn share(&self) -> Self {
+        DataDirectory {
+            layout: self.layout.clone(),
+            pages: self.pages.clone(),
+            write_ahead_log: self.write_ahead_log.clone(),
+            locks: self.locks.clone(),
+        }
+    }
+
     /// The locks, so that the io_uring that writes to these directories can hold them too.
     pub(crate) fn locks(&self) -> Locks {
         self.locks.clone()

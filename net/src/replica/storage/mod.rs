@@ -20,7 +20,6 @@ pub use reeve_datadir::DataDirectoryError;
 pub(crate) use cache_size::{dirty_page_bytes, memory_limit, recovered_bytes};
 #[doc(hidden)]
 pub use fatal_error::FatalError;
-pub(crate) use lock::Locks;
 pub(crate) use log_size::padding_bytes;
 pub(crate) use old_layout::{ClusterHistory, allow_downgrade};
 pub(crate) use open::{

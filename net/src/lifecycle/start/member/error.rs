@@ -10,7 +10,7 @@ use std::io;
 pub(super) enum SetupError {
     #[error(transparent)]
     Node(#[from] FatalError),
-    /// The sequencer has published this failure.
+    /// A read of the store has failed.
     #[error("{0}")]
     Failed(String),
     #[error("{0}")]
@@ -21,12 +21,6 @@ pub(super) enum SetupError {
     Metrics { error: io::Error },
     #[error("failed to record --force-new-cluster in the data directory: {error}")]
     ForceMarker { error: Failure },
-    #[error("reactor {index} has no reader")]
-    NoReader { index: usize },
-    #[error("reactor {index} has started already")]
-    ReactorRunning { index: usize },
-    #[error("the sequencer is already running")]
-    SequencerRunning,
     #[error("failed to start the sequencer: {error}")]
     Sequencer { error: io::Error },
 }

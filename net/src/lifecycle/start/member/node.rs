@@ -1,7 +1,7 @@
 //! Recovers the node from disk at startup.
 
 use super::warm_up::warm_up;
-use super::{Member, ReactorReaders, random};
+use super::{Member, random};
 use crate::lifecycle::bootstrap::{command_format, has_origin, is_first_start_here, record_origin};
 use crate::metrics::TimedDisk;
 use crate::replica::sequencer::Pager;
@@ -17,7 +17,6 @@ use reeve_node::{
     CheckpointOptions, Node, NodeError, NodeOptions, Planted, SnapshotOptions, Started,
 };
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The maximum size of committed entries that wait in memory to be applied.
@@ -35,6 +34,22 @@ const LARGE_STORE_KEYS: u64 = 1 << 18;
 
 /// The default interval of the leader's corruption check.
 const CORRUPTION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A node that has started, and that no sequencer drives yet.
+pub(super) struct Recovered {
+    pub(super) started: Started<TimedDisk>,
+    pub(super) pager: Pager,
+    pub(super) kind: StartKind,
+}
+
+/// What the recovery has found out about this start. The member records it once it has a leader.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct StartKind {
+    /// `--force-new-cluster` takes effect.
+    pub(super) forces_new_cluster: bool,
+    /// This single member starts on a copy of its files. They count as a copy until the new cluster identity is committed.
+    pub(super) is_copy: bool,
+}
 
 /// Logs a notice from WAL recovery.
 fn log_notice(notice: &Notice) {
@@ -72,7 +87,7 @@ fn log_start(identity: Identity, log: &reeve_engine::wal::Recovered) {
 
 impl Member {
     /// Opens the WAL and the page file, and starts the node. Blocks, which is fine because nothing is served yet.
-    pub(super) fn start_node(&self) -> Result<(Started<TimedDisk>, ReactorReaders), FatalError> {
+    pub(super) fn start_node(&self) -> Result<Recovered, FatalError> {
         #[cfg(feature = "simulation")]
         if let Some(host) = crate::runtime::simulation::host() {
             return self.start_simulated_node(&*host);
@@ -84,36 +99,25 @@ impl Member {
         };
         let mut storage = open_storage(
             &self.config,
-            &self.pages,
-            &self.write_ahead_log,
-            &self.locks,
+            &self.files.pages(),
+            self.files.write_ahead_log(),
+            &self.files.locks(),
             identity,
             self.log_cache_bytes(),
         )?;
 
-        // From here on the member may vote and acknowledge entries, so its ID must never be reused without this WAL.
-        match self.bootstrap.mark_wal_created(self.directory()) {
-            Err(error) if storage.log.created => return Err(FatalError::other(error)),
-            // This is probably a data directory from an early release, which had no bootstrap record, and the disk is too full to
-            // add one.
-            Err(error) => {
-                crate::warn!("failed to update the bootstrap record", "error" => DisplayValue(error))
-            }
-            Ok(()) => {}
-        }
+        self.record_wal(storage.log.created)?;
         storage.log.notices.iter().for_each(log_notice);
         self.warn_of_unreadable_meta_page(&storage.store);
 
         // These steps read the WAL and the store as they were found, before the node takes them over.
-        self.decide_force_new_cluster(&mut storage)?;
+        let forces_new_cluster = self.decide_force_new_cluster(&mut storage)?;
         let store = &storage.store.store;
         let stored = self.hash_stored(&storage.store)?;
         let pager = Pager::start(store.space(), PAGE_LOADER_THREADS).map_err(FatalError::other)?;
-        let reader = |_| Some((store.reader(), pager.clone()));
-        let readers = self.to_reactors.iter().map(reader).collect();
 
         let options = NodeOptions {
-            force_new_cluster: self.forces_new_cluster.load(Ordering::Acquire),
+            force_new_cluster: forces_new_cluster,
             ..self.node_options()
         };
         log_start(identity, &storage.log);
@@ -123,22 +127,22 @@ impl Member {
             storage.log,
             storage.store,
             Box::new(MappedPageFiles {
-                pages: self.pages.clone(),
-                wal: self.write_ahead_log.clone(),
+                pages: self.files.pages(),
+                wal: self.files.write_ahead_log().to_owned(),
             }),
         );
         let mut started = started.map_err(|error| match error {
             NodeError::Damage(damage) => FatalError::from(StorageError::Damaged {
-                path: self.pages.clone(),
+                path: self.files.pages(),
                 damage,
             }),
-            error => FatalError::of_node(&error, &self.pages),
+            error => FatalError::of_node(&error, &self.files.pages()),
         })?;
 
         self.allow_downgrade(&started)?;
-        self.detect_copy(&mut started.node);
+        let is_copy = self.detect_copy(&mut started.node);
         warn_if_unverified(started.node.origin());
-        (self.published.journal).open_file(self.layout.member(), &started.node);
+        (self.published.journal).open_file(self.directory(), &started.node);
         let response_limit = crate::runtime::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
         started.node.follow_load(self.config.log_retention());
@@ -150,7 +154,29 @@ impl Member {
         if self.needs_defragmentation(&started.node.status()) {
             started.node.defragment();
         }
-        Ok((started, ReactorReaders { readers }))
+        let kind = StartKind {
+            forces_new_cluster,
+            is_copy,
+        };
+        Ok(Recovered {
+            started,
+            pager,
+            kind,
+        })
+    }
+
+    /// From here on the member may vote and acknowledge entries, so its ID must never be reused without this WAL.
+    fn record_wal(&self, is_new: bool) -> Result<(), FatalError> {
+        match self.bootstrap.mark_wal_created(self.directory()) {
+            Err(error) if is_new => return Err(FatalError::other(error)),
+            // This is probably a data directory from an early release, which had no bootstrap record, and the disk is too full to
+            // add one.
+            Err(error) => {
+                crate::warn!("failed to update the bootstrap record", "error" => DisplayValue(error))
+            }
+            Ok(()) => {}
+        }
+        Ok(())
     }
 
     fn has_peers(&self, node: &Node<TimedDisk>) -> bool {
@@ -161,21 +187,23 @@ impl Member {
         }
     }
 
-    /// A copy of a single member is a whole cluster, whose backups must not pass for those of the original.
-    fn detect_copy(&self, node: &mut Node<TimedDisk>) {
-        let member = self.layout.member();
+    /// A copy of a single member is a whole cluster, whose backups must not pass for those of the original. Returns whether
+    /// this is such a copy.
+    fn detect_copy(&self, node: &mut Node<TimedDisk>) -> bool {
+        let member = self.directory();
         if !is_first_start_here(member) {
-            return;
+            return false;
         }
+
         let is_single = !self.has_peers(node);
         if is_single {
             node.renew_cluster_identity();
         }
-        if is_single && has_origin(member) {
-            self.is_copy.store(true, Ordering::Release);
-        } else {
+        let is_copy = is_single && has_origin(member);
+        if !is_copy {
             record_origin(member);
         }
+        is_copy
     }
 
     fn allow_downgrade(&self, started: &Started<TimedDisk>) -> Result<(), FatalError> {
@@ -187,14 +215,14 @@ impl Member {
         };
         let published = Arc::downgrade(&self.published);
         let current_format = move || Some(published.upgrade()?.agreed_format());
-        allow_downgrade(&self.layout, cluster, current_format)
+        allow_downgrade(self.files.layout(), cluster, current_format)
     }
 
     fn warn_of_unreadable_meta_page(&self, store: &reeve_engine::btree::OpenedStore) {
         if let Some(error) = &store.passed_over {
             crate::warn!(
                 "one meta page of the page file is unreadable, which is expected after a crash; using the other one",
-                "path" => self.pages.display().to_string(),
+                "path" => self.files.pages().display().to_string(),
                 "error" => error.to_string(),
             );
         }
@@ -221,7 +249,7 @@ impl Member {
         let ticks = config.election_timeout / config.heartbeat_interval.max(1);
         let checkpoints =
             CheckpointOptions::for_dirty_bytes(dirty_page_bytes(config.checkpoint_bytes));
-        let checkpoints = fit_checkpoints(checkpoints, &self.write_ahead_log);
+        let checkpoints = fit_checkpoints(checkpoints, self.files.write_ahead_log());
         NodeOptions {
             member_id: self.identity.member,
             founders: self.bootstrap.founders.clone(),
@@ -244,7 +272,7 @@ impl Member {
                 entries_limit: config.strict_snapshot_count(),
                 keep_entries: config.snapshot_catchup_entries,
                 pace: CHECKPOINT_BYTES_PER_MS,
-                padding_bytes: padding_bytes(&self.write_ahead_log, checkpoints.log_bytes),
+                padding_bytes: padding_bytes(self.files.write_ahead_log(), checkpoints.log_bytes),
                 ..checkpoints
             },
             large_store_keys: LARGE_STORE_KEYS,

@@ -13,7 +13,6 @@ use reeve_engine::mvcc::KvHash;
 use reeve_node::{MemberRecord, MemberTable, Node, last_known_others};
 use reeve_raft::LogPoint;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Member {
@@ -24,7 +23,10 @@ impl Member {
     }
 
     /// Decides whether `--force-new-cluster` takes effect. Blocks while it queries the peers.
-    pub(super) fn decide_force_new_cluster(&self, storage: &mut Storage) -> Result<(), ForceError> {
+    pub(super) fn decide_force_new_cluster(
+        &self,
+        storage: &mut Storage,
+    ) -> Result<bool, ForceError> {
         let Storage { disk, log, store } = storage;
         let client = PeerClient {
             // Peers without a leader respond only after their request timeout.
@@ -49,9 +51,7 @@ impl Member {
             Ok(surveyor.survey(&members, flag))
         };
         let flag_is_set = self.config.force_new_cluster;
-        let is_due = force_new_cluster::should_apply(flag_is_set, self.directory(), survey)?;
-        self.forces_new_cluster.store(is_due, Ordering::Release);
-        Ok(())
+        force_new_cluster::should_apply(flag_is_set, self.directory(), survey)
     }
 
     /// The hash of the stored data, if the initial corruption check is enabled and this member has data.

@@ -1,6 +1,7 @@
 //! The wait between the start of a member's node and its first client.
 
 use super::error::SetupError;
+use super::node::StartKind;
 use super::{Member, STOP_INTERVAL};
 use crate::lifecycle::bootstrap::{
     Rebuilt, force_new_cluster, publish, record_origin, request_promotion,
@@ -12,7 +13,6 @@ use crate::services::{Cluster, require_authentication};
 use reeve_engine::auth::AuthState;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 impl Member {
     /// Waits until this reactor may serve clients. Only the first reactor that serves them proposes anything.
@@ -21,9 +21,11 @@ impl Member {
         handle: &Rc<SequencerHandle>,
         cluster: Rc<Cluster>,
         is_first: bool,
+        start: StartKind,
     ) -> Result<(), SetupError> {
         if is_first {
-            self.enter_cluster_forwarding(handle, cluster).await?;
+            self.enter_cluster_forwarding(handle, cluster, start)
+                .await?;
         } else {
             self.until_serving(handle).await?;
         }
@@ -52,8 +54,9 @@ impl Member {
         self: &Arc<Self>,
         handle: &Rc<SequencerHandle>,
         cluster: Rc<Cluster>,
+        start: StartKind,
     ) -> Result<(), SetupError> {
-        let entered = self.enter_cluster(handle, cluster);
+        let entered = self.enter_cluster(handle, cluster, start);
         let Some(joining) = &self.joining else {
             return entered.await;
         };
@@ -67,12 +70,13 @@ impl Member {
         self: &Arc<Self>,
         handle: &Rc<SequencerHandle>,
         cluster: Rc<Cluster>,
+        start: StartKind,
     ) -> Result<(), SetupError> {
         let report = async { waiting::report(&self.published).await };
         futures_lite::future::or(self.until_serving(handle), report).await?;
 
         // The flag is spent before any client can add a member, which a second forced start would remove again.
-        if self.forces_new_cluster.load(Ordering::Acquire) {
+        if start.forces_new_cluster {
             let marked = force_new_cluster::markers::spend_flag(self.directory());
             marked.map_err(|error| SetupError::ForceMarker { error })?;
         }
@@ -81,8 +85,8 @@ impl Member {
         let own_cluster = Rc::clone(&cluster);
         let publication = async move {
             publish(own_cluster.handle(), &member.config).await;
-            if member.is_copy.load(Ordering::Acquire) && member.published.check_serving().is_ok() {
-                record_origin(member.layout.member());
+            if start.is_copy && member.published.check_serving().is_ok() {
+                record_origin(member.directory());
             }
             if let Some(joining) = &member.joining {
                 joining.promote(&own_cluster).await;
@@ -105,8 +109,8 @@ impl Member {
     /// disk is too full to apply further entries; the member then serves the data that it has.
     async fn until_serving(&self, handle: &SequencerHandle) -> Result<(), SetupError> {
         while handle.linearizable().await.is_err() {
-            if let Some(failure) = self.published.failure() {
-                return Err(SetupError::Failed(failure));
+            if let Some(error) = self.published.fatal_error() {
+                return Err(error.into());
             }
             if self.published.waits_for_space() {
                 break;

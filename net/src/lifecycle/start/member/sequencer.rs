@@ -1,23 +1,39 @@
 //! Starts the sequencer, the task that drives Raft and the store, and the connections (links) to the peers.
 
 use super::error::SetupError;
+use super::handover::NodeAccess;
+use super::node::Recovered;
 use super::{Member, random};
 use crate::config::REEVE_VERSION;
 use crate::lifecycle::bootstrap::force_new_cluster::{Refusal, markers};
-use crate::metrics::TimedDisk;
+use crate::lifecycle::start::launch::ReactorSetup;
 use crate::replica::peer::{HttpHandler, LinkOptions, Links, PeerPort};
-use crate::replica::sequencer::{Pager, Sequencer, SequencerSetup, report_own_removal};
-use crate::replica::storage::FatalError;
+use crate::replica::sequencer::{
+    EventRing, Sequencer, SequencerSetup, StoreReplacements, report_own_removal,
+};
+use crate::replica::storage::{FatalError, memory_limit};
 use crate::runtime::log::{DisplayValue, RepeatedLines};
-use crate::runtime::reactor::{self, NameResolver, Stop, StopSignal};
+use crate::runtime::reactor::{self, Capacity, NameResolver, Stop, StopSignal, mailbox};
 use crate::services::log_slow_entry;
 use reeve_datadir::files;
 use reeve_datadir::names::FENCED;
-use reeve_node::{Node, NodeError};
+use reeve_node::NodeError;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
+
+/// The capacity of the sequencer's mailbox.
+const SEQUENCER_MAILBOX: Capacity = Capacity {
+    system: 1 << 14,
+    client: 1 << 16,
+};
+
+/// The capacity of a reactor's mailbox. Each message holds a batch of replies, and the sequencer keeps any batches that do not fit.
+const REACTOR_MAILBOX: Capacity = Capacity {
+    system: 1 << 10,
+    client: 16,
+};
 
 /// The approximate maximum size of a peer frame. It is far above the size of an append batch, so that members with different
 /// `--max-request-bytes` can communicate.
@@ -50,20 +66,18 @@ impl Member {
         if self.joining.is_some() {
             links.expect_migrated_data();
         }
-        let listeners = self.peer_listeners.lock();
-        let listeners = std::mem::take(&mut *listeners.unwrap_or_else(PoisonError::into_inner));
-        let port = PeerPort::start(listeners, &links, http);
+        let port = PeerPort::start(self.handover.take_peer_listeners(), &links, http);
         (links, port)
     }
 
-    /// Spawns the sequencer. The returned future completes when the WAL has been sealed.
+    /// Spawns the sequencer. Returns its task, which completes when the WAL has been sealed, and each reactor's access to the node.
     pub(super) fn run_sequencer(
         self: &Arc<Self>,
-        mut node: Node<TimedDisk>,
-        pager: Pager,
+        recovered: Recovered,
+        own: &ReactorSetup,
         http: HttpHandler,
-        stop: StopSignal,
-    ) -> Result<reactor::Detached<()>, SetupError> {
+    ) -> Result<(reactor::Detached<()>, Vec<NodeAccess>), SetupError> {
+        let (mut node, pager) = (recovered.started.node, recovered.pager);
         if self.config.initial_election_tick_advance && node.members().voters().len() != 1 {
             // Fast-forward to the first election. A new cluster has no leader, and in a running cluster the peers reject the vote
             // request and keep their leader.
@@ -77,23 +91,36 @@ impl Member {
         }
         let (links, port) = self.start_links(http);
         links.state_origin_of(&node);
-        let guard = Arc::clone(self).stop_if_outvoted(Rc::clone(&links), stop.clone());
-        let guard = reactor::spawn(guard);
-        let submissions = self
-            .submissions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
-        let submissions = submissions.ok_or(SetupError::SequencerRunning)?;
+        let outvoted = Arc::clone(self).stop_if_outvoted(Rc::clone(&links), own.stop.clone());
+        let guard = reactor::spawn(outvoted);
+
+        let (to_sequencer, submissions) = mailbox(SEQUENCER_MAILBOX);
+        let events = Arc::new(EventRing::for_memory(memory_limit()));
+        let replacements = Arc::<StoreReplacements>::default();
+        let connect = |_| {
+            let (to_reactor, from_sequencer) = mailbox(REACTOR_MAILBOX);
+            let access = NodeAccess {
+                reader: node.reader(),
+                pager: pager.clone(),
+                events: Arc::clone(&events),
+                replacements: Arc::clone(&replacements),
+                to_sequencer: to_sequencer.clone(),
+                from_sequencer,
+                start: recovered.kind,
+            };
+            (to_reactor, access)
+        };
+        let (reactors, accesses) = (0..own.count).map(connect).unzip();
+
         let tick = Duration::from_millis(self.config.heartbeat_interval);
         let setup = SequencerSetup {
             submissions,
-            reactors: self.to_reactors.clone(),
+            reactors,
             published: Arc::clone(&self.published),
-            events: Arc::clone(&self.events),
+            events,
             pager,
-            page_file: self.pages.clone(),
-            replacements: Arc::clone(&self.replacements),
+            page_file: self.files.pages(),
+            replacements,
             links,
             authentication: Arc::clone(&self.authentication),
             tick,
@@ -108,39 +135,42 @@ impl Member {
         };
         let sequencer = Sequencer::new(node, setup);
         let sequencer = sequencer.map_err(|error| SetupError::Sequencer { error })?;
-        let member = Arc::clone(self);
+        let (member, stop) = (Arc::clone(self), own.stop.clone());
         let task = async move {
-            let is_stopping = || stop.is_raised();
-            let ended = || member.serving.load(Ordering::Acquire) == 0;
-            let on_removal = || {
-                member.published.stop();
-                stop.raise_for(Stop::Removed);
-                member.record_removal();
-            };
-            if let Err(error) = sequencer.run(is_stopping, ended, on_removal).await {
-                member.stop_after_failure(&error, &stop);
-            }
+            member.drive(sequencer, &stop).await;
             drop((port, guard));
         };
-        Ok(reactor::spawn(task).detach())
+        Ok((reactor::spawn(task).detach(), accesses))
+    }
+
+    /// Runs the sequencer until the member has stopped, has been removed or has failed.
+    async fn drive(&self, sequencer: Sequencer, stop: &StopSignal) {
+        let is_stopping = || stop.is_raised();
+        let ended = || self.serving.load(Ordering::Acquire) == 0;
+        let on_removal = || {
+            self.published.stop();
+            stop.raise_for(Stop::Removed);
+            self.record_removal();
+        };
+        if let Err(error) = sequencer.run(is_stopping, ended, on_removal).await {
+            self.stop_after_failure(&error, stop);
+        }
     }
 
     /// Shuts the member down after its running node has failed.
     fn stop_after_failure(&self, error: &NodeError, stop: &StopSignal) {
         self.fence_if_diverged(error);
 
-        let error = FatalError::of_node(error, &self.pages);
-        let reason = error.to_string();
+        let error = FatalError::of_node(error, &self.files.pages());
         let cause = if error.needs_repair() {
-            self.corruption.get_or_init(|| error);
             Stop::Corrupt
         } else {
             Stop::Failed
         };
 
         // Not `fatal`: Bitnami's start script deletes the data directory after a line of that level.
-        crate::error!("the member has failed and is shutting down", "error" => reason.clone());
-        self.published.fail(reason);
+        crate::error!("the member has failed and is shutting down", "error" => error.to_string());
+        self.published.fail(error);
         stop.raise_for(cause);
     }
 

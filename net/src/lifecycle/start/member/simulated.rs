@@ -1,6 +1,7 @@
 //! Starts a member on a simulated host.
 
-use super::{Member, ReactorReaders};
+use super::Member;
+use super::node::{Recovered, StartKind};
 use crate::config::Config;
 use crate::lifecycle::bootstrap::Bootstrap;
 use crate::lifecycle::start::launch::{SimulatedProcess, reactor_count};
@@ -10,7 +11,7 @@ use crate::replica::storage::{DataDirectory, FatalError};
 use crate::runtime::simulation::{AnyDisk, Host};
 use crate::runtime::tls::Credentials;
 use reeve_engine::wal::Identity;
-use reeve_node::{Node, Started};
+use reeve_node::Node;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -38,10 +39,7 @@ impl Member {
     }
 
     /// Like [`Member::start_node`], without the steps that use the real file system, threads or blocking requests to peers.
-    pub(super) fn start_simulated_node(
-        &self,
-        host: &dyn Host,
-    ) -> Result<(Started<TimedDisk>, ReactorReaders), FatalError> {
+    pub(super) fn start_simulated_node(&self, host: &dyn Host) -> Result<Recovered, FatalError> {
         let identity = Identity {
             cluster_id: self.identity.cluster,
             member_id: self.identity.member,
@@ -50,8 +48,6 @@ impl Member {
         let storage = host.open_storage(identity, &mut options)?;
         let store = &storage.store.store;
         let pager = Pager::start(store.space(), 0).map_err(|error| error.to_string())?;
-        let reader = |_| Some((store.reader(), pager.clone()));
-        let readers = self.to_reactors.iter().map(reader).collect();
         let disk = TimedDisk::new(AnyDisk::Simulated(storage.disk));
         let started = Node::start(
             options,
@@ -60,11 +56,16 @@ impl Member {
             storage.store,
             storage.page_files,
         );
-        let mut started = started.map_err(|error| FatalError::of_node(&error, &self.pages))?;
+        let mut started =
+            started.map_err(|error| FatalError::of_node(&error, &self.files.pages()))?;
         let response_limit = crate::runtime::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
         started.node.follow_load(self.config.log_retention());
         host.store_opened(started.node.reader());
-        Ok((started, ReactorReaders { readers }))
+        Ok(Recovered {
+            started,
+            pager,
+            kind: StartKind::default(),
+        })
     }
 }

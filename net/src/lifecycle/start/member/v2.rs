@@ -1,6 +1,7 @@
 //! Connects the v2 API to a reactor.
 
 use super::Member;
+use crate::lifecycle::start::launch::ReactorSetup;
 use crate::protocols::v2::V2Api;
 use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::reactor::client_reactors;
@@ -9,15 +10,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 impl Member {
-    /// The v2 API of the reactor with this index, with `--enable-v2`.
-    pub(super) fn v2_api(&self, index: usize, handle: &Rc<SequencerHandle>) -> Option<V2Api> {
+    /// The v2 API of a reactor, with `--enable-v2`.
+    pub(super) fn v2_api(
+        &self,
+        setup: &ReactorSetup,
+        handle: &Rc<SequencerHandle>,
+    ) -> Option<V2Api> {
         let (handle, published) = (Rc::clone(handle), Arc::clone(&handle.published));
         let quota = self.config.quota_bytes();
         Some(V2Api {
             service: self.v2.clone()?,
             status: Rc::new(move || status(&handle)),
             space: Rc::new(move || (quota != 0).then(|| (published.used_bytes(), quota))),
-            expires_keys: index == client_reactors(self.to_reactors.len()).start,
+            expires_keys: setup.index == client_reactors(setup.count).start,
         })
     }
 }
