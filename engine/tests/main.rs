@@ -17,6 +17,7 @@ mod pages_bit_rot;
 mod pages_corruption;
 mod pages_crash;
 mod pages_dropped;
+mod pages_reclaim;
 mod read_ahead;
 mod wal;
 mod writing_cost;

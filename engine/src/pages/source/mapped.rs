@@ -50,8 +50,9 @@ impl MappedSource {
         let mapping = MmapOptions::new()
             .len(pages as usize * PAGE_BYTES)
             .map_raw_read_only(&file)?;
-        // Disable readahead: scans do their own prefetching.
-        mapping.advise(Advice::Random)?;
+        // Loads name their pages, so reads need no readahead. The mapping must not get `MADV_RANDOM`: since Linux 6.4, reclaim
+        // ignores accesses through such a mapping, and evicts the hottest pages. A fault on the mapping therefore reads around,
+        // which is rare, because a page is mapped only after it has been read or found in the page cache.
         set_readahead(&file, libc::POSIX_FADV_RANDOM);
         // Exempt the mapping from `mlockall`, because the file may be larger than memory. If nothing is locked, an error does not
         // matter.
