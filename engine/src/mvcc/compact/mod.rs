@@ -144,15 +144,15 @@ impl CompactTask {
                 self.sweep = Sweep::default();
             }
 
-            let is_collected = self.superseded.find(store, progress.target, budget);
+            let step = self.superseded.step(store, progress.target, budget);
             self.scanned_bytes += self.superseded.take_scanned_bytes();
-            if !is_collected? || !self.superseded.discard(store, progress.target, budget)? {
+            let Step::Done(round) = step? else {
                 return Ok(Step::Yield);
-            }
+            };
 
-            self.compacted_count += self.superseded.count();
-            progress.next = self.superseded.next();
-            if self.superseded.reached_target() {
+            self.compacted_count += round.count;
+            progress.next = round.next;
+            if round.has_reached_target {
                 progress.finished = progress.target;
             }
             self.superseded = SupersededScan::from(progress.next);

@@ -10,6 +10,8 @@
 //! change.
 //!
 //! The predecessors are scattered across the history. They are measured in revision order too, which reads each leaf once.
+//!
+//! A [`SupersededScan`] is one round of that work, and passes through each [`Phase`] once.
 
 use super::Budget;
 use super::dead_rows::{DeadRows, Stretch, can_be_listed, row_bytes};
@@ -21,7 +23,7 @@ use crate::mvcc::prefetch::with_blob_prefetch;
 use crate::mvcc::revision_row::{ChangeKind, RevisionRow};
 use crate::mvcc::{Revision, key_metadata};
 use crate::pages::{Outcome, PAGE_BYTES, PageAccessError};
-use crate::rows::{Writer, bad_record};
+use crate::rows::{Step, Writer, bad_record};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 
@@ -79,8 +81,8 @@ impl ObsoleteStretch {
         }
     }
 
-    /// Measures the next batch of changes, for half a unit each. Returns whether all are measured.
-    fn measure(&mut self, view: &impl View, budget: &mut Budget) -> Outcome<bool> {
+    /// Measures the next batch of changes, for half a unit each.
+    fn measure(&mut self, view: &impl View, budget: &mut Budget) -> Outcome<()> {
         let end = self.changes.len().min(self.measured + BATCH_KEYS);
         let batch = &mut self.changes[self.measured..end];
         let mut sizes = Vec::with_capacity(batch.len());
@@ -92,26 +94,54 @@ impl ObsoleteStretch {
                 found => found.map(|row| row.map(|row| change_bytes(change.revision, row))),
             });
         });
+
         for (change, bytes) in batch.iter_mut().zip(sizes) {
             change.bytes = bytes?;
         }
         budget.take_up_to((batch.len() / 2).saturating_sub(1) as u32);
         self.measured = end;
-        Ok(end == self.changes.len())
+        Ok(())
     }
+
+    fn is_measured(&self) -> bool {
+        self.measured == self.changes.len()
+    }
+
+    fn is_recorded(&self) -> bool {
+        self.recorded == self.changes.len()
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    /// Scans the history until enough obsolete changes are in memory, or the target is reached.
+    #[default]
+    Collect,
+    /// Lists those changes as dead.
+    Record,
+    /// Removes those that cannot wait for the sweep.
+    Remove,
+}
+
+/// The result of a round. Its position may be saved now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Round {
+    /// The first revision that has not been scanned.
+    pub(super) next: Revision,
+    pub(super) has_reached_target: bool,
+    /// The number of obsolete changes found.
+    pub(super) count: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct SupersededScan {
+    phase: Phase,
     /// The first revision that has not been processed.
     next: Revision,
     /// The current batch of changes.
     changes: Vec<Change>,
     changes_done: usize,
-    /// Whether the scan has reached its target revision.
-    reached_target: bool,
-    /// Whether collecting has ended, so that `obsolete` can be recorded.
-    is_full: bool,
+    has_reached_target: bool,
     /// Obsolete changes that are neither listed nor removed yet.
     obsolete: BTreeMap<Stretch, Vec<ObsoleteChange>>,
     /// The number of changes that were added to `obsolete`.
@@ -135,41 +165,66 @@ impl From<Revision> for SupersededScan {
 }
 
 impl SupersededScan {
-    /// The first revision that has not been scanned.
-    pub(super) fn next(&self) -> Revision {
-        self.next
-    }
-
-    /// The number of obsolete changes found.
-    pub(super) fn count(&self) -> u64 {
-        self.count
-    }
-
-    /// Whether the scan has reached its target revision.
-    pub(super) fn reached_target(&self) -> bool {
-        self.reached_target
-    }
-
     pub(super) fn take_scanned_bytes(&mut self) -> u64 {
         std::mem::take(&mut self.scanned_bytes)
     }
 
-    /// Scans until enough obsolete changes are collected or the target is reached. Returns false if the budget ran out first.
-    pub(super) fn find<W: Writer>(
+    /// Runs one slice of the round. A phase that misses a page also names the pages that it needs next.
+    pub(super) fn step<W: Writer>(
         &mut self,
         store: &mut W,
         target: i64,
         budget: &mut Budget,
-    ) -> Outcome<bool> {
-        while !self.is_full {
-            let classified = self.classify(store, target, budget);
-            if !classified.map_err(|error| self.with_pages_to_classify(store, error))? {
-                return Ok(false);
-            }
-            self.gather(store, target)?;
-            self.is_full = self.reached_target || self.collected >= MAX_PENDING_ROWS;
+    ) -> Outcome<Step<Round>> {
+        if self.phase == Phase::Collect {
+            let Step::Done(()) = self.collect(store, target, budget)? else {
+                return Ok(Step::Yield);
+            };
+            self.phase = Phase::Record;
         }
-        Ok(true)
+
+        if self.phase == Phase::Record {
+            let step = self.record(store, target, budget);
+            let Step::Done(()) = step.map_err(|error| self.with_pages_to_record(store, error))?
+            else {
+                return Ok(Step::Yield);
+            };
+            self.phase = Phase::Remove;
+        }
+
+        while let Some(revision) = self.removals.front() {
+            if !budget.take() {
+                return Ok(Step::Yield);
+            }
+            remove_change(store, *revision)
+                .map_err(|error| self.with_pages_to_remove(store, error))?;
+            self.removals.pop_front();
+        }
+        Ok(Step::Done(Round {
+            next: self.next,
+            has_reached_target: self.has_reached_target,
+            count: self.count,
+        }))
+    }
+
+    fn collect<W: Writer>(
+        &mut self,
+        store: &mut W,
+        target: i64,
+        budget: &mut Budget,
+    ) -> Outcome<Step<()>> {
+        loop {
+            let step = self.classify(store, target, budget);
+            if step.map_err(|error| self.with_pages_to_classify(store, error))? == Step::Yield {
+                return Ok(Step::Yield);
+            }
+
+            // Only an empty batch shows that the target is reached. The next round reads any other batch again.
+            self.gather(store, target)?;
+            if self.has_reached_target || self.collected >= MAX_PENDING_ROWS {
+                return Ok(Step::Done(()));
+            }
+        }
     }
 
     /// Reads the next batch of changes.
@@ -181,7 +236,7 @@ impl SupersededScan {
             Err(_) if !self.changes.is_empty() => {}
             outcome => outcome?,
         }
-        self.reached_target = self.changes.is_empty();
+        self.has_reached_target = self.changes.is_empty();
         Ok(())
     }
 
@@ -196,6 +251,7 @@ impl SupersededScan {
             if revision.main > target || self.changes.len() == BATCH_CHANGES {
                 break;
             }
+
             let change = decode_revision_row(revision, record)?;
             let is_put = change.kind != ChangeKind::Delete;
             let dropped_key = if !is_put && revision.main < target {
@@ -206,6 +262,7 @@ impl SupersededScan {
             } else {
                 None
             };
+
             self.changes.push(Change {
                 revision,
                 previous: change.previous,
@@ -218,35 +275,31 @@ impl SupersededScan {
         Ok(())
     }
 
-    /// Determines what the current batch makes obsolete. Returns false if the budget ran out first.
+    /// Determines what the current batch makes obsolete.
     fn classify<W: Writer>(
         &mut self,
         store: &mut W,
         target: i64,
         budget: &mut Budget,
-    ) -> Outcome<bool> {
+    ) -> Outcome<Step<()>> {
         while let Some(change) = self.changes.get(self.changes_done) {
             // A put costs half a unit here, and the other half when its predecessor is measured.
             let is_paid = change.is_put && self.changes_done % 2 == 1;
             if !is_paid && !budget.take() {
-                return Ok(false);
+                return Ok(Step::Yield);
             }
             let revision = change.revision;
             assert!(revision.main <= target, "the walk is past its target");
+
+            // The steps that can miss a page come first, so that a retry collects nothing twice.
             let previous = match change.previous {
                 Some(previous) => Some((previous, estimate_previous(store, previous, change)?)),
                 None => None,
             };
             if let Some(key) = &change.dropped_key {
-                let row = stored_key_row(store, key)?;
-                let row = row.filter(|row| row.modified == revision);
-                if let Some(slot) = row.map(|row| row.slot) {
-                    if let Some(slot) = slot {
-                        key_metadata::remove(store, slot)?;
-                    }
-                    store.remove(TreeId::Keys, key)?;
-                }
+                remove_deleted_key(store, key, revision)?;
             }
+
             let dropped = change.dropped_key.as_ref();
             let dropped = dropped.map(|_| (revision, Some(change.bytes)));
             for (revision, bytes) in previous.into_iter().chain(dropped) {
@@ -254,57 +307,38 @@ impl SupersededScan {
                 stretch.push(ObsoleteChange { revision, bytes });
                 self.collected += 1;
             }
+
             self.next = Revision::new(revision.main, revision.sub + 1);
             self.scanned_bytes += change.bytes;
             self.changes_done += 1;
         }
-        Ok(true)
+        Ok(Step::Done(()))
     }
 
-    /// Lists the collected changes as dead, and removes those that cannot wait for the sweep. Returns false if the budget ran out
-    /// first.
-    pub(super) fn discard<W: Writer>(
-        &mut self,
-        store: &mut W,
-        target: i64,
-        budget: &mut Budget,
-    ) -> Outcome<bool> {
-        let is_recorded = self.record(store, target, budget);
-        if !is_recorded.map_err(|error| self.with_pages_to_record(store, error))? {
-            return Ok(false);
-        }
-
-        while let Some(revision) = self.removals.front() {
-            if !budget.take() {
-                return Ok(false);
-            }
-            remove_change(store, *revision)
-                .map_err(|error| self.with_pages_to_remove(store, error))?;
-            self.removals.pop_front();
-        }
-        Ok(true)
-    }
-
-    /// Lists the collected changes as dead, or removes them if they cannot be listed. Returns false if the budget ran out first.
+    /// Lists the collected changes as dead, one stretch at a time, or removes them if they cannot be listed.
     fn record<W: Writer>(
         &mut self,
         store: &mut W,
         target: i64,
         budget: &mut Budget,
-    ) -> Outcome<bool> {
+    ) -> Outcome<Step<()>> {
         loop {
-            if self.current.recorded == self.current.changes.len() {
+            if self.current.is_recorded() {
                 let Some((_, changes)) = self.obsolete.pop_first() else {
-                    return Ok(true);
+                    return Ok(Step::Done(()));
                 };
                 self.current = ObsoleteStretch::new(changes);
             }
             if !budget.take() {
-                return Ok(false);
+                return Ok(Step::Yield);
             }
-            if !self.current.measure(store, budget)? {
+
+            // The list holds the total size of its rows, so all are measured first.
+            self.current.measure(store, budget)?;
+            if !self.current.is_measured() {
                 continue;
             }
+
             let first = self.current.changes[self.current.recorded];
             if can_be_listed(first.revision) {
                 self.list_as_dead(store, target, budget)?;
@@ -329,6 +363,7 @@ impl SupersededScan {
         let listable = rest.take_while(|change| can_be_listed(change.revision));
         let stored = listable.clone();
         let stored = stored.filter_map(|change| Some((change.revision, change.bytes?)));
+
         if let Some((first, _)) = stored.clone().next() {
             let mut dead = DeadRows::load(store, Stretch::of(first))?;
             let bytes = stored.clone().map(|(_, bytes)| bytes).sum();
@@ -336,6 +371,7 @@ impl SupersededScan {
             dead.save(store)?;
             budget.take_up_to((dead.count() / DEAD_ROWS_PER_UNIT) as u32);
         }
+
         for (revision, bytes) in stored {
             // Remove changes at the compacted revision immediately. A watch may start exactly there, and must not see changes that
             // were superseded within that revision.
@@ -380,6 +416,20 @@ impl SupersededScan {
                 .try_for_each(|revision| batch.add_removal(view, *revision))
         })
     }
+}
+
+/// Removes the row of a key that was deleted at `tombstone`, unless the key was put again.
+fn remove_deleted_key(store: &mut impl Writer, key: &[u8], tombstone: Revision) -> Outcome<()> {
+    let row = stored_key_row(store, key)?.filter(|row| row.modified == tombstone);
+    let Some(slot) = row.map(|row| row.slot) else {
+        return Ok(());
+    };
+
+    // The row goes last, because a retry finds the slot through it.
+    if let Some(slot) = slot {
+        key_metadata::remove(store, slot)?;
+    }
+    store.remove(TreeId::Keys, key).map(drop)
 }
 
 /// Whether the entry is the row of a delete. Such a row has a blob only if its key is long.
