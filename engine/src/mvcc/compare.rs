@@ -93,7 +93,7 @@ impl Compares {
 }
 
 /// Whether the compare holds for one key. For an absent key all numeric fields are 0, and a compare of the value always fails.
-fn holds<'v, V: View>(
+pub(super) fn holds<'v, V: View>(
     view: &'v V,
     compare: &Compare<'_>,
     version: Option<&Version<'v>>,

@@ -10,6 +10,7 @@
 //! run in *slices*, which are steps with a bounded amount of work. A call of `step` returns when the task is done, its [`Budget`]
 //! is spent or pages must be loaded, and the next call resumes the work.
 
+mod command_pages;
 mod compact;
 mod compare;
 mod count;
@@ -57,6 +58,7 @@ mod range_test;
 mod row_test;
 
 pub use crate::rows::{Budget, Refusal, Step, Writer};
+pub use command_pages::missing_pages;
 pub use compact::{CompactTask, SweepMode};
 pub use describe::{Field, describe_row};
 pub use digest::Digest;
@@ -73,9 +75,7 @@ pub use import::{HistoryImport, ImportedState, load_bump, save_bump};
 pub use key_value::KeyValue;
 pub use key_values::KeyValues;
 pub use layout_migration::LayoutMigrationTask;
-pub use prefetch::{
-    missing_pages, missing_pages_counting_rows, missing_pages_of_key, prefetch_keys, warm_cache,
-};
+pub use prefetch::{missing_pages_of_key, prefetch_keys, warm_cache};
 pub use range::{RangeTask, Values};
 #[doc(hidden)]
 pub use range_encoder::{PieceLimit, RangeEncoder};
@@ -89,6 +89,8 @@ pub use txn::{OperationResult, ReadTxnTask, TxnResult};
 pub use watch::{Observer, ScanSummary, WatchScan};
 #[doc(hidden)]
 pub use {
+    command_pages::{CommandPages, with_upcoming_pages},
+    prefetch::with_previous_prefetch,
     response::SORT_LIMIT_FACTOR,
     sort_candidate::sort_bytes,
     sorted::SortMemory,

@@ -162,6 +162,22 @@ pub(super) fn with_missing_pieces(
     PageAccessError::NeedPages(faults)
 }
 
+/// Fails if a page of a change or of its value is missing. Unlike reading the value, this copies nothing.
+pub(super) fn touch_change(view: &impl View, revision: Revision) -> Outcome<()> {
+    let touch = || -> Outcome<()> {
+        let Some(record) = view.get(TreeId::Revisions, &revision.key())? else {
+            return Ok(());
+        };
+        record.blob()?;
+        if RevisionRow::may_have_pieces(record.inline()) {
+            view.get(TreeId::Revisions, &piece_key(revision, 1))?;
+            view.get(TreeId::Revisions, &piece_key(revision, u8::MAX))?;
+        }
+        Ok(())
+    };
+    touch().map_err(|error| with_missing_pieces(view, revision, error))
+}
+
 /// Joins `first` and the pieces that follow it, which total `length` bytes.
 pub(super) fn join<'v, V: View>(
     view: &'v V,

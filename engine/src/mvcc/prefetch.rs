@@ -1,8 +1,11 @@
 //! Page prefetching: predicts the rows that an operation will read, and finds the pages that are *missing*, that is, not in memory.
 //! [`warm_cache`] does the same for the CPU's cache.
 
-use super::history::{current_version, stored_key_row};
+use super::history::{current_version, decode_revision_row, revision_of, stored_key_row};
 use super::key_metadata;
+use super::pieces::{next_change, seek_change, touch_change};
+use super::revision::Revision;
+use super::revision_row::ChangeKind;
 use crate::btree::{Cursor, Entry, INTERLEAVED_KEYS, Record, Store, TreeId, View};
 use crate::command::{
     Body, Command, CommandError, LeaseGrant, LeaseRevoke, Operation, Put, Txn, first_key,
@@ -17,8 +20,11 @@ pub(crate) const PREFETCH_ROWS: u32 = 64;
 /// checksum.
 pub(super) const PREFETCH_BLOB_BYTES: u64 = 2 << 20;
 
-/// Reports the rows that a command will read first, so that their pages can be loaded during the WAL fsync. Rows that are
-/// discovered only later, such as old values, are not included.
+/// A scan for previous values passes at most this many changes, whether they are watched or not.
+const PREFETCH_CHANGES: u32 = 1024;
+
+/// Reports the rows that a command names, without reading the store. [`missing_pages`](super::missing_pages) also finds the rows
+/// that depend on them, such as old values.
 ///
 /// # Errors
 /// As for [`Command::parse`].
@@ -56,30 +62,6 @@ pub fn warm_cache<'c>(store: &Store, commands: impl Iterator<Item = &'c [u8]>) -
     keys.extend(group.iter().copied().filter_map(first_key));
     store.prepare_keys(TreeId::Keys, &keys);
     group.len()
-}
-
-/// Appends the missing pages of the rows that a command will read first.
-pub fn missing_pages(view: &impl View, command: &[u8], faults: &mut Vec<PageFault>) {
-    missing_pages_counting_rows(view, command, faults);
-}
-
-/// Like [`missing_pages`], and returns the number of rows that it looked up.
-#[doc(hidden)]
-pub fn missing_pages_counting_rows(
-    view: &impl View,
-    command: &[u8],
-    faults: &mut Vec<PageFault>,
-) -> usize {
-    let mut rows = 0;
-    // A malformed command is reported when it is applied.
-    let _ = prefetch_keys(command, &mut |tree, key| {
-        rows += 1;
-        match tree {
-            TreeId::Keys => missing_pages_of_key(view, key, faults),
-            _ => collect_faults(view, tree, key, faults),
-        }
-    });
-    rows
 }
 
 /// Appends the missing page, if any, on the path to a key's row or metadata.
@@ -201,6 +183,49 @@ pub(crate) fn with_delete_prefetch<'k>(
             }
         }
     })
+}
+
+/// Adds to `error` the missing pages of the previous values of the changes from `first` on, for the keys that pass `is_wanted`.
+/// Previous values are scattered over the file, so a watcher that loaded them one at a time could not keep up with the writes.
+pub fn with_previous_prefetch(
+    view: &impl View,
+    first: Revision,
+    is_wanted: &dyn Fn(&[u8]) -> bool,
+    error: PageAccessError,
+) -> PageAccessError {
+    add_prefetch_faults(error, |faults| {
+        let scanned = collect_previous_faults(view, first, is_wanted, faults);
+        collect_faults_of(scanned, faults);
+    })
+}
+
+fn collect_previous_faults(
+    view: &impl View,
+    first: Revision,
+    is_wanted: &dyn Fn(&[u8]) -> bool,
+    faults: &mut Vec<PageFault>,
+) -> Outcome<()> {
+    let mut cursor = view.cursor(TreeId::Revisions);
+    let mut next = seek_change(&mut cursor, first)?;
+    let mut values = 0;
+    for _ in 0..PREFETCH_CHANGES {
+        let Some(entry) = next else { break };
+        let change = decode_revision_row(revision_of(&entry.key()?)?, entry.record())?;
+
+        // A long key is in the blob, which may not be in memory.
+        if let Some(previous) = change.previous
+            && change.kind != ChangeKind::Create
+            && change.key.is_none_or(is_wanted)
+        {
+            collect_faults_of(touch_change(view, previous), faults);
+            values += 1;
+            if values == PREFETCH_ROWS || has_enough_faults(faults) {
+                break;
+            }
+        }
+        next = next_change(&mut cursor)?;
+    }
+    Ok(())
 }
 
 /// Whether enough missing pages have been collected to start loading them.

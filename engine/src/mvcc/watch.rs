@@ -95,6 +95,13 @@ impl<'r> WatchScan<'r> {
         self
     }
 
+    /// The main revision at which the scan resumes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn position(&self) -> i64 {
+        self.next.main
+    }
+
     /// Does as much of the work as `budget` allows (one slice), and passes the events to `sink` in order, each exactly once. The
     /// scan is refused if its next revision has been compacted. For `prev_kv`, call [`super::with_previous_pair`].
     ///

@@ -10,6 +10,7 @@ use reeve_engine::command::{
 use reeve_engine::disk::{FileHandle, Operation, SimulatedDevice, SimulatedDisk};
 use reeve_engine::mvcc::{
     Budget, CompactTask, Events, LayoutMigrationTask, ResponseMode, State, Step, SweepMode,
+    with_upcoming_pages,
 };
 use reeve_engine::pages::{
     Outcome, PAGE_BYTES, PageAccessError, SimulatedSource, WritePlan, blocking,
@@ -148,6 +149,33 @@ impl Member {
         self.applier = Some(applier);
     }
 
+    /// Applies commands that are all committed, as the node does.
+    pub(super) fn apply_queue(&mut self, bodies: &[Body<'_>]) {
+        let mut applier = self.write(|store, _| Applier::open(store).map(Step::Done));
+        let header = Header::default();
+        let encode = |body| self.encoder.encode_as(&header, body, ValueEncoding::Packed);
+        let commands: Vec<_> = bodies.iter().map(encode).map(Result::unwrap).collect();
+        let mut events = Events::new();
+        events.set_enabled(false);
+
+        for (position, command) in commands.iter().enumerate() {
+            let index = applier.state().applied_index + 1;
+            let mut task = ApplyTask::new(index, 1, command, ResponseMode::Wanted).unwrap();
+            self.write(
+                |store, budget| match task.step(&mut applier, store, budget, &mut events) {
+                    Err(PageAccessError::NeedPages(faults)) => {
+                        let queue = commands[position..].iter().map(|command| &command[..]);
+                        let responder = Some(header.request.member);
+                        let faults = with_upcoming_pages(store, faults, queue, responder);
+                        Err(PageAccessError::NeedPages(faults))
+                    }
+                    step => step,
+                },
+            );
+        }
+        self.applier = Some(applier);
+    }
+
     fn publish(&mut self) {
         if let Some(applier) = self.applier.take() {
             self.write(|store, _| applier.save(store).map(Step::Done));
@@ -155,7 +183,7 @@ impl Member {
         self.store.publish();
     }
 
-    fn checkpoint(&mut self) {
+    pub(super) fn checkpoint(&mut self) {
         self.publish();
         let plan = WritePlan {
             file: self.file,

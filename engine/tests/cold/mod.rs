@@ -7,6 +7,7 @@
 
 mod member;
 mod operations;
+mod queues;
 mod volume;
 
 use member::{AMPLE_MEMORY, Member, Shape, aged_store, key};

@@ -7,7 +7,7 @@
 use crate::applied_entries::{AppliedEntries, AppliedEntry};
 use crate::measured::{AppliedCommands, Measurements, count_applied};
 use crate::recent_digests::RecentDigests;
-use crate::{NodeError, NodeOptions, prefetch};
+use crate::{NodeError, NodeOptions};
 use bytes::Bytes;
 use reeve_engine::alarms::Alarm;
 use reeve_engine::apply::{Applied, Applier, ApplyTask};
@@ -15,7 +15,9 @@ use reeve_engine::auth::TokenChange;
 use reeve_engine::btree::Store;
 use reeve_engine::command::{Refusal, RequestId};
 use reeve_engine::members::{MemberRecord, MemberTable};
-use reeve_engine::mvcc::{Budget, Digest, Events, ResponseMode, SpaceEstimate, Step, warm_cache};
+use reeve_engine::mvcc::{
+    Budget, Digest, Events, ResponseMode, SpaceEstimate, Step, warm_cache, with_upcoming_pages,
+};
 use reeve_engine::pages::{PageAccessError, PageFault};
 use reeve_raft::{Entry, EntryKind};
 use std::collections::VecDeque;
@@ -220,6 +222,11 @@ impl Pipeline {
 
     pub(crate) fn applier(&self) -> &Applier {
         &self.applier
+    }
+
+    /// The `RequestId::member` value of this process.
+    pub(crate) fn nonce(&self) -> u64 {
+        self.nonce
     }
 
     pub(crate) fn response_limit(&self) -> u64 {
@@ -481,13 +488,12 @@ impl Pipeline {
             }
             Ok(Step::Done(applied)) => Ok(applied),
             Ok(Step::Refused(refusal)) => Err(refusal),
-            Err(PageAccessError::NeedPages(mut faults)) => {
+            Err(PageAccessError::NeedPages(faults)) => {
                 // Request the pages of the following commands too, so that they do not each wait for the disk in turn.
                 let next = self.entries.iter();
                 let next = next.filter(|entry| entry.kind == EntryKind::Command);
-                let commands = [&entry.data].into_iter();
-                let commands = commands.chain(next.map(|entry| &entry.data));
-                prefetch::add_upcoming(store, commands, &mut faults);
+                let commands = [entry].into_iter().chain(next).map(|entry| &entry.data[..]);
+                let faults = with_upcoming_pages(store, faults, commands, Some(self.nonce));
                 return Ok(Some(Pause::Pages(faults)));
             }
             Err(error) => return Pause::from_page_error(error).map(Some),

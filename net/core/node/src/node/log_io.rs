@@ -92,7 +92,7 @@ impl LogIo {
             position = Some(incoming.install(wal, &point)?);
         }
         for entry in output.entries.drain(..) {
-            storage.prefetcher.inspect(&storage.store, &entry);
+            (storage.prefetcher).inspect(&storage.store, &entry, storage.pipeline.nonce());
             let record = LogEntry {
                 index: entry.index,
                 term: entry.term,
