@@ -24,6 +24,7 @@ const MAX_INLINE_PAGES: u32 = 64;
 #[cfg(test)]
 thread_local! {
     static USED_LANES: std::cell::RefCell<Vec<Lane>> = const { std::cell::RefCell::new(Vec::new()) };
+    static IS_STALLED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
 /// Why pages could not be loaded.
@@ -101,6 +102,12 @@ impl Pager {
         USED_LANES.take()
     }
 
+    /// Makes the loads of this thread wait, as for a disk that stands still, or lets them continue.
+    #[cfg(test)]
+    pub(crate) fn stall_loads(is_stalled: bool) {
+        IS_STALLED.set(is_stalled);
+    }
+
     /// Loads and verifies pages, without waiting for the loads of other lanes.
     pub(super) async fn load_in(
         &self,
@@ -109,6 +116,10 @@ impl Pager {
     ) -> Result<(), PagerError> {
         #[cfg(test)]
         USED_LANES.with_borrow_mut(|lanes| lanes.push(lane));
+        #[cfg(test)]
+        while IS_STALLED.get() {
+            crate::runtime::reactor::sleep(std::time::Duration::from_millis(1)).await;
+        }
 
         let queue = &self.lanes[lane as usize];
         #[cfg(feature = "simulation")]

@@ -2,17 +2,21 @@
 
 use super::deliveries::{Deliveries, LOW_MEMORY_BYTES};
 use super::hub::{CatchUp, Hub, ScanResult, ScanWatcher, Scratch};
+use super::index::WatcherNumber;
+use super::patience::Patience;
 use super::previous::read_previous;
 use crate::replica::sequencer::Failure;
 use crate::runtime::budget::budget;
 use crate::runtime::planted::{Bug, is_planted};
-use crate::runtime::reactor::yield_if_needed;
+use crate::runtime::reactor::{self, yield_if_needed};
 use crate::services::pinned_read::PinnedRead;
 use reeve_engine::btree::ReadView;
 use reeve_engine::command::{Interval, Refusal};
-use reeve_engine::mvcc::{Budget, Event, Observer, Revision, State, Step, WatchScan};
+use reeve_engine::mvcc::{Budget, Event, Observer, State, Step, WatchScan};
 use reeve_engine::pages::PageAccessError;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -37,80 +41,199 @@ const BYTES_PER_WATCHER: usize = 1024;
 /// under continuous writes.
 const LIVE_INTERVAL: Duration = Duration::from_millis(20);
 
+/// A scan that is set aside lets further watchers leave whenever it has waited this long for pages that they do not need.
+const ASIDE_PATIENCE: Duration = Duration::from_millis(50);
+
 /// The cancel reason for a watch whose history is corrupt. It is etcd's text for a corrupt store.
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 
-/// Runs one bounded scan for the lagging watchers whose streams have capacity. Returns false if there are none.
-pub(super) async fn catch_up(hub: &Hub, scratch: &mut Scratch) -> bool {
+/// Runs one bounded scan for the lagging watchers whose streams have capacity, or sets it aside if it has to wait for the disk.
+/// Returns false if there are no such watchers, or if the scan has failed.
+pub(super) async fn catch_up(hub: &Rc<Hub>, scratch: &mut Scratch) -> bool {
     let Some(catch_up) = hub.plan_catch_up() else {
         return false;
     };
 
-    let read = Rc::new(PinnedRead::new(hub.handle()));
-    let mut scan = WatchScan::new(Interval::From(&[]), catch_up.from, catch_up.to, usize::MAX);
-    let mut deliveries = hub.deliveries();
-    let mut compacted = None;
+    let mut scan = Scan::new(hub, catch_up);
+    let mut patience = Patience::default();
     let mut delivered_at = Instant::now();
-    let next = loop {
+    loop {
         if delivered_at.elapsed() >= LIVE_INTERVAL {
             hub.deliver_live(scratch).await;
             delivered_at = Instant::now();
         }
 
-        let mut lacks_previous = None;
-        let step = read.view(|view| {
+        match scan.step(&mut patience).await {
+            Progress::Continues => yield_if_needed().await,
+            Progress::Waits => {
+                scan.set_aside(hub);
+                reactor::spawn(continue_aside(Rc::clone(hub), scan)).detach();
+                return true;
+            }
+            Progress::Ended(end) => return scan.finish(hub, end).await,
+        }
+    }
+}
+
+async fn continue_aside(hub: Rc<Hub>, mut scan: Scan) {
+    let mut patience = Patience(ASIDE_PATIENCE);
+    let end = loop {
+        match scan.step(&mut patience).await {
+            Progress::Continues => yield_if_needed().await,
+            Progress::Waits => {
+                scan.set_aside(&hub);
+                patience = Patience(ASIDE_PATIENCE);
+            }
+            Progress::Ended(end) => break end,
+        }
+    };
+
+    scan.finish(&hub, end).await;
+    hub.wakeup().raise();
+}
+
+/// The state of a scan after a step.
+enum Progress {
+    Continues,
+    /// A page load has outlasted the patience. The next step waits for the same load.
+    Waits,
+    Ended(End),
+}
+
+enum End {
+    /// All events before this revision are gathered.
+    Before(i64),
+    Compacted(i64),
+    Failed(Failure),
+}
+
+/// The watchers that need the pages of a load.
+enum Waiting {
+    /// Those that lack a revision up to this one, whose changes are being loaded.
+    UpTo(i64),
+    /// Those that want the previous value that is being loaded.
+    ForPrevious(BTreeSet<WatcherNumber>),
+}
+
+struct Load {
+    pages: Pin<Box<dyn Future<Output = Result<(), Failure>>>>,
+    waiting: Waiting,
+}
+
+struct Scan {
+    catch_up: CatchUp,
+    read: Rc<PinnedRead>,
+    changes: WatchScan<'static>,
+    deliveries: Deliveries,
+    /// The compacted revision when the scan began.
+    compacted: Option<i64>,
+    load: Option<Load>,
+}
+
+impl Scan {
+    fn new(hub: &Hub, catch_up: CatchUp) -> Self {
+        Scan {
+            read: Rc::new(PinnedRead::new(hub.handle())),
+            changes: WatchScan::new(Interval::From(&[]), catch_up.from, catch_up.to, usize::MAX),
+            deliveries: hub.deliveries(),
+            compacted: None,
+            load: None,
+            catch_up,
+        }
+    }
+
+    /// Runs a slice, or waits for the pages that the last one missed.
+    ///
+    /// After a load, the scan resumes at the event that needed it. It must not restart, because in a large store the pages of all
+    /// events may never be in memory at the same time.
+    async fn step(&mut self, patience: &mut Patience) -> Progress {
+        let Some(load) = &mut self.load else {
+            return self.run_slice();
+        };
+        match patience.wait_for(&mut load.pages).await {
+            None => Progress::Waits,
+            Some(Ok(())) => {
+                self.load = None;
+                Progress::Continues
+            }
+            Some(Err(failure)) => Progress::Ended(End::Failed(failure)),
+        }
+    }
+
+    fn run_slice(&mut self) -> Progress {
+        let mut lack_previous = None;
+        let step = self.read.view(|view| {
             let state = State::load(view)?;
-            compacted.get_or_insert(state.compacted);
+            self.compacted.get_or_insert(state.compacted);
             let mut gatherer = Gatherer {
-                catch_up: &catch_up,
-                deliveries: &mut deliveries,
+                catch_up: &self.catch_up,
+                deliveries: &mut self.deliveries,
                 view,
                 state,
-                lacks_previous: &mut lacks_previous,
+                lack_previous: &mut lack_previous,
                 matched: Vec::new(),
                 previous: Vec::new(),
                 cost: 0,
             };
-            scan.step_for(view, &mut Budget::new(CHANGES_PER_SLICE), &mut gatherer)
+            let budget = &mut Budget::new(CHANGES_PER_SLICE);
+            self.changes.step_for(view, budget, &mut gatherer)
         });
 
-        // After loading missing pages, the scan resumes at the event that needed them. It must not restart, because in a large
-        // store the pages of all events may never be in memory at the same time.
-        let resolved = match (step, lacks_previous) {
-            (Ok(Step::Done(summary)), _) => break summary.next,
-            (Ok(Step::Yield), _) => Ok(()),
-            (Ok(Step::Refused(Refusal::Compacted { compacted })), _) => {
-                hub.end_compacted(&catch_up, compacted);
-                return true;
+        match step {
+            Ok(Step::Yield) => Progress::Continues,
+            Ok(Step::Done(summary)) => Progress::Ended(End::Before(summary.next)),
+            Ok(Step::Refused(Refusal::Compacted { compacted })) => {
+                Progress::Ended(End::Compacted(compacted))
             }
-            (Ok(Step::Refused(_)), _) => return false,
-            (Err(stop), None) => read.store().resolve(stop).await,
-            (Err(stop), Some(revision)) => {
-                let wanted = |key: &[u8]| catch_up.index.is_watched(key);
-                (scratch.prefetcher)
-                    .resolve(read.store(), stop, revision, &wanted)
-                    .await
+            Ok(Step::Refused(refusal)) => Progress::Ended(End::Failed(refusal.into())),
+            Err(error) => {
+                let store = Rc::clone(self.read.store());
+                let history = Waiting::UpTo(self.changes.position());
+                self.load = Some(Load {
+                    pages: Box::pin(async move { store.resolve(error).await }),
+                    waiting: lack_previous.map_or(history, Waiting::ForPrevious),
+                });
+                Progress::Continues
             }
-        };
-        match resolved {
-            Ok(()) => yield_if_needed().await,
-            Err(Failure::Corrupt(page)) => {
-                crate::error!("past events cannot be read", "error" => page.to_string());
-                hub.end_unreadable(&catch_up, CORRUPT);
-                return true;
-            }
-            Err(_) => return false,
         }
-    };
+    }
 
-    let scanned = ScanResult {
-        deliveries,
-        next,
-        read,
-        compacted: compacted.unwrap_or_default(),
-    };
-    hub.finish_scan(&catch_up, scanned).await;
-    true
+    fn set_aside(&mut self, hub: &Hub) {
+        let Some(load) = &self.load else {
+            unreachable!("a scan that waits must have a load");
+        };
+        let is_waiting = |member: &ScanWatcher| match &load.waiting {
+            Waiting::UpTo(revision) => member.next_revision <= *revision,
+            Waiting::ForPrevious(numbers) => numbers.contains(&member.number),
+        };
+        hub.set_aside(&mut self.catch_up, is_waiting);
+    }
+
+    /// Returns false if the watchers are left as they were.
+    async fn finish(self, hub: &Hub, end: End) -> bool {
+        let catch_up = &self.catch_up;
+        match end {
+            End::Before(next) => {
+                let scanned = ScanResult {
+                    deliveries: self.deliveries,
+                    next,
+                    read: self.read,
+                    compacted: self.compacted.unwrap_or_default(),
+                };
+                hub.finish_scan(catch_up, scanned).await;
+            }
+            End::Compacted(compacted) => hub.end_compacted(catch_up, compacted),
+            End::Failed(Failure::Corrupt(page)) => {
+                crate::error!("past events cannot be read", "error" => page.to_string());
+                hub.end_unreadable(catch_up, CORRUPT);
+            }
+            End::Failed(_) => {
+                hub.abandon_scan(catch_up, catch_up.from);
+                return false;
+            }
+        }
+        true
+    }
 }
 
 /// Gathers the events of one slice of a scan.
@@ -119,8 +242,8 @@ struct Gatherer<'a, 'v> {
     deliveries: &'a mut Deliveries,
     view: &'a ReadView<'v>,
     state: State,
-    /// Set to the revision of an event whose previous value is not in memory.
-    lacks_previous: &'a mut Option<Revision>,
+    /// Set to the watchers that want a previous value which is not in memory.
+    lack_previous: &'a mut Option<BTreeSet<WatcherNumber>>,
     matched: Vec<&'a ScanWatcher>,
     previous: Vec<u8>,
     cost: usize,
@@ -149,8 +272,18 @@ impl Observer for Gatherer<'_, '_> {
         if self.matched.iter().any(|member| member.options.prev_kv)
             && !is_planted(Bug::CatchUpWithoutPrevKv)
         {
-            read_previous(self.view, &self.state, event, &mut self.previous)
-                .inspect_err(|_| *self.lacks_previous = Some(event.revision))?;
+            let is_watched = |key: &[u8]| catch_up.index.is_watched(key);
+            read_previous(
+                self.view,
+                &self.state,
+                event,
+                &is_watched,
+                &mut self.previous,
+            )
+            .inspect_err(|_| {
+                let lacking = self.matched.iter().filter(|member| member.options.prev_kv);
+                *self.lack_previous = Some(lacking.map(|member| member.number).collect());
+            })?;
         }
 
         self.cost += event.message.len() + self.previous.len();

@@ -5,6 +5,9 @@
 //! client. It has no queue, only a revision to resume from. Lagging watchers whose streams can accept more data share scans of
 //! the store until they reach the hub's revision.
 //!
+//! No watcher waits long for the pages of another. A live watcher whose previous value is slow to load becomes lagging, and a scan
+//! that waits for the disk is *set aside*: it continues in a task of its own, with the watchers that need those pages.
+//!
 //! The sequencer wakes the hub only for batches that match its [`Subscriptions`], and the hub's revision skips the others when it
 //! next runs. A subscription covers only the revisions after its watcher's creation, so a watcher becomes live only beyond those.
 
@@ -55,6 +58,8 @@ struct Stream {
     /// The stream's watchers by watch ID.
     watchers: BTreeMap<i64, WatcherNumber>,
     next_id: i64,
+    /// A progress request waits for watchers that lag because of the disk.
+    owes_progress: bool,
 }
 
 /// Whether a watcher could be created.
@@ -90,6 +95,8 @@ struct HubState {
     index: WatcherIndex,
     read_progress: ReadProgress,
     lagging: LaggingWatchers,
+    /// The number of scans that are set aside.
+    scans_aside: usize,
     next_stream: u64,
     next_watcher: WatcherNumber,
     /// Live watchers have received all events up to this revision.
@@ -99,6 +106,26 @@ struct HubState {
     /// The newest revision that a watcher or a reader has seen in the store. The hub must reach it even without matching events.
     awaited_revision: i64,
     subscriptions: Subscriptions,
+}
+
+impl HubState {
+    /// The revision that a watcher must have passed to become live. It cannot join a batch that is being delivered.
+    fn live_after(&self) -> i64 {
+        self.revision.max(self.delivering_revision)
+    }
+
+    /// Repeats the progress request that a stream is owed a response to, if there is one.
+    fn retry_progress(&mut self, stream: u64) {
+        if let Some(open) = self.streams.get_mut(&stream)
+            && std::mem::take(&mut open.owes_progress)
+        {
+            self.progress_requests.push_front(ProgressRequest {
+                stream,
+                revision: 0,
+                response_sent: Rc::default(),
+            });
+        }
+    }
 }
 
 /// The watchers and watch streams of one reactor.
@@ -153,6 +180,7 @@ impl Hub {
                 sink,
                 watchers: BTreeMap::new(),
                 next_id: 0,
+                owes_progress: false,
             },
         );
         number
@@ -212,6 +240,7 @@ impl Hub {
             return Ok(Creation::TooMany);
         }
         let current = self.register_watcher(state, watched)?;
+        let live_after = state.live_after();
         let Some(open) = state.streams.get_mut(&stream) else {
             unreachable!("the stream must still be open");
         };
@@ -228,9 +257,10 @@ impl Hub {
             next_revision: if start <= 0 { current + 1 } else { start },
             created_revision: current,
             live: false,
+            lags_for_pages: false,
             last_sent: started_at,
         };
-        watcher.live = watcher.has_caught_up(state.revision.max(state.delivering_revision));
+        watcher.live = watcher.has_caught_up(live_after);
         if options.progress_notify {
             state.progress_watchers.insert(number);
             let due = started_at + self.progress_interval;
@@ -332,22 +362,20 @@ impl Hub {
         }
     }
 
-    /// Sends a progress response if all watchers of the stream are live and have reached their start revisions.
-    fn report_progress(&self, state: &HubState, stream: u64) {
-        let Some(open) = state.streams.get(&stream) else {
+    /// Sends a progress response if all watchers of the stream are live and have reached their start revisions. Otherwise etcd
+    /// ignores the request. It has no watchers that lag because of the disk, so the response waits for those.
+    fn report_progress(&self, state: &mut HubState, stream: u64) {
+        let Some(open) = state.streams.get_mut(&stream) else {
             return;
         };
-        let mut watchers = open
-            .watchers
-            .values()
-            .filter_map(|number| state.watchers.get(number));
-        if open.watchers.is_empty()
-            || !watchers.all(|watcher| watcher.can_report_progress(state.revision))
-        {
-            return;
+        let watchers = open.watchers.values();
+        let mut watchers = watchers.filter_map(|number| state.watchers.get(number));
+
+        match watchers.find(|watcher| !watcher.can_report_progress(state.revision)) {
+            Some(behind) => open.owes_progress |= behind.lags_for_pages,
+            None if open.watchers.is_empty() => {}
+            None => send(&open.sink, &self.progress(-1, state.revision)),
         }
-        let response = self.progress(-1, state.revision);
-        send(&open.sink, &response);
     }
 
     fn progress(&self, id: i64, revision: i64) -> pb::WatchResponse {
@@ -372,6 +400,11 @@ impl Hub {
             let (filter, pattern) = (&self.handle.events.filter, watcher.group.watched.pattern());
             state.subscriptions.remove(filter, pattern);
             self.count_memory(state);
+
+            if watcher.lags_for_pages {
+                state.retry_progress(watcher.stream);
+                self.wakeup.raise();
+            }
         }
     }
 

@@ -37,7 +37,7 @@ impl Inbox {
         self.arrived.raise();
     }
 
-    async fn next(&self) -> Vec<Bytes> {
+    pub(super) async fn next(&self) -> Vec<Bytes> {
         loop {
             let message = self.messages.borrow_mut().pop_front();
             if let Some(message) = message {

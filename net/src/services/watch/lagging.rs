@@ -30,6 +30,8 @@ pub(super) struct LaggingWatchers {
     group: BTreeSet<(u64, Position)>,
     group_due: Option<Instant>,
     last_group_started: Option<Instant>,
+    /// The watchers of the scans that are set aside. No other scan may take them.
+    aside: BTreeSet<(u64, Position)>,
     /// The revisions at which the current sweep has yet to collect watchers.
     sweep: Range<i64>,
     /// Whether the current or next scan is for the newest watcher instead of the sweep.
@@ -62,17 +64,38 @@ impl LaggingWatchers {
     }
 
     pub(super) fn remove(&mut self, stream: u64, position: Position) {
-        let mut was_lagging = self.group.remove(&(stream, position));
+        let was_lagging = self.group.remove(&(stream, position))
+            || self.aside.remove(&(stream, position))
+            || self.remove_waiting(stream, position);
         self.group_due.take_if(|_| self.group.is_empty());
-        if let Some(watchers) = self.by_stream.get_mut(&stream) {
-            was_lagging |= watchers.remove(&position);
-            if watchers.is_empty() {
-                self.by_stream.remove(&stream);
-            }
-        }
         adjust_gauge(Gauge::SlowWatchers, -i64::from(was_lagging));
     }
 
+    fn remove_waiting(&mut self, stream: u64, position: Position) -> bool {
+        let Some(watchers) = self.by_stream.get_mut(&stream) else {
+            return false;
+        };
+        let was_waiting = watchers.remove(&position);
+        if watchers.is_empty() {
+            self.by_stream.remove(&stream);
+        }
+        was_waiting
+    }
+
+    /// Keeps a watcher out of further scans, until it is removed or taken back.
+    pub(super) fn set_aside(&mut self, stream: u64, position: Position) {
+        if self.remove_waiting(stream, position) {
+            self.aside.insert((stream, position));
+        }
+    }
+
+    pub(super) fn take_back(&mut self, stream: u64, position: Position) {
+        if self.aside.remove(&(stream, position)) {
+            self.by_stream.entry(stream).or_default().insert(position);
+        }
+    }
+
+    /// Whether no watcher waits for a scan.
     pub(super) fn is_empty(&self) -> bool {
         self.by_stream.is_empty() && self.group.is_empty()
     }

@@ -1,6 +1,8 @@
 //! The Watch service.
 
 mod catch_up;
+#[cfg(test)]
+mod cold_test;
 mod deliveries;
 mod hub;
 mod index;
@@ -8,6 +10,7 @@ mod internal;
 mod lagging;
 mod numbered;
 mod outbox;
+mod patience;
 mod previous;
 mod response;
 mod send_timer;
@@ -66,7 +69,7 @@ pub(crate) async fn run(hub: Rc<Hub>) {
     reactor::with_time_slice(TIME_SLICE, deliver(&hub)).await;
 }
 
-async fn deliver(hub: &Hub) {
+async fn deliver(hub: &Rc<Hub>) {
     let mut scratch = Scratch::default();
     loop {
         let mut busy = hub.deliver_live(&mut scratch).await;

@@ -160,7 +160,14 @@ impl Observer for Encoder<'_, '_> {
             return Ok(ControlFlow::Continue(()));
         }
         if options.prev_kv {
-            read_previous(self.view, &self.state, event, &mut self.previous)?;
+            let is_watched = |key: &[u8]| self.events.group.watched.contains(key);
+            read_previous(
+                self.view,
+                &self.state,
+                event,
+                &is_watched,
+                &mut self.previous,
+            )?;
         }
         let start = self.piece.len();
         put_event(event.message, &self.previous, self.piece);

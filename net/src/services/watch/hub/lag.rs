@@ -19,6 +19,9 @@ use std::time::Instant;
 /// A scan ends after this many revisions, with or without events, so that other lagging watchers get their turn.
 const REVISIONS_PER_SCAN: i64 = 16_384;
 
+/// Each scan that is set aside holds its events in memory. The last one keeps all its watchers, and no further one starts.
+const MAX_SCANS_ASIDE: usize = 8;
+
 /// A watcher that takes part in a scan.
 pub(in super::super) struct ScanWatcher {
     pub(in super::super) number: WatcherNumber,
@@ -36,6 +39,8 @@ pub(in super::super) struct CatchUp {
     pub(in super::super) is_for_clients: bool,
     pub(in super::super) from: i64,
     pub(in super::super) to: i64,
+    /// The scan runs in a task of its own, and is no longer a part of the sweep.
+    is_aside: bool,
 }
 
 /// The result of a scan.
@@ -52,6 +57,10 @@ impl Hub {
     /// Selects the revisions of the next scan, and the watchers that lack them and whose streams have capacity.
     pub(in super::super) fn plan_catch_up(&self) -> Option<CatchUp> {
         let state = &mut *self.state.borrow_mut();
+        if state.scans_aside == MAX_SCANS_ASIDE {
+            return None;
+        }
+
         let current = state.revision;
         let streams = &state.streams;
         let ready = |stream| streams.get(&stream).filter(|open| !open.sink.is_full());
@@ -101,17 +110,68 @@ impl Hub {
             members,
             index,
             is_for_clients: is_for_clients?,
+            is_aside: false,
         })
+    }
+
+    /// Lets other scans run while this one waits for pages. Its watchers that do not need those pages leave it, and start again.
+    pub(in super::super) fn set_aside(
+        &self,
+        catch_up: &mut CatchUp,
+        is_waiting: impl Fn(&ScanWatcher) -> bool,
+    ) {
+        let state = &mut *self.state.borrow_mut();
+        if !std::mem::replace(&mut catch_up.is_aside, true) {
+            state.scans_aside += 1;
+            state.lagging.finish_scan(catch_up.from, state.revision);
+        }
+
+        catch_up.index = WatcherIndex::default();
+        for member in std::mem::take(&mut catch_up.members) {
+            let Some(watcher) = state.watchers.get(&member.number) else {
+                continue;
+            };
+            let position = (member.next_revision, member.number);
+            if is_waiting(&member) || state.scans_aside == MAX_SCANS_ASIDE {
+                state.lagging.set_aside(watcher.stream, position);
+                (catch_up.index).add(&watcher.group.watched, catch_up.members.len());
+                catch_up.members.push(member);
+            } else {
+                state.lagging.take_back(watcher.stream, position);
+                self.wakeup.raise();
+            }
+        }
+    }
+
+    /// Records that a scan has ended before revision `next`.
+    fn end_scan(&self, catch_up: &CatchUp, next: i64) {
+        let state = &mut *self.state.borrow_mut();
+        if catch_up.is_aside {
+            state.scans_aside -= 1;
+        } else {
+            state.lagging.finish_scan(next, state.revision);
+        }
+    }
+
+    /// Ends a scan without a result. Its watchers wait for another one.
+    pub(in super::super) fn abandon_scan(&self, catch_up: &CatchUp, next: i64) {
+        self.end_scan(catch_up, next);
+
+        let state = &mut *self.state.borrow_mut();
+        for member in &catch_up.members {
+            if let Some(watcher) = state.watchers.get(&member.number) {
+                let position = (member.next_revision, member.number);
+                state.lagging.take_back(watcher.stream, position);
+            }
+        }
     }
 
     /// Delivers the result of a scan. Watchers that have reached the hub's revision become live.
     pub(in super::super) async fn finish_scan(&self, catch_up: &CatchUp, mut scanned: ScanResult) {
+        self.end_scan(catch_up, scanned.next);
+
         let mut batches = scanned.deliveries.finish();
         let revision = self.state.borrow().revision.max(scanned.next - 1);
-        self.state
-            .borrow_mut()
-            .lagging
-            .finish_scan(scanned.next, revision);
         let head = Rc::new(Head::new(self.handle.header(revision)));
         for members in catch_up.members.chunks(WATCHERS_PER_SLICE) {
             let mut send_timer = SendTimer::begin();
@@ -134,11 +194,7 @@ impl Hub {
             compact_revision: compacted,
             ..pb::WatchResponse::default()
         };
-        {
-            let state = &mut *self.state.borrow_mut();
-            let next = compacted.min(catch_up.to + 1);
-            state.lagging.finish_scan(next, state.revision);
-        }
+        self.abandon_scan(catch_up, compacted.min(catch_up.to + 1));
         let members = catch_up.members.iter();
         self.end(
             members.filter(|member| member.next_revision < compacted),
@@ -154,6 +210,7 @@ impl Hub {
             cancel_reason: reason.to_owned(),
             ..pb::WatchResponse::default()
         };
+        self.abandon_scan(catch_up, catch_up.from);
         self.end(catch_up.members.iter(), response);
     }
 
@@ -189,6 +246,7 @@ impl HubState {
         head: &Rc<Head>,
         send_timer: &mut SendTimer,
     ) {
+        let live_after = self.live_after();
         let Some(watcher) = self.watchers.get_mut(&number) else {
             return;
         };
@@ -226,13 +284,16 @@ impl HubState {
         self.lagging
             .remove(watcher.stream, (watcher.next_revision, number));
         watcher.next_revision = watcher.next_revision.max(scanned.next);
-        watcher.live = watcher.has_caught_up(self.revision);
+        watcher.live = watcher.has_caught_up(live_after);
         if !watcher.live {
             self.lagging
                 .insert(watcher.stream, (watcher.next_revision, number));
             if sink.is_full() {
                 sink.wake_hub_when_read();
             }
+        } else if std::mem::take(&mut watcher.lags_for_pages) {
+            let stream = watcher.stream;
+            self.retry_progress(stream);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! live at the revision that is being delivered, and progress is reported only between revisions.
 
 use super::{Hub, HubState, WATCHERS_PER_SLICE};
-use crate::replica::sequencer::{EventBatch, Failure};
+use crate::replica::sequencer::EventBatch;
 use crate::runtime::budget::budget;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::yield_if_needed;
@@ -12,7 +12,8 @@ use crate::services::watch::deliveries::LOW_MEMORY_BYTES;
 use crate::services::watch::index::WatcherNumber;
 use crate::services::watch::lagging::WATCHERS_PER_SCAN;
 use crate::services::watch::outbox::Sink;
-use crate::services::watch::previous::{Prefetcher, read_previous};
+use crate::services::watch::patience::Patience;
+use crate::services::watch::previous::read_previous;
 use crate::services::watch::response::{Head, event_length, put_event};
 use crate::services::watch::send_timer::SendTimer;
 use crate::services::watch::watcher::{WatchOptions, Watcher};
@@ -25,7 +26,8 @@ const BATCHES_PER_READ: usize = 64;
 /// Buffers that live delivery reuses from one event to the next.
 #[derive(Default)]
 pub(in super::super) struct Scratch {
-    pub(in super::super) prefetcher: Prefetcher,
+    /// What is left of it in the current call of [`Hub::deliver_live`].
+    patience: Patience,
     /// The live watchers that match the current event.
     matched: Vec<(WatcherNumber, WatchOptions)>,
     /// The current event's encoded `prev_kv` field, if any matching watcher wants it.
@@ -81,6 +83,7 @@ impl Hub {
         };
         let is_full = unread.batches.len() == BATCHES_PER_READ;
 
+        scratch.patience = Patience::default();
         for batch in unread.batches {
             self.deliver_batch(&batch, scratch).await;
             let state = &mut *self.state.borrow_mut();
@@ -184,30 +187,46 @@ impl Hub {
         }
 
         if scratch.matched.iter().any(|(_, options)| options.prev_kv) {
-            self.read_previous(event, scratch)
-                .await
-                .map_err(|_| Undeliverable)?;
+            self.read_previous(event, scratch).await?;
         }
         Ok(())
     }
 
-    async fn read_previous(&self, event: &Event<'_>, scratch: &mut Scratch) -> Result<(), Failure> {
-        let wanted = |key: &[u8]| self.state.borrow().index.is_watched(key);
+    /// If the previous value is slow to load, the watchers that want it become lagging, and are no longer among the matched ones.
+    async fn read_previous(
+        &self,
+        event: &Event<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<(), Undeliverable> {
+        let is_watched = |key: &[u8]| self.state.borrow().index.is_watched(key);
         loop {
             let store = self.handle.store();
             let outcome = {
                 let view = store.view();
-                State::load(&view)
-                    .and_then(|state| read_previous(&view, &state, event, &mut scratch.previous))
+                State::load(&view).and_then(|state| {
+                    read_previous(&view, &state, event, &is_watched, &mut scratch.previous)
+                })
             };
             let Err(error) = outcome else {
                 return Ok(());
             };
-            scratch
-                .prefetcher
-                .resolve(&store, error, event.revision, &wanted)
-                .await?;
+            match scratch.patience.wait_for(store.resolve(error)).await {
+                Some(loaded) => loaded.map_err(|_| Undeliverable)?,
+                None => break,
+            }
         }
+
+        let state = &mut *self.state.borrow_mut();
+        for (number, _) in scratch
+            .matched
+            .extract_if(.., |(_, options)| options.prev_kv)
+        {
+            state.mark_lagging(number, event.revision.main);
+            if let Some(watcher) = state.watchers.get_mut(&number) {
+                watcher.lags_for_pages = true;
+            }
+        }
+        Ok(())
     }
 
     /// Delivers a revision with a single event. This common case needs no per-watcher buffers.
@@ -325,7 +344,8 @@ impl HubState {
         count: u64,
         send_timer: &mut SendTimer,
     ) -> Option<(&Watcher, &Sink)> {
-        let watcher = self.watchers.get_mut(&number)?;
+        // A watcher that has become lagging within the revision gets all of its events from a scan.
+        let watcher = (self.watchers.get_mut(&number)).filter(|watcher| watcher.live)?;
         let sink = &self.streams.get(&watcher.stream)?.sink;
         if sink.is_full() {
             watcher.lag_from(revision + i64::from(is_planted(Bug::SlowWatcherSkipsRevision)));
