@@ -271,6 +271,7 @@ fn a_stalled_handler_applies_back_pressure() {
 #[test]
 fn a_message_that_cannot_be_finished_resets_its_stream() {
     const INTERNAL_ERROR: u32 = 2;
+    const REFUSED_STREAM: u32 = 7;
     const CANCEL: u32 = 8;
     let mut host = Host::with_window(1000);
     let late = host.call(1, UNARY);
@@ -286,6 +287,15 @@ fn a_message_that_cannot_be_finished_resets_its_stream() {
         .finish(failed, Err(Status::internal("cannot read")));
     let last = host.written().pop().unwrap();
     assert_eq!((last.kind, last.number()), (RESET, INTERNAL_ERROR));
+
+    let read = host.call(5, UNARY);
+    host.calls
+        .send(read, Some(prefix(5000)), vec![0; 10].into())
+        .unwrap();
+    let compacted = Status::new(Code::OutOfRange, "compacted");
+    host.calls.finish(read, Err(compacted));
+    let last = host.written().pop().unwrap();
+    assert_eq!((last.kind, last.number()), (RESET, REFUSED_STREAM));
 }
 
 #[test]

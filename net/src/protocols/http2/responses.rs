@@ -68,11 +68,12 @@ impl Calls {
         let rest = call.outgoing.rest_of_message();
         let is_late = status.code == Code::DeadlineExceeded;
         if rest > call.outgoing.unsent || (rest > 0 && is_late) {
-            // gRPC clients report CANCEL after their deadline as DeadlineExceeded.
-            let code = if is_late {
-                ErrorCode::CANCEL
-            } else {
-                ErrorCode::INTERNAL_ERROR
+            let code = match status.code {
+                // gRPC clients report CANCEL after their deadline as DeadlineExceeded.
+                Code::DeadlineExceeded => ErrorCode::CANCEL,
+                // A compaction has overtaken a read, which had no effect. Clients report this as Unavailable, and may retry.
+                Code::OutOfRange => ErrorCode::REFUSED_STREAM,
+                _ => ErrorCode::INTERNAL_ERROR,
             };
             // A closed stream needs no reset.
             let _ = self.connection.reset(id, code);

@@ -31,6 +31,7 @@ const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const INITIAL_WINDOW_SIZE: u16 = 4;
 const INTERNAL_ERROR: u32 = 2;
+const REFUSED_STREAM: u32 = 7;
 const CANCEL: u32 = 8;
 const FRAME_HEADER_BYTES: usize = 9;
 const MAX_FRAME_BYTES: usize = 16_384;
@@ -193,7 +194,9 @@ impl State {
             (RST_STREAM, Some(stream)) => stream.finish(Err(match payload.get_u32() {
                 _ if self.is_draining => Failure::connection_lost(),
                 CANCEL => Failure::new(Code::DeadlineExceeded, "the stream was cancelled"),
-                INTERNAL_ERROR if stream.partial_message_length() > Some(LARGE_MESSAGE_BYTES) => {
+                INTERNAL_ERROR | REFUSED_STREAM
+                    if stream.partial_message_length() > Some(LARGE_MESSAGE_BYTES) =>
+                {
                     Failure::new(Code::Internal, RESET_IN_LARGE_MESSAGE)
                 }
                 code => Failure::new(Code::Internal, &format!("RST_STREAM with code {code}")),
