@@ -476,6 +476,13 @@ impl Wal {
         }
     }
 
+    /// Whether a segment before the current one cannot be retired while the entries after `index` are kept.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_old_segment_after(&self, index: u64) -> bool {
+        self.segments.max_old_index() > Some(index)
+    }
+
     /// Closes the files at shutdown, after [`Wal::seal`]. It blocks and needs exclusive use of the disk. Records that were appended
     /// but not pumped are lost.
     pub fn close(self, disk: &mut dyn Disk) {

@@ -131,6 +131,12 @@ impl Segments {
         self.list.iter()
     }
 
+    /// The highest entry index that was written to a segment before the current one.
+    pub(super) fn max_old_index(&self) -> Option<u64> {
+        let old = self.list.iter().rev().skip(1);
+        old.map(|segment| segment.max_index).max()
+    }
+
     pub(super) fn get(&self, id: u64) -> Option<&Segment> {
         let first = self.list.front()?.id;
         self.list.get(usize::try_from(id.checked_sub(first)?).ok()?)

@@ -103,6 +103,37 @@ fn under_a_trickle_a_copy_of_the_page_file_is_recent_and_a_later_wal_continues_i
     assert!(seconds.len() <= 13, "{} checkpoints", seconds.len());
 }
 
+/// With a member down, the others retain old segments, which no checkpoint can release.
+#[test]
+fn sparse_writes_share_checkpoints_and_reach_the_page_file_in_five_minutes() {
+    for (interval_s, has_member_down) in [(2, false), (10, false), (10, true)] {
+        let mut cluster = elastic_cluster();
+        let leader = cluster.leader().unwrap();
+        if has_member_down {
+            cluster.partitioned.insert(cluster.follower());
+            overwrite(&mut cluster, 100);
+        }
+
+        let mut writes = Vec::new();
+        for _ in 0..400 / interval_s {
+            overwrite(&mut cluster, 1);
+            pass_seconds(&mut cluster, interval_s);
+            let copied = checkpointed_index(&cluster, leader);
+            writes.push((cluster.node(leader).state().applied_index, copied));
+            let old = writes.iter().rev().nth(300 / interval_s as usize);
+            assert!(
+                old.is_none_or(|(applied, _)| *applied <= copied),
+                "{writes:?}"
+            );
+        }
+
+        // The segments of this cluster hold only 16 such writes.
+        let count = writes.len();
+        writes.dedup_by_key(|(_, copied)| *copied);
+        assert!(writes.len() <= 3 + count / 6, "{interval_s} s: {writes:?}");
+    }
+}
+
 #[test]
 fn the_leader_retains_the_entries_that_a_follower_lacks() {
     let mut cluster = elastic_cluster();

@@ -50,6 +50,28 @@ const CHEAP_BYTES_PER_MS: u64 = 100;
 /// After this long without an append, the older checkpoint is replaced too, so that the WAL can be truncated.
 const SETTLED_MS: u64 = 5000;
 
+/// A checkpoint is *small* if the WAL's growth and the dirty pages total less than this. Even a single write then costs about 80 KB
+/// of roots, bitmaps and meta pages, ten times its share of the WAL.
+pub(super) const SMALL_CHECKPOINT_BYTES: u64 = 512 << 10;
+
+/// Limits small checkpoints to one per [`MAX_AGE_MS`], which that age requires anyway. Two may follow each other, so that the
+/// first writes after a start, or a single change after a long pause, reach the page file at once.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SmallCheckpoints {
+    /// When the past ones are paid for.
+    paid_at_ms: u64,
+}
+
+impl SmallCheckpoints {
+    pub(super) fn allows(self, now_ms: u64) -> bool {
+        self.paid_at_ms <= now_ms + MAX_AGE_MS
+    }
+
+    pub(super) fn record(&mut self, now_ms: u64) {
+        self.paid_at_ms = self.paid_at_ms.clamp(now_ms, now_ms + MAX_AGE_MS) + MAX_AGE_MS;
+    }
+}
+
 /// The node's state, as far as the policy depends on it. The WAL and page counters count from the start of the last checkpoint.
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "independent observations")]
@@ -92,8 +114,10 @@ pub(super) struct Inputs {
     pub(super) age_ms: Option<u64>,
     /// For how long nothing was appended; `None` unless the member is idle and has applied everything.
     pub(super) idle_ms: Option<u64>,
-    /// The older checkpoint keeps entries in the WAL, and the WAL has more than one segment.
+    /// The older checkpoint needs entries from a segment before the current one.
     pub(super) holds_segments: bool,
+    /// The checkpoint would be small, and [`SmallCheckpoints`] allows none now.
+    pub(super) is_trickle: bool,
 }
 
 /// A checkpoint that is due.
@@ -170,14 +194,16 @@ fn by_cost(options: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
         && inputs.dirty_bytes <= settled + settled / 8 * WRITE_BACK_EXTRA_EIGHTHS
         && inputs.counted_wal_bytes >= options.log_bytes / 2;
     let allowance = inputs.wal_bytes / CHEAP_WAL_DIVISOR + age_ms * CHEAP_BYTES_PER_MS;
-    let is_cheap = age_ms >= MIN_CHEAP_AGE_MS && inputs.unsettled_bytes <= allowance;
+    let is_cheap =
+        age_ms >= MIN_CHEAP_AGE_MS && inputs.unsettled_bytes <= allowance && !inputs.is_trickle;
     first(false, [(replaces_write_back, WriteBack)]).or(first(true, [(is_cheap, WalGrowth)]))
 }
 
 /// The member is idle, and a checkpoint would record a change or release WAL segments.
 fn by_idleness(_: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
     let idle_ms = inputs.idle_ms?;
-    let helps = inputs.age_ms.is_some() || (inputs.holds_segments && idle_ms >= SETTLED_MS);
+    let helps = (inputs.age_ms.is_some() && !inputs.is_trickle)
+        || (inputs.holds_segments && idle_ms >= SETTLED_MS);
     first(true, [(helps, Entries)])
 }
 
@@ -327,6 +353,10 @@ mod tests {
             case!(Some(Entries), idle_ms: Some(1000), age_ms: Some(0)),
             case!(None, idle_ms: Some(4999), holds_segments: true),
             case!(Some(Entries), idle_ms: Some(5000), holds_segments: true),
+            // A trickle waits for the maximum age, unless it holds a segment.
+            case!(None, is_trickle: true, idle_ms: Some(299_000), age_ms: Some(299_999)),
+            case!(Some(Entries), is_trickle: true, age_ms: Some(300_000)),
+            case!(Some(Entries), is_trickle: true, idle_ms: Some(5000), holds_segments: true),
         ];
         for (expected, inputs) in cases {
             let is_timed = inputs.age_ms.or(inputs.idle_ms).is_some();

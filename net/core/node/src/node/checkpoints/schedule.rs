@@ -1,7 +1,7 @@
 //! Collects the inputs of the checkpoint [`policy`], and tracks whether a checkpoint is blocked or late.
 
 use super::page_file::PageFile;
-use super::policy::{self, Due, Inputs};
+use super::policy::{self, Due, Inputs, SmallCheckpoints};
 use crate::node::storage::Storage;
 use crate::node::{CheckpointOptions, Turn};
 use reeve_engine::btree::{TreeId, View};
@@ -51,6 +51,7 @@ pub(crate) struct Schedule {
     was_member_idle: bool,
     /// When the last checkpoint started, or when the state was last seen unchanged since then.
     unchanged_at_ms: u64,
+    small_checkpoints: SmallCheckpoints,
 }
 
 impl Schedule {
@@ -68,6 +69,20 @@ impl Schedule {
         self.replayed_bytes -= self.replayed_bytes(storage);
         self.matches_previous = !has_changed;
         self.unchanged_at_ms = now_ms;
+    }
+
+    /// Whether a checkpoint would now release little WAL and memory, compared with the pages that every checkpoint writes.
+    pub(super) fn is_small(&self, storage: &Storage) -> bool {
+        let wal_bytes = self.written_wal_bytes(storage) + self.replayed_bytes(storage);
+        wal_bytes + storage.store.dirty_bytes() < policy::SMALL_CHECKPOINT_BYTES
+    }
+
+    pub(super) fn small_checkpoint_started(&mut self, now_ms: u64) {
+        self.small_checkpoints.record(now_ms);
+    }
+
+    pub(super) fn set_options(&mut self, options: CheckpointOptions) {
+        self.options = options;
     }
 
     pub(super) fn file_replaced(&mut self) {
@@ -122,6 +137,8 @@ impl Schedule {
         let has_changed = storage.entries_since_checkpoint() > 0
             || (storage.store.dirty_bytes() > 0 && !has_background_work);
         let is_idle = self.was_member_idle && storage.pipeline.is_idle();
+        let older_index = storage.store.oldest_checkpoint().applied_index;
+
         let inputs = Inputs {
             store_bytes: storage.store.used_bytes(),
             keys: key_count(storage),
@@ -132,8 +149,7 @@ impl Schedule {
             counted_wal_bytes: self.counted_wal_bytes(storage),
             replayed_bytes: self.replayed_bytes(storage),
             entries_since_newer: storage.entries_since_checkpoint(),
-            entries_since_older: applied
-                .saturating_sub(storage.store.oldest_checkpoint().applied_index),
+            entries_since_older: applied.saturating_sub(older_index),
             moved_bytes: if is_throttled {
                 activity.moved_bytes
             } else {
@@ -157,8 +173,9 @@ impl Schedule {
             idle_ms: (counts_time && is_idle)
                 .then(|| now_ms.saturating_sub(self.last_wal_append.1)),
             holds_segments: is_idle
-                && storage.store.oldest_checkpoint().applied_index < applied
-                && storage.has_old_segments(),
+                && older_index < applied
+                && storage.wal.has_old_segment_after(older_index),
+            is_trickle: !self.small_checkpoints.allows(now_ms) && self.is_small(storage),
         };
         policy::due(&self.options, &inputs)
     }
