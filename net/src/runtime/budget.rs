@@ -90,7 +90,7 @@ impl MemoryBudget {
         }
     }
 
-    /// Sizes the pools for a memory limit. Call it before anything is charged.
+    /// Sizes the pools for a memory limit. A pool that shrinks below its charges is exhausted until they are released.
     pub(crate) fn resize(&self, memory: u64) {
         let wanted = MemoryBudget::for_memory(usize::try_from(memory).unwrap_or(usize::MAX));
         for ((_, pool), (_, wanted)) in self.pools().into_iter().zip(wanted.pools()) {
@@ -181,21 +181,12 @@ impl Pool {
         bytes > self.limit() / 8
     }
 
-    /// Keeps `used_by_large` up to date when a charge changes from `before` to `after` bytes.
-    #[inline]
-    fn recount_large(&self, before: usize, after: usize) {
-        let large = |bytes| if self.is_large(bytes) { bytes } else { 0 };
-        let difference = large(after).wrapping_sub(large(before));
-        if difference != 0 {
-            self.used_by_large.fetch_add(difference, Ordering::Relaxed);
-        }
-    }
-
     /// Creates an empty charge against this pool.
     pub(crate) fn charge(&'static self) -> Charge {
         Charge {
             pool: self,
             bytes: 0,
+            large_bytes: 0,
         }
     }
 
@@ -225,6 +216,8 @@ impl Pool {
 pub(crate) struct Charge {
     pool: &'static Pool,
     bytes: usize,
+    /// What the charge has added to `used_by_large`. The pool's limit may have changed since.
+    large_bytes: usize,
 }
 
 impl Charge {
@@ -246,9 +239,21 @@ impl Charge {
             // The addition wraps, so it subtracts when the amount shrinks.
             let difference = bytes.wrapping_sub(self.bytes);
             self.pool.used.fetch_add(difference, Ordering::Relaxed);
-            self.pool.recount_large(self.bytes, bytes);
-            self.bytes = bytes;
+            self.record(bytes);
         }
+    }
+
+    /// Records an amount that the pool's `used` already contains.
+    #[inline]
+    fn record(&mut self, bytes: usize) {
+        let large_bytes = if self.pool.is_large(bytes) { bytes } else { 0 };
+        let difference = large_bytes.wrapping_sub(self.large_bytes);
+        if difference != 0 {
+            self.pool
+                .used_by_large
+                .fetch_add(difference, Ordering::Relaxed);
+        }
+        (self.bytes, self.large_bytes) = (bytes, large_bytes);
     }
 }
 
@@ -283,6 +288,17 @@ mod tests {
         assert_eq!(POOL.used(), 1000);
         drop(first);
         assert_eq!(POOL.used(), 0);
+    }
+
+    #[test]
+    fn a_charge_that_outlasts_a_resize_leaves_nothing_behind() {
+        static POOL: Pool = Pool::new(1000);
+        for limit in [100_000, 1000] {
+            let buffer = POOL.count(vec![0; 500]);
+            POOL.limit.store(limit, Ordering::Relaxed);
+            drop(buffer);
+            assert_eq!(POOL.used_by_large.load(Ordering::Relaxed), 0);
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ mod load;
 mod measured;
 mod member_log;
 mod members;
+mod memory_watch;
 mod oneshot;
 mod pager;
 #[cfg(test)]

@@ -13,6 +13,7 @@ use super::lease_batches::LeaseBatches;
 use super::load::Progress;
 use super::measured::{Monitors, SlowEntryHook, turn_with_measurements};
 use super::members::{self, Membership};
+use super::memory_watch::MemoryWatch;
 use super::pages::Pages;
 use super::parked::Proposal;
 use super::peers::Peers;
@@ -72,6 +73,8 @@ pub(crate) struct SequencerSetup {
     pub(crate) election: Duration,
     /// `--follower-commit`.
     pub(crate) follower_commit: FollowerCommitPolicy,
+    /// Whether `--checkpoint-bytes` is set, so that dirty pages do not follow the memory limit.
+    pub(crate) has_fixed_checkpoints: bool,
     /// Called for each entry that was slow to apply.
     pub(crate) on_slow_entry: SlowEntryHook,
     /// The peers known at bootstrap: the initial cluster, or the cluster being joined.
@@ -94,6 +97,7 @@ pub(crate) struct Sequencer {
     pages: Pages,
     timing: Timing,
     monitors: Monitors,
+    memory: MemoryWatch,
 }
 
 impl Sequencer {
@@ -118,6 +122,7 @@ impl Sequencer {
             pages: Pages::new(setup.pager, setup.replacements, scrubber),
             timing,
             monitors: Monitors::new(&node, setup.on_slow_entry, now),
+            memory: MemoryWatch::start(setup.has_fixed_checkpoints),
             node,
         })
     }
@@ -319,6 +324,7 @@ impl Sequencer {
         node.set_has_unreachable_peer(self.peers.links.has_unreachable_peer());
         let events = &self.reactors.events;
         self.monitors.load.tick(now, Progress::of(node), events);
+        self.memory.tick(node);
         self.pages.retry_failed_loads(node);
 
         // Expiry comes first, so that a command whose request has timed out is not proposed again.

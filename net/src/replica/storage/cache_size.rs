@@ -3,6 +3,7 @@
 
 use rustix::process::{Resource, getrlimit};
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// The cgroup mount point.
@@ -42,7 +43,7 @@ pub(crate) fn recovered_bytes() -> u64 {
 
 /// The approximate size of the cache of mapped and verified clean pages.
 pub(super) fn page_cache_bytes() -> u64 {
-    share(memory_limit())
+    cache_share(memory_limit())
 }
 
 /// The size of dirty pages, in bytes, that triggers a checkpoint: `wanted` or, if that is 0, a share of memory.
@@ -55,79 +56,118 @@ pub(crate) fn dirty_page_bytes(wanted: u64) -> u64 {
 
 /// The memory limit of this process in bytes; `None` if it is unknown.
 pub(crate) fn memory_limit() -> Option<u64> {
-    #[cfg(feature = "simulation")]
-    if let Some(host) = crate::runtime::simulation::host() {
-        return Some(host.memory_limit());
-    }
-    let machine = fs::read_to_string("/proc/meminfo").ok();
-    let machine = machine.as_deref().and_then(total_memory);
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let groups = cgroup_limits(&groups, Path::new(CGROUP_ROOT));
-    let resident = getrlimit(Resource::Rss).current;
-    machine.into_iter().chain(groups).chain(resident).min()
+    LimitFiles::default().memory_limit()
 }
 
-fn dirty_share(memory: Option<u64>) -> u64 {
+/// Like [`memory_limit`], but also `None` if a file that may hold a lower limit cannot be read at the moment.
+pub(crate) fn certain_memory_limit() -> Option<u64> {
+    let mut files = LimitFiles::default();
+    files.memory_limit().filter(|_| !files.has_failed)
+}
+
+pub(crate) fn dirty_share(memory: Option<u64>) -> u64 {
     let part = memory.map_or(UNKNOWN_DIRTY_BYTES, |bytes| bytes / DIRTY_DIVISOR);
     part.clamp(*DIRTY_BYTES.start(), *DIRTY_BYTES.end())
 }
 
-fn share(memory: Option<u64>) -> u64 {
+pub(crate) fn cache_share(memory: Option<u64>) -> u64 {
     match memory {
         Some(bytes) => (bytes / 8 * CACHE_EIGHTHS).max(MIN_CACHE_BYTES),
         None => UNKNOWN_CACHE_BYTES,
     }
 }
 
-/// Parses the line `MemTotal:  24736280 kB`.
-fn total_memory(text: &str) -> Option<u64> {
-    let line = text
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kilobytes: u64 = line.split_whitespace().next()?.parse().ok()?;
-    kilobytes.checked_mul(1024)
+/// The number after `name` at the start of a line, as in `MemTotal:  24736280 kB`.
+fn field(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+    line.split_whitespace().next()?.parse().ok()
 }
 
-/// The memory limits of this process's cgroups and their ancestors. `groups` has one `id:controllers:path` line per hierarchy;
-/// cgroup v2 has ID 0 and no controllers.
-fn cgroup_limits(groups: &str, root: &Path) -> Vec<u64> {
-    let mut limits = Vec::new();
-    for line in groups.lines() {
-        let mut fields = line.splitn(3, ':');
-        let (Some(_), Some(controllers), Some(path)) =
-            (fields.next(), fields.next(), fields.next())
-        else {
-            continue;
-        };
-        if controllers.is_empty() {
-            // Above `memory.high` (systemd's `MemoryHigh=`), the kernel throttles the process instead of killing it.
-            for file in ["memory.max", "memory.high"] {
-                limits.extend(limits_up_to(root, path, file));
+/// Reads limits from `/proc` and from cgroups.
+#[derive(Default)]
+struct LimitFiles {
+    /// A read has failed for a reason that may pass, such as the limit on open files.
+    has_failed: bool,
+}
+
+impl LimitFiles {
+    fn memory_limit(&mut self) -> Option<u64> {
+        #[cfg(feature = "simulation")]
+        if let Some(host) = crate::runtime::simulation::host() {
+            return Some(host.memory_limit());
+        }
+        let machine = self.machine_memory(Path::new("/proc/meminfo"));
+        let groups = self.read(Path::new("/proc/self/cgroup"));
+        let groups = self.cgroup_limits(&groups, Path::new(CGROUP_ROOT));
+        let resident = getrlimit(Resource::Rss).current;
+        machine.into_iter().chain(groups).chain(resident).min()
+    }
+
+    /// A file that is missing or hidden counts as empty.
+    fn read(&mut self, path: &Path) -> String {
+        fs::read_to_string(path).unwrap_or_else(|error| {
+            let is_absent = matches!(
+                error.kind(),
+                ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied
+            );
+            self.has_failed |= !is_absent;
+            String::new()
+        })
+    }
+
+    /// The file comes first, because LXCFS shows a container's memory only there. systemd's `ProcSubset=pid` hides it.
+    fn machine_memory(&mut self, meminfo: &Path) -> Option<u64> {
+        if let Some(kilobytes) = field(&self.read(meminfo), "MemTotal:") {
+            return kilobytes.checked_mul(1024);
+        }
+        let system = rustix::system::sysinfo();
+        let bytes = u128::from(system.totalram) * u128::from(system.mem_unit);
+        u64::try_from(bytes).ok().filter(|bytes| *bytes > 0)
+    }
+
+    /// The memory limits of this process's cgroups and their ancestors. `groups` has one `id:controllers:path` line per hierarchy;
+    /// cgroup v2 has ID 0 and no controllers.
+    fn cgroup_limits(&mut self, groups: &str, root: &Path) -> Vec<u64> {
+        let mut limits = Vec::new();
+        for line in groups.lines() {
+            let mut fields = line.splitn(3, ':').skip(1);
+            let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else {
+                continue;
+            };
+
+            if controllers.is_empty() {
+                for folder in folders_up_to(root, path) {
+                    // Above `memory.high` (systemd's `MemoryHigh=`), the kernel throttles the process instead of killing it.
+                    for file in ["memory.max", "memory.high"] {
+                        // "max" means no limit.
+                        limits.extend(field(&self.read(&folder.join(file)), ""));
+                    }
+                }
+            } else if controllers.split(',').any(|name| name == "memory") {
+                // The first cgroup that is visible also reports the limits of its ancestors, which may be hidden.
+                let mut folders = folders_up_to(&root.join("memory"), path).into_iter();
+                let own = folders.find_map(|folder| {
+                    let limit = field(&self.read(&folder.join("memory.limit_in_bytes")), "")?;
+                    Some((folder, limit))
+                });
+                if let Some((folder, limit)) = own {
+                    let statistics = self.read(&folder.join("memory.stat"));
+                    limits.push(limit);
+                    limits.extend(field(&statistics, "hierarchical_memory_limit "));
+                }
             }
-        } else if controllers.split(',').any(|name| name == "memory") {
-            limits.extend(limits_up_to(
-                &root.join("memory"),
-                path,
-                "memory.limit_in_bytes",
-            ));
         }
+        limits
     }
-    limits
 }
 
-/// The limits from a cgroup up to the root. A container may see only its own cgroup, mounted at the root.
-fn limits_up_to(root: &Path, path: &str, file: &str) -> Vec<u64> {
-    let mut folder: PathBuf = root.join(path.trim_start_matches('/'));
-    let mut limits = Vec::new();
-    while folder.starts_with(root) {
-        // "max" and a missing file both mean no limit.
-        let text = fs::read_to_string(folder.join(file)).unwrap_or_default();
-        limits.extend(text.trim().parse::<u64>());
-        if !folder.pop() {
-            break;
-        }
-    }
-    limits
+/// The folders from a cgroup up to the root. A container may see only its own cgroup, mounted at the root.
+fn folders_up_to(root: &Path, path: &str) -> Vec<PathBuf> {
+    let own = root.join(path.trim_start_matches('/'));
+    let folders = own
+        .ancestors()
+        .take_while(|folder| folder.starts_with(root));
+    folders.map(Path::to_path_buf).collect()
 }
 
 #[cfg(test)]
@@ -148,7 +188,12 @@ mod tests {
         write("pod/two/memory.high", "268435456\n");
         write("memory/old/memory.limit_in_bytes", "1073741824\n");
         write("cpu/old/memory.limit_in_bytes", "1\n");
-        let of = |groups: &str| cgroup_limits(groups, root.path()).into_iter().min();
+        let of = |groups: &str| {
+            let mut files = LimitFiles::default();
+            let limits = files.cgroup_limits(groups, root.path());
+            assert!(!files.has_failed);
+            limits.into_iter().min()
+        };
         assert_eq!(of("0::/pod/one\n"), Some(512 << 20));
         assert_eq!(of("0::/pod/two\n"), Some(256 << 20));
         assert_eq!(of("4:cpu:/old\n3:hugetlb,memory:/old\n"), Some(1 << 30));
@@ -156,18 +201,33 @@ mod tests {
         assert_eq!(of("3:memory:/host/path\n0::/elsewhere\n"), None);
         assert_eq!(of("nonsense\n\n:::\n"), None);
         assert_eq!(of("0::/../../etc\n"), None);
+
+        // A container without a limit of its own, in a pod that has one.
+        write("memory/memory.limit_in_bytes", "9223372036854771712\n");
+        write(
+            "memory/memory.stat",
+            "rss 1\nhierarchical_memory_limit 134217728\n",
+        );
+        assert_eq!(of("3:memory:/host/path\n"), Some(128 << 20));
+    }
+
+    #[test]
+    fn the_machine_has_a_size_without_meminfo() {
+        let mut files = LimitFiles::default();
+        assert!(files.machine_memory(Path::new("/proc/absent")) >= Some(64 << 20));
+        assert!(!files.has_failed);
     }
 
     #[test]
     fn caches_are_a_share_of_memory() {
-        let machine = total_memory("MemFree: 1 kB\nMemTotal:   1048576 kB\n");
-        assert_eq!(machine, Some(1 << 30));
-        assert_eq!(share(machine), 384 << 20);
-        assert_eq!(share(Some(1 << 20)), MIN_CACHE_BYTES);
-        assert_eq!(share(None), UNKNOWN_CACHE_BYTES);
+        let machine = field("MemFree: 1 kB\nMemTotal:   1048576 kB\n", "MemTotal:");
+        assert_eq!(machine, Some(1 << 20));
+        assert_eq!(cache_share(Some(1 << 30)), 384 << 20);
+        assert_eq!(cache_share(Some(1 << 20)), MIN_CACHE_BYTES);
+        assert_eq!(cache_share(None), UNKNOWN_CACHE_BYTES);
         assert_eq!(dirty_share(Some(4 << 30)), 256 << 20);
         assert_eq!(dirty_share(Some(64 << 30)), 1 << 30);
         assert_eq!(dirty_share(None), 32 << 20);
-        assert_eq!(total_memory("MemTotal: much kB"), None);
+        assert_eq!(field("MemTotal: much kB", "MemTotal:"), None);
     }
 }

@@ -17,7 +17,9 @@ pub use data_directory::DataDirectory;
 pub use open::StorageError;
 pub use reeve_datadir::DataDirectoryError;
 
-pub(crate) use cache_size::{dirty_page_bytes, memory_limit, recovered_bytes};
+pub(crate) use cache_size::{
+    cache_share, certain_memory_limit, dirty_page_bytes, dirty_share, memory_limit, recovered_bytes,
+};
 #[doc(hidden)]
 pub use fatal_error::FatalError;
 pub(crate) use log_size::padding_bytes;

@@ -97,8 +97,9 @@ impl Pool {
             let order = Ordering::Relaxed;
             match self.used.compare_exchange(used, used + bytes, order, order) {
                 Ok(_) => {
-                    self.recount_large(0, bytes);
-                    return Some(Charge { pool: self, bytes });
+                    let mut charge = self.charge();
+                    charge.record(bytes);
+                    return Some(charge);
                 }
                 Err(current) => used = current,
             }

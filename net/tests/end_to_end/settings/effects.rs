@@ -1,4 +1,4 @@
-//! Settings with effects outside the API: log outputs, locked memory and shared ports.
+//! Settings with effects outside the API: log outputs, memory and shared ports.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -120,6 +120,41 @@ fn memory_is_locked_but_not_the_page_file() {
     assert!(all > plain + (16 << 10), "{all} kB instead of {plain} kB");
     // The page file's mapping covers its maximum size, and must not be locked.
     assert!(all < 64 << 20, "too much memory: {all} kB");
+}
+
+#[test]
+fn a_member_follows_its_memory_limit() {
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+    const LIMIT: u64 = 256 << 20;
+    let _permit = scheduler::shared();
+    if !only_for_reeve("a_member_follows_its_memory_limit") {
+        return;
+    }
+    let server = Launch::under_test().start();
+
+    let limit = Rlimit {
+        current: Some(LIMIT),
+        maximum: Some(LIMIT),
+    };
+    let pid = Pid::from_raw(server.pid() as i32);
+    prlimit(pid, Resource::Rss, limit).expect("failed to set the limit");
+    let has_changed = |lines: &[String]| {
+        lines
+            .iter()
+            .any(|line| line.contains("the memory limit has changed"))
+    };
+    assert!(server.stderr.wait(Duration::from_secs(120), has_changed));
+
+    let metrics = Http::connect(&server.endpoint()).request("GET", "/metrics", &[], "");
+    for sample in [
+        format!("reeve_warm_up_limit_bytes {}\n", LIMIT / 4 * 3),
+        format!(
+            "reeve_client_memory_limit_bytes{{pool=\"responses\"}} {}\n",
+            LIMIT / 8
+        ),
+    ] {
+        assert!(metrics.body.contains(&sample), "{sample}");
+    }
 }
 
 #[test]

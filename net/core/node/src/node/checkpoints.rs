@@ -68,6 +68,19 @@ impl Checkpoints {
         self.file.replace(file)
     }
 
+    /// Changes the thresholds that bound the memory of dirty pages. Those of the WAL stay.
+    pub(super) fn set_dirty_bytes(&mut self, dirty_bytes: u64) {
+        let sizes = CheckpointOptions::for_dirty_bytes(dirty_bytes);
+        self.options = CheckpointOptions {
+            dirty_bytes,
+            dirty_limit: sizes.dirty_limit,
+            settled_bytes: sizes.settled_bytes,
+            ..self.options
+        };
+        self.schedule.set_options(self.options);
+        self.pace.set_options(self.options);
+    }
+
     pub(super) fn dirty_limit(&self) -> u64 {
         self.options.dirty_limit
     }

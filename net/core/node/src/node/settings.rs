@@ -17,6 +17,12 @@ impl<D: Disk> Node<D> {
         self.storage.pipeline.set_response_limit(bytes);
     }
 
+    /// Changes [`CheckpointOptions::dirty_bytes`](super::CheckpointOptions::dirty_bytes), and the limits on memory that follow from it.
+    #[doc(hidden)]
+    pub fn set_dirty_bytes(&mut self, bytes: u64) {
+        self.checkpoints.set_dirty_bytes(bytes);
+    }
+
     /// Reports that the pages in [`Turn::faults`](super::Turn::faults) were loaded.
     pub fn pages_arrived(&mut self) {
         self.applying.resume();

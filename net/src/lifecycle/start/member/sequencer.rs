@@ -127,6 +127,7 @@ impl Member {
             timeout: self.settings.timeout,
             election: self.settings.election,
             follower_commit: self.config.settings().follower_commit,
+            has_fixed_checkpoints: self.config.checkpoint_bytes != 0,
             on_slow_entry: {
                 let limit = self.settings.slow_apply;
                 Box::new(move |took, command| log_slow_entry(limit, took, command))

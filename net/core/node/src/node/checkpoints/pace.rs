@@ -181,6 +181,10 @@ impl WritePace {
         self.write_back_backlog(storage) / 2 >= self.options.settled_bytes
     }
 
+    pub(super) fn set_options(&mut self, options: CheckpointOptions) {
+        self.options = options;
+    }
+
     /// Whether applying waits for the running write-back. While there is a backlog, clients may dirty one more byte for every two
     /// bytes that the job writes. Otherwise large values would fill memory up to the dirty-page limit, and the WAL would grow by
     /// the same amount.
