@@ -49,8 +49,8 @@ pub(crate) use snapshots::{begin_transfer, end_transfer, record_catch_ups};
 pub(crate) use streams::count_failed_stream;
 pub(crate) use text::{Exposition, Kind};
 pub(crate) use waits::{
-    Wait, add_own_page_waits, is_warming_up, record_page_wait, record_sweep_delay, record_wait,
-    record_warm_up, waited_within,
+    add_own_page_waits, apply_waits_within, is_warming_up, record_apply_wait, record_page_wait,
+    record_warm_up,
 };
 
 use cells::Sums;

@@ -1,9 +1,10 @@
-//! Records when requests waited for pages or for the compaction sweep, so that the slow request log can name a cause.
+//! Records when applying and reads waited, so that the slow request log and `doctor` can name a cause.
 
 use super::cells::observe;
 use super::names::DurationHistogram;
 use super::text::{Exposition, Kind};
 use crate::runtime::scope::MemberLocal;
+use reeve_node::ApplyWait;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -12,21 +13,23 @@ use std::time::{Duration, Instant};
 /// The number of separate periods that are remembered for each kind of wait.
 const MAX_PERIODS: usize = 4096;
 
-/// A kind of wait that delays every write.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Wait {
-    /// Applying waited for pages from the disk.
-    ApplyPages,
-    /// Applying waited for the compaction sweep.
-    Sweep,
-}
+/// The gauges of recent waits cover this time.
+const RECENT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct Waits {
-    /// Indexed by [`Wait`].
-    periods: [Periods; 2],
-    sweep_delay: Duration,
+    /// Indexed by [`ApplyWait`].
+    applying: [History; ApplyWait::ALL.len()],
+    page_reads: Recent,
     warm_up_bytes: u64,
+}
+
+/// The waits of applying for one reason.
+#[derive(Default)]
+struct History {
+    periods: Periods,
+    recent: Recent,
+    total: Duration,
 }
 
 static WAITS: MemberLocal<Waits> = MemberLocal::new();
@@ -41,8 +44,7 @@ thread_local! {
 struct Periods(VecDeque<Range<Instant>>);
 
 impl Periods {
-    fn add(&mut self, end: Instant, took: Duration) {
-        let mut start = end.checked_sub(took).unwrap_or(end);
+    fn add(&mut self, Range { mut start, end }: Range<Instant>) {
         while let Some(last) = self.0.back().filter(|last| last.end >= start) {
             start = start.min(last.start);
             self.0.pop_back();
@@ -54,26 +56,52 @@ impl Periods {
         self.0.push_back(start..end);
     }
 
-    fn total_since(&self, start: Instant) -> Duration {
-        let recent = self.0.iter().rev().take_while(|period| period.end > start);
-        recent
-            .map(|period| period.end - period.start.max(start))
-            .sum()
+    fn total_within(&self, span: &Range<Instant>) -> Duration {
+        let recent = self.0.iter().rev();
+        let recent = recent.take_while(|period| period.end > span.start);
+        let overlap = |period: &Range<Instant>| {
+            (period.end.min(span.end)).saturating_duration_since(period.start.max(span.start))
+        };
+        recent.map(overlap).sum()
     }
 }
 
-/// Records a wait that has just ended.
-pub(crate) fn record_wait(wait: Wait, took: Duration) {
-    WAITS.with(|waits| waits.periods[wait as usize].add(Instant::now(), took));
-    match wait {
-        Wait::ApplyPages => observe(DurationHistogram::PageApplyWait, took),
-        Wait::Sweep => WAITS.with(|waits| waits.sweep_delay += took),
+/// The waits of the last [`RECENT`], summed by the second in which they ended.
+#[derive(Default)]
+struct Recent(VecDeque<(Instant, Duration)>);
+
+impl Recent {
+    fn add(&mut self, end: Instant, took: Duration) {
+        match self.0.back_mut() {
+            Some((first_end, sum)) if end < *first_end + Duration::from_secs(1) => *sum += took,
+            _ => self.0.push_back((end, took)),
+        }
+        if self.0.len() as u64 > RECENT.as_secs() {
+            self.0.pop_front();
+        }
     }
+
+    fn total(&self, now: Instant) -> Duration {
+        let recent = self.0.iter().filter(|(end, _)| now < *end + RECENT);
+        recent.map(|(_, took)| *took).sum()
+    }
+}
+
+/// Records a period in which applying has waited. A long wait is recorded in parts, so that it counts before it ends.
+pub(crate) fn record_apply_wait(wait: ApplyWait, period: Range<Instant>) {
+    let took = period.end.saturating_duration_since(period.start);
+    WAITS.with(|waits| {
+        let history = &mut waits.applying[wait as usize];
+        history.total += took;
+        history.recent.add(period.end, took);
+        history.periods.add(period);
+    });
 }
 
 /// Records that the running task has waited for pages. Unlike a wait of applying, that delays no other request.
 pub(crate) fn record_page_wait(took: Duration) {
     observe(DurationHistogram::PageReadWait, took);
+    WAITS.with(|waits| waits.page_reads.add(Instant::now(), took));
     OWN_PAGE_WAIT.set(OWN_PAGE_WAIT.get().saturating_add(took));
 }
 
@@ -85,18 +113,10 @@ pub(crate) fn add_own_page_waits<T>(total: &Cell<Duration>, poll: impl FnOnce() 
     outcome
 }
 
-/// Records for how long applying has waited for the compaction sweep since the last call.
-pub(crate) fn record_sweep_delay(delay: Duration) {
-    if !delay.is_zero() {
-        record_wait(Wait::Sweep, delay);
-    }
-}
-
-/// For how much of the last `period` there was a wait of this kind.
-pub(crate) fn waited_within(wait: Wait, period: Duration) -> Duration {
-    let now = Instant::now();
-    let start = now.checked_sub(period).unwrap_or(now);
-    WAITS.with(|waits| waits.periods[wait as usize].total_since(start))
+/// For how much of `span` applying has waited, indexed by [`ApplyWait`].
+pub(crate) fn apply_waits_within(span: &Range<Instant>) -> [Duration; ApplyWait::ALL.len()] {
+    WAITS
+        .with(|waits| (waits.applying.each_ref()).map(|history| history.periods.total_within(span)))
 }
 
 /// Records how much the warm-up has left to read.
@@ -109,11 +129,42 @@ pub(crate) fn is_warming_up() -> bool {
 }
 
 pub(super) fn write(to: &mut Exposition) {
+    let now = Instant::now();
+    let mut by_reason = |kind, name: &str, help: &str, read: &dyn Fn(&History) -> Duration| {
+        to.family(kind, name, help);
+        for wait in ApplyWait::ALL {
+            let time = WAITS.with(|waits| read(&waits.applying[wait as usize]));
+            to.sample(name, &[("reason", wait.label())], time.as_secs_f64());
+        }
+    };
+    by_reason(
+        Kind::Counter,
+        "reeve_apply_wait_seconds_total",
+        "Time for which committed entries waited to be applied, by reason.",
+        &|history| history.total,
+    );
+    by_reason(
+        Kind::Gauge,
+        "reeve_recent_apply_wait_seconds",
+        "Time for which committed entries waited to be applied within the last minute, by reason.",
+        &|history| history.recent.total(now),
+    );
+
+    to.single(
+        Kind::Gauge,
+        "reeve_recent_page_read_wait_seconds",
+        "Total time that reads waited for pages from disk within the last minute.",
+        WAITS.with(|waits| waits.page_reads.total(now).as_secs_f64()),
+    );
     to.single(
         Kind::Counter,
         "reeve_compaction_write_delay_seconds_total",
         "Time for which writes were slowed because the compaction sweep lagged.",
-        WAITS.with(|waits| waits.sweep_delay.as_secs_f64()),
+        WAITS.with(|waits| {
+            waits.applying[ApplyWait::Sweep as usize]
+                .total
+                .as_secs_f64()
+        }),
     );
     to.single(
         Kind::Gauge,
@@ -148,10 +199,25 @@ mod tests {
         let seconds = Duration::from_secs;
         let mut periods = Periods::default();
         for (end, took) in [(2, 1), (5, 1), (7, 1), (8, 5)] {
-            periods.add(start + seconds(end), seconds(took));
+            periods.add(start + seconds(end - took)..start + seconds(end));
         }
 
-        let totals = [0, 2, 6, 9].map(|since| periods.total_since(start + seconds(since)));
-        assert_eq!(totals, [6, 5, 2, 0].map(seconds));
+        let spans = [0..9, 2..9, 6..9, 9..9, 0..4];
+        let spans = spans.map(|span| start + seconds(span.start)..start + seconds(span.end));
+        let totals = spans.map(|span| periods.total_within(&span));
+        assert_eq!(totals, [6, 5, 2, 0, 2].map(seconds));
+    }
+
+    #[test]
+    fn a_wait_is_recent_for_a_minute() {
+        let start = Instant::now();
+        let millis = Duration::from_millis;
+        let mut recent = Recent::default();
+        for end_ms in (0..100_000).step_by(10) {
+            recent.add(start + millis(end_ms), millis(5));
+        }
+
+        let totals = [99_999, 129_999, 160_000].map(|now_ms| recent.total(start + millis(now_ms)));
+        assert_eq!(totals, [30_000, 15_000, 0].map(millis));
     }
 }

@@ -34,8 +34,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Instant;
 
-/// The names of a read's stages in the slow request log.
-const READ_INDEX_STAGE: &str = "agreement among raft nodes before linearized reading";
+/// The name of a read's last stage in the slow request log.
 const READ_STAGE: &str = "read the keys";
 
 /// A read is first tried on the current root without a pin, for this many records. A longer read starts again.
@@ -177,13 +176,13 @@ async fn range_in_task(
     mut responder: Responder,
 ) {
     // The read index comes before the read of a root, because an earlier root may lack writes that were already acknowledged.
-    let wait_started = Instant::now();
     if !request.serializable
-        && let Err(failure) = handle.linearizable().await
+        && let Err(status) = await_read_index(handle, &responder).await
     {
-        return responder.finish(Err(failure.into()));
+        let took = responder.read_index_wait();
+        slow::log_failed_range(&handle.settings, took, request, &status.message);
+        return responder.finish(Err(status));
     }
-    responder.record_stage(READ_INDEX_STAGE, wait_started.elapsed());
 
     // The slot bounds the responses that are built for a client that does not read. It is taken after the read index, so that all
     // reads of a connection can wait for that together.
@@ -238,6 +237,14 @@ async fn range_in_task(
         Ok(segments) => respond(&read, segments, responder).await,
         Err(status) => responder.finish(Err(status)),
     }
+}
+
+/// Waits until reads are linearizable, and records that wait for the slow request log.
+async fn await_read_index(handle: &SequencerHandle, responder: &Responder) -> Result<(), Status> {
+    let started_at = Instant::now();
+    let outcome = handle.linearizable().await;
+    responder.record_read_index_wait(started_at.elapsed());
+    outcome.map_err(Status::from)
 }
 
 /// Checks the caller's permissions, and returns the revision at which they were checked. That is the revision to read.

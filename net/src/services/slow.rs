@@ -280,19 +280,15 @@ pub(super) fn log_slow_range(
     request: &pb::RangeRequest,
     found: Option<(i64, u64)>,
 ) {
-    if took <= settings.slow_apply {
+    let Some(text) = count_slow_range(settings, took, request) else {
         return;
-    }
-    metrics::count(Count::SlowApplies, 1);
-    let mut text = String::new();
-    range(request, &mut text);
-    text.truncate(text.floor_char_boundary(CONTENT_BYTES));
+    };
     let response = found.map_or_else(String::new, |(count, bytes)| {
         format!("range_response_count:{count} size:{bytes}")
     });
     log_with_cause!(
         warn,
-        cause::of_read(page_wait, took),
+        cause::of_read(page_wait, Duration::ZERO, took),
         "apply request took too long",
         "took" => took,
         "expected-duration" => settings.slow_apply,
@@ -300,6 +296,45 @@ pub(super) fn log_slow_range(
         "request" => text,
         "response" => response,
     );
+}
+
+/// Logs a range that has failed after waiting longer than `--warning-apply-duration` for its read index, as without a quorum.
+pub(super) fn log_failed_range(
+    settings: &RequestSettings,
+    took: Duration,
+    request: &pb::RangeRequest,
+    error: &str,
+) {
+    let Some(text) = count_slow_range(settings, took, request) else {
+        return;
+    };
+    log_with_cause!(
+        warn,
+        cause::of_read(Duration::ZERO, took, took),
+        "apply request took too long",
+        "took" => took,
+        "expected-duration" => settings.slow_apply,
+        "prefix" => "read-only range ",
+        "request" => text,
+        "response" => "",
+        "error" => error,
+    );
+}
+
+/// Counts a range if it was slow, and then returns its description.
+fn count_slow_range(
+    settings: &RequestSettings,
+    took: Duration,
+    request: &pb::RangeRequest,
+) -> Option<String> {
+    if took <= settings.slow_apply {
+        return None;
+    }
+    metrics::count(Count::SlowApplies, 1);
+    let mut text = String::new();
+    range(request, &mut text);
+    text.truncate(text.floor_char_boundary(CONTENT_BYTES));
+    Some(text)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reports members whose requests wait for pages from the disk, or for the compaction sweep.
+//! Reports what the requests of a member have waited for in the last minute: pages from the disk, or applying.
 
 use crate::finding::{Finding, Severity};
 use crate::metrics;
@@ -8,28 +8,38 @@ use reeve_client::human_bytes;
 const WARM_UP_REMAINING: &str = "reeve_warm_up_remaining_bytes";
 const WARM_UP_LIMIT: &str = "reeve_warm_up_limit_bytes";
 const MISSES: &str = "reeve_page_misses_total";
-const READ_WAIT: &str = "reeve_page_read_wait_duration_seconds";
-const APPLY_WAIT: &str = "reeve_page_apply_wait_duration_seconds";
-const SWEEP_DELAY: &str = "reeve_compaction_write_delay_seconds_total";
+const READ_WAIT: &str = "reeve_recent_page_read_wait_seconds";
+const APPLY_WAIT: &str = "reeve_recent_apply_wait_seconds";
 
 /// The metrics that these checks use.
-pub(crate) const METRICS: [&str; 6] = [
+pub(crate) const METRICS: [&str; 5] = [
     WARM_UP_REMAINING,
     WARM_UP_LIMIT,
     MISSES,
     READ_WAIT,
     APPLY_WAIT,
-    SWEEP_DELAY,
 ];
 
 const PAGE_BYTES: f64 = 8192.0;
 
-/// Fewer waits for the disk, or a shorter total delay by the sweep, are not reported.
-const MIN_WAITS: f64 = 100.0;
-const MIN_SWEEP_DELAY_SECONDS: f64 = 1.0;
+/// Shorter total waits in a minute are not reported.
+const MIN_WAIT_SECONDS: f64 = 1.0;
 
-/// An average wait above this is a warning instead of a note.
-const SLOW_WAIT_SECONDS: f64 = 0.1;
+/// If applying has waited for more than half of the minute, that is a warning instead of a note.
+const LONG_WAIT_SECONDS: f64 = 30.0;
+
+const FASTER_WRITES: &str = "Give the member a disk with more write throughput.";
+
+/// The labels of [`APPLY_WAIT`], what applying has waited for, and the advice. [`misses`] explains `pages`. A snapshot has a finding
+/// of its own, and a backlog is normal under full load.
+#[rustfmt::skip]
+const REASONS: [(&str, &str, &str); 5] = [
+    ("sweep", "the compaction sweep", "The sweep lags behind the writes. Give the member more memory or read IOPS, or compact more often."),
+    ("dirty_pages", "a checkpoint", FASTER_WRITES),
+    ("write_back", "the write-back of large values", FASTER_WRITES),
+    ("free_pages", "free space in the page file", "Check the free space of the data directory's file system."),
+    ("wal", "its WAL", "Its disk is slower than those of its peers. Check etcd_disk_wal_fsync_duration_seconds."),
+];
 
 pub(crate) fn findings(member: &Member) -> Vec<Finding> {
     let (Ok(status), Some(text)) = (&member.status, member.metrics()) else {
@@ -39,7 +49,32 @@ pub(crate) fn findings(member: &Member) -> Vec<Finding> {
     let used_bytes = status.db_size_in_use as f64;
 
     let reading = warm_up(&name, text).or_else(|| misses(&name, text, used_bytes));
-    reading.into_iter().chain(sweep(&name, text)).collect()
+    let applying = REASONS.iter().filter_map(|(reason, what, advice)| {
+        let seconds = apply_wait(text, reason).filter(|seconds| *seconds >= MIN_WAIT_SECONDS)?;
+        Some(Finding {
+            severity: severity(seconds),
+            text: format!(
+                "the writes of {name} have waited for {what} for {seconds:.0} s of the last minute"
+            ),
+            advice: (*advice).to_owned(),
+        })
+    });
+    reading.into_iter().chain(applying).collect()
+}
+
+fn apply_wait(text: &str, reason: &str) -> Option<f64> {
+    let mut samples = metrics::lines(text, APPLY_WAIT);
+    let (_, seconds) =
+        samples.find(|(labels, _)| metrics::label(labels, "reason") == Some(reason))?;
+    Some(seconds)
+}
+
+fn severity(apply_seconds: f64) -> Severity {
+    if apply_seconds > LONG_WAIT_SECONDS {
+        Severity::Warning
+    } else {
+        Severity::Note
+    }
 }
 
 fn warm_up(name: &str, text: &str) -> Option<Finding> {
@@ -52,12 +87,11 @@ fn warm_up(name: &str, text: &str) -> Option<Finding> {
 }
 
 fn misses(name: &str, text: &str, used_bytes: f64) -> Option<Finding> {
-    let total = |suffix: &str| -> Option<f64> {
-        let value = |histogram| metrics::value(text, &format!("{histogram}_{suffix}"));
-        Some(value(READ_WAIT)? + value(APPLY_WAIT)?)
-    };
-    let waits = total("count").filter(|waits| *waits >= MIN_WAITS)?;
-    let average = total("sum")? / waits;
+    let read_seconds = metrics::value(text, READ_WAIT)?;
+    let apply_seconds = apply_wait(text, "pages")?;
+    if read_seconds + apply_seconds < MIN_WAIT_SECONDS {
+        return None;
+    }
 
     let size = human_bytes(used_bytes as u64);
     let (cause, advice) = if used_bytes > metrics::value(text, WARM_UP_LIMIT)? {
@@ -69,32 +103,18 @@ fn misses(name: &str, text: &str, used_bytes: f64) -> Option<Finding> {
         // A warm-up cannot explain this many misses.
         (
             format!("the store of {name} ({size}) has not stayed in the page cache"),
-            "If reeve_page_misses_total still rises, give it more memory, or move other processes off its host.",
+            "Give it more memory, or move other processes off its host.",
         )
     } else {
         return None;
     };
 
     Some(Finding {
-        severity: if average > SLOW_WAIT_SECONDS {
-            Severity::Warning
-        } else {
-            Severity::Note
-        },
+        severity: severity(apply_seconds),
         text: format!(
-            "{cause}: since its start, requests have waited for the disk {waits:.0} times, for {:.1} ms on average",
-            average * 1000.0
+            "{cause}: in the last minute, writes have waited for the disk for {apply_seconds:.1} s, and reads for {read_seconds:.1} s in total"
         ),
         advice: advice.to_owned(),
-    })
-}
-
-fn sweep(name: &str, text: &str) -> Option<Finding> {
-    let seconds = metrics::value(text, SWEEP_DELAY)?;
-    (seconds >= MIN_SWEEP_DELAY_SECONDS).then(|| Finding {
-        severity: Severity::Note,
-        text: format!("compaction has slowed the writes of {name} for {seconds:.0} s since its start"),
-        advice: "If reeve_compaction_write_delay_seconds_total still rises, the sweep lags behind the writes. Give the member more memory or read IOPS, or compact more often.".to_owned(),
     })
 }
 
@@ -103,11 +123,11 @@ mod tests {
     use super::*;
     use reeve_api::etcdserverpb::StatusResponse;
 
-    /// The findings for a store of 1 GB that has waited 1,000 times. The samples in `changed` take precedence.
+    /// The findings for a store of 1 GB whose reads have waited for 2 s. The samples in `changed` take precedence.
     fn found(changed: &str) -> Vec<String> {
         let text = format!(
-            "{changed}\n{WARM_UP_REMAINING} 0\n{WARM_UP_LIMIT} 2e9\n{MISSES} 1000\n{READ_WAIT}_count 900\n{READ_WAIT}_sum 1\n\
-             {APPLY_WAIT}_count 100\n{APPLY_WAIT}_sum 1\n{SWEEP_DELAY} 0.1\n"
+            "{changed}\n{WARM_UP_REMAINING} 0\n{WARM_UP_LIMIT} 2e9\n{MISSES} 1000\n{READ_WAIT} 2\n\
+             {APPLY_WAIT}{{reason=\"pages\"}} 0.1\n{APPLY_WAIT}{{reason=\"backlog\"}} 50\n"
         );
         let member = Member {
             status: Ok(StatusResponse {
@@ -130,10 +150,14 @@ mod tests {
             (
                 WARM_UP_LIMIT,
                 1e8,
-                "its memory: since its start, requests have waited for the disk 1000 times, for 2.0 ms",
+                "its memory: in the last minute, writes have waited for the disk for 0.1 s, and reads for 2.0 s",
             ),
             (MISSES, 1e6, "has not stayed in the page cache"),
-            (SWEEP_DELAY, 12.0, "slowed the writes of m1 for 12 s"),
+            (
+                &format!("{APPLY_WAIT}{{reason=\"sweep\"}}"),
+                12.0,
+                "the writes of m1 have waited for the compaction sweep for 12 s",
+            ),
         ] {
             let found = found(&format!("{metric} {value}"));
             assert!(found.len() == 1 && found[0].contains(expected), "{found:?}");
@@ -141,9 +165,9 @@ mod tests {
     }
 
     #[test]
-    fn a_past_warm_up_and_a_large_store_without_misses_are_not_reported() {
+    fn a_past_warm_up_and_a_large_store_without_recent_misses_are_not_reported() {
         assert!(found("").is_empty());
-        let quiet = format!("{WARM_UP_LIMIT} 1e8\n{READ_WAIT}_count 0\n{APPLY_WAIT}_count 9");
+        let quiet = format!("{WARM_UP_LIMIT} 1e8\n{MISSES} 1e9\n{READ_WAIT} 0");
         assert!(found(&quiet).is_empty());
     }
 }

@@ -14,6 +14,7 @@
 
 mod applied_entries;
 mod apply;
+mod apply_wait;
 mod auth_stamp;
 mod checkpoint_reason;
 mod deprecated;
@@ -61,6 +62,8 @@ pub use usable_checkpoints::usable_checkpoints;
 
 #[doc(hidden)]
 pub use applied_entries::AppliedEntry;
+#[doc(hidden)]
+pub use apply_wait::ApplyWait;
 
 /// Settings of a node. They should be the same on all members, except for the ID, seed and nonce.
 #[derive(Clone, Debug)]

@@ -159,6 +159,18 @@ impl Responder {
         }
     }
 
+    /// Records for how long the call has waited until its read was linearizable, for the slow request log.
+    pub(crate) fn record_read_index_wait(&self, took: Duration) {
+        if let Some(timer) = &self.timer {
+            timer.read_index_wait.set(took);
+        }
+    }
+
+    pub(crate) fn read_index_wait(&self) -> Duration {
+        let timer = self.timer.as_ref();
+        timer.map_or(Duration::ZERO, |timer| timer.read_index_wait.get())
+    }
+
     /// Marks the call as a read-only transaction, for the metrics.
     pub(crate) fn mark_read_only(&mut self) {
         if let Some(timer) = &mut self.timer {

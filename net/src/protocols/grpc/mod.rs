@@ -36,7 +36,7 @@ pub(crate) use dispatch::{Method, start_streaming};
 pub(crate) use framing::message_failure;
 pub(crate) use retained::{ServingCharge, charge_retained};
 pub(crate) use router::MethodIndex;
-pub(crate) use slow::{BeginTrace, CallOutcome, SlowCall, SlowCalls};
+pub(crate) use slow::{BeginTrace, CallOutcome, SHORT_STAGE, SlowCall, SlowCalls};
 pub(crate) use timeout::parse_timeout;
 
 #[cfg(test)]

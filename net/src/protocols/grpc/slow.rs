@@ -23,6 +23,8 @@ pub(crate) struct SlowCall<'a> {
     pub(crate) stages: &'a [Stage],
     /// For how long the call's own task waited for pages from the disk.
     pub(crate) page_wait: Duration,
+    /// For how long the call waited until its read was linearizable.
+    pub(crate) read_index_wait: Duration,
     /// Whether the call is a transaction that was served without a Raft entry.
     pub(crate) is_local: bool,
 }
@@ -31,7 +33,7 @@ pub(crate) struct SlowCall<'a> {
 pub(crate) type Stage = (&'static str, Duration);
 
 /// Shorter stages are not recorded, so that fast calls do not allocate.
-const SHORT_STAGE: Duration = Duration::from_millis(5);
+pub(crate) const SHORT_STAGE: Duration = Duration::from_millis(5);
 
 /// The outcome of a call.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +71,7 @@ pub(super) struct Timer {
     started_at: Instant,
     stages: Vec<Stage>,
     pub(super) page_wait: Cell<Duration>,
+    pub(super) read_index_wait: Cell<Duration>,
     pub(super) is_local: bool,
     trace: Option<EndTrace>,
 }
@@ -83,6 +86,7 @@ impl Timer {
             started_at: Instant::now(),
             stages: Vec::new(),
             page_wait: Cell::default(),
+            read_index_wait: Cell::default(),
             is_local: false,
             trace: calls.trace.as_ref().and_then(|begin| begin(context)),
         }
@@ -125,6 +129,7 @@ impl Timer {
                 took,
                 stages: &self.stages,
                 page_wait: self.page_wait.get(),
+                read_index_wait: self.read_index_wait.get(),
                 is_local: self.is_local,
             });
         }

@@ -4,10 +4,10 @@ use super::load::{LoadMonitor, Progress};
 use super::quota::QuotaMonitor;
 use crate::metrics::{
     Count, DurationHistogram, Gauge, TimedDisk, adjust_gauge, begin_transfer, count,
-    count_checkpoint, end_transfer, milliseconds, observe, record_applied, record_sweep_delay,
+    count_checkpoint, end_transfer, milliseconds, observe, record_applied, record_apply_wait,
 };
 use reeve_client::human_bytes;
-use reeve_node::{Measurements, Node, Transfer, TransferStep, Turn};
+use reeve_node::{ApplyWait, Measurements, Node, Transfer, TransferStep, Turn};
 use std::{
     mem::take,
     time::{Duration, Instant, SystemTime},
@@ -22,6 +22,8 @@ pub(super) struct Monitors {
     pub(super) load: LoadMonitor,
     pub(super) compactions: CompactionTimer,
     on_slow_entry: SlowEntryHook,
+    /// What applying waited for after the last turn, and when that turn started.
+    apply_wait: Option<(ApplyWait, Instant)>,
 }
 
 impl Monitors {
@@ -31,11 +33,17 @@ impl Monitors {
             load: LoadMonitor::new(now, Progress::of(node)),
             compactions: CompactionTimer::new(node),
             on_slow_entry,
+            apply_wait: None,
         }
     }
 
     /// Drains the measurements and log messages of a turn that started at `now`.
     pub(super) fn report(&mut self, node: &mut Node<TimedDisk>, turn: &mut Turn, now: Instant) {
+        // The waits come first, because the log of a slow entry names its cause.
+        let wait = node.apply_wait().map(|wait| (wait, now));
+        if let Some((wait, since)) = std::mem::replace(&mut self.apply_wait, wait) {
+            record_apply_wait(wait, since..now);
+        }
         for entry in turn.long_entries.drain(..) {
             (self.on_slow_entry)(Duration::from_millis(entry.took_ms), &entry.command);
         }
@@ -46,7 +54,6 @@ impl Monitors {
         let changes = turn.measured.compacted_changes;
         self.compactions.update(node, changes, now);
         record_measurements(&mut turn.measured);
-        record_sweep_delay(Duration::from_millis(node.take_sweep_delay_ms()));
 
         for message in turn.info_messages_mut().drain(..) {
             crate::info!(message);

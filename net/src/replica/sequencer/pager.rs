@@ -9,7 +9,7 @@ mod window;
 
 pub(crate) use lane::Lane;
 
-use crate::metrics::{self, Count, Wait};
+use crate::metrics::{self, Count, DurationHistogram};
 use lane::LaneQueue;
 use reeve_engine::pages::{Corruption, PageFault, PageSpace};
 use std::sync::{Arc, OnceLock};
@@ -137,7 +137,9 @@ impl Pager {
             metrics::count(Count::PageMisses, missed_pages.into());
             match lane {
                 Lane::Read | Lane::Write => metrics::record_page_wait(queued_at.elapsed()),
-                Lane::Apply => metrics::record_wait(Wait::ApplyPages, queued_at.elapsed()),
+                Lane::Apply => {
+                    metrics::observe(DurationHistogram::PageApplyWait, queued_at.elapsed())
+                }
                 Lane::Prefetch | Lane::Background => {}
             }
         }

@@ -109,7 +109,7 @@ async fn find_ranges<'r>(
 ) -> Result<(PinnedRead, Vec<Segment<'r>>), Status> {
     check::txn(txn, handle.settings.txn_operations)?;
     if !txn.is_serializable() {
-        handle.linearizable().await.map_err(Status::from)?;
+        super::await_read_index(handle, responder).await?;
     }
     // etcd refuses a nested transaction like a write: after it has checked the token, and before it checks permissions.
     if !txn.is_read_only() && alarm::table(handle).await?.is_corrupt() {

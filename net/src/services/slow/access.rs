@@ -66,6 +66,7 @@ impl PendingLine {
             took,
             stages: &[],
             page_wait: Duration::ZERO,
+            read_index_wait: Duration::ZERO,
             is_local: false,
         });
         let code = match outcome {

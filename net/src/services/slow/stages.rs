@@ -1,8 +1,8 @@
 //! Logs the duration of each stage of a slow request, in the format of etcd's traces.
 
 use super::Stats;
-use super::cause::{Cause, log_with_cause};
-use crate::protocols::grpc::SlowCall;
+use super::cause::{self, Cause, log_with_cause};
+use crate::protocols::grpc::{SHORT_STAGE, SlowCall};
 use crate::runtime::log::TimeValue;
 use reeve_api::etcdserverpb::kv_methods;
 use reeve_duration::format_duration;
@@ -11,6 +11,10 @@ use std::time::{Duration, SystemTime};
 
 /// Requests that take longer are logged with their stages. The threshold is etcd's.
 pub(super) const TRACE_THRESHOLD: Duration = Duration::from_millis(100);
+
+/// The stages of a linearizable read before it reads keys. The first has etcd's name.
+const READ_INDEX_STAGE: &str = "agreement among raft nodes before linearized reading";
+const APPLY_WAIT_STAGE: &str = "wait for committed entries to be applied";
 
 /// The name of the operation and the description of each stage; `None` unless it is a key-value request.
 fn steps(
@@ -37,7 +41,17 @@ fn steps(
 /// Logs the stages of a key-value request.
 pub(super) fn log_trace(call: &SlowCall<'_>, stats: &Stats, cause: Option<Cause>) {
     static NUMBER: AtomicU32 = AtomicU32::new(1);
-    let Some((operation, steps)) = steps(call.context.path(), call.took, call.stages) else {
+    let apply_wait = cause::apply_wait_of_read(call);
+    let before_read = [
+        (
+            READ_INDEX_STAGE,
+            call.read_index_wait.saturating_sub(apply_wait),
+        ),
+        (APPLY_WAIT_STAGE, apply_wait),
+    ];
+    let before_read = before_read.iter().filter(|(_, took)| *took >= SHORT_STAGE);
+    let stages: Vec<_> = before_read.chain(call.stages).copied().collect();
+    let Some((operation, steps)) = steps(call.context.path(), call.took, &stages) else {
         return;
     };
     let end = SystemTime::now();

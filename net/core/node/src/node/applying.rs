@@ -6,8 +6,8 @@ use super::checkpoints::Checkpoints;
 use super::members::{change_members, is_alone};
 use super::publisher::Publisher;
 use super::storage::Storage;
-use crate::NodeError;
 use crate::apply::{Limits, Pause};
+use crate::{ApplyWait, NodeError};
 use reeve_engine::mvcc::Budget;
 use reeve_engine::pages::PAGE_BYTES;
 use reeve_raft::Raft;
@@ -30,7 +30,8 @@ const LOW_SPACE_ENTRIES_PER_TURN: usize = 64;
 #[derive(Debug)]
 pub(super) struct Applying {
     pub(super) publisher: Publisher,
-    waits_for_pages: bool,
+    /// Why the last turn applied no more. [`ApplyWait::Pages`] lasts until the host resumes applying.
+    wait: Option<ApplyWait>,
     slices: u64,
 }
 
@@ -38,7 +39,7 @@ impl Applying {
     pub(super) fn new(revision: i64) -> Self {
         Applying {
             publisher: Publisher::new(revision),
-            waits_for_pages: false,
+            wait: None,
             slices: 0,
         }
     }
@@ -50,12 +51,16 @@ impl Applying {
 
     /// Whether applying is paused until the host has loaded the pages in [`Turn::faults`].
     pub(super) fn waits_for_pages(&self) -> bool {
-        self.waits_for_pages
+        self.wait == Some(ApplyWait::Pages)
+    }
+
+    pub(super) fn wait(&self) -> Option<ApplyWait> {
+        self.wait
     }
 
     /// Ends the wait for pages, because they were loaded or are no longer needed.
     pub(super) fn resume(&mut self) {
-        self.waits_for_pages = false;
+        self.wait.take_if(|wait| *wait == ApplyWait::Pages);
     }
 
     /// Applies committed entries and publishes the root.
@@ -68,30 +73,25 @@ impl Applying {
         now_ms: u64,
         turn: &mut Turn,
     ) -> Result<(), NodeError> {
-        if self.waits_for_pages {
+        if self.waits_for_pages() {
             return Ok(());
         }
 
-        // The sweep runs only between entries, and not while free pages are reserved for them.
-        let may_wait = storage.pipeline.next_entry().is_some() && !admission.has_reserved_runs();
-        let is_delayed = storage.sweep_debt.delay(may_wait, now_ms);
-        turn.work_later |= is_delayed;
-
-        // While the remaining entries wait for pages to be written, the finished ones are still published.
-        let must_wait = checkpoints.blocks_applying(storage, now_ms)
-            || admission.awaits_free_pages(storage, checkpoints)
-            || is_delayed;
-        if !must_wait {
+        self.wait = reason_to_wait(storage, admission, checkpoints, now_ms, turn);
+        if self.wait.is_none() {
             admission.set_lacks_space(false);
+            if !storage.pipeline.is_idle() {
+                let started_at = turn.measured.begin();
+                let pause =
+                    self.apply_entries(raft, storage, admission, checkpoints, now_ms, turn)?;
+                (storage.pipeline).report_counts(started_at, &mut turn.measured);
+                self.pause(pause, storage, admission, turn);
+            }
         }
-        if !must_wait && !storage.pipeline.is_idle() {
-            let started_at = turn.measured.begin();
-            let pause = self.apply_entries(raft, storage, admission, checkpoints, now_ms, turn)?;
-            (storage.pipeline).report_counts(started_at, &mut turn.measured);
-            self.wait(pause, storage, admission, turn);
-        }
+
+        // The finished entries are published even while the remaining ones wait.
         if let Some(pause) = storage.pipeline.publish(&mut storage.store)? {
-            self.wait(pause, storage, admission, turn);
+            self.pause(pause, storage, admission, turn);
         }
         if !storage.pipeline.is_dirty() {
             let root = self.publisher.advance(storage.state().revision);
@@ -109,33 +109,7 @@ impl Applying {
         now_ms: u64,
         turn: &mut Turn,
     ) -> Result<Pause, NodeError> {
-        let records = match record_budget(raft, storage, checkpoints) {
-            APPLY_BUDGET if storage.pipeline.is_inside_long_entry() => LONG_ENTRY_BUDGET,
-            records => records,
-        };
-        let headroom = storage.sweep_debt.headroom();
-        let mut limits = Limits {
-            budget: Budget::new(records),
-            entries: if headroom.is_some() && storage.pipeline.is_inside_entry() {
-                // If every turn ended in an entry that waits for pages, the sweep would never run.
-                0
-            } else if checkpoints.file.is_short_of_pages(&storage.store) {
-                LOW_SPACE_ENTRIES_PER_TURN
-            } else {
-                usize::MAX
-            },
-            used_bytes: headroom.map(|bytes| storage.store.used_bytes() + bytes),
-            // As long as no allocation has failed, the file is assumed to grow in time. Afterwards, every entry is estimated.
-            estimate_threshold_pages: if storage.store.was_refused_space() {
-                u64::MAX
-            } else {
-                storage.store.reserve_pages()
-            },
-            // If an entry was waiting for free pages, it now has them or no more can be provided, so it starts regardless.
-            force_next: admission.take_next_entry_pages() > 0,
-            now_ms,
-        };
-
+        let mut limits = limits_of_turn(raft, storage, admission, checkpoints, now_ms);
         loop {
             let (units, bytes) = (limits.budget.left(), storage.store.used_bytes());
             let pause = storage.pipeline.run(
@@ -145,6 +119,7 @@ impl Applying {
             )?;
             let growth = storage.store.used_bytes().saturating_sub(bytes);
             (storage.sweep_debt).charge(units - limits.budget.left(), growth, now_ms);
+
             let records = match pause {
                 Pause::Configuration => {
                     if let Some(pause) = change_members(raft, storage, turn)? {
@@ -167,7 +142,8 @@ impl Applying {
         }
     }
 
-    fn wait(
+    /// Arranges for what applying needs to continue.
+    fn pause(
         &mut self,
         pause: Pause,
         storage: &mut Storage,
@@ -175,21 +151,90 @@ impl Applying {
         turn: &mut Turn,
     ) {
         self.slices += u64::from(matches!(pause, Pause::Budget | Pause::Pages(_)));
-        match pause {
+        let wait = match pause {
             Pause::Pages(faults) => {
                 storage.prefetcher.activate();
-                self.waits_for_pages = true;
                 turn.faults = faults;
+                Some(ApplyWait::Pages)
             }
-            // The file is grown at the end of the turn, and the completion triggers another turn.
-            Pause::NoSpace => admission.set_lacks_space(true),
+            Pause::NoSpace => {
+                // The file is grown at the end of the turn, and the completion triggers another turn.
+                admission.set_lacks_space(true);
+                Some(ApplyWait::FreePages)
+            }
             Pause::FreePages(pages) => {
                 admission.set_next_entry_pages(pages);
                 turn.work_left = true;
+                Some(ApplyWait::FreePages)
             }
-            Pause::Budget => turn.work_left = true,
-            Pause::Idle | Pause::Configuration => {}
+            Pause::Budget => {
+                turn.work_left = true;
+                Some(ApplyWait::Backlog)
+            }
+            Pause::Idle | Pause::Configuration => None,
+        };
+        if !self.waits_for_pages() {
+            self.wait = wait;
         }
+    }
+}
+
+/// The reason why this turn applies nothing, if there is one. Further reasons show only while applying: see [`Applying::pause`].
+fn reason_to_wait(
+    storage: &mut Storage,
+    admission: &Admission,
+    checkpoints: &mut Checkpoints,
+    now_ms: u64,
+    turn: &mut Turn,
+) -> Option<ApplyWait> {
+    // The sweep runs only between entries, and not while free pages are reserved for them.
+    let may_wait = storage.pipeline.next_entry().is_some() && !admission.has_reserved_runs();
+    let awaits_sweep = storage.sweep_debt.delay(may_wait, now_ms);
+    // That wait may end by time alone. The others end with a disk operation, which starts a turn.
+    turn.work_later |= awaits_sweep;
+
+    if let Some(wait) = checkpoints.apply_wait(storage, now_ms) {
+        Some(wait)
+    } else if admission.awaits_free_pages(storage, checkpoints) {
+        Some(ApplyWait::FreePages)
+    } else {
+        awaits_sweep.then_some(ApplyWait::Sweep)
+    }
+}
+
+fn limits_of_turn(
+    raft: &Raft,
+    storage: &Storage,
+    admission: &mut Admission,
+    checkpoints: &Checkpoints,
+    now_ms: u64,
+) -> Limits {
+    let records = match record_budget(raft, storage, checkpoints) {
+        APPLY_BUDGET if storage.pipeline.is_inside_long_entry() => LONG_ENTRY_BUDGET,
+        records => records,
+    };
+    let headroom = storage.sweep_debt.headroom();
+
+    Limits {
+        budget: Budget::new(records),
+        entries: if headroom.is_some() && storage.pipeline.is_inside_entry() {
+            // If every turn ended in an entry that waits for pages, the sweep would never run.
+            0
+        } else if checkpoints.file.is_short_of_pages(&storage.store) {
+            LOW_SPACE_ENTRIES_PER_TURN
+        } else {
+            usize::MAX
+        },
+        used_bytes: headroom.map(|bytes| storage.store.used_bytes() + bytes),
+        // As long as no allocation has failed, the file is assumed to grow in time. Afterwards, every entry is estimated.
+        estimate_threshold_pages: if storage.store.was_refused_space() {
+            u64::MAX
+        } else {
+            storage.store.reserve_pages()
+        },
+        // If an entry was waiting for free pages, it now has them or no more can be provided, so it starts regardless.
+        force_next: admission.take_next_entry_pages() > 0,
+        now_ms,
     }
 }
 

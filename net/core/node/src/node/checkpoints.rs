@@ -19,7 +19,7 @@ pub(super) use schedule::Activity;
 
 use super::storage::Storage;
 use super::{CheckpointOptions, Turn};
-use crate::{NodeError, Planted};
+use crate::{ApplyWait, NodeError, Planted};
 use pace::WritePace;
 use page_file::RETRY_MS;
 use policy::Due;
@@ -102,12 +102,19 @@ impl Checkpoints {
         self.file.awaits_checkpoint = false;
     }
 
-    /// Whether applying must pause until pages or the WAL have been written.
-    pub(super) fn blocks_applying(&self, storage: &Storage, now_ms: u64) -> bool {
-        storage.store.dirty_bytes() >= self.options.dirty_limit
-            || self.pace.awaits_write_back(storage, &self.file)
-            || self.is_regaining_pages(storage)
-            || (self.schedule.awaits_wal(storage, now_ms) && !self.file.has_job())
+    /// Why applying must pause until pages or the WAL have been written, if it must.
+    pub(super) fn apply_wait(&self, storage: &Storage, now_ms: u64) -> Option<ApplyWait> {
+        if storage.store.dirty_bytes() >= self.options.dirty_limit {
+            Some(ApplyWait::DirtyPages)
+        } else if self.pace.awaits_write_back(storage, &self.file) {
+            Some(ApplyWait::WriteBack)
+        } else if self.is_regaining_pages(storage) {
+            Some(ApplyWait::FreePages)
+        } else if self.schedule.awaits_wal(storage, now_ms) && !self.file.has_job() {
+            Some(ApplyWait::Wal)
+        } else {
+            None
+        }
     }
 
     /// Whether background work must pause until pages have been written.

@@ -44,6 +44,7 @@ impl<D: Disk> Node<D> {
     /// Sets whether all space of compacted history is reclaimed, regardless of the cost.
     pub fn save_space(&mut self, saves_space: bool) {
         self.background.housekeeping.save_space(saves_space);
+        self.storage.sweep_debt.set_near_quota(saves_space);
     }
 
     /// Reports the bytes that are left of the space quota, or 0 if there is none. The fewer they are, the more a sweep slows writers.

@@ -2,6 +2,7 @@
 
 use super::members::is_alone;
 use super::{HandoverWait, Node, Stall};
+use crate::ApplyWait;
 use crate::membership::FOUNDING_TERM;
 use bytes::Bytes;
 use reeve_engine::alarms::AlarmTable;
@@ -262,10 +263,15 @@ impl<D: Disk> Node<D> {
         (totals.count, totals.bytes)
     }
 
-    /// The milliseconds for which committed entries have waited for a lagging compaction sweep since the last call.
+    /// What committed entries have been waiting for since the last turn, if there are any.
     #[doc(hidden)]
-    pub fn take_sweep_delay_ms(&mut self) -> u64 {
-        self.storage.sweep_debt.take_delay_ms()
+    #[must_use]
+    pub fn apply_wait(&self) -> Option<ApplyWait> {
+        if self.incoming.is_installing() {
+            return Some(ApplyWait::Snapshot);
+        }
+        let pipeline = &self.storage.pipeline;
+        (self.applying.wait()).filter(|_| !pipeline.is_idle() || pipeline.is_dirty())
     }
 
     /// While a checkpoint is being written, the applied index of the one before it.

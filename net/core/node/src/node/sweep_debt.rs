@@ -15,12 +15,7 @@
 /// Applying a change takes at least one unit.
 const UNITS_PER_APPLIED_UNIT: u64 = 4;
 
-/// Near the quota, writers also owe one unit for this many bytes, because a few large values could outrun the sweep of many small
-/// ones. A row has at least 50 bytes, so scanning 80% of the quota lets the store grow by at most 13% of the quota.
-const BYTES_PER_UNIT_NEAR_QUOTA: u64 = 8;
-
-/// Units understate the work on large rows, so a slice pays for at least the bytes that it scans or frees, divided by this. Near the
-/// quota, scanned bytes count half, which keeps the bound above.
+/// Units understate the work on large rows, so a slice pays for at least the bytes that it scans or frees, divided by this.
 const SWEPT_BYTES_PER_PAID_BYTE: u64 = 4;
 
 /// The work of a turn without writes, and the most work of any turn. The latter takes about as long as a turn of applying.
@@ -37,15 +32,45 @@ const INITIAL_PACE_FACTOR: u64 = 4;
 /// The lowest rate of writers. It is half of the pace that a sweep allows near the quota if it reads single pages at 500 IOPS.
 const MIN_BYTES_PER_MS: u64 = 256;
 
-/// The longest pause, however large the last entry was. Near the quota, it holds even entries of 1.5 MB to the pace of that sweep.
-const MAX_PAUSE_MS: u64 = 1000;
-const MAX_PAUSE_MS_NEAR_QUOTA: u64 = 3000;
-
 /// At 80% of the quota, the store is this many times as large as the free space.
 const STORE_PER_FREE_QUOTA: u64 = 4;
 
 /// Written bytes count at most this many times, which they do above 99% of the quota.
 const MAX_WEIGHT: u64 = 32;
+
+/// The terms of the debt, which are stricter from 80% of the quota on.
+#[derive(Clone, Copy, Debug)]
+struct Terms {
+    /// Writers also owe one unit for this many bytes.
+    bytes_per_owed_unit: Option<u64>,
+    /// Scanning this many bytes counts as much as freeing one.
+    scanned_per_freed_byte: u64,
+    /// The longest pause, however large the last entry was.
+    max_pause_ms: u64,
+}
+
+impl Terms {
+    const NORMAL: Terms = Terms {
+        bytes_per_owed_unit: None,
+        scanned_per_freed_byte: 1,
+        max_pause_ms: 1000,
+    };
+
+    /// A few large values could outrun the sweep of many small ones. A row has at least 50 bytes, so on these terms, scanning 80% of
+    /// the quota lets the store grow by at most 13% of the quota. The pause holds even entries of 1.5 MB to the pace of a sweep at
+    /// 500 IOPS.
+    const NEAR_QUOTA: Terms = Terms {
+        bytes_per_owed_unit: Some(8),
+        scanned_per_freed_byte: 2,
+        max_pause_ms: 3000,
+    };
+}
+
+impl Default for Terms {
+    fn default() -> Self {
+        Terms::NORMAL
+    }
+}
 
 /// The work of one slice of the sweep.
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,6 +83,7 @@ pub(super) struct SweepWork {
 /// The writes that the sweep has not kept pace with.
 #[derive(Debug, Default)]
 pub(super) struct SweepDebt {
+    terms: Terms,
     applied_units: u64,
     /// The bytes by which they have grown the store, times their weight.
     bytes: u64,
@@ -70,10 +96,8 @@ pub(super) struct SweepDebt {
     credit_limit: u64,
     /// When the next entry may start although the credit is used.
     pause_end_ms: u64,
-    max_pause_ms: u64,
-    /// The time of the last turn, if it made entries wait.
-    delayed_at_ms: Option<u64>,
-    unreported_delay_ms: u64,
+    /// The last turn made entries wait.
+    is_delaying: bool,
 }
 
 impl SweepDebt {
@@ -92,23 +116,24 @@ impl SweepDebt {
             0
         };
         let pause_ms = remaining_ms + bytes.saturating_sub(headroom) / MIN_BYTES_PER_MS;
-        self.pause_end_ms = now_ms + pause_ms.min(self.max_pause_ms);
+        self.pause_end_ms = now_ms + pause_ms.min(self.terms.max_pause_ms);
     }
 
-    fn owed_units(&self, is_near_quota: bool) -> u64 {
-        let charged_bytes = if is_near_quota { self.bytes } else { 0 };
-        self.applied_units * UNITS_PER_APPLIED_UNIT + charged_bytes / BYTES_PER_UNIT_NEAR_QUOTA
+    fn owed_units(&self) -> u64 {
+        let for_bytes = (self.terms.bytes_per_owed_unit).map_or(0, |bytes| self.bytes / bytes);
+        self.applied_units * UNITS_PER_APPLIED_UNIT + for_bytes
     }
 
     /// The units of work for the sweep's next slice.
-    pub(super) fn slice(&self, is_near_quota: bool) -> u32 {
-        self.owed_units(is_near_quota).clamp(MIN_SLICE, MAX_SLICE) as u32
+    pub(super) fn slice(&self) -> u32 {
+        self.owed_units().clamp(MIN_SLICE, MAX_SLICE) as u32
     }
 
     /// Records the work of a slice.
-    pub(super) fn pay(&mut self, work: SweepWork, is_near_quota: bool) {
-        let owed = self.owed_units(is_near_quota);
-        let swept = work.freed_bytes + work.scanned_bytes / if is_near_quota { 2 } else { 1 };
+    pub(super) fn pay(&mut self, work: SweepWork) {
+        // The slice pays in units or in bytes, whichever is worth more.
+        let owed = self.owed_units();
+        let swept = work.freed_bytes + work.scanned_bytes / self.terms.scanned_per_freed_byte;
         let units_for_bytes = scale(owed, swept / SWEPT_BYTES_PER_PAID_BYTE, self.bytes);
         let left = owed.saturating_sub(units_for_bytes.max(work.units.into()));
 
@@ -116,6 +141,7 @@ impl SweepDebt {
         self.applied_units = scale(self.applied_units, left, owed);
         self.bytes = scale(self.bytes, left, owed);
 
+        // If writers were waiting, they get more than the slice has paid for, as far as the credit is below its limit.
         if let Some(credit) = self.credit.as_mut().filter(|credit| before >= **credit) {
             let full_raise = (before - self.bytes) * (INITIAL_PACE_FACTOR - 1);
             let unused = self.credit_limit.saturating_sub(*credit);
@@ -131,19 +157,22 @@ impl SweepDebt {
         self.surcharge_percent = 0;
     }
 
+    pub(super) fn set_near_quota(&mut self, is_near_quota: bool) {
+        self.terms = if is_near_quota {
+            Terms::NEAR_QUOTA
+        } else {
+            Terms::NORMAL
+        };
+    }
+
     pub(super) fn set_free_quota(&mut self, bytes: u64) {
         self.free_quota = bytes;
     }
 
     /// Limits the debt from the next turn on. The credit does not shrink with the store, or freeing space would hold writers back.
-    pub(super) fn enforce(&mut self, store_bytes: u64, is_near_quota: bool) {
+    pub(super) fn enforce(&mut self, store_bytes: u64) {
         self.credit_limit = (store_bytes / CREDIT_DIVISOR).max(MIN_CREDIT_LIMIT);
         self.credit = self.credit.max(Some(self.credit_limit / 2));
-        self.max_pause_ms = if is_near_quota {
-            MAX_PAUSE_MS_NEAR_QUOTA
-        } else {
-            MAX_PAUSE_MS
-        };
 
         let weight_percent =
             (100 * store_bytes / STORE_PER_FREE_QUOTA).checked_div(self.free_quota);
@@ -163,23 +192,16 @@ impl SweepDebt {
         self.unused_credit() == Some(0) && now_ms < self.pause_end_ms
     }
 
-    /// Decides whether the next entry waits in this turn, and measures the wait. `may_wait` is false if there is no such entry, or
-    /// if the sweep is itself waiting for it.
+    /// Decides whether the next entry waits in this turn. `may_wait` is false if there is no such entry, or if the sweep is itself
+    /// waiting for it.
     pub(super) fn delay(&mut self, may_wait: bool, now_ms: u64) -> bool {
-        if let Some(since_ms) = self.delayed_at_ms {
-            self.unreported_delay_ms += now_ms.saturating_sub(since_ms);
-        }
-        self.delayed_at_ms = (may_wait && self.is_pausing(now_ms)).then_some(now_ms);
-        self.delayed_at_ms.is_some()
+        self.is_delaying = may_wait && self.is_pausing(now_ms);
+        self.is_delaying
     }
 
     /// Whether the entry that waited in this turn may start now.
     pub(super) fn has_delay_ended(&self, now_ms: u64) -> bool {
-        self.delayed_at_ms.is_some() && !self.is_pausing(now_ms)
-    }
-
-    pub(super) fn take_delay_ms(&mut self) -> u64 {
-        std::mem::take(&mut self.unreported_delay_ms)
+        self.is_delaying && !self.is_pausing(now_ms)
     }
 }
 
@@ -197,18 +219,18 @@ mod tests {
     /// Offers unlimited entries for 30 s, while the sweep does `work` every 10 ms. Returns the bytes applied in each second.
     fn rates(entry_bytes: u64, work: SweepWork, is_near_quota: bool) -> [u64; 30] {
         let mut debt = SweepDebt::default();
+        debt.set_near_quota(is_near_quota);
         let mut rates = [0; 30];
         for now_ms in 0..30_000 {
-            debt.enforce(STORE_BYTES, is_near_quota);
+            debt.enforce(STORE_BYTES);
             while !debt.delay(true, now_ms) {
                 debt.charge(1, entry_bytes, now_ms);
                 rates[now_ms as usize / 1000] += entry_bytes;
             }
             if now_ms % 10 == 0 {
-                debt.pay(work, is_near_quota);
+                debt.pay(work);
             }
         }
-        assert_eq!(debt.take_delay_ms(), 29_999);
         rates
     }
 
@@ -263,16 +285,17 @@ mod tests {
         ] {
             let quota = STORE_BYTES * 100 / percent;
             let mut debt = SweepDebt::default();
+            debt.set_near_quota(true);
             let mut used = STORE_BYTES;
             for page in 0..STORE_BYTES / work.scanned_bytes {
                 debt.set_free_quota(quota - used);
-                debt.enforce(used, true);
+                debt.enforce(used);
                 while !debt.delay(true, 2 * page) {
                     debt.charge(1, entry_bytes, 2 * page);
                     used += entry_bytes;
                 }
                 assert!(used < quota, "{entry_bytes} bytes at {percent}%");
-                debt.pay(work, true);
+                debt.pay(work);
             }
 
             let admitted = used - STORE_BYTES;

@@ -2,9 +2,12 @@
 
 use super::{Member, new_device};
 use reeve_engine::apply::Applied;
-use reeve_engine::command::{Body, Compact, Interval, Operation, Put, RangeRequest, Txn};
+use reeve_engine::command::{
+    Body, Compact, Interval, LeaseGrant, Operation, Put, RangeRequest, Txn,
+};
 use reeve_engine::mvcc::{Budget, HashKvTask, WatchScan, missing_pages};
 use reeve_engine::pages::PageAccessError;
+use reeve_node::ApplyWait;
 
 const KEYS: u64 = 2000;
 
@@ -55,6 +58,49 @@ fn page_faults_of_a_batch_are_served_together() {
     let waits = member.faults - before;
     assert!(waits > 0, "expected at least one page fault");
     assert!(waits <= 10, "50 puts blocked on page faults {waits} times");
+}
+
+#[test]
+fn expired_leases_wait_for_their_keys_together() {
+    const LEASES: u64 = 300;
+    let mut member = filled_member();
+    for number in 0..LEASES {
+        let id = number as i64 + 1;
+        member.propose(&Body::LeaseGrant(LeaseGrant { id, ttl: 60 }));
+        member.propose(&Body::Put(Put {
+            key: &key(number * 7 % KEYS),
+            lease: id,
+            ..Put::default()
+        }));
+        member.settle();
+    }
+    idle_until_flushed(&mut member);
+
+    let (waits, pages) = (member.faults, member.faulted_pages);
+    member.now_ms += 120_000;
+    member.settle();
+    assert_eq!(member.turn.leases_expired, LEASES);
+    let (waits, pages) = (member.faults - waits, member.faulted_pages - pages);
+    assert!(
+        pages >= 100 && waits <= pages / 5,
+        "{waits} waits for {pages} pages"
+    );
+}
+
+#[test]
+fn a_wait_for_pages_is_reported_until_the_entry_is_applied() {
+    let mut member = filled_member();
+    assert_eq!(member.node.apply_wait(), None);
+
+    propose(&mut member, 7..8);
+    while member.turn.faults.is_empty() {
+        member.node.turn(member.now_ms, &mut member.turn).unwrap();
+    }
+    member.node.turn(member.now_ms, &mut member.turn).unwrap();
+    assert_eq!(member.node.apply_wait(), Some(ApplyWait::Pages));
+
+    member.settle();
+    assert_eq!(member.node.apply_wait(), None);
 }
 
 #[test]

@@ -253,6 +253,8 @@ fn compact_under_load(quota_percent: u64, load_ms: fn(&[PageFault]) -> u64) -> S
         }
 
         turn(&mut member);
+        let wait = member.node.apply_wait();
+        slowdown.reported_delay_ms += u64::from(wait == Some(reeve_node::ApplyWait::Sweep));
         let batch = &member.turn.background_faults;
         if !batch.is_empty() && now_ms >= *load_end_ms.get_or_insert(now_ms + load_ms(batch)) {
             load_end_ms = None;
@@ -273,7 +275,6 @@ fn compact_under_load(quota_percent: u64, load_ms: fn(&[PageFault]) -> u64) -> S
         member.node.set_free_quota(quota - used_bytes);
     }
 
-    slowdown.reported_delay_ms = member.node.take_sweep_delay_ms();
     println!(
         "{quota_percent}% of the quota: {} ms, {slowdown:?}",
         member.now_ms

@@ -21,13 +21,30 @@ struct Sweep {
     is_awaited: bool,
 }
 
+/// What the finished sweeps have left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Swept {
+    Everything,
+    /// Dead rows that are expensive to remove wait for a full sweep.
+    LeftDeadRows,
+}
+
+impl Swept {
+    fn new(has_dead_rows: bool) -> Self {
+        if has_dead_rows {
+            Swept::LeftDeadRows
+        } else {
+            Swept::Everything
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Housekeeping {
     sweep: Option<Sweep>,
     /// The compacted revision up to which cheaply removable dead rows have been swept.
     reclaimed: i64,
-    /// Dead rows that are expensive to remove were left for a full sweep.
-    has_dead_rows: bool,
+    swept: Swept,
     is_next_sweep_awaited: bool,
     finished_sweeps: u64,
     /// The last step ran out of space.
@@ -51,7 +68,7 @@ impl Housekeeping {
         Ok(Housekeeping {
             sweep: None,
             reclaimed: if is_due { NEVER_COMPACTED } else { compacted },
-            has_dead_rows: with_pages(space, || CompactTask::has_dead_rows(store))?,
+            swept: Swept::new(with_pages(space, || CompactTask::has_dead_rows(store))?),
             is_next_sweep_awaited: false,
             finished_sweeps: 0,
             lacks_space: false,
@@ -103,7 +120,8 @@ impl Housekeeping {
         let wants_full_sweep = self.saves_space
             || cx.checkpoints.schedule.is_member_idle(cx.storage)
             || cx.storage.is_disk_full();
-        // A physical compaction calls `await_all` when it is published.
+
+        // A physical compaction calls `await_all` when it is published, so its sweep must not start earlier.
         if self.is_idle() && self.is_due(compacted, wants_full_sweep) && cx.storage.is_published() {
             self.sweep = Some(Sweep {
                 task: CompactTask::new(),
@@ -111,34 +129,44 @@ impl Housekeeping {
                 is_awaited: std::mem::take(&mut self.is_next_sweep_awaited),
             });
         }
+
         if !self.is_idle()
             && cx.can_run()
             && !cx.checkpoints.blocks_sweep(cx.storage, self.swept_bytes)
         {
             self.run_slice(wants_full_sweep, cx)?;
+            // A compaction may have arrived during the sweep that has just ended.
             cx.turn.work_left |= self.is_idle() && self.is_due(compacted, false);
         }
-        let storage = &mut *cx.storage;
-        if storage.is_disk_full() {
-            storage.store.revoke_pins();
+
+        // Pins would keep the swept pages from being reused.
+        if cx.storage.is_disk_full() {
+            cx.storage.store.revoke_pins();
         }
+
+        self.pace_writers(compacted, cx);
+        Ok(())
+    }
+
+    /// Holds writers to the sweep's pace while there is something to sweep, and waiting can help.
+    fn pace_writers(&self, compacted: i64, cx: &mut Context<'_>) {
+        let storage = &mut *cx.storage;
+        let is_finished = self.is_idle() && compacted <= self.reclaimed;
         // Without space, only deletes can help the sweep. The replay at startup is bounded, and clients are waiting for its end.
         let is_exempt = self.lacks_space || storage.is_disk_full() || storage.is_replaying();
-        if is_exempt || (self.is_idle() && compacted <= self.reclaimed) {
+
+        if is_finished || is_exempt {
             storage.sweep_debt.forgive();
         } else {
-            storage
-                .sweep_debt
-                .enforce(storage.store.used_bytes(), self.saves_space);
+            storage.sweep_debt.enforce(storage.store.used_bytes());
         }
         cx.turn.work_left |= storage.sweep_debt.has_delay_ended(cx.now_ms);
-        Ok(())
     }
 
     fn is_due(&self, compacted: i64, wants_full_sweep: bool) -> bool {
         compacted > self.reclaimed
             || self.is_next_sweep_awaited
-            || (self.has_dead_rows && wants_full_sweep)
+            || (self.swept == Swept::LeftDeadRows && wants_full_sweep)
     }
 
     fn run_slice(&mut self, wants_full_sweep: bool, cx: &mut Context<'_>) -> Result<(), NodeError> {
@@ -157,7 +185,7 @@ impl Housekeeping {
         let started_at = cx.turn.measured.begin();
         let dirty_bytes = storage.store.dirty_bytes();
         let used_bytes = storage.store.used_bytes();
-        let units = storage.sweep_debt.slice(self.saves_space);
+        let units = storage.sweep_debt.slice();
         let budget = &mut Budget::new(units);
         let step = (sweep.task).step(&mut storage.store, sweep.target, mode, budget);
 
@@ -166,7 +194,7 @@ impl Housekeeping {
             scanned_bytes: sweep.task.take_scanned_bytes(),
             freed_bytes: used_bytes.saturating_sub(storage.store.used_bytes()),
         };
-        storage.sweep_debt.pay(work, self.saves_space);
+        storage.sweep_debt.pay(work);
         if let Some(started_at) = started_at {
             (cx.turn.measured).note_compacted(started_at, sweep.task.take_compacted_count());
         }
@@ -178,8 +206,10 @@ impl Housekeeping {
         match step {
             Ok(Step::Yield) => cx.turn.work_left = true,
             Ok(Step::Done(has_dead_rows)) => {
-                (self.reclaimed, self.has_dead_rows) = (sweep.target, has_dead_rows);
-                (self.sweep, self.finished_sweeps) = (None, self.finished_sweeps + 1);
+                self.reclaimed = sweep.target;
+                self.swept = Swept::new(has_dead_rows);
+                self.sweep = None;
+                self.finished_sweeps += 1;
             }
             Ok(Step::Refused(_)) => unreachable!("the store rejected a compaction sweep"),
             Err(PageAccessError::NeedPages(faults)) => cx.wait_for(faults),
