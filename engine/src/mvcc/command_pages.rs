@@ -7,11 +7,11 @@ use super::compare::holds;
 use super::history::{Version, current_version, decode_key_row, stored_key_row, version_at};
 use super::key_row::KeyRow;
 use super::pieces::touch_change;
-use super::prefetch::{PREFETCH_ROWS, collect_faults_of, has_enough_faults};
+use super::prefetch::{PREFETCH_ROWS, collect_faults_of, has_enough_faults, prefetch_keys};
 use crate::btree::{TreeId, View};
 use crate::command::{
-    Body, Command, Compare, CompareTarget, DeleteRange, Interval, LeaseGrant, LeaseRevoke,
-    Operation, Put, RangeRequest, SortOrder, SortTarget, Txn,
+    Body, Command, Compare, CompareTarget, DeleteRange, Interval, LeaseRevoke, Operation, Put,
+    RangeRequest, SortOrder, SortTarget, Txn,
 };
 use crate::lease::{lease_key, lease_row_key};
 use crate::pages::{Outcome, PageAccessError, PageFault};
@@ -42,7 +42,7 @@ impl CommandPages {
     /// requests whose responses this process builds. The others read no key-values except to compare or keep them.
     pub fn add(&mut self, view: &impl View, command: &[u8], responder: Option<u64>) -> bool {
         // A malformed command is reported when it is applied.
-        let Ok(command) = Command::parse(command) else {
+        let Ok(parsed) = Command::parse(command) else {
             return false;
         };
         // Parsing takes time even if the command looks nothing up.
@@ -51,10 +51,10 @@ impl CommandPages {
         let mut search = Search {
             view,
             batch: self,
-            responds: responder == Some(command.header.request.member),
+            responds: responder == Some(parsed.header.request.member),
             has_missed: false,
         };
-        search.body(&command.body);
+        search.command(command, &parsed.body);
         search.has_missed
     }
 
@@ -128,15 +128,18 @@ struct Search<'a, V> {
 }
 
 impl<'a, V: View> Search<'a, V> {
-    fn body(&mut self, body: &Body<'_>) {
+    fn command(&mut self, encoded: &[u8], body: &Body<'_>) {
         match body {
             Body::Put(put) => self.put(put),
             Body::DeleteRange(delete) => self.delete(delete),
             Body::Txn(txn) => self.txn(txn),
-            Body::LeaseGrant(LeaseGrant { id, .. }) => self.lease(*id),
             Body::LeaseRevoke(LeaseRevoke { id, .. }) => self.revoke(*id),
-            // Other commands are rare, and their few rows are normally in memory.
-            _ => {}
+            // Other commands read only the rows that they name.
+            _ => {
+                let _ = prefetch_keys(encoded, &mut |tree, key| {
+                    self.note(self.view.get(tree, key));
+                });
+            }
         }
     }
 
