@@ -16,8 +16,9 @@ use reeve_engine::command::COMMAND_FORMAT;
 use std::rc::Rc;
 
 /// The one-way delay between members.
-const MESSAGE_TIME: u64 = 25 * MILLISECOND;
-const FSYNC_TIME: u64 = 2 * MILLISECOND;
+const MESSAGE_TIME: u64 = 30 * MILLISECOND;
+/// Longer than the page loads of a request, each of which takes a millisecond, the resolution of a timer.
+const FSYNC_TIME: u64 = 4 * MILLISECOND;
 /// The time for a new cluster to agree on its version, and to measure its links.
 const SETTLING_TIME: u64 = 2 * SECOND;
 
@@ -62,19 +63,15 @@ impl Cost {
 }
 
 impl Setting {
-    /// The name of each kind of request, and its cost on the leader and on a follower. The first request starts after `pause_ms`.
+    /// The name of each kind of request, and its cost on the leader and on a follower.
     ///
     /// # Errors
     /// A request has failed.
-    pub fn count_round_trips(
-        self,
-        pause_ms: u64,
-    ) -> Result<Vec<(&'static str, [Cost; 2])>, Finding> {
+    pub fn count_round_trips(self) -> Result<Vec<(&'static str, [Cost; 2])>, Finding> {
         self.run(
             MESSAGE_TIME,
             async move |world, [leader, follower, other]| {
                 let user = self.user();
-                sleep(pause_ms * MILLISECOND).await;
                 let on_leader = timed::time_requests(&world, user, &leader, &other).await;
                 let on_follower = timed::time_requests(&world, user, &follower, &other).await;
                 let both = on_leader.into_iter().zip(on_follower);

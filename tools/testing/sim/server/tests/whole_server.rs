@@ -241,8 +241,8 @@ planted! {
     clock_in_seconds: Lease, [Leases, NoFaults];
     stale_auth_state: Permission, [Auth, Latency], 13;
     auth_barrier_ignored: Permission, [Auth, Latency];
-    retried_without_stamp: Permission, [Auth, Latency];
-    pending_grant_ignored: Lease, [Leases, Latency];
+    retried_without_stamp: Permission, [Auth, Latency], 93;
+    pending_grant_ignored: Lease, [Leases, Latency], 82;
     token_replayed: Permission, [Auth, Crashes, LongReplays], 91;
     token_survives_password_change: Permission, [Auth];
     watch_not_reauthorized: Permission, [Auth, Latency], 9;

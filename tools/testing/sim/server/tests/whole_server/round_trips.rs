@@ -2,7 +2,6 @@
 
 use reeve_server_sim::{Caller, Setting, silence_servers};
 use reeve_tier::size;
-use std::collections::BTreeSet;
 
 /// A request, its round trips with three voters and with five (each on the leader and on a follower), and its fsyncs.
 type Row = (&'static str, [f64; 2], [f64; 2], u64);
@@ -52,32 +51,29 @@ fn expected(setting: Setting, &(name, three, five, fsyncs): &Row) -> Option<([f6
     }
 }
 
-/// Asserts the round trips of one run. Returns the requests that have waited for more fsyncs than expected, and where.
-fn run(setting: Setting, pause_ms: u64) -> BTreeSet<(&'static str, &'static str)> {
-    let mut measured = setting.count_round_trips(pause_ms).unwrap().into_iter();
-    let mut slow = BTreeSet::new();
+fn check_setting(setting: Setting) {
+    let mut measured = setting.count_round_trips().unwrap().into_iter();
     for row in EXPECTED {
         let Some((round_trips, fsyncs)) = expected(setting, row) else {
             continue;
         };
         let (name, costs) = measured.next().unwrap();
-        println!("{setting:?}: {name}: {costs:?}");
+        let line = format!("{setting:?}: {name}: {costs:?}");
+        println!("{line}");
         let counted = costs.map(|cost| cost.round_trips);
-        assert_eq!((name, counted), (row.0, round_trips), "{setting:?}");
+        assert_eq!((name, counted), (row.0, round_trips), "{line}");
 
-        for (cost, member) in costs.into_iter().zip(["leader", "follower"]) {
-            assert!(cost.fsyncs >= fsyncs, "{setting:?}: {name} on the {member}");
+        for cost in costs {
             // Next to other writes, each round trip may wait for a group commit in flight, and for the next one.
             let at_most = if setting.has_other_writes {
                 2 * cost.round_trips.ceil() as u64
             } else {
                 fsyncs
             };
-            slow.extend((cost.fsyncs > at_most).then_some((name, member)));
+            assert!((fsyncs..=at_most).contains(&cost.fsyncs), "{line}");
         }
     }
     assert_eq!(measured.next(), None);
-    slow
 }
 
 fn check(voters: usize, has_other_writes: bool) {
@@ -85,17 +81,11 @@ fn check(voters: usize, has_other_writes: bool) {
     let callers = [Caller::Root, Caller::Anonymous, Caller::User];
     let count = size(1, if has_other_writes { 2 } else { 3 }, 3);
     for caller in callers.into_iter().take(count) {
-        let setting = Setting {
+        check_setting(Setting {
             voters,
             caller,
             has_other_writes,
-        };
-        // A request can meet the fsync of a checkpoint's WAL record, but not in two runs with different timing.
-        let slow = run(setting, 0);
-        if !slow.is_empty() {
-            let always_slow = &slow & &run(setting, 330);
-            assert!(always_slow.is_empty(), "{setting:?}: {always_slow:?}");
-        }
+        });
     }
 }
 
