@@ -27,6 +27,7 @@ fn a_restored_cluster_is_upgraded_and_rolled_back() {
         old_server(),
         programs::fetched("released/04166ff7/reeve"),
         programs::fetched("released/402ec8fb/reeve"),
+        programs::fetched("released/f75a381d/reeve"),
     ];
     for old in releases.into_iter().flatten() {
         upgrade_and_roll_back(&operator, old);

@@ -26,13 +26,14 @@ use reeve_testing::server::{Launch, Membership};
 use reeve_testing::{programs, run, scheduler};
 
 /// Each release with its fixtures. The first release had no separate layout for large stores, and only the second changed it.
-const RELEASES: [(&str, &[(&str, usize)]); 7] = [
+const RELEASES: [(&str, &[(&str, usize)]); 8] = [
     ("694e89e", FIXTURES.split_at(3).0),
     ("c491ea5", &FIXTURES),
     (OLD_LAYOUT, FIXTURES.split_at(3).0),
     ("dc5831dd", FIXTURES.split_at(3).0),
     ("ccc0ad4e", FIXTURES.split_at(3).0),
     ("04166ff7", FIXTURES.split_at(3).0),
+    ("402ec8fb", FIXTURES.split_at(3).0),
     (PREVIOUS, FIXTURES.split_at(3).0),
 ];
 
@@ -40,10 +41,12 @@ const RELEASES: [(&str, &[(&str, usize)]); 7] = [
 const OLD_LAYOUT: &str = "5540004e";
 
 /// The latest release.
-const PREVIOUS: &str = "402ec8fb";
+const PREVIOUS: &str = "f75a381d";
 
 /// The releases with packed values, v2 keys and in-place migration from etcd.
-const RECENT: [&str; 5] = [OLD_LAYOUT, "dc5831dd", "ccc0ad4e", "04166ff7", PREVIOUS];
+const RECENT: [&str; 6] = [
+    OLD_LAYOUT, "dc5831dd", "ccc0ad4e", "04166ff7", "402ec8fb", PREVIOUS,
+];
 
 /// Each fixture and its number of members:
 ///
@@ -120,6 +123,11 @@ fn release_build(test: &str, release: &str) -> Option<PathBuf> {
         return None;
     }
     programs::only_for_reeve(test).then_some(program)
+}
+
+/// The server of the latest release. Prints a skip notice if it has not been built.
+pub fn previous_release(test: &str) -> Option<PathBuf> {
+    release_build(test, PREVIOUS)
 }
 
 /// Asserts that two texts are equal, and reports the first line that differs.
@@ -228,7 +236,8 @@ fn record() {
 /// Long enough for the leader to learn every member's command format.
 const UPGRADE_DELAY: Duration = Duration::from_secs(3);
 
-/// Replaces the members of an earlier release with this build one at a time, under client load.
+/// Replaces the members of an earlier release with this build one at a time, under client load. The latest release has the
+/// same formats as this build, so it then replaces them all again.
 #[test]
 fn a_release_is_upgraded_member_by_member() {
     let test = "a_release_is_upgraded_member_by_member";
@@ -238,12 +247,12 @@ fn a_release_is_upgraded_member_by_member() {
     }
     for (release, _) in RELEASES {
         if let Some(older) = release_build(test, release) {
-            upgrade(test, older);
+            upgrade(test, older, release == PREVIOUS);
         }
     }
 }
 
-fn upgrade(test: &str, older: PathBuf) {
+fn upgrade(test: &str, older: PathBuf, is_reversible: bool) {
     let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3)
         .program(older.clone())
@@ -272,5 +281,15 @@ fn upgrade(test: &str, older: PathBuf) {
     }
     thread::sleep(UPGRADE_DELAY);
     cluster.assert_all_running();
+
+    if is_reversible {
+        for member in [first, second, leader] {
+            replace(&mut cluster, member, &older);
+            assert_writes(&workload, &mut cluster, "after the next downgrade");
+            cluster.make_leader(member);
+            assert_writes(&workload, &mut cluster, "led by a downgraded member");
+        }
+        cluster.assert_all_running();
+    }
     assert_consistent(test, &workload.finish(), &cluster);
 }

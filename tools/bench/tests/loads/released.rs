@@ -12,22 +12,29 @@ use reeve_testing::server::Launch;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The trace has every kind of record: existing keys, a lease, puts, a delete, a compaction and the summary.
+#[test]
+fn a_trace_of_0_6_0_replays() {
+    assert_replays("f75a381d");
+}
+
 #[test]
 fn a_trace_of_0_5_0_replays() {
+    assert_replays("402ec8fb");
+}
+
+/// The trace has every kind of record: existing keys, a lease, puts, a delete, a compaction and the summary.
+fn assert_replays(commit: &str) {
     let Some(reeve) = built_program("reeve") else {
         return;
     };
     let server = Launch::program(reeve).start();
-    let trace = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/loads/released/402ec8fb.trace"
-    );
+    let crate_dir = env!("CARGO_MANIFEST_DIR");
+    let trace = format!("{crate_dir}/tests/loads/released/{commit}.trace");
 
     let output = Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
         .args([
             "replay",
-            trace,
+            &trace,
             "--speed=1",
             "--endpoints",
             &server.endpoint(),

@@ -1,4 +1,4 @@
-//! Archives, archivers and members of releases 0.2.0 to 0.5.0.
+//! Archives, archivers and members of releases 0.2.0 to 0.6.0.
 
 use crate::cluster::{Store, launch, three_members_from};
 use crate::identity::archive_once;
@@ -18,6 +18,7 @@ const RELEASE_0_2: &str = "dc5831dd";
 const RELEASE_0_3: &str = "ccc0ad4e";
 const RELEASE_0_4: &str = "04166ff7";
 const RELEASE_0_5: &str = "402ec8fb";
+const RELEASE_0_6: &str = "f75a381d";
 
 /// `reeve` and `reevectl` of a release.
 fn released(commit: &str) -> Option<(PathBuf, PathBuf)> {
@@ -42,22 +43,32 @@ fn assert_restores(archive: &Archive, flags: &[&str], revision: i64) {
     assert_contains(&output, &[&format!("would restore revision {revision} ")]);
 }
 
-/// The archive has a cluster, a successor that was restored from an earlier state and has adopted it, and a drill of the successor.
+#[test]
+fn an_archive_of_0_6_0_restores() {
+    assert_adopted_archive_restores(RELEASE_0_6, "2027-01-04T19:03:18.473Z");
+}
+
 #[test]
 fn an_archive_of_0_5_0_restores() {
+    assert_adopted_archive_restores(RELEASE_0_5, "2027-01-03T15:14:07.053Z");
+}
+
+/// The archive has a cluster, a successor that was restored from an earlier state and has adopted it, and a drill of the successor.
+/// `time` is after the first cluster's second put.
+fn assert_adopted_archive_restores(commit: &str, time: &str) {
     if !has_programs() {
         return;
     }
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recovery");
-    let archive = Archive::at(&fixtures.join(RELEASE_0_5));
+    let archive = Archive::at(&fixtures.join(commit));
     for marker in ["successor", "replaces", "drill"] {
         assert_eq!(archive.files(marker).len(), 1, "{marker}");
     }
     succeeds(archive.ctl(&["backup", "verify"], &[]));
 
-    let store_of = |flags| Store::new(&archive.restore(flags).0).contents();
+    let store_of = |flags: &[&str]| Store::new(&archive.restore(flags).0).contents();
     assert_eq!(store_of(&[]), ["a=3", "b=1"]);
-    assert_eq!(store_of(&["--to-time=2027-01-03T15:14:07.053Z"]), ["a=2"]);
+    assert_eq!(store_of(&["--to-time", time]), ["a=2"]);
     // Both clusters wrote this revision, so only the adoption selects one.
     assert_eq!(store_of(&["--to-revision=5"]), ["a=3", "b=1"]);
 }
@@ -192,6 +203,11 @@ fn a_rolling_upgrade_from_0_4_0_under_load_loses_no_write_in_the_members_or_the_
 #[test]
 fn a_rolling_upgrade_from_0_5_0_under_load_loses_no_write_in_the_members_or_the_archive() {
     upgrade_under_load(RELEASE_0_5);
+}
+
+#[test]
+fn a_rolling_upgrade_from_0_6_0_under_load_loses_no_write_in_the_members_or_the_archive() {
+    upgrade_under_load(RELEASE_0_6);
 }
 
 fn upgrade_under_load(commit: &str) {
