@@ -8,6 +8,7 @@ use super::outgoing::READ_TIMEOUT;
 use crate::metrics::{self, PeerCounts};
 use crate::runtime::reactor;
 use crate::runtime::transport::TransportStream;
+use bytes::Bytes;
 use reeve_peer::{
     DialerStatus, Direction, FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, Lane, Local, MAGIC,
     Output, PROTOCOL_NEWEST, Refusal, Welcome, check_hello, decode_message,
@@ -29,6 +30,9 @@ const BYTES_PER_TURN: usize = 1 << 20;
 /// than two ping intervals.
 const LIVENESS_WINDOW: Duration = Duration::from_millis(2500);
 
+/// If data arrives for this long without a ping, the sender gets a pong anyway.
+const PONG_INTERVAL: Duration = Duration::from_secs(2);
+
 /// An inbound link.
 #[derive(Debug)]
 pub(super) struct Inbound {
@@ -36,6 +40,7 @@ pub(super) struct Inbound {
     lane: Lane,
     stream: Rc<TransportStream>,
     last_received: Cell<Instant>,
+    last_pong: Cell<Instant>,
     ended: Cell<bool>,
 }
 
@@ -47,6 +52,16 @@ impl Inbound {
 
     pub(super) fn has_ended(&self) -> bool {
         self.ended.get()
+    }
+
+    /// If even a pong does not fit into the socket buffer, the peer is not reading. The pong is dropped, and a later one replaces it.
+    fn pong(&self, content: &Bytes) {
+        let mut output = Output::default();
+        output.push_frame(FrameKind::Pong, content);
+        let _ = self
+            .stream
+            .try_write_pieces(&[IoSlice::new(&output.to_vec())]);
+        self.last_pong.set(self.last_received.get());
     }
 
     fn is_alive(&self) -> bool {
@@ -345,6 +360,7 @@ impl Links {
             lane,
             stream,
             last_received: Cell::new(Instant::now()),
+            last_pong: Cell::new(Instant::now()),
             ended: Cell::new(false),
         });
         let mut all = self.inbound.borrow_mut();
@@ -421,13 +437,7 @@ fn process_frames(links: &Links, link: &mut AcceptedLink, mut bytes: &[u8]) -> R
             },
             FrameKind::Ping => {
                 *origin = StatedOrigin::from_bytes(&frame.content);
-                let mut output = Output::default();
-                output.push_frame(FrameKind::Pong, &frame.content);
-                // If even a pong does not fit into the socket buffer, the peer is not reading. Drop the pong; the peer's next ping
-                // gets another.
-                let _ = inbound
-                    .stream
-                    .try_write_pieces(&[IoSlice::new(&output.to_vec())]);
+                inbound.pong(&frame.content);
                 continue;
             }
             kind => return Err(format!("unexpected {kind:?} frame after the handshake")),
@@ -438,6 +448,12 @@ fn process_frames(links: &Links, link: &mut AcceptedLink, mut bytes: &[u8]) -> R
             .check(from, *origin)
             .map_err(|mismatch| mismatch.to_string())?;
         links.inbox.put(inbound.lane, arrived);
+    }
+
+    // On a slow link, pings wait behind megabytes of data. Without pongs, the sender would replace a connection that works, and send
+    // that data again.
+    if inbound.last_received.get() >= inbound.last_pong.get() + PONG_INTERVAL {
+        inbound.pong(&Bytes::from_static(&[0; 8]));
     }
     if inbound.lane == Lane::Bulk && reader.is_inside_frame() {
         links.arriving.borrow_mut().insert(from);

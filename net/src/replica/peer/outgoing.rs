@@ -180,9 +180,13 @@ impl Outgoing {
 
     /// Queues a node message (a message outside Raft), or drops it if the lane is disconnected or full.
     pub(super) fn push_node_message(&self, bytes: &Bytes) {
-        if self.can_queue(bytes.len()) {
-            let mut state = self.state.borrow_mut();
+        let is_queued = self.can_queue(bytes.len());
+        let mut state = self.state.borrow_mut();
+        if is_queued {
             state.output.push_frame(FrameKind::Parcel, bytes);
+        } else if self.lane == Lane::Bulk {
+            // Snapshot parts for an earlier release are resent only after a report of their loss, so each drop needs one.
+            state.has_dropped = true;
         }
     }
 

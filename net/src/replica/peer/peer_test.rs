@@ -330,6 +330,56 @@ fn messages_to_a_peer_that_does_not_read_are_dropped() {
     });
 }
 
+#[test]
+fn a_snapshot_part_that_is_dropped_for_lack_of_a_connection_is_reported() {
+    on_reactor(|| async {
+        let (one, two) = (start_member(local(1)), start_member(local(2)));
+        // The lanes cannot connect before this task yields.
+        one.links.set_peers(vec![two.address.clone()]);
+        let (to, bulk, bytes) = (2, true, Bytes::from_static(b"part"));
+        one.links
+            .send_node_messages([NodeMessage { to, bulk, bytes }].into_iter());
+        one.links.flush();
+
+        let mut events = Vec::new();
+        one.links.take_events(100, |event| events.push(event));
+        assert!(
+            matches!(events[..], [PeerEvent::Unreachable(2)]),
+            "{events:?}"
+        );
+    });
+}
+
+#[test]
+fn a_sender_whose_pings_wait_behind_data_gets_pongs() {
+    on_reactor(|| async {
+        let (one, two) = (start_member(local(1)), start_member(local(2)));
+        two.links.set_peers(vec![one.address.clone()]);
+        let mut output = Output::default();
+        Hello::new(&local(1), 2, Lane::Bulk).push(&mut output);
+        output.push_frame(FrameKind::Parcel, &Bytes::from(vec![0; 60_000]));
+        let url = two.address.urls[0].to_string();
+        let mut stream = std::net::TcpStream::connect(url.trim_start_matches("http://")).unwrap();
+        stream.set_nonblocking(true).unwrap();
+
+        let (mut received, mut buffer) = (Vec::new(), [0; 512]);
+        for piece in output.to_vec().chunks(200) {
+            stream.write_all(piece).unwrap();
+            reactor::sleep(Duration::from_millis(50)).await;
+            let count = stream.read(&mut buffer).unwrap_or(0);
+            received.extend(&buffer[..count]);
+
+            let mut reader = FrameReader::new(HANDSHAKE_BYTES);
+            let mut rest = received.get(MAGIC.len()..).unwrap_or_default();
+            let mut frames = std::iter::from_fn(|| reader.next(&mut rest).unwrap());
+            if frames.any(|frame| frame.kind == FrameKind::Pong) {
+                return;
+            }
+        }
+        panic!("the whole frame was sent without a pong");
+    });
+}
+
 /// Sends a hello to a member over a raw socket, and returns the response.
 pub(super) async fn send_hello(at: &TestMember, hello: Hello) -> Result<Welcome, Refusal> {
     let url = at.address.urls[0].to_string();

@@ -16,7 +16,7 @@ use super::progress::{
     KIND_DELIVERY_QUERY, KIND_DELIVERY_REPORT, KIND_RANK_QUERY, KIND_RANK_REPORT,
     KIND_TRANSFER_NOTICE,
 };
-use super::snapshots::{Ack, KIND_ACK, KIND_PART, Part};
+use super::snapshots::{Ack, KIND_ACK, KIND_PART, KIND_PROBE_REPORT, Part, ProbeReport};
 use super::wal_space::Origin;
 use crate::membership::{MemberChange, is_readable};
 use crate::node_message::open;
@@ -202,6 +202,9 @@ impl<D: Disk> Node<D> {
                 delivery.note_parts(from, ack.accepted_parts);
                 self.outgoing.handle_ack(raft, from, ack);
             }
+            KIND_PROBE_REPORT => self
+                .outgoing
+                .handle_report(from, ProbeReport::decode(&body)?),
             KIND_DELIVERY_QUERY => delivery.handle_query(raft, from, &body),
             KIND_DELIVERY_REPORT => delivery.handle_report(from),
             KIND_RANK_QUERY | KIND_RANK_REPORT | KIND_TRANSFER_NOTICE => {

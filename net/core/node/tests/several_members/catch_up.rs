@@ -34,14 +34,14 @@ impl PageFiles for WithFreeSpace {
 }
 
 /// Three voters, of which `follower` is about to get a snapshot.
-struct Race {
-    cluster: Cluster,
-    leader: MemberId,
-    follower: MemberId,
+pub(super) struct Race {
+    pub(super) cluster: Cluster,
+    pub(super) leader: MemberId,
+    pub(super) follower: MemberId,
 }
 
 impl Race {
-    fn new(values: u32, configure: impl FnOnce(&mut Cluster)) -> Self {
+    pub(super) fn new(values: u32, configure: impl FnOnce(&mut Cluster)) -> Self {
         let mut cluster = Cluster::configured(3, 0, 0, 256 << 10, |cluster| {
             cluster.checkpoint_log_bytes = 256 << 10;
             cluster.comparison_ticks = 0;
@@ -82,14 +82,14 @@ impl Race {
         })
     }
 
-    fn delay_snapshot_syncs(&self, seconds: u64) {
+    pub(super) fn delay_snapshot_syncs(&self, seconds: u64) {
         self.cluster.devices[&self.follower].set_fault_injector(move |request: &Request<'_>| {
             let is_slow = request.action == Action::Sync && is_snapshot(request);
             IoOutcome::after(u64::from(is_slow) * seconds * 1_000_000_000)
         });
     }
 
-    fn lines(&self, phrase: &str) -> Vec<&String> {
+    pub(super) fn lines(&self, phrase: &str) -> Vec<&String> {
         let all = self.cluster.reports.iter().chain(&self.cluster.notices);
         all.filter(|line| line.contains(phrase)).collect()
     }
@@ -112,7 +112,7 @@ impl Race {
         self.cluster.put(self.leader, b"load", &VALUE);
     }
 
-    fn assert_first_attempt_succeeded(&mut self) {
+    pub(super) fn assert_first_attempt_succeeded(&mut self) {
         self.cluster
             .wait_for_agreement(&[self.leader, self.follower]);
         assert_eq!(

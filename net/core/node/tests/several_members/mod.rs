@@ -15,6 +15,7 @@ mod progress;
 mod ranks;
 mod sizes;
 mod slow_disks;
+mod slow_links;
 mod snapshots;
 mod space;
 mod steady_state;
@@ -37,7 +38,7 @@ use reeve_node::{
 use reeve_raft::{
     ChangeKind, ConfigurationChange, EntryKind, LogPoint, MemberId, Message, SnapshotPoint,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -89,6 +90,8 @@ struct Cluster {
     lose_one_in: u64,
     /// Pairs of sender and node message kind for which every node message is lost.
     drop_filters: BTreeSet<(MemberId, u8)>,
+    /// If set, bulk node messages wait here with their senders, until the test delivers them.
+    bulk_queue: Option<VecDeque<(MemberId, NodeMessage)>>,
     node_messages: u64,
     /// Whether node messages are corrupted in transit.
     corrupts_node_messages: bool,
@@ -257,6 +260,7 @@ impl Cluster {
             reports: Vec::new(),
             lose_one_in: 0,
             drop_filters: BTreeSet::new(),
+            bulk_queue: None,
             node_messages: 0,
             corrupts_node_messages: false,
             corrupted_node_messages: 0,
@@ -382,7 +386,7 @@ impl Cluster {
             let reachable =
                 !self.partitioned.contains(&from) && !self.partitioned.contains(&node_message.to);
             if reachable && !self.dead.contains(&node_message.to) {
-                self.deliver_node_message(from, &node_message);
+                self.send_node_message(from, node_message);
             }
         }
         busy
@@ -399,6 +403,13 @@ impl Cluster {
             }
             reeve_raft::Body::Heartbeat { .. } => self.loses_heartbeats == Some(message.from),
             _ => false,
+        }
+    }
+
+    fn send_node_message(&mut self, from: MemberId, node_message: NodeMessage) {
+        match &mut self.bulk_queue {
+            Some(queue) if node_message.bulk => queue.push_back((from, node_message)),
+            _ => self.deliver_node_message(from, &node_message),
         }
     }
 

@@ -241,6 +241,13 @@ fn lost_and_duplicated_parts_do_not_change_the_result() {
         let (mut cluster, _, follower) = with_a_follower_left_behind(40);
         cluster.lose_one_in = lose;
         cluster.partitioned.clear();
+        // A resend needs a probe and its report, which are lost as often as the parts.
+        let is_installed = |cluster: &Cluster| cluster.value(follower, b"after").is_some();
+        for _ in 0..3000 {
+            if !is_installed(&cluster) {
+                cluster.tick();
+            }
+        }
         cluster.wait_for_agreement(&[1, 2, 3]);
         assert_eq!(cluster.value(follower, b"after"), Some(b"2".to_vec()));
     }

@@ -7,8 +7,8 @@ use crate::metrics::TimedDisk;
 use crate::replica::sequencer::Pager;
 use crate::replica::storage::{
     CLUSTER_LOG_CACHE_BYTES, ClusterHistory, FatalError, LOG_CACHE_BYTES, MappedPageFiles,
-    StorageError, allow_downgrade, dirty_page_bytes, fit_checkpoints, open_storage, padding_bytes,
-    recovered_bytes,
+    StorageError, allow_downgrade, dirty_page_bytes, fit_checkpoints, memory_limit, open_storage,
+    padding_bytes, recovered_bytes,
 };
 use crate::runtime::log::DisplayValue;
 use reeve_engine::origin::LogOrigin;
@@ -276,7 +276,8 @@ impl Member {
                 ..checkpoints
             },
             large_store_keys: LARGE_STORE_KEYS,
-            snapshots: SnapshotOptions::for_tick_ms(config.heartbeat_interval),
+            snapshots: SnapshotOptions::for_tick_ms(config.heartbeat_interval)
+                .with_memory(memory_limit()),
             comparison_ticks: self.corruption_check_ticks(),
             // The auto-compaction flags were validated when the configuration was loaded.
             auto_compaction: config.auto_compaction().unwrap_or_default(),

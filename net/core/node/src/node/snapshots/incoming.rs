@@ -1,12 +1,13 @@
 //! The receiving side of a snapshot transfer: builds a new page file next to the one in use.
 //!
-//! Parts that arrive out of order are buffered, and duplicates are acknowledged again. The member keeps serving its old state until
-//! the snapshot is installed.
+//! Parts that arrive out of order are buffered, duplicates are acknowledged again, and probes get a report. The member keeps
+//! serving its old state until the snapshot is installed.
 
 use super::install::{Installation, Installed, TOKEN_BUILDER, TOKEN_RENAME};
 use super::meter::{Meter, Sample};
 use super::page_files::{self, PageFiles};
 use super::part::{Ack, AckStatus, Content, KIND_ACK, Part, SnapshotId};
+use super::probe::{KIND_PROBE_REPORT, MAX_MISSING_PARTS, PROBE_SEQUENCE, Probe, ProbeReport};
 use crate::measured::{Transfer, TransferStep};
 use crate::node::Turn;
 use crate::node::storage::Storage;
@@ -146,7 +147,7 @@ impl IncomingSnapshot {
         self.buffered.clear();
     }
 
-    /// Buffers a part. A part that would exceed `window` bytes is dropped, and the sender resends it.
+    /// Buffers a part. A part that would exceed `window` bytes is dropped, and the next probe finds it missing.
     fn buffer_part(&mut self, sequence: u64, content: Content, window: usize) {
         self.needs_ack = true;
         let bytes = buffered_size(&content);
@@ -156,6 +157,18 @@ impl IncomingSnapshot {
         }
         self.buffered_bytes += bytes;
         self.buffered.insert(sequence, content);
+    }
+
+    /// The response to a probe.
+    fn report(&self, probe: Probe, window_bytes: usize) -> ProbeReport {
+        let unfed = self.next_sequence..probe.sent_parts;
+        let missing = unfed.filter(|sequence| !self.buffered.contains_key(sequence));
+        ProbeReport {
+            id: self.id,
+            probe_number: probe.number,
+            window_bytes: window_bytes as u64,
+            missing: missing.take(MAX_MISSING_PARTS).collect(),
+        }
     }
 
     /// Feeds the next parts to the builder, in order.
@@ -321,6 +334,13 @@ impl Incoming {
         {
             receiving.silent_ticks = 0;
             let window = options.snapshots.window_bytes;
+            if let (PROBE_SEQUENCE, Content::Middle(payload)) = (sequence, &content)
+                && let Some(probe) = Probe::decode(payload)
+            {
+                let report = receiving.report(probe, window).encode();
+                let message = NodeMessage::new(from, KIND_PROBE_REPORT, &report);
+                return self.node_messages.push(message);
+            }
             return receiving.buffer_part(sequence, content, window.saturating_mul(2));
         }
         if let Some((last_sender, last, status)) = self.last_finished

@@ -19,6 +19,7 @@ mod options;
 mod outgoing;
 mod page_files;
 mod part;
+mod probe;
 mod sender;
 
 pub use catch_up::CatchUpStatus;
@@ -29,3 +30,4 @@ pub(crate) use incoming::Incoming;
 pub(crate) use install::{Installed, TOKEN_CLOSE, owns};
 pub(crate) use outgoing::Outgoing;
 pub(crate) use part::{Ack, KIND_ACK, KIND_PART, Part};
+pub(crate) use probe::{KIND_PROBE_REPORT, ProbeReport};

@@ -5,11 +5,11 @@
 pub struct SnapshotOptions {
     /// Approximate bytes of the stream per node message.
     pub part_bytes: usize,
-    /// Maximum unacknowledged bytes per receiver. They are kept in memory.
+    /// Maximum unacknowledged bytes per transfer, which both members keep in memory. The smaller value of the two applies.
     pub window_bytes: usize,
     /// Bytes that this member may send per tick, excluding resends.
     pub bytes_per_tick: u64,
-    /// Ticks after which unacknowledged node messages are resent.
+    /// Ticks without a new acknowledgement after which the sender asks which parts were lost, and resends those.
     pub resend_ticks: u64,
     /// Ticks of waiting in vain for the other member, after which the transfer is aborted.
     pub patience_ticks: u64,
@@ -26,13 +26,15 @@ pub struct SnapshotOptions {
     pub log_bytes: u64,
 }
 
-/// Releases up to 0.4.0 buffer 4 MiB and drop further parts.
-const WINDOW_BYTES: usize = 3584 << 10;
+/// The window for a receiver that has not stated its own. Releases up to 0.4.0 buffer 4 MiB and drop further parts.
+pub(super) const MIN_WINDOW_BYTES: usize = 3584 << 10;
+/// Fills 1.6 Gbit/s at a round trip of 80 ms, like the window for entries.
+const MAX_WINDOW_BYTES: usize = 16 << 20;
 /// The minimum timeout in ticks. A receiver sends an acknowledgement on every tick.
 const MIN_TIMEOUT_TICKS: u64 = 5;
 
 impl SnapshotOptions {
-    /// The defaults for a tick of the given length: no rate limit, a resend after 500 ms, a timeout after 10 s of silence or
+    /// The defaults for a tick of the given length: no rate limit, a probe after 500 ms, a timeout after 10 s of silence or
     /// 10 minutes without progress, and a backoff from 2 s to 1 minute.
     #[must_use]
     pub fn for_tick_ms(milliseconds: u64) -> Self {
@@ -40,7 +42,7 @@ impl SnapshotOptions {
         let ticks = |ms: u64| ms.div_ceil(tick_ms).max(1);
         SnapshotOptions {
             part_bytes: 64 << 10,
-            window_bytes: WINDOW_BYTES,
+            window_bytes: MIN_WINDOW_BYTES,
             bytes_per_tick: u64::MAX,
             resend_ticks: ticks(500),
             patience_ticks: ticks(10_000).max(MIN_TIMEOUT_TICKS),
@@ -50,6 +52,17 @@ impl SnapshotOptions {
             pinned_bytes: 4 << 30,
             log_bytes: 1 << 30,
         }
+    }
+
+    /// Sizes the window for a member that may use this many bytes of memory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_memory(mut self, bytes: Option<u64>) -> Self {
+        let share = bytes.and_then(|bytes| usize::try_from(bytes / 64).ok());
+        self.window_bytes = share
+            .unwrap_or(usize::MAX)
+            .clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES);
+        self
     }
 }
 

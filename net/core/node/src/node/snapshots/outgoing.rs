@@ -3,6 +3,7 @@
 use super::catch_up::{AbortReason, CatchUp, CatchUpStatus, total_wal_bytes};
 use super::meter::megabytes;
 use super::part::{Ack, AckStatus, Content, SnapshotId};
+use super::probe::ProbeReport;
 use super::sender::{OutgoingSnapshot, SendStatus};
 use super::{PageFiles, SnapshotOptions};
 use crate::NodeError;
@@ -88,8 +89,17 @@ impl Outgoing {
         backoff.retry_tick = self.tick + ticks;
     }
 
-    /// Resets the backoff after a lost connection. The peer may have restarted with more disk space.
+    fn transfer_to(&mut self, peer: MemberId) -> Option<&mut OutgoingSnapshot> {
+        self.catching_up.get_mut(&peer)?.transfer.as_mut()
+    }
+
+    /// Handles a lost connection or dropped messages.
     pub(crate) fn link_lost(&mut self, peer: MemberId) {
+        if let Some(transfer) = self.transfer_to(peer) {
+            transfer.link_lost();
+        }
+
+        // The peer may have restarted with more disk space.
         if let Some(backoff) = self.backoffs.get_mut(&peer) {
             backoff.storage_failures = 0;
             backoff.retry_tick = backoff.retry_tick.min(self.tick + self.options.pause_ticks);
@@ -203,7 +213,7 @@ impl Outgoing {
             let Some(transfer) = &mut catch_up.transfer else {
                 continue;
             };
-            transfer.resend_if_due(self.tick, options.resend_ticks, turn.node_messages_mut());
+            transfer.recover_losses(self.tick, options.resend_ticks, turn.node_messages_mut());
             if self.waits_for_pages {
                 continue;
             }
@@ -359,6 +369,15 @@ impl Outgoing {
     pub(crate) fn tick(&mut self) {
         self.tick += 1;
         self.byte_budget = self.options.bytes_per_tick;
+    }
+
+    /// Handles a receiver's response to a probe.
+    pub(crate) fn handle_report(&mut self, from: MemberId, report: ProbeReport) {
+        if let Some(transfer) = self.transfer_to(from)
+            && transfer.id == report.id
+        {
+            transfer.handle_report(report);
+        }
     }
 
     /// Handles a receiver's acknowledgement.

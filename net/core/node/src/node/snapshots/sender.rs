@@ -1,11 +1,16 @@
 //! The sending side of a snapshot transfer: streams a pinned version (root) of the store to a lagging member.
 //!
-//! The stream is split into numbered parts, which are pipelined within a byte window. Unacknowledged parts stay in memory and are
-//! resent after a few ticks. No other part is sent until part 0 is acknowledged. An "unknown transfer" response therefore means
-//! that the receiver lost its state, not that part 0 is delayed.
+//! The stream is split into numbered parts, which are pipelined within a byte window. Unacknowledged parts stay in memory. A timer
+//! cannot tell a lost part from a slow link, on which duplicates would delay the rest further. So when acknowledgements stall, the
+//! sender only [probes](super::probe), and resends the parts that the receiver reports as missing.
+//!
+//! No other part is sent until part 0 is acknowledged. An "unknown transfer" response therefore means that the receiver lost its
+//! state, not that part 0 is delayed.
 
 use super::SnapshotOptions;
+use super::options::MIN_WINDOW_BYTES;
 use super::part::{Content, KIND_PART, Part, SnapshotId};
+use super::probe::{PROBE_SEQUENCE, Probe, ProbeReport};
 use crate::node_message::{NodeMessage, encode_node_message};
 use bytes::Bytes;
 use reeve_engine::btree::{Pinned, Reader};
@@ -13,9 +18,6 @@ use reeve_engine::pages::PageAccessError;
 use reeve_engine::snapshot::SnapshotReader;
 use reeve_raft::MemberId;
 use std::collections::VecDeque;
-
-/// Maximum number of parts in one resend.
-const PARTS_PER_RESEND: usize = 16;
 
 /// One snapshot transfer to one member.
 #[derive(Debug)]
@@ -38,11 +40,30 @@ pub(super) struct OutgoingSnapshot {
     unacknowledged: VecDeque<(u64, Bytes)>,
     unacknowledged_bytes: usize,
     pub(super) acknowledged_bytes: u64,
-    /// The node message of the last acknowledged part.
-    last_acknowledged: Bytes,
     pub(super) last_ack_tick: u64,
-    /// The tick of the last resend or acknowledged part.
+    /// The tick of the last probe, resend or acknowledged part.
     last_progress_tick: u64,
+    receiver: Receiver,
+    /// The number of probes sent so far.
+    probes: u64,
+    /// The sequence numbers of the parts to resend in the next turn, in ascending order.
+    lost: Vec<u64>,
+}
+
+/// How the sender learns that parts were lost.
+#[derive(Clone, Copy, Debug)]
+enum Receiver {
+    /// It has not responded to a probe, and may run a release up to 0.6.0. Only the host's reports of lost messages cause a resend.
+    Silent {
+        /// The parts before this one were sent before the last such report.
+        suspect_parts: u64,
+    },
+    /// It reports the parts that it lacks.
+    Reporting {
+        window_bytes: usize,
+        /// Reports on the probes up to this one are outdated, because parts were resent after them.
+        outdated_probes: u64,
+    },
 }
 
 /// Why a transfer stopped sending in this turn.
@@ -80,36 +101,46 @@ impl OutgoingSnapshot {
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
             acknowledged_bytes: 0,
-            last_acknowledged: Bytes::new(),
             last_ack_tick: tick,
             last_progress_tick: tick,
+            receiver: Receiver::Silent { suspect_parts: 0 },
+            probes: 0,
+            lost: Vec::new(),
         }
     }
 
-    fn part(&self, sequence: u64, content: Content) -> Part {
+    fn encode(&self, sequence: u64, content: Content) -> Bytes {
         let (id, term) = (self.id, self.term);
-        Part {
+        let part = Part {
             id,
             term,
             sequence,
             content,
+        };
+        encode_node_message(KIND_PART, &part.encode())
+    }
+
+    fn message(&self, bytes: Bytes) -> NodeMessage {
+        NodeMessage {
+            to: self.peer,
+            bulk: true,
+            bytes,
         }
     }
 
     pub(super) fn send(&mut self, content: Content, node_messages: &mut Vec<NodeMessage>) -> u64 {
-        let part = self.part(self.next, content);
-        let bytes = encode_node_message(KIND_PART, &part.encode());
-        self.next += 1;
-        self.unacknowledged
-            .push_back((part.sequence, bytes.clone()));
+        let bytes = self.encode(self.next, content);
+        self.unacknowledged.push_back((self.next, bytes.clone()));
         self.unacknowledged_bytes += bytes.len();
+        self.next += 1;
+
         let length = bytes.len() as u64;
-        node_messages.push(NodeMessage {
-            to: self.peer,
-            bulk: true,
-            bytes,
-        });
+        node_messages.push(self.message(bytes));
         length
+    }
+
+    fn is_first_unacknowledged(&self) -> bool {
+        matches!(self.unacknowledged.front(), Some((0, _)))
     }
 
     /// Sends up to `parts` parts, as the window and the rate limit allow.
@@ -120,12 +151,14 @@ impl OutgoingSnapshot {
         byte_budget: &mut u64,
         node_messages: &mut Vec<NodeMessage>,
     ) -> Result<SendStatus, PageAccessError> {
-        let is_first_unacknowledged = self
-            .unacknowledged
-            .front()
-            .is_some_and(|(sequence, _)| *sequence == 0);
+        let is_first_unacknowledged = self.is_first_unacknowledged();
+        let window_bytes = options.window_bytes.min(match self.receiver {
+            Receiver::Silent { .. } => MIN_WINDOW_BYTES,
+            Receiver::Reporting { window_bytes, .. } => window_bytes,
+        });
+
         for _ in 0..parts {
-            let is_full = self.unacknowledged_bytes >= options.window_bytes;
+            let is_full = self.unacknowledged_bytes >= window_bytes;
             if self.is_last_part_sent || is_first_unacknowledged || is_full || *byte_budget == 0 {
                 return Ok(SendStatus::Throttled);
             }
@@ -159,31 +192,86 @@ impl OutgoingSnapshot {
         Ok(SendStatus::MoreToSend)
     }
 
-    /// Resends parts if none was acknowledged for `resend_ticks`.
+    /// Resends the parts that are known to be lost, and probes if none was acknowledged for `resend_ticks`.
     ///
-    /// If all are acknowledged, the last one is repeated. The receiver then does not time out while either member waits for its
-    /// disk, and reports at once if it has lost the transfer.
-    pub(super) fn resend_if_due(
+    /// Probes are also keepalives. The receiver does not time out while either member waits for its disk, and reports at once if it
+    /// has lost the transfer.
+    pub(super) fn recover_losses(
         &mut self,
         tick: u64,
         resend_ticks: u64,
         node_messages: &mut Vec<NodeMessage>,
     ) {
-        if tick - self.last_progress_tick < resend_ticks {
-            return;
+        let is_stalled = tick - self.last_progress_tick >= resend_ticks;
+        if is_stalled {
+            self.last_progress_tick = tick;
         }
-        self.last_progress_tick = tick;
-        let keepalive = self
+
+        // A receiver ignores the first part until it knows the leader, and cannot be probed without it. That part is small.
+        if self.is_first_unacknowledged() {
+            return self.resend(|_| is_stalled, node_messages);
+        }
+
+        match &mut self.receiver {
+            // Waiting for a stall limits the attempts while the connection is down.
+            Receiver::Silent { suspect_parts } if is_stalled => {
+                let suspect_parts = std::mem::take(suspect_parts);
+                self.resend(|sequence| sequence < suspect_parts, node_messages);
+            }
+            Receiver::Reporting {
+                outdated_probes, ..
+            } if !self.lost.is_empty() => {
+                *outdated_probes = self.probes;
+                let lost = std::mem::take(&mut self.lost);
+                self.resend(
+                    |sequence| lost.binary_search(&sequence).is_ok(),
+                    node_messages,
+                );
+            }
+            Receiver::Silent { .. } | Receiver::Reporting { .. } => {}
+        }
+
+        // The first probe asks for the receiver's window.
+        if is_stalled || self.probes == 0 {
+            self.probes += 1;
+            let probe = Probe {
+                number: self.probes,
+                sent_parts: self.next,
+            };
+            let bytes = self.encode(PROBE_SEQUENCE, Content::Middle(probe.encode()));
+            node_messages.push(self.message(bytes));
+        }
+    }
+
+    fn resend(&self, is_lost: impl Fn(u64) -> bool, node_messages: &mut Vec<NodeMessage>) {
+        let lost = self
             .unacknowledged
-            .is_empty()
-            .then_some(&self.last_acknowledged);
-        let parts = self.unacknowledged.iter().map(|(_, bytes)| bytes);
-        for bytes in parts.take(PARTS_PER_RESEND).chain(keepalive) {
-            node_messages.push(NodeMessage {
-                to: self.peer,
-                bulk: true,
-                bytes: bytes.clone(),
-            });
+            .iter()
+            .filter(|(sequence, _)| is_lost(*sequence));
+        node_messages.extend(lost.map(|(_, bytes)| self.message(bytes.clone())));
+    }
+
+    /// Handles the host's report that messages to the receiver may have been lost.
+    pub(super) fn link_lost(&mut self) {
+        if let Receiver::Silent { suspect_parts } = &mut self.receiver {
+            *suspect_parts = self.next;
+        }
+    }
+
+    /// Handles the response to a probe.
+    pub(super) fn handle_report(&mut self, report: ProbeReport) {
+        let outdated_probes = match self.receiver {
+            Receiver::Silent { .. } => 0,
+            Receiver::Reporting {
+                outdated_probes, ..
+            } => outdated_probes,
+        };
+        self.receiver = Receiver::Reporting {
+            window_bytes: usize::try_from(report.window_bytes).unwrap_or(usize::MAX),
+            outdated_probes,
+        };
+        if report.probe_number > outdated_probes {
+            self.lost = report.missing;
         }
     }
 
@@ -195,7 +283,6 @@ impl OutgoingSnapshot {
         for (_, bytes) in self.unacknowledged.drain(..count) {
             self.unacknowledged_bytes -= bytes.len();
             self.acknowledged_bytes += bytes.len() as u64;
-            self.last_acknowledged = bytes;
             self.last_progress_tick = tick;
         }
         count > 0
