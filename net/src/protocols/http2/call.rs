@@ -48,6 +48,10 @@ pub(super) struct Incoming {
     pub(super) waiting_bytes: usize,
     /// The bytes of this call's incomplete and queued messages that are currently counted in the connection's total.
     pub(super) accounted_bytes: usize,
+    /// The incomplete message has a window for all of its bytes.
+    pub(super) is_granted: bool,
+    /// The missing bytes of that message that are currently counted in the connection's total.
+    pub(super) granted_bytes: usize,
     /// The memory reserved for the incomplete message. With a reservation, the message can arrive even while the connection is
     /// throttled.
     pub(super) reserved: usize,

@@ -115,6 +115,7 @@ impl Calls {
     ) -> Calls {
         Calls {
             connection: Connection::new(limits.connection(budget, traffic), Duration::ZERO),
+            inflow: Inflow::new(budget, limits.max_message_bytes, now),
             limits,
             budget,
             info,
@@ -122,7 +123,6 @@ impl Calls {
             origin: now,
             table: CallTable::default(),
             events: Vec::new(),
-            inflow: Inflow::new(budget),
             plain: 0,
             streaming: 0,
             unsent: UnsentData::default(),
@@ -203,6 +203,7 @@ impl Calls {
         // `resume` uses the same buffer, so it is put back first.
         self.events = events;
 
+        self.grow_windows(input.len(), now);
         self.update_back_pressure();
         self.resume();
     }
@@ -449,6 +450,7 @@ impl Calls {
         }
         if sweep {
             self.expire_reservations();
+            self.shrink_unused_windows(now);
         }
         self.update_back_pressure();
         if sweep && self.connection.tick(self.time(now)).is_err() {

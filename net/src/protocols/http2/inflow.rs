@@ -9,11 +9,13 @@
 
 use super::call::{BodyHandling, Incoming};
 use super::calls::{Calls, UnaryRequest};
-use super::limits::{CONNECTION_SHARE_BYTES, windows};
+use super::limits::CONNECTION_SHARE_BYTES;
+use super::windows::{Windows, may_grant};
 use crate::protocols::grpc::{CallId, Status};
 use crate::runtime::budget::{Charge, MemoryBudget, Pool};
 use bytes::Bytes;
 use std::collections::VecDeque;
+use std::time::Instant;
 
 /// The stream window of a throttled connection. Requests of up to this size never wait for memory.
 pub(super) const THROTTLED_WINDOW: usize = 1024;
@@ -37,6 +39,8 @@ pub(super) const RESERVATION_TIMEOUT_CHECKS: u32 = 10;
 pub(super) struct Inflow {
     /// Incomplete messages, and complete messages that a streaming handler has not taken yet.
     accounted_bytes: usize,
+    /// The missing bytes of the messages that have been granted a window for them.
+    granted: usize,
     /// Complete unary requests that have no reservation and have not been started.
     ready: usize,
     /// Reservations for incomplete messages.
@@ -47,22 +51,27 @@ pub(super) struct Inflow {
     serving_charge: Charge,
     /// Calls whose messages cannot finish without a reservation.
     awaiting: VecDeque<CallId>,
-    stream_window: u32,
+    windows: Windows,
     is_throttled: bool,
     holds_window: bool,
 }
 
 impl Inflow {
-    pub(super) fn new(budget: &'static MemoryBudget) -> Self {
+    pub(super) fn new(
+        budget: &'static MemoryBudget,
+        max_message_bytes: usize,
+        now: Instant,
+    ) -> Self {
         Inflow {
             accounted_bytes: 0,
+            granted: 0,
             ready: 0,
             reserved: 0,
             in_service: 0,
             buffered_charge: budget.buffered.charge(),
             serving_charge: budget.serving.charge(),
             awaiting: VecDeque::new(),
-            stream_window: windows(budget).0,
+            windows: Windows::new(budget, max_message_bytes, now),
             is_throttled: false,
             holds_window: false,
         }
@@ -73,10 +82,19 @@ impl Inflow {
         let accounted_bytes = incoming.waiting_bytes + incoming.messages.held_bytes();
         self.accounted_bytes = self.accounted_bytes + accounted_bytes - incoming.accounted_bytes;
         incoming.accounted_bytes = accounted_bytes;
+
+        let granted_bytes = if incoming.is_granted {
+            incoming.messages.missing_bytes()
+        } else {
+            0
+        };
+        self.granted = self.granted + granted_bytes - incoming.granted_bytes;
+        incoming.granted_bytes = granted_bytes;
     }
 
-    /// Ends the reservation of a complete message, and returns its size.
+    /// Ends the grant and the reservation of a complete message, and returns the size of the reservation.
     pub(super) fn end_reservation(&mut self, incoming: &mut Incoming) -> usize {
+        incoming.is_granted = false;
         self.reserved -= incoming.reserved;
         std::mem::take(&mut incoming.reserved)
     }
@@ -92,6 +110,7 @@ impl Inflow {
     /// Stops counting a call that has ended.
     pub(super) fn forget(&mut self, incoming: &Incoming) {
         self.accounted_bytes -= incoming.accounted_bytes;
+        self.granted -= incoming.granted_bytes;
         self.reserved -= incoming.reserved;
     }
 
@@ -109,11 +128,12 @@ impl Inflow {
         assert_eq!(
             [
                 self.accounted_bytes,
+                self.granted,
                 self.ready,
                 self.reserved,
                 self.in_service
             ],
-            [0; 4]
+            [0; 5]
         );
     }
 }
@@ -187,12 +207,59 @@ impl Calls {
     /// Updates the memory charges, and starts or stops throttling the connection.
     #[inline]
     pub(super) fn update_back_pressure(&mut self) {
+        let buffered = self.count_buffered();
+        self.inflow.count_serving();
+        if self.inflow.is_throttled || buffered >= LIGHT_CONNECTION_BYTES {
+            self.adjust_windows(buffered);
+        }
+    }
+
+    /// Charges the buffered requests and the lent windows. Returns the size of the requests.
+    #[inline]
+    fn count_buffered(&mut self) -> usize {
         let inflow = &mut self.inflow;
         let buffered = inflow.accounted_bytes + inflow.ready;
-        inflow.buffered_charge.set(buffered);
-        inflow.count_serving();
-        if inflow.is_throttled || buffered >= LIGHT_CONNECTION_BYTES {
-            self.adjust_windows(buffered);
+        // A grant enlarges the connection window by the same bytes, so they count once.
+        let lent = inflow
+            .granted
+            .max(inflow.windows.lent_bytes(&self.connection));
+        inflow.buffered_charge.set(buffered + lent);
+        buffered
+    }
+
+    /// Enlarges the windows if they limit a distant client, from which `bytes` have just been read.
+    #[inline]
+    pub(super) fn grow_windows(&mut self, bytes: usize, now: Instant) {
+        let (inflow, pool) = (&mut self.inflow, &self.budget.buffered);
+        if let Some(round_trip) = self.connection.round_trip()
+            && !inflow.is_throttled
+            && inflow.windows.measure(bytes, round_trip, now, pool)
+        {
+            self.announce_windows();
+        }
+    }
+
+    /// Stops renewing a loan that the client no longer needs.
+    pub(super) fn shrink_unused_windows(&mut self, now: Instant) {
+        if self.inflow.windows.is_unused(now) {
+            self.inflow.windows.shrink();
+            self.announce_windows();
+        }
+    }
+
+    fn announce_windows(&mut self) {
+        let windows = &self.inflow.windows;
+        let stream_window = if self.inflow.is_throttled {
+            THROTTLED_WINDOW
+        } else {
+            windows.stream()
+        };
+        self.connection
+            .resize_windows(stream_window as u32, windows.connection() as u32);
+
+        let open: Vec<CallId> = self.table.iter().map(|call| call.id).collect();
+        for id in open {
+            self.replenish_window(id);
         }
     }
 
@@ -226,16 +293,8 @@ impl Calls {
 
     fn throttle(&mut self, is_throttled: bool) {
         self.inflow.is_throttled = is_throttled;
-        let window = if is_throttled {
-            THROTTLED_WINDOW as u32
-        } else {
-            self.inflow.stream_window
-        };
-        self.connection.set_stream_window(window);
-        let open: Vec<CallId> = self.table.iter().map(|call| call.id).collect();
-        for id in open {
-            self.replenish_window(id);
-        }
+        self.inflow.windows.shrink();
+        self.announce_windows();
     }
 
     /// Replenishes the receive window of a call, unless its handler is behind or memory is short.
@@ -246,7 +305,7 @@ impl Calls {
         };
         let incoming = &mut call.incoming;
         let full = match call.body_handling {
-            _ if !self.inflow.is_throttled => self.inflow.stream_window as usize,
+            _ if !self.inflow.is_throttled => self.inflow.windows.stream(),
             BodyHandling::Unary(..) => THROTTLED_WINDOW,
             _ => (STREAMING_WINDOWS / (self.streaming + self.plain).max(1))
                 .clamp(THROTTLED_WINDOW, LIGHT_CONNECTION_BYTES),
@@ -254,7 +313,15 @@ impl Calls {
         if incoming.complete || (incoming.waiting_bytes >= full / 2 && incoming.reserved == 0) {
             return;
         }
+
         let missing = incoming.messages.missing_bytes();
+        let wants_grant = missing > window && !incoming.is_granted && !self.inflow.is_throttled;
+        if wants_grant && may_grant(&self.budget.buffered, missing) {
+            incoming.is_granted = true;
+            self.inflow.recount(incoming);
+            return self.grant_message(id, missing);
+        }
+
         let wanted = if !self.inflow.is_throttled || missing == 0 {
             if window > full / 2 { 0 } else { full }
         } else if missing <= window {
@@ -272,6 +339,17 @@ impl Calls {
             // A closed stream needs no window.
             let _ = self.connection.raise_window(id, wanted);
         }
+    }
+
+    /// Opens the windows for the `missing` bytes of a call's message.
+    fn grant_message(&mut self, id: CallId, missing: usize) {
+        // The surplus is for padding and for the prefix of the next message. A closed stream needs no window.
+        let _ = self.connection.raise_window(id, missing + THROTTLED_WINDOW);
+        self.connection
+            .raise_connection_window(self.inflow.granted + THROTTLED_WINDOW);
+
+        // The next message of the same read must see this loan.
+        self.count_buffered();
     }
 
     fn reserve_for_awaiting(&mut self) {

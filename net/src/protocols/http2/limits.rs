@@ -45,7 +45,7 @@ impl Default for Limits {
 impl Limits {
     /// The configuration of the HTTP/2 state machine for these limits.
     pub(super) fn connection(&self, budget: &MemoryBudget, traffic: Traffic) -> Config {
-        let (stream_window, connection_window) = windows(budget);
+        let (stream_window, connection_window) = base_windows(budget);
         // On a TLS port that also serves HTTP, etcd neither sends pings nor restricts them, and clients have come to rely on that.
         let is_lenient = traffic != Traffic::Grpc;
         let never = is_lenient || self.ping_after_idle.is_zero();
@@ -75,10 +75,10 @@ impl Limits {
 /// exhaust its memory.
 pub const DEFAULT_CONCURRENT_STREAMS: u32 = 16_384;
 
-/// The receive window of each stream, in bytes. It limits how much a client can send before the handler reads it.
+/// The base receive window of each stream, in bytes. It limits how much a client can send before the handler reads it.
 pub(super) const STREAM_WINDOW: u32 = 256 * 1024;
 
-/// Receive window of a connection, in bytes.
+/// The base receive window of a connection, in bytes.
 const CONNECTION_WINDOW: u32 = 2 * 1024 * 1024;
 
 /// If the memory pool for buffered requests is smaller than this, the windows are smaller too, because every connection can fill
@@ -87,8 +87,8 @@ const SMALL_POOL_BYTES: usize = 64 * 1024 * 1024;
 const SMALL_WINDOWS_PER_POOL: usize = 256;
 const SMALL_STREAM_WINDOW: u32 = 64 * 1024;
 
-/// The receive windows of a stream and of a connection.
-pub(super) fn windows(budget: &MemoryBudget) -> (u32, u32) {
+/// The receive windows of a stream and of a connection, before they [grow](super::windows).
+pub(super) fn base_windows(budget: &MemoryBudget) -> (u32, u32) {
     let pool = budget.buffered.limit();
     if pool < SMALL_POOL_BYTES {
         let connection = (pool / SMALL_WINDOWS_PER_POOL) as u32;

@@ -1,8 +1,8 @@
 //! The HTTP/2 server: runs [`reeve_http2`] on sockets and turns its streams into gRPC calls.
 //!
 //! `calls` is the state machine for calls and responses, without I/O. `serve` drives it on a socket, with one write per connection
-//! in each iteration of the event loop. `plain` passes requests other than gRPC to a [`Handler`](crate::protocols::http::Handler). `inflow`
-//! and `backlog` keep requests within the memory budget. The rest of the server does not depend on HTTP/2.
+//! in each iteration of the event loop. `plain` passes requests other than gRPC to a [`Handler`](crate::protocols::http::Handler). `inflow`,
+//! `windows` and `backlog` keep requests within the memory budget. The rest of the server does not depend on HTTP/2.
 
 mod backlog;
 mod call;
@@ -15,6 +15,7 @@ mod request;
 mod responses;
 mod serve;
 mod waiting;
+mod windows;
 
 pub use limits::{DEFAULT_CONCURRENT_STREAMS, Limits};
 
@@ -31,3 +32,5 @@ mod inflow_test;
 mod plain_test;
 #[cfg(test)]
 mod test_host;
+#[cfg(test)]
+mod windows_test;

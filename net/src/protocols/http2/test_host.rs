@@ -11,7 +11,7 @@ use reeve_http2::PREFACE;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 pub(super) use reeve_testing::http2::{
     ACK, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PING, RST_STREAM as RESET, SETTINGS,
@@ -72,20 +72,30 @@ impl Host {
 
     /// A connection after the handshake, with this window for each stream and a large connection window.
     pub(super) fn with_window(window: u32) -> Host {
-        Host::build(window, Traffic::Grpc, budget_for(8 << 30))
+        Host::build(window, Traffic::Grpc, budget_for(8 << 30), Duration::ZERO)
     }
 
     /// A connection that also accepts plain HTTP requests.
     pub(super) fn with_http() -> Host {
-        Host::build(65_535, Traffic::Any, budget_for(8 << 30))
+        Host::build(65_535, Traffic::Any, budget_for(8 << 30), Duration::ZERO)
     }
 
     /// A connection that shares a memory budget with others.
     pub(super) fn with_budget(budget: &'static MemoryBudget) -> Host {
-        Host::build(65_535, Traffic::Grpc, budget)
+        Host::at_distance(budget, Duration::ZERO)
     }
 
-    fn build(window: u32, traffic: Traffic, budget: &'static MemoryBudget) -> Host {
+    /// A connection whose handshake took `round_trip`.
+    pub(super) fn at_distance(budget: &'static MemoryBudget, round_trip: Duration) -> Host {
+        Host::build(65_535, Traffic::Grpc, budget, round_trip)
+    }
+
+    fn build(
+        window: u32,
+        traffic: Traffic,
+        budget: &'static MemoryBudget,
+        round_trip: Duration,
+    ) -> Host {
         let remote = RemoteAddress::Ip(SocketAddr::from(([127, 0, 0, 1], 1)));
         let info = ConnectionInfo {
             remote,
@@ -115,6 +125,7 @@ impl Host {
         let window = [&[0, 4][..], &window.to_be_bytes()].concat();
         host.frame(SETTINGS, 0, 0, &window);
         host.frame(WINDOW_UPDATE, 0, 0, &0x4000_0000_u32.to_be_bytes());
+        host.now += round_trip;
         host.frame(SETTINGS, ACK, 0, &[]);
         host.written();
         host

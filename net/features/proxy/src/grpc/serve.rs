@@ -1,7 +1,7 @@
 //! Client connections. One port serves gRPC over HTTP/2, and the HTTP endpoints over HTTP/1.1 and HTTP/2.
 
 use super::{Proxy, router};
-use crate::memory::{CONNECTION_BACKLOG_BYTES, ConnectionMemory, REQUEST_WINDOW};
+use crate::memory::{CONNECTION_BACKLOG_WINDOWS, ConnectionMemory};
 use crate::options::GrpcProxy;
 use crate::process::ACCEPT_RETRY_DELAY;
 use crate::tls::ServerTls;
@@ -24,12 +24,12 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum keepalive interval and timeout for clients, as in etcd.
 const MIN_KEEPALIVE: Duration = Duration::from_secs(1);
 
-/// The HTTP/2 receive windows per stream and per connection.
+/// The HTTP/2 receive window of a connection, in stream windows.
 ///
 /// The h2 library charges each small unread DATA frame as up to 256 bytes, and closes the connection when the total exceeds half of
 /// the connection window. Go clients send each lease renewal in its own frame of 7 or more bytes, so the connection window must be
 /// large enough for a stream window full of such frames.
-const WINDOWS: (u32, u32) = (REQUEST_WINDOW, CONNECTION_BACKLOG_BYTES + (4 << 20));
+const CONNECTION_WINDOWS: u32 = CONNECTION_BACKLOG_WINDOWS + 16;
 
 /// A connection is closed when its client resets more than this many streams before they are accepted.
 const MAX_PENDING_RESETS: usize = 1024;
@@ -64,8 +64,8 @@ impl Server {
             .max_concurrent_streams(streams)
             .max_header_list_size(MAX_HEADER_BYTES)
             .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
-            .initial_stream_window_size(WINDOWS.0)
-            .initial_connection_window_size(WINDOWS.1)
+            .initial_stream_window_size(proxy.memory.request_window)
+            .initial_connection_window_size(CONNECTION_WINDOWS * proxy.memory.request_window)
             .keep_alive_interval((!interval.is_zero()).then_some(interval.max(MIN_KEEPALIVE)))
             .keep_alive_timeout(options.grpc_keepalive_timeout.0.max(MIN_KEEPALIVE));
         Server {

@@ -26,15 +26,17 @@ pub(crate) const SMALL_MESSAGE_BYTES: usize = 16 << 10;
 /// Responses over this size have their own pool, so that they do not delay smaller ones.
 const LARGE_RESPONSE_BYTES: usize = 1 << 20;
 
-/// The HTTP/2 stream window for requests from clients.
-pub(crate) const REQUEST_WINDOW: u32 = 256 << 10;
+/// The bounds of the HTTP/2 stream window for requests from clients, which is 1/1024 of the memory limit. A request takes one round
+/// trip for each window that it fills.
+const MIN_REQUEST_WINDOW: usize = 256 << 10;
+const MAX_REQUEST_WINDOW: usize = 1 << 20;
 
 /// The HTTP/2 stream window for responses from members, except watch events.
 pub(crate) const RESPONSE_WINDOW: u32 = 1 << 20;
 
-/// How many bytes the waiting requests of one client connection may have buffered. The connection window must be larger, or they
-/// could starve the requests that have a reservation.
-pub(crate) const CONNECTION_BACKLOG_BYTES: u32 = 16 << 20;
+/// How many stream windows the waiting requests of one client connection may have buffered. The connection window must be larger, or
+/// they could starve the requests that have a reservation.
+pub(crate) const CONNECTION_BACKLOG_WINDOWS: u32 = 64;
 
 /// How long a request waits for memory.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,6 +54,8 @@ pub(crate) struct Memory {
     large_responses: Pool,
     backlog: Semaphore,
     max_response_bytes: usize,
+    /// The HTTP/2 stream window for requests from clients.
+    pub(crate) request_window: u32,
 }
 
 impl Memory {
@@ -65,6 +69,7 @@ impl Memory {
             large_responses: Pool::new(limit / 16 * 3),
             backlog: Semaphore::new(kibibytes(limit / 8) as usize),
             max_response_bytes: limit / 3,
+            request_window: (limit / 1024).clamp(MIN_REQUEST_WINDOW, MAX_REQUEST_WINDOW) as u32,
         })
     }
 
@@ -91,10 +96,11 @@ pub(crate) struct ConnectionMemory {
 
 impl ConnectionMemory {
     pub(crate) fn new(memory: &Arc<Memory>) -> Arc<Self> {
+        let backlog_bytes = CONNECTION_BACKLOG_WINDOWS * memory.request_window;
         Arc::new(ConnectionMemory {
             memory: Arc::clone(memory),
             holder: Arc::default(),
-            backlog: Semaphore::new(kibibytes(CONNECTION_BACKLOG_BYTES as usize) as usize),
+            backlog: Semaphore::new(kibibytes(backlog_bytes as usize) as usize),
         })
     }
 
@@ -140,7 +146,7 @@ impl CallMemory {
         } = &*self.connection;
         let mut reservation = memory.requests.try_reserve(bytes, holder);
         if reservation.is_none() {
-            let buffered = bytes.min(REQUEST_WINDOW as usize);
+            let buffered = bytes.min(memory.request_window as usize);
             let _own = enter_backlog(backlog, buffered).ok_or_else(overloaded)?;
             let _shared = enter_backlog(&memory.backlog, buffered).ok_or_else(overloaded)?;
             let deadline = Instant::now() + WAIT_TIMEOUT;

@@ -19,6 +19,8 @@ impl Connection {
         }
         if frame.has(flag::ACK) && payload.is_empty() && self.unacknowledged_settings > 0 {
             self.unacknowledged_settings -= 1;
+            self.round_trip
+                .get_or_insert(self.now.saturating_sub(self.accepted_at));
             self.awaits_smaller_window_ack &= self.unacknowledged_settings > 0;
             return Ok(());
         }

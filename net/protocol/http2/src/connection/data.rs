@@ -32,7 +32,6 @@ impl Connection {
     ) -> Result<(), ConnectionError> {
         let length = frame.length;
         self.receive_window -= length as i64;
-        self.pending_window_update += length as u32;
         if self.receive_window < 0 {
             return Err(ConnectionError::flow_control(
                 "more DATA than the connection window",
@@ -261,22 +260,47 @@ impl Connection {
     /// Replenishes the connection window, in batches.
     #[inline]
     pub(super) fn credit_connection(&mut self) {
+        let used = i64::from(self.connection_window) - self.receive_window;
+        if used >= i64::from(self.config.connection_window / 2) {
+            self.raise_connection_window(self.connection_window as usize);
+        }
+    }
+
+    /// Raises the connection window to `bytes` once, if it is smaller and window updates are not paused.
+    #[doc(hidden)]
+    pub fn raise_connection_window(&mut self, bytes: usize) {
         // Until the client acknowledges smaller stream windows, only the connection window limits what it sends.
         let is_paused = self.window_updates_paused || self.awaits_smaller_window_ack;
-        if self.pending_window_update >= self.config.connection_window / 2 && !is_paused {
-            self.receive_window += i64::from(self.pending_window_update);
-            self.write_window_update(0, self.pending_window_update);
-            self.pending_window_update = 0;
+        let target_window = i64::try_from(bytes).unwrap_or(MAX_WINDOW).min(MAX_WINDOW);
+        let credit = target_window - self.receive_window;
+        if credit > 0 && !is_paused && self.error.is_none() {
+            self.receive_window = target_window;
+            self.write_window_update(0, credit as u32);
         }
+    }
+
+    /// Bytes that the client may still send on all streams together.
+    #[doc(hidden)]
+    #[inline]
+    pub fn connection_receive_window(&self) -> usize {
+        usize::try_from(self.receive_window).unwrap_or_default()
+    }
+
+    /// Like [`Connection::set_stream_window`], but may exceed the configured window, and also sets the size to which the connection
+    /// window is replenished. No stream's window may be so large that the increase takes it beyond 2^31-1.
+    #[doc(hidden)]
+    pub fn resize_windows(&mut self, stream_bytes: u32, connection_bytes: u32) {
+        self.config.stream_window = self.config.stream_window.max(stream_bytes);
+        self.set_stream_window(stream_bytes);
+        self.connection_window = connection_bytes;
+        self.credit_connection();
     }
 
     /// Stops or resumes replenishing the connection window. The application stops it when its memory for requests is exhausted.
     /// Data in flight, at most [`Config::connection_window`](super::Config::connection_window), still arrives.
     pub fn pause_window_updates(&mut self, paused: bool) {
         self.window_updates_paused = paused;
-        if self.error.is_none() {
-            self.credit_connection();
-        }
+        self.credit_connection();
     }
 
     /// Changes the initial receive window of all streams, open and future. Open streams are adjusted by the difference to the

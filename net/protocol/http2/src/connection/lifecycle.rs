@@ -100,12 +100,7 @@ impl Connection {
             self.config.stream_window,
             buffer,
         );
-        if self.pending_window_update > 0 {
-            buffer.extend(header(4, kind::WINDOW_UPDATE, 0, 0));
-            buffer.extend(self.pending_window_update.to_be_bytes());
-            self.receive_window += i64::from(self.pending_window_update);
-            self.pending_window_update = 0;
-        }
+        self.raise_connection_window(self.connection_window as usize);
     }
 
     /// Removes a stream and releases everything that is accounted to it.

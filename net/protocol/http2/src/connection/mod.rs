@@ -175,7 +175,8 @@ pub struct Connection {
     last_stream: u32,
 
     receive_window: i64,
-    pending_window_update: u32,
+    /// The size to which `receive_window` is replenished.
+    connection_window: u32,
     window_updates_paused: bool,
     /// The receive window of a new stream, as last announced.
     stream_window: u32,
@@ -183,6 +184,9 @@ pub struct Connection {
     unacknowledged_settings: u32,
     /// The client may not yet know that the stream windows were reduced.
     awaits_smaller_window_ack: bool,
+    /// When the server's preface was written, and how long the client took to acknowledge it.
+    accepted_at: Duration,
+    round_trip: Option<Duration>,
 
     peer: PeerSettings,
     encoder: ResponseEncoder,
@@ -222,11 +226,13 @@ impl Connection {
             ended: ClosedStreams::default(),
             last_stream: 0,
             receive_window: 65_535,
-            pending_window_update: config.connection_window - 65_535,
+            connection_window: config.connection_window,
             window_updates_paused: false,
             stream_window: config.stream_window,
             unacknowledged_settings: 1,
             awaits_smaller_window_ack: false,
+            accepted_at: now,
+            round_trip: None,
             peer: PeerSettings::default(),
             encoder: ResponseEncoder::new(),
             send_window: 65_535,
@@ -253,6 +259,13 @@ impl Connection {
     /// Whether the stream is still open.
     pub fn is_open(&self, stream: StreamHandle) -> bool {
         self.streams.get(stream).is_some()
+    }
+
+    /// The time that the client took to acknowledge the server's first SETTINGS; `None` until it has.
+    #[doc(hidden)]
+    #[inline]
+    pub fn round_trip(&self) -> Option<Duration> {
+        self.round_trip
     }
 
     /// Why the connection was closed, if it was.
