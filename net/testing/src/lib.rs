@@ -23,6 +23,7 @@ pub mod ports;
 pub mod process;
 pub mod programs;
 pub mod random;
+pub mod router;
 pub mod scheduler;
 pub mod server;
 pub mod session;

@@ -24,6 +24,8 @@ mod deploy;
 #[cfg(test)]
 mod differential;
 #[cfg(test)]
+mod distance;
+#[cfg(test)]
 mod elections;
 #[cfg(test)]
 mod faults;
