@@ -9,3 +9,5 @@ pub use reeve_client::{
     insecure_tls_config, is_unavailable,
 };
 pub use snapshot::save_snapshot;
+#[doc(hidden)]
+pub use snapshot::{SnapshotError, try_save_snapshot};

@@ -1,5 +1,6 @@
 //! A stream of requests and responses with one member.
 
+use super::error_text::with_etcd_code;
 use super::{Client, Leader, decode_error};
 use bytes::Bytes;
 use prost::Message;
@@ -8,6 +9,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Status, Streaming};
 
+#[derive(Debug)]
 pub(super) struct Duplex {
     /// The index of the endpoint that serves the stream.
     pub(super) endpoint: usize,
@@ -42,13 +44,13 @@ impl Duplex {
 
     /// This is cancel-safe.
     pub(super) async fn receive<T: Message + Default>(&mut self) -> Result<T, Status> {
-        let bytes = self.responses.message().await?;
+        let bytes = self.responses.message().await.map_err(with_etcd_code)?;
         let bytes = bytes.ok_or_else(|| Status::unavailable("the stream has ended"))?;
         T::decode(bytes).map_err(decode_error)
     }
 
-    /// Receives the response to the first request, within the request timeout.
-    pub(super) async fn first_response<T: Message + Default>(
+    /// Receives the response to a request, within the request timeout.
+    pub(super) async fn response<T: Message + Default>(
         &mut self,
         client: &Client,
     ) -> Result<T, Status> {

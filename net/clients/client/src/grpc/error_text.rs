@@ -24,9 +24,9 @@ pub enum ConnectError {
 /// No endpoint was reachable before the deadline. Holds the last connection error.
 #[derive(Debug, thiserror::Error)]
 #[error("{DEADLINE_EXCEEDED} ({0})")]
-pub(crate) struct Unreachable(pub(crate) String);
+pub(crate) struct Unreachable(pub(crate) String, #[source] pub(crate) Option<Incompatible>);
 
-/// Every endpoint responded with the wrong protocol or certificate.
+/// No endpoint was usable, and at least one responded with the wrong protocol or certificate.
 #[derive(Debug, thiserror::Error)]
 #[error("the handshake failed")]
 pub(crate) struct Incompatible;
@@ -36,6 +36,30 @@ const TRUNCATIONS: [&str; 2] = [
     "protocol error: missing grpc-status trailer",
     "Unexpected EOF decoding stream",
 ];
+
+/// The codes of the errors that clients react to, by the start of their text.
+const ETCD_CODES: [(&str, Code); 11] = [
+    ("etcdserver: no leader", Code::Unavailable),
+    ("etcdserver: leader changed", Code::Unavailable),
+    ("etcdserver: request timed out", Code::Unavailable),
+    ("etcdserver: server stopped", Code::Unavailable),
+    ("etcdserver: request cancel", Code::Cancelled),
+    ("etcdserver: invalid auth token", Code::Unauthenticated),
+    ("etcdserver: permission denied", Code::PermissionDenied),
+    ("etcdserver: requested lease not found", Code::NotFound),
+    ("etcdserver: lease already exists", Code::FailedPrecondition),
+    ("etcdserver: request is too large", Code::InvalidArgument),
+    ("etcdserver: too many operations", Code::InvalidArgument),
+];
+
+/// Restores the code of an error that has passed etcd's gRPC proxy, or that was sent as text.
+pub(crate) fn with_etcd_code(status: Status) -> Status {
+    let mut codes = ETCD_CODES.iter();
+    match codes.find(|(text, _)| status.message().starts_with(text)) {
+        Some((_, code)) if status.code() == Code::Unknown => Status::new(*code, status.message()),
+        _ => status,
+    }
+}
 
 /// Whether the request failed because the server was unreachable or unavailable, or because the connection broke.
 #[must_use]

@@ -28,6 +28,7 @@ pub enum LeaseError {
 #[derive(Clone, Copy, Debug)]
 struct Renewal {
     sent_at: Instant,
+    received_at: Instant,
     ttl: Duration,
 }
 
@@ -39,6 +40,11 @@ impl Renewal {
     fn interval(self) -> Duration {
         self.ttl / 3
     }
+
+    /// etcd's gRPC proxy responds only after its own next renewal. Counting from the response keeps in step with it.
+    fn next_due(self) -> Instant {
+        (self.received_at + self.interval()).min(self.sent_at + self.ttl / 2)
+    }
 }
 
 /// Renews a lease three times per TTL. It logs in again and moves to another endpoint as needed.
@@ -47,6 +53,9 @@ pub struct LeaseKeeper<'a> {
     client: &'a Client,
     id: i64,
     last: Option<Renewal>,
+    has_renewed: bool,
+    /// The stream of the last renewal. etcd counts each stream that a client cancels as a failed request.
+    stream: Option<Duplex>,
 }
 
 impl<'a> LeaseKeeper<'a> {
@@ -57,6 +66,8 @@ impl<'a> LeaseKeeper<'a> {
             client,
             id,
             last: None,
+            has_renewed: false,
+            stream: None,
         }
     }
 
@@ -67,7 +78,8 @@ impl<'a> LeaseKeeper<'a> {
     }
 
     /// Waits until a renewal is due, and retries it until the lease may have expired. The first call, and a call after an error,
-    /// renew at once and retry for the request timeout. This is cancel-safe.
+    /// renew at once and retry for the request timeout. With [`Client::retrying_for`], that timeout applies until the first
+    /// renewal. This is cancel-safe.
     ///
     /// # Errors
     /// [`LeaseError`].
@@ -79,7 +91,12 @@ impl<'a> LeaseKeeper<'a> {
             Ok((_, response)) if response.ttl <= 0 => Err(LeaseError::NotFound),
             Ok((sent_at, response)) => {
                 let ttl = Duration::from_secs(response.ttl.unsigned_abs()).min(UNLIMITED);
-                self.last = Some(Renewal { sent_at, ttl });
+                self.last = Some(Renewal {
+                    sent_at,
+                    received_at: Instant::now(),
+                    ttl,
+                });
+                self.has_renewed = true;
                 Ok(response)
             }
             Err(status) if self.client.should_retry(&status) => Err(LeaseError::Overdue(status)),
@@ -87,11 +104,19 @@ impl<'a> LeaseKeeper<'a> {
         }
     }
 
-    async fn retry_when_due(&self) -> Result<(Instant, LeaseKeepAliveResponse), Status> {
+    #[cfg(test)]
+    pub(super) fn make_renewal_due(&mut self) {
+        self.last = None;
+    }
+
+    async fn retry_when_due(&mut self) -> Result<(Instant, LeaseKeepAliveResponse), Status> {
         let mut backoff = match self.last {
             Some(last) => {
-                sleep_until(last.sent_at + last.interval()).await;
+                sleep_until(last.next_due()).await;
                 Backoff::until(last.expiry())
+            }
+            None if self.client.awaits_start && !self.has_renewed => {
+                Backoff::new(self.client.retry_timeout)
             }
             None => Backoff::new(self.client.request_timeout),
         };
@@ -119,15 +144,29 @@ impl<'a> LeaseKeeper<'a> {
         }
     }
 
-    async fn attempt(&self) -> Result<(Instant, LeaseKeepAliveResponse), Status> {
+    async fn attempt(&mut self) -> Result<(Instant, LeaseKeepAliveResponse), Status> {
+        // A stream is kept only after its response, so that a late response cannot pass for that of a later request.
+        let open = self.stream.take();
+
         // The wait for a connection must not count against the new TTL.
         self.client.log_in().await?;
-        self.client.ready().await?;
+        let (endpoint, _) = self.client.ready().await?;
 
         let sent_at = Instant::now();
-        let path = lease_methods::LEASE_KEEP_ALIVE;
         let request = LeaseKeepAliveRequest { id: self.id };
-        let mut stream = Duplex::open(self.client, path, &request, Leader::Optional).await?;
-        Ok((sent_at, stream.first_response(self.client).await?))
+        let mut stream = match open {
+            Some(stream) if stream.endpoint == endpoint => {
+                stream.send(&request);
+                stream
+            }
+            _ => {
+                let path = lease_methods::LEASE_KEEP_ALIVE;
+                Duplex::open(self.client, path, &request, Leader::Optional).await?
+            }
+        };
+
+        let response = stream.response(self.client).await?;
+        self.stream = Some(stream);
+        Ok((sent_at, response))
     }
 }

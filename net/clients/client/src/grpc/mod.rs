@@ -25,12 +25,14 @@ pub use lease::{LeaseError, LeaseKeeper};
 #[doc(hidden)]
 pub use no_proxy::is_direct;
 pub use raw::Raw;
+#[doc(hidden)]
+pub use tonic::Status;
 pub use watch::{Watch, WatchStream};
 
 use crate::Connection;
 use bytes::Bytes;
 use endpoint::Endpoint;
-use error_text::{Incompatible, Unreachable};
+use error_text::{Incompatible, Unreachable, with_etcd_code};
 use prost::Message;
 use reeve_api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, auth_methods};
 use std::cell::{Cell, RefCell};
@@ -43,7 +45,7 @@ use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status, Streaming};
+use tonic::{Code, Request, Streaming};
 
 /// How long temporary failures are retried by default.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -90,6 +92,8 @@ pub struct Client {
     /// Timeout for connecting to any of the endpoints.
     connect_timeout: Duration,
     retry_timeout: Duration,
+    /// Whether failures are retried before the cluster has responded.
+    awaits_start: bool,
     warn: Option<fn(&str)>,
     warned_at: Cell<Option<Instant>>,
     largest_request: usize,
@@ -126,6 +130,7 @@ impl Client {
             request_timeout: connection.limit,
             connect_timeout: connection.limit,
             retry_timeout: RETRY_TIMEOUT,
+            awaits_start: false,
             warn: None,
             warned_at: Cell::new(None),
             largest_request: connection.largest_request,
@@ -146,8 +151,11 @@ impl Client {
         Ok(client)
     }
 
-    /// Obtains a token if a user is configured and has not been authenticated yet.
-    async fn log_in(&self) -> Result<(), Status> {
+    /// Obtains a token if a user is configured and has not been authenticated yet. Requests do this on their own.
+    ///
+    /// # Errors
+    /// See [`Client::call`].
+    pub async fn log_in(&self) -> Result<(), Status> {
         let Some((name, password)) = self.login.clone() else {
             return Ok(());
         };
@@ -204,7 +212,7 @@ impl Client {
             .await
     }
 
-    /// Like [`Client::call`], but retries while the cluster is unavailable, provided that it has responded to this client before.
+    /// Like [`Client::call`], but retries while the cluster is unavailable; see [`Client::should_retry`].
     /// Use it for idempotent requests in long-running jobs. A response over the size limit fails with [`Code::OutOfRange`] before
     /// it is buffered.
     ///
@@ -350,6 +358,7 @@ impl Client {
             let text = format!("no response within {:?}", self.request_timeout);
             Err(Status::deadline_exceeded(text))
         });
+        let response = response.map_err(with_etcd_code);
         if response.as_ref().is_err_and(is_endpoint_failure) {
             self.fail_over(index);
         }
@@ -360,12 +369,17 @@ impl Client {
     async fn ready(&self) -> Result<(usize, Grpc<Channel>), Status> {
         let last_error = RefCell::new(String::new());
         let last_error = &last_error;
+        let is_incompatible = &Cell::new(false);
         let attempt = |index: usize| async move {
             match self.endpoints[index].grpc().await {
                 Ok(grpc) => Ok((index, grpc)),
                 Err(failure) => {
                     self.endpoints[index].disconnect();
-                    last_error.replace(failure.text);
+                    // A wrong certificate explains more than another member that is down.
+                    if !failure.is_retryable || !is_incompatible.get() {
+                        last_error.replace(failure.text);
+                        is_incompatible.set(!failure.is_retryable);
+                    }
                     Err(failure.is_retryable)
                 }
             }
@@ -379,7 +393,7 @@ impl Client {
                     Err(is_retryable) if self.waits_for_server && is_retryable.contains(&true) => {
                         sleep(RETRY_DELAY).await;
                     }
-                    Err(is_retryable) => return Err(is_retryable.contains(&true)),
+                    Err(_) => return Err(()),
                 }
             }
         };
@@ -391,9 +405,9 @@ impl Client {
                     .max_encoding_message_size(usize::MAX);
                 Ok((index, grpc))
             }
-            Ok(Err(is_retryable)) => {
+            Ok(Err(())) => {
                 let mut status = Status::unavailable(last_error.take());
-                if !is_retryable {
+                if is_incompatible.get() {
                     status.set_source(Arc::new(Incompatible));
                 }
                 Err(status)
@@ -403,7 +417,8 @@ impl Client {
                 if reason.is_empty() {
                     reason = format!("{}: i/o timeout", self.endpoints[self.current.get()].name);
                 }
-                let unreachable = Unreachable(reason);
+                let unreachable =
+                    Unreachable(reason, is_incompatible.get().then_some(Incompatible));
                 let mut status = Status::deadline_exceeded(unreachable.to_string());
                 status.set_source(Arc::new(unreachable));
                 Err(status)

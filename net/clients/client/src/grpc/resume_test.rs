@@ -14,9 +14,11 @@ use std::sync::Mutex;
 enum Step {
     Send(Vec<u8>),
     End(Code),
+    /// Ends the stream with the code `Unknown` and this text.
+    Fail(&'static str),
     Disconnect,
 }
-use Step::{Disconnect, End};
+use Step::{Disconnect, End, Fail};
 
 #[derive(Default)]
 struct Script {
@@ -24,6 +26,7 @@ struct Script {
     reactions: VecDeque<Vec<Step>>,
     /// The endpoint and the message of each request.
     requests: Vec<(usize, Vec<u8>)>,
+    streams: usize,
 }
 
 fn follow(script: &Mutex<Script>, endpoint: usize, mut socket: TcpStream) -> io::Result<()> {
@@ -36,6 +39,7 @@ fn follow(script: &Mutex<Script>, endpoint: usize, mut socket: TcpStream) -> io:
             .receive(Duration::ZERO, &buffer[..count], &mut events)
             .map_err(io::Error::other)?;
         for event in events.drain(..) {
+            script.lock().unwrap().streams += usize::from(matches!(event, Event::Request { .. }));
             let Event::Data { stream, piece, .. } = event else {
                 continue;
             };
@@ -55,6 +59,7 @@ fn follow(script: &Mutex<Script>, endpoint: usize, mut socket: TcpStream) -> io:
                         assert!(connection.send_message(stream, &[&bytes]).unwrap())
                     }
                     End(code) => connection.send_trailers(stream, code as u32, "").unwrap(),
+                    Fail(text) => connection.send_trailers(stream, 2, text).unwrap(),
                     Disconnect => return Ok(()),
                 }
             }
@@ -104,7 +109,10 @@ fn response(revision: i64, change: impl FnOnce(&mut pb::WatchResponse)) -> Step 
 }
 
 fn created(revision: i64) -> Step {
-    response(revision, |response| response.created = true)
+    response(revision, |response| {
+        response.created = true;
+        response.watch_id = 1;
+    })
 }
 
 /// A response with only a header is valid for any method.
@@ -261,4 +269,80 @@ async fn only_a_repeatable_request_is_resent_after_a_broken_connection() {
         .await
         .unwrap_err();
     assert_eq!(status.code(), Code::Unknown);
+}
+
+#[tokio::test]
+async fn a_server_that_ignores_the_watch_id_gets_no_progress_request() {
+    let (client, script) = cluster(&[&[response(1, |response| response.created = true)]]);
+    let mut watch = Watch::new(&client, Default::default());
+    watch.request_progress();
+
+    // Each wait spans several idle intervals.
+    let mut waits_since_creation = 0;
+    while waits_since_creation < 2 {
+        let waited = timeout(Duration::from_millis(300), watch.next()).await;
+        assert!(waited.is_err());
+        waits_since_creation += usize::from(watch.supports_progress().is_some());
+    }
+    assert_eq!(watch.supports_progress(), Some(false));
+    assert_eq!(script.lock().unwrap().requests.len(), 1);
+}
+
+#[tokio::test]
+async fn renewals_share_a_stream_until_the_member_sends_the_client_away() {
+    let not_primary = [Fail("not a primary lessor")];
+    let (client, script) = cluster(&[&renewed(600), &renewed(600), &not_primary, &renewed(600)]);
+    let mut keeper = LeaseKeeper::new(&client, 1);
+    for streams in [1, 1, 2] {
+        keeper.renew().await.unwrap();
+        assert_eq!(script.lock().unwrap().streams, streams);
+        keeper.make_renewal_due();
+    }
+
+    let requests = &script.lock().unwrap().requests;
+    assert_ne!(requests[2].0, requests[3].0);
+}
+
+#[tokio::test]
+async fn the_first_request_is_retried_only_by_a_client_that_awaits_the_start() {
+    // etcd's gRPC proxy drops the code.
+    let no_leader = [Fail("etcdserver: no leader")];
+    let wrong_password = [Fail("etcdserver: authentication failed")];
+    let (client, _) = cluster(&[&no_leader, &no_leader, &unary(1), &wrong_password]);
+    let read = async |client: &Client| {
+        let path = pb::kv_methods::RANGE;
+        let outcome = client.call_with_retry(path, &(), usize::MAX).await;
+        outcome.map(drop).map_err(|status| status.code())
+    };
+
+    assert_eq!(read(&client).await, Err(Code::Unavailable));
+    let client = client.retrying_for(Duration::from_secs(600));
+    assert_eq!(read(&client).await, Ok(()));
+    assert_eq!(read(&client).await, Err(Code::Unknown));
+}
+
+#[tokio::test]
+async fn a_failed_handshake_is_final_although_another_endpoint_is_down() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let down = tokio::net::TcpSocket::new_v4().unwrap();
+    down.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let endpoints = [listener.local_addr(), down.local_addr()]
+        .map(|address| format!("https://{}", address.unwrap()));
+    std::thread::spawn(move || {
+        for mut socket in listener.incoming().map_while(Result::ok) {
+            let _ = socket.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
+            let _ = io::copy(&mut socket, &mut io::sink());
+        }
+    });
+
+    let connection = Connection {
+        skips_verification: true,
+        limit: Duration::from_millis(500),
+        ..Connection::default()
+    };
+    let client = Client::new(&connection, &endpoints).unwrap();
+    let client = client.retrying_forever();
+    let call = client.call_with_retry(pb::kv_methods::RANGE, &(), usize::MAX);
+    let status = timeout(Duration::from_secs(60), call).await.unwrap();
+    assert!(status.unwrap_err().message().contains(&endpoints[0]));
 }

@@ -15,8 +15,9 @@ const FIRST_WARNING_DELAY: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Temporary errors that etcd sends with the code `Unknown`.
-const TEMPORARY_TEXTS: [&str; 5] = [
+const TEMPORARY_TEXTS: [&str; 6] = [
     "etcdserver: too many requests",
+    "not a primary lessor",
     "raft proposal dropped",
     "raft: stopped",
     "context canceled",
@@ -31,11 +32,18 @@ pub(super) fn is_temporary(status: &Status) -> bool {
 }
 
 impl Client {
-    /// Makes retries and watches wait for the cluster without a time limit, even if it has never responded.
+    /// Makes retries and watches wait for the cluster for up to `timeout`, from the first request on.
     #[must_use]
-    pub fn retrying_forever(mut self) -> Self {
-        self.retry_timeout = UNLIMITED;
+    pub fn retrying_for(mut self, timeout: Duration) -> Self {
+        self.retry_timeout = timeout;
+        self.awaits_start = true;
         self
+    }
+
+    /// Like [`Client::retrying_for`], without a time limit.
+    #[must_use]
+    pub fn retrying_forever(self) -> Self {
+        self.retrying_for(UNLIMITED)
     }
 
     /// Calls `warn` with a line of text when the client has been retrying for a second, and then every 30 seconds.
@@ -45,14 +53,15 @@ impl Client {
         self
     }
 
-    /// Whether a failure is worth waiting out. Until the cluster has responded, wrong settings are the likelier cause.
+    /// Whether a failure is worth waiting out. Until the cluster has responded, that takes [`Client::retrying_for`], and a wrong
+    /// protocol or certificate is final.
     #[must_use]
     pub fn should_retry(&self, status: &Status) -> bool {
         if status.message() == NOT_FOR_LEARNER {
             return self.endpoints.len() > 1;
         }
 
-        let awaits_start = self.retry_timeout == UNLIMITED && !is_caused_by::<Incompatible>(status);
+        let awaits_start = self.awaits_start && !is_caused_by::<Incompatible>(status);
         is_temporary(status) && (self.has_responded.get() || awaits_start)
     }
 

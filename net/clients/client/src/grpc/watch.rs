@@ -1,7 +1,8 @@
 //! A watch that outlives its streams.
 
 use super::duplex::Duplex;
-use super::retry::Backoff;
+use super::error_text::with_etcd_code;
+use super::retry::{Backoff, is_temporary};
 use super::{Client, Leader};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{
@@ -18,6 +19,9 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 100 } else
 
 /// The watch ID in the response to a progress request.
 const ALL_WATCHES: i64 = -1;
+
+/// The ID that a watch asks for. etcd's gRPC proxy ignores it, and nothing else tells that proxy from a member.
+const OWN_WATCH_ID: i64 = 1;
 
 const PROGRESS: WatchRequest = WatchRequest {
     request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})),
@@ -36,6 +40,7 @@ async fn open(
 
 /// A watch that ends with its stream, for a caller that has its own rules for resuming.
 #[doc(hidden)]
+#[derive(Debug)]
 pub struct WatchStream(Duplex);
 
 impl WatchStream {
@@ -44,6 +49,16 @@ impl WatchStream {
         open(client, request, Leader::Optional)
             .await
             .map(WatchStream)
+    }
+
+    /// Sends the request and waits for its confirmation. A refusal is an error, which [`Client::retry`] can judge.
+    pub async fn create(client: &Client, request: WatchCreateRequest) -> Result<Self, Status> {
+        let mut stream = open(client, request, Leader::Optional).await?;
+        let response: WatchResponse = stream.response(client).await?;
+        if response.canceled {
+            return Err(refusal(&response.cancel_reason));
+        }
+        Ok(WatchStream(stream))
     }
 
     /// The next response. This is cancel-safe.
@@ -83,13 +98,17 @@ impl Position {
 
     /// Makes one attempt to create the watch.
     async fn create(&self, client: &Client) -> Result<(Duplex, WatchResponse), Status> {
+        let request = WatchCreateRequest {
+            watch_id: OWN_WATCH_ID,
+            ..self.request.clone()
+        };
         // A member that is cut off from the leader would look like a cluster without writes.
-        let mut stream = open(client, self.request.clone(), Leader::Required).await?;
-        let response: WatchResponse = stream.first_response(client).await?;
+        let mut stream = open(client, request, Leader::Required).await?;
+        let response: WatchResponse = stream.response(client).await?;
 
         if response.canceled {
             let refusal = refusal(&response.cancel_reason);
-            if client.max_auth_retries(&refusal) > 0 {
+            if client.max_auth_retries(&refusal) > 0 || is_temporary(&refusal) {
                 return Err(refusal);
             }
         } else {
@@ -140,8 +159,9 @@ impl Position {
 fn refusal(reason: &str) -> Status {
     match reason.split_once(" desc = ") {
         Some((code, text)) if code.ends_with("Unauthenticated") => Status::unauthenticated(text),
-        Some((_, text)) => Status::unknown(text),
-        None => Status::unknown(reason),
+        Some((code, text)) if code.ends_with("Unavailable") => Status::unavailable(text),
+        Some((_, text)) => with_etcd_code(Status::unknown(text)),
+        None => with_etcd_code(Status::unknown(reason)),
     }
 }
 
@@ -199,6 +219,8 @@ pub struct Watch<'a> {
     idle_since: Option<Instant>,
     /// Whether the caller waits for the response to a progress request.
     wants_progress: bool,
+    /// False for etcd's gRPC proxy, which logs an error for each progress request. Old releases of it crash.
+    accepts_progress_requests: bool,
 }
 
 impl<'a> Watch<'a> {
@@ -218,13 +240,27 @@ impl<'a> Watch<'a> {
             backoff: None,
             idle_since: None,
             wants_progress: false,
+            accepts_progress_requests: false,
         }
     }
 
-    /// Requests a progress notification. The server ignores the request while it has past events to send.
+    /// Requests a progress notification. The server ignores the request while it has past events to send, and etcd's gRPC
+    /// proxy never gets it.
     pub fn request_progress(&mut self) {
         self.wants_progress = true;
-        if let State::Open(stream) = &self.state {
+        self.send_progress_request();
+    }
+
+    /// Whether the server responds to progress requests. `None` while the watch is not connected.
+    #[must_use]
+    pub fn supports_progress(&self) -> Option<bool> {
+        matches!(self.state, State::Open(_)).then_some(self.accepts_progress_requests)
+    }
+
+    fn send_progress_request(&self) {
+        if let State::Open(stream) = &self.state
+            && self.accepts_progress_requests
+        {
             stream.send(&PROGRESS);
         }
     }
@@ -235,9 +271,12 @@ impl<'a> Watch<'a> {
     /// The failure is not temporary or has outlasted the client's retries, or an earlier response has canceled the watch.
     pub async fn next(&mut self) -> Result<WatchResponse, Status> {
         loop {
-            let Some(response) = self.step().await? else {
+            let Some(mut response) = self.step().await? else {
                 continue;
             };
+            if response.watch_id != ALL_WATCHES {
+                response.watch_id = self.position.request.watch_id;
+            }
             if response.canceled {
                 self.state = State::Ended(Status::failed_precondition("the watch was canceled"));
                 return Ok(response);
@@ -261,11 +300,12 @@ impl<'a> Watch<'a> {
                 let created = connecting.await;
                 let created =
                     created.inspect_err(|status| self.state = State::Ended(status.clone()))?;
-                if self.wants_progress {
-                    created.stream.send(&PROGRESS);
-                }
                 self.state = State::Open(created.stream);
                 self.backoff = Some(created.backoff);
+                self.accepts_progress_requests = created.response.watch_id == OWN_WATCH_ID;
+                if self.wants_progress {
+                    self.send_progress_request();
+                }
                 return Ok(Some(created.response));
             }
         };
@@ -284,7 +324,7 @@ impl<'a> Watch<'a> {
                 self.state =
                     State::connecting(self.client, self.position.clone(), backoff, Some(status));
             }
-            Err(_) => stream.send(&PROGRESS),
+            Err(_) => self.send_progress_request(),
         }
         Ok(None)
     }
