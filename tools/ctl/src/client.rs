@@ -15,22 +15,41 @@ use tonic::{Status, Streaming};
 
 pub(crate) use reeve_cli::client::UNLIMITED;
 
+/// How long a bulk command, which ends by itself, waits for the cluster.
+pub(crate) const BULK_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A client of one cluster. It connects on first use.
 pub(crate) struct Client(client::Client);
 
 impl Client {
     /// Creates a client for these endpoints, and logs in if a user is configured.
     pub(crate) async fn new(globals: &Globals, endpoints: &[String]) -> Result<Self, Failure> {
+        let client = Client::before_login(globals, endpoints)?;
+        client.0.log_in().await.map_err(login_failure)?;
+        Ok(client)
+    }
+
+    /// Like [`Client::new`], for a long-running command: from the login on, it waits out outages of up to `timeout`.
+    pub(crate) async fn retrying(
+        globals: &Globals,
+        endpoints: &[String],
+        timeout: Duration,
+    ) -> Result<Self, Failure> {
+        let client = Client::before_login(globals, endpoints)?.0;
+        let client = client.retrying_for(timeout);
+        let login = client.retry(async || client.log_in().await).await;
+        login.map_err(login_failure)?;
+        Ok(Client(client))
+    }
+
+    /// A client that logs in with its first request.
+    pub(crate) fn before_login(globals: &Globals, endpoints: &[String]) -> Result<Self, Failure> {
         globals.check_files()?;
-        let client = client::Client::connect(&connection(globals)?, endpoints).await;
-        let client = client.map_err(|error| match error {
-            ConnectError::Settings(text) => Failure::arguments(text),
-            error @ ConnectError::NoEndpoint => {
-                Failure::error(error.to_string()).into_connection_error()
-            }
-            ConnectError::Login(status) => Failure::from(status).into_connection_error(),
-        })?;
-        Ok(Client(client.with_warnings(print_stderr)))
+        match client::Client::new(&connection(globals)?, endpoints) {
+            Ok(client) => Ok(Client(client.with_warnings(print_stderr))),
+            Err(ConnectError::Settings(text)) => Err(Failure::arguments(text)),
+            Err(error) => Err(Failure::error(error.to_string()).into_connection_error()),
+        }
     }
 
     /// A client that connects on first use and fails at once if no endpoint is up. A `token` overrides the flags' credentials.
@@ -137,6 +156,10 @@ impl From<client::Client> for Client {
     fn from(client: client::Client) -> Self {
         Client(client)
     }
+}
+
+fn login_failure(status: Status) -> Failure {
+    Failure::from(status).into_connection_error()
 }
 
 /// The connection settings from the flags.

@@ -23,6 +23,7 @@ mod member;
 mod mirror;
 mod offline;
 mod pages;
+mod past_events;
 mod queue;
 mod rates;
 mod records;
@@ -41,6 +42,7 @@ use crate::failure::Failure;
 use crate::key_range::{interval, prefix_end};
 use crate::options::{Command, Globals, Options, SnapshotCommand, global_options_help, program};
 use crate::output::{print, print_stderr};
+use crate::pipe::while_open;
 use std::path::Path;
 
 /// The etcdctl version that this client is compatible with.
@@ -56,7 +58,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::Del(delete) => keys::delete(context, &delete).await,
         Command::Compaction { physical, args } => keys::compact(context, physical, &args).await,
         Command::Txn { interactive, args } => txn::txn(context, interactive, &args).await,
-        Command::Watch(watch) => watch::watch(context, watch).await,
+        Command::Watch(watch) => while_open(watch::watch(context, watch)).await,
         Command::Lease { command } => lease::run(context, command).await,
         Command::Member { command } => member::run(context, command).await,
         Command::Endpoint { cluster, command } => endpoint::run(context, cluster, command).await,
@@ -81,8 +83,10 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::Export(options) => export::export(context, &options).await,
         Command::Import(options) => import::import(context, &options).await,
         Command::Du(options) => usage::usage(context, &options).await,
-        Command::Top(options) if options.clients => clients::clients(context, &options).await,
-        Command::Top(options) => rates::rates(context, &options).await,
+        Command::Top(options) if options.clients => {
+            while_open(clients::clients(context, &options)).await
+        }
+        Command::Top(options) => while_open(rates::rates(context, &options)).await,
         Command::History { args } => history::history(context, &args).await,
         Command::Doctor(options) => crate::doctor::doctor(context, &options).await,
         Command::Console(options) => crate::console::serve(context, &options).await,

@@ -17,7 +17,7 @@ use crate::go_json::{OrderedObject, escaped};
 use crate::options::{Doctor, Format};
 use crate::output::{Text, columns, print};
 use reeve_cli::human_bytes;
-use reeve_doctor::{ClusterState, Finding, Member, Severity};
+use reeve_doctor::{ClusterState, Finding, Member, Severity, metrics, reported};
 
 pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Failure> {
     let display = context.display()?;
@@ -79,7 +79,7 @@ fn row(cluster_state: &ClusterState, member: &Member) -> [String; 9] {
     [
         format!("{:x}", member.id),
         role.to_owned(),
-        status.map_or_else(unknown, |status| status.version.clone()),
+        status.map_or_else(unknown, |status| version(member, &status.version)),
         status.map_or_else(unknown, |status| bytes(status.db_size_in_use)),
         status.map_or_else(unknown, |status| match status.db_size_quota {
             ..=0 => "none".to_owned(),
@@ -92,6 +92,16 @@ fn row(cluster_state: &ClusterState, member: &Member) -> [String; 9] {
         fsync.unwrap_or_else(unknown),
         member.display_name(),
     ]
+}
+
+/// In its status, Reeve reports the etcd version that it is compatible with.
+fn version(member: &Member, etcd_version: &str) -> String {
+    let text = member.metrics().unwrap_or_default();
+    let sample = metrics::lines(text, reported::REEVE_VERSION).next();
+    match sample.and_then(|(labels, _)| metrics::label(labels, "version")) {
+        Some(version) => format!("Reeve {}", reeve_cli::escape_controls(version)),
+        None => etcd_version.to_owned(),
+    }
 }
 
 /// Formats a clock offset at the precision of its measurement.

@@ -21,6 +21,8 @@ const BAD_FEATURE: u8 = 4;
 const INTERRUPTED: u8 = 5;
 const BAD_FILE: u8 = 6;
 const BAD_ARGUMENTS: u8 = 128;
+/// What a shell reports for a program that SIGPIPE has ended, as it ends etcdctl.
+pub(crate) const CLOSED_PIPE: u8 = 141;
 
 impl Failure {
     fn new(code: u8, text: impl Into<String>) -> Self {
@@ -66,6 +68,11 @@ impl Failure {
     /// Exits with this code without printing anything more.
     pub(crate) fn silent(code: u8) -> Self {
         Self::new(code, "")
+    }
+
+    /// Nothing reads the output any more.
+    pub(crate) fn closed_pipe() -> Self {
+        Self::silent(CLOSED_PIPE)
     }
 
     /// Wraps the message as `context (message)`.

@@ -13,6 +13,8 @@ mod go_text;
 mod key_range;
 mod options;
 mod output;
+mod pipe;
+mod program_name;
 mod progress;
 mod response;
 mod ttl;

@@ -9,6 +9,7 @@ pub(crate) use simple::{member_row, role};
 use crate::failure::Failure;
 use crate::go_json;
 use crate::options::{Format, Globals};
+use crate::program_name::is_etcdctl;
 use crate::response::RawResponse;
 use prost::Message;
 use std::io::Write as _;
@@ -24,7 +25,7 @@ impl Text {
         self.0.push(b'\n');
     }
 
-    /// Writes the text to stdout. Errors, such as a closed pipe, are ignored.
+    /// Writes the text to stdout. Errors are ignored, so that work with side effects is completed; see [`crate::pipe`].
     pub(crate) fn print(&self) {
         let mut out = std::io::stdout().lock();
         let _ = out.write_all(&self.0).and_then(|()| out.flush());
@@ -49,9 +50,10 @@ pub(crate) fn terminal() -> Option<(usize, usize)> {
     (columns > 0).then_some((lines.into(), columns.into()))
 }
 
-/// Renders a table in etcdctl's style. If the terminal is too narrow, each row becomes a list of names and values.
+/// Renders a table in etcdctl's style. If `reevectl`'s terminal is too narrow, each row becomes a list of names and values.
 pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
-    let columns = terminal().map_or(usize::MAX, |(_, columns)| columns);
+    let terminal = terminal().filter(|_| !is_etcdctl());
+    let columns = terminal.map_or(usize::MAX, |(_, columns)| columns);
     fit_table(header, rows, columns)
 }
 

@@ -1,14 +1,14 @@
 //! `top --clients`: shows the load that each client connection causes.
 
 use super::Context;
-use super::endpoint::endpoints;
 use super::rates::print_screen;
-use crate::client::Client;
+use crate::client::{Client, UNLIMITED};
 use crate::failure::Failure;
 use crate::go_json::{OrderedObject, escaped};
 use crate::options::{Format, Top};
 use crate::output::{columns, print, print_stderr, terminal};
 use reeve_api::clientspb::{self as pb, clients_methods};
+use reeve_api::etcdserverpb::{MemberListRequest, MemberListResponse, cluster_methods};
 use reeve_cli::{human_bytes, join_all};
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -169,11 +169,13 @@ pub(super) async fn clients(context: &Context, top: &Top) -> Result<(), Failure>
     if !matches!(display.format, Format::Simple | Format::Json) {
         return Err(display.unsupported());
     }
+
     let mut members = Vec::new();
     for endpoint in endpoints(context, top.cluster).await? {
-        let client = Client::new(&context.globals, std::slice::from_ref(&endpoint)).await?;
-        members.push((endpoint, client.without_timeout()));
+        let client = Client::before_login(&context.globals, std::slice::from_ref(&endpoint))?;
+        members.push((endpoint, client.retrying_forever().without_timeout()));
     }
+
     let limit = top.grouping.limit.min(MAX_ROWS);
     let request = pb::SampleRequest {
         milliseconds: interval.as_millis() as u32,
@@ -199,6 +201,23 @@ pub(super) async fn clients(context: &Context, top: &Top) -> Result<(), Failure>
         }
     }
     Ok(())
+}
+
+/// The configured endpoints, or with `cluster` those of all members.
+async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<String>, Failure> {
+    if !cluster {
+        return Ok(context.globals.endpoints.clone());
+    }
+
+    let (client, _) = context.connect_retrying(UNLIMITED).await?;
+    let request = MemberListRequest { linearizable: true };
+    let response = client.call_with_retry(cluster_methods::MEMBER_LIST, &request, usize::MAX);
+    let members = response
+        .await?
+        .read::<MemberListResponse>()?
+        .members
+        .into_iter();
+    Ok(members.flat_map(|member| member.client_ur_ls).collect())
 }
 
 /// Samples all members at once. If none responds, tries again unless every failure is final.

@@ -5,7 +5,7 @@
 
 use super::Context;
 use super::pages::{Pages, count, size};
-use crate::client::Client;
+use crate::client::{BULK_RETRY_TIMEOUT, Client};
 use crate::failure::Failure;
 use crate::go_text::readable;
 use crate::options::Copy;
@@ -44,7 +44,7 @@ pub(super) async fn rename(context: &Context, copy: Copy) -> Result<(), Failure>
 
 async fn run(context: &Context, copy: Copy, is_move: bool) -> Result<(), Failure> {
     check(&copy)?;
-    let (client, _) = context.connect().await?;
+    let (client, _) = context.connect_retrying(BULK_RETRY_TIMEOUT).await?;
     let range = super::interval(&copy.from, copy.prefix, false);
     let total = count(&client, range.clone()).await?;
     if total == 0 {

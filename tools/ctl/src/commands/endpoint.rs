@@ -45,7 +45,7 @@ pub(super) async fn run(
 }
 
 /// The endpoints from the flags, or those of all members with `--cluster`.
-pub(super) async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<String>, Failure> {
+async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<String>, Failure> {
     Ok(endpoints_and_cluster_id(context, cluster).await?.0)
 }
 

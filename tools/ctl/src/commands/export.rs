@@ -3,7 +3,7 @@
 use super::lines::Line;
 use super::pages::{Pages, size};
 use super::{Context, interval};
-use crate::client::Client;
+use crate::client::{BULK_RETRY_TIMEOUT, Client};
 use crate::failure::Failure;
 use crate::options::{Export, Format};
 use crate::output::{print, print_stderr};
@@ -19,7 +19,7 @@ use std::io::{BufWriter, ErrorKind, IsTerminal as _, Write};
 const MAX_CACHED_LEASES: usize = 100_000;
 
 pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Failure> {
-    let (client, display) = context.connect().await?;
+    let (client, display) = context.connect_retrying(BULK_RETRY_TIMEOUT).await?;
     if !matches!(display.format, Format::Simple | Format::Json) {
         return Err(display.unsupported());
     }
@@ -31,7 +31,9 @@ pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Fai
         revision: export.rev.max(0),
         ..pb::RangeRequest::default()
     };
-    let response = client.call(kv_methods::RANGE, &request).await?;
+    let response = client
+        .call_with_retry(kv_methods::RANGE, &request, usize::MAX)
+        .await?;
     let found: pb::RangeResponse = response.read()?;
     let revision = match export.rev {
         ..=0 => found.header.map_or(0, |header| header.revision),

@@ -1,28 +1,24 @@
 //! `history`: prints the uncompacted versions of a key and the differences between them.
 
+use super::past_events::{PastEvents, Replayed};
 use super::{Context, single_argument};
-use crate::client::Client;
+use crate::client::{BULK_RETRY_TIMEOUT, Client};
 use crate::colour::{Colour, Paint};
 use crate::failure::Failure;
 use crate::go_json::{OrderedObject, escaped};
 use crate::go_text::{is_printable, readable};
 use crate::options::Format;
-use crate::output::{Text, print};
+use crate::output::{Text, print, print_stderr};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_api::lease_to_hex;
 use reeve_api::mvccpb::{Event, KeyValue, event::EventType};
-use reeve_client::Watch;
 use similar::{ChangeTag, TextDiff};
 use std::time::Duration;
-use tokio::time::timeout;
 
 /// Larger values are not diffed.
 const MAX_DIFF_BYTES: usize = 1 << 20;
-
-/// The interval between progress requests.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Unchanged lines shown around each change.
 const CONTEXT_LINES: usize = 3;
@@ -30,19 +26,25 @@ const CONTEXT_LINES: usize = 3;
 pub(super) async fn history(context: &Context, args: &[String]) -> Result<(), Failure> {
     let key = single_argument(args, "history needs one argument as key")?;
     let key = Bytes::from(key.to_owned());
-    let (client, display) = context.connect().await?;
+    let (client, display) = context.connect_retrying(BULK_RETRY_TIMEOUT).await?;
     if !matches!(display.format, Format::Simple | Format::Json) {
         return Err(display.unsupported());
     }
-    let (newest, _) = get_at(&client, &key, 0).await?;
+
+    let (newest, current) = get_at(&client, &key, 0).await?;
+    let end = match current {
+        Some(kv) => End::Put(kv.mod_revision),
+        None => End::NoLaterThan(newest),
+    };
     let mut printer = Printer {
         format: display.format,
         paint: Paint::new(),
         before: None,
         count: 0,
     };
+
     let mut from = 1;
-    while let Some(compacted) = print_changes(&client, &key, from, newest, &mut printer).await? {
+    while let Some(compacted) = print_changes(&client, &key, from, end, &mut printer).await? {
         // The value at the compaction revision is still readable, but earlier events are not.
         let (_, kv) = match get_at(&client, &key, compacted).await {
             Err(failure) if failure.text.contains("has been compacted") => continue,
@@ -53,6 +55,7 @@ pub(super) async fn history(context: &Context, args: &[String]) -> Result<(), Fa
         }
         from = compacted + 1;
     }
+
     match printer.count {
         0 => Err(Failure::error(format!(
             "no history found for {}",
@@ -81,15 +84,25 @@ async fn get_at(
     Ok((newest, found.kvs.into_iter().next()))
 }
 
-/// Prints all changes up to `newest`. Returns the compaction revision instead if `from` has been compacted.
+/// Where the history of a key ends.
+#[derive(Clone, Copy)]
+enum End {
+    /// The key exists, and was last written at this revision.
+    Put(i64),
+    /// The key does not exist at this revision.
+    NoLaterThan(i64),
+}
+
+/// Prints all changes up to `end`. Returns the compaction revision instead if `from` has been compacted.
 async fn print_changes(
     client: &Client,
     key: &Bytes,
     from: i64,
-    newest: i64,
+    end: End,
     printer: &mut Printer,
 ) -> Result<Option<i64>, Failure> {
-    if from > newest {
+    let (End::Put(last) | End::NoLaterThan(last)) = end;
+    if from > last {
         return Ok(None);
     }
     let request = pb::WatchCreateRequest {
@@ -97,28 +110,28 @@ async fn print_changes(
         start_revision: from,
         ..pb::WatchCreateRequest::default()
     };
-    let mut watch = Watch::new(client.inner(), request);
+
+    let mut past = PastEvents::new(client, request, last);
     loop {
-        // The server ignores progress requests while it still has past events to send.
-        watch.request_progress();
-        while let Ok(update) = timeout(PROGRESS_INTERVAL, watch.next()).await {
-            let update = update?;
-            if update.compact_revision != 0 {
-                return Ok(Some(update.compact_revision));
-            }
-            if update.canceled {
-                return Err(Failure::interrupted(super::watch::reason(&update)));
-            }
-            let is_progress = update.events.is_empty();
-            let revision = update.header.map_or(0, |header| header.revision);
-            if is_progress && revision >= newest {
+        let events = match past.next().await? {
+            Replayed::Events(events) => events,
+            Replayed::Compacted(revision) => return Ok(Some(revision)),
+            Replayed::CaughtUp => return Ok(None),
+            // The last put is still to come.
+            Replayed::Silent(_) if matches!(end, End::Put(_)) => continue,
+            Replayed::Silent(reason) => {
+                print_stderr(&format!("Warning: {reason}"));
                 return Ok(None);
             }
-            for event in update.events {
-                if event.kv.as_ref().is_some_and(|kv| kv.mod_revision > newest) {
-                    return Ok(None);
-                }
+        };
+
+        for event in events {
+            let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+            if revision <= last {
                 printer.event(event);
+            }
+            if revision >= last {
+                return Ok(None);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::Context;
 use super::records::{Lease, Records};
-use crate::client::Client;
+use crate::client::{BULK_RETRY_TIMEOUT, Client};
 use crate::failure::Failure;
 use crate::options::Import;
 use crate::output::{print, print_stderr};
@@ -30,7 +30,7 @@ const MAX_CACHED_LEASES: usize = 100_000;
 
 pub(super) async fn import(context: &Context, import: &Import) -> Result<(), Failure> {
     let (input, length) = open(import.file.as_deref())?;
-    let (client, _) = context.connect().await?;
+    let (client, _) = context.connect_retrying(BULK_RETRY_TIMEOUT).await?;
     let done = Arc::new(AtomicU64::new(import.skip));
     let records = Records::new(input).map_err(|error| Failure::input(error.to_string()))?;
     let unit = records.unit();

@@ -1,12 +1,13 @@
 //! The `lease` commands.
 
 use super::{Context, lease_id, single_argument};
-use crate::client::Client;
+use crate::client::{Client, UNLIMITED};
 use crate::failure::Failure;
 use crate::go_json::OrderedObject;
 use crate::go_text::quoted;
 use crate::options::{Format, LeaseCommand};
 use crate::output::{Display, Text, header, lease_id as shown_id, print};
+use crate::pipe::while_open;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, lease_methods};
@@ -39,7 +40,8 @@ pub(super) async fn run(context: &Context, command: LeaseCommand) -> Result<(), 
         }
         LeaseCommand::Timetolive { keys, args } => time_to_live(context, keys, &args).await,
         LeaseCommand::List { .. } => list(context).await,
-        LeaseCommand::KeepAlive { once, args } => keep_alive(context, once, &args).await,
+        LeaseCommand::KeepAlive { once: true, args } => keep_alive(context, true, &args).await,
+        LeaseCommand::KeepAlive { args, .. } => while_open(keep_alive(context, false, &args)).await,
     }
 }
 
@@ -201,7 +203,12 @@ async fn list(context: &Context) -> Result<(), Failure> {
 async fn keep_alive(context: &Context, once: bool, args: &[String]) -> Result<(), Failure> {
     let word = single_argument(args, "lease keep-alive command needs lease ID as argument")?;
     let id = read_id(word)?;
-    let (client, display) = context.connect().await?;
+    let (client, display) = if once {
+        context.connect().await?
+    } else {
+        context.connect_retrying(UNLIMITED).await?
+    };
+
     let mut keeper = LeaseKeeper::new(client.inner(), id);
     loop {
         let response = match keeper.renew().await {

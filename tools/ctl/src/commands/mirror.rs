@@ -6,7 +6,7 @@ use super::buffered_watch::BufferedWatch;
 use super::pages::Pages;
 use super::watch::{by_revision, reason};
 use super::{Context, prefix_end};
-use crate::client::Client;
+use crate::client::{Client, UNLIMITED};
 use crate::failure::Failure;
 use crate::options::{Globals, Mirror};
 use crate::output::print;
@@ -18,6 +18,9 @@ use reeve_client::Watch;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
+
+/// How often an idle mirror checks that the destination still has its data.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Failure> {
     let destination =
@@ -41,12 +44,17 @@ pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Fail
         prompt: "Destination Password: ",
         ..context.globals.clone()
     };
+    // Both prompts come before any wait for a cluster.
+    globals.login()?;
+    context.globals.login()?;
+
+    let destination = Client::retrying(&globals, &[destination.to_owned()], UNLIMITED).await?;
     let copy = Replicator {
-        destination: Destination::new(Client::new(&globals, &[destination.to_owned()]).await?),
+        destination: Destination::new(destination),
         total: Cell::new(0),
         mirror: &mirror,
     };
-    let source = context.connect().await?.0.retrying_forever();
+    let (source, _) = context.connect_retrying(UNLIMITED).await?;
     tokio::select! {
         outcome = copy.run(&source) => outcome,
         () = copy.report(mirror.report_interval.0) => Ok(()),
@@ -85,7 +93,11 @@ impl Replicator<'_> {
         };
         let mut watcher = BufferedWatch::new(Watch::new(source.inner(), request));
         loop {
-            let update = watcher.next().await?;
+            let Ok(update) = tokio::time::timeout(CHECK_INTERVAL, watcher.next()).await else {
+                watcher.receive_during(self.destination.check()).await?;
+                continue;
+            };
+            let update = update?;
             if update.canceled {
                 return Err(Failure::error(reason(&update)));
             }

@@ -108,16 +108,23 @@ fn is_too_long(status: &tonic::Status) -> bool {
 }
 
 /// Counts the keys in a range.
-pub(super) async fn count(
+pub(super) async fn count(client: &Client, range: (Bytes, Bytes)) -> Result<u64, Failure> {
+    let attempt = async || count_without_retry(client, range.clone()).await;
+    Ok(client.inner().retry(attempt).await?)
+}
+
+/// Like [`count`], for a command that has a deadline.
+pub(super) async fn count_without_retry(
     client: &Client,
     (key, range_end): (Bytes, Bytes),
-) -> Result<u64, Failure> {
+) -> Result<u64, tonic::Status> {
     let request = pb::RangeRequest {
         key,
         range_end,
         count_only: true,
         ..pb::RangeRequest::default()
     };
-    let response = client.call(kv_methods::RANGE, &request).await?;
-    Ok(response.read::<pb::RangeResponse>()?.count.unsigned_abs())
+    let call = client.inner().call_decoded(kv_methods::RANGE, &request);
+    let response: pb::RangeResponse = call.await?;
+    Ok(response.count.unsigned_abs())
 }

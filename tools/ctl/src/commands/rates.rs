@@ -2,6 +2,7 @@
 
 use super::groups::{Groups, prefix_label};
 use super::{Context, interval};
+use crate::client::UNLIMITED;
 use crate::failure::Failure;
 use crate::go_json::{OrderedObject, escaped};
 use crate::options::{Format, Top};
@@ -87,7 +88,7 @@ pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
     if every < Duration::from_millis(100) {
         return Err(Failure::arguments("--interval must be at least 100ms"));
     }
-    let (client, display) = context.connect().await?;
+    let (client, display) = context.connect_retrying(UNLIMITED).await?;
     if !matches!(display.format, Format::Simple | Format::Json) {
         return Err(display.unsupported());
     }
@@ -97,7 +98,6 @@ pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
         range_end,
         ..pb::WatchCreateRequest::default()
     };
-    let client = client.retrying_forever();
     let mut watcher = Watch::new(client.inner(), request.clone());
     let groups = Groups::new(&top.grouping);
     let (mut round, mut rounds) = (IntervalWrites::default(), 0);

@@ -3,9 +3,11 @@
 
 use super::Context;
 use super::queue::Queue;
-use crate::client::Client;
+use crate::client::{Client, UNLIMITED};
 use crate::failure::Failure;
 use crate::output::{Display, print_stderr};
+use crate::pipe;
+use crate::program_name::is_etcdctl;
 use crate::response::RawResponse;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
@@ -21,6 +23,9 @@ use tonic::Code;
 
 /// The TTL of an election's lease, in seconds.
 const ELECTION_TTL: i64 = 60;
+
+/// The pause before another renewal, if the cluster has refused one.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// Resolves on SIGINT or SIGTERM.
 pub(super) fn stop_signal() -> Result<oneshot::Receiver<()>, Failure> {
@@ -48,6 +53,41 @@ enum Release {
     Revoked,
     /// The lease had expired or was revoked by another client.
     AlreadyEnded,
+}
+
+/// What a session does once nothing reads its output.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnClosedPipe {
+    Release,
+    Continue,
+}
+
+impl OnClosedPipe {
+    /// Resolves when the session has to end.
+    async fn ending(self) -> Failure {
+        match self {
+            OnClosedPipe::Release => pipe::closed().await,
+            OnClosedPipe::Continue => std::future::pending().await,
+        }
+        Failure::closed_pipe()
+    }
+}
+
+/// Waits for the cluster, and grants the session's lease.
+async fn begin(
+    context: &Context,
+    ttl: i64,
+    on_closed_pipe: OnClosedPipe,
+) -> Result<(Client, Display, i64), Failure> {
+    let granting = async {
+        let (client, display) = context.connect_retrying(UNLIMITED).await?;
+        let lease = grant(&client, ttl).await?;
+        Ok((client, display, lease))
+    };
+    tokio::select! {
+        granted = granting => granted,
+        failure = on_closed_pipe.ending() => Err(failure),
+    }
 }
 
 /// A client's place in a queue, and the lease that keeps it.
@@ -88,7 +128,11 @@ impl<'a> Session<'a> {
     }
 
     /// Waits until the session's key is the oldest and its lease is sure to be alive. Returns a read of the key.
-    async fn acquire(&mut self, value: &str) -> Result<RawResponse, Failure> {
+    async fn acquire(
+        &mut self,
+        value: &str,
+        on_closed_pipe: OnClosedPipe,
+    ) -> Result<RawResponse, Failure> {
         let mut acquiring = Box::pin(self.queue.acquire(self.lease, value));
         let mut acquired = None;
 
@@ -108,6 +152,7 @@ impl<'a> Session<'a> {
                     Err(error) => break self.failure(&error),
                 },
                 _ = &mut self.stop_signal => break Failure::error("context canceled"),
+                failure = on_closed_pipe.ending() => break failure,
             }
         };
 
@@ -116,7 +161,12 @@ impl<'a> Session<'a> {
     }
 
     /// Prints the key, and keeps it until a signal arrives.
-    async fn hold(&mut self, display: &Display, key: &RawResponse) -> Result<(), Failure> {
+    async fn hold(
+        &mut self,
+        display: &Display,
+        key: &RawResponse,
+        on_closed_pipe: OnClosedPipe,
+    ) -> Result<(), Failure> {
         if let Err(failure) = display.show::<pb::RangeResponse>(key) {
             let _ = self.release().await;
             return Err(failure);
@@ -126,6 +176,11 @@ impl<'a> Session<'a> {
             let renewed = tokio::select! {
                 renewed = self.keeper.renew() => renewed,
                 _ = &mut self.stop_signal => return self.release().await.map(drop),
+                failure = on_closed_pipe.ending() => {
+                    // The script may believe that it still holds the key.
+                    print_stderr(&format!("Releasing {}, because stdout was closed", self.queue.name));
+                    return self.release().await.and(Err(failure));
+                }
             };
             // Scripts take this process for the holder while it runs, so no cleanup may delay its exit.
             renewed.map_err(|error| self.failure(&error))?;
@@ -138,24 +193,34 @@ impl<'a> Session<'a> {
         command: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Failure> {
         tokio::pin!(command);
-        let mut is_overdue = false;
+        let mut has_warned = false;
+        let mut pause = Duration::ZERO;
         let outcome = loop {
+            let renewal = async {
+                tokio::time::sleep(std::mem::take(&mut pause)).await;
+                self.keeper.renew().await
+            };
             let renewed = tokio::select! {
                 outcome = &mut command => break outcome,
-                renewed = self.keeper.renew() => renewed,
+                renewed = renewal => renewed,
             };
+
+            if let Err(error) = &renewed
+                && !has_warned
+            {
+                print_stderr(&format!(
+                    "Warning: the command may be running without the lock: {error}"
+                ));
+            }
+            has_warned = renewed.is_err();
+
+            // The command relies on the lease, so only the end of the lease ends the renewals.
             match renewed {
-                Ok(_) => is_overdue = false,
-                Err(LeaseError::Overdue(_)) if is_overdue => {}
-                Err(error) => {
-                    print_stderr(&format!(
-                        "Warning: the command may be running without the lock: {error}"
-                    ));
-                    is_overdue = matches!(error, LeaseError::Overdue(_));
-                    if !is_overdue {
-                        return command.await.and(Err(self.failure(&error)));
-                    }
+                Err(error @ LeaseError::NotFound) => {
+                    return command.await.and(Err(self.failure(&error)));
                 }
+                Err(LeaseError::Failed(_)) => pause = REFUSAL_PAUSE,
+                _ => {}
             }
         };
 
@@ -209,14 +274,25 @@ pub(super) async fn lock(context: &Context, ttl: i64, args: Vec<String>) -> Resu
     };
     // Without a positive TTL, use the default session TTL of etcd's client.
     let ttl = if ttl > 0 { ttl } else { ELECTION_TTL };
-    let (client, display) = context.connect().await?;
-    let lease = grant(&client, ttl).await?;
-    let client = &client.retrying_forever();
+
+    // A command must run although nothing reads its output.
+    let while_waiting = match command {
+        [] => OnClosedPipe::Release,
+        _ => OnClosedPipe::Continue,
+    };
+    let (client, display, lease) = begin(context, ttl, while_waiting).await?;
+    let client = &client;
 
     let mut session = Session::new(Queue { client, name }, lease, ttl, "session expired")?;
-    let acquired = session.acquire("").await?;
+    let acquired = session.acquire("", while_waiting).await?;
     if command.is_empty() {
-        return session.hold(&display, &acquired).await;
+        // With etcdctl, a script can read the key, close the pipe and go on under the lock.
+        let while_holding = if is_etcdctl() {
+            OnClosedPipe::Continue
+        } else {
+            OnClosedPipe::Release
+        };
+        return session.hold(&display, &acquired, while_holding).await;
     }
 
     let key = session.queue.key(lease);
@@ -283,22 +359,25 @@ pub(super) async fn elect(context: &Context, listen: bool, args: &[String]) -> R
             return Err(Failure::arguments(text));
         }
     };
-    let (client, display) = context.connect().await?;
     let Some(proposal) = proposal else {
-        let client = &client.retrying_forever();
-        return observe(Queue { client, name }, &display).await;
+        return pipe::while_open(observe(context, name)).await;
     };
 
-    let lease = grant(&client, ELECTION_TTL).await?;
-    let client = &client.retrying_forever();
+    let (client, display, lease) = begin(context, ELECTION_TTL, OnClosedPipe::Release).await?;
+    let client = &client;
     let queue = Queue { client, name };
     let mut session = Session::new(queue, lease, ELECTION_TTL, "elect: session expired")?;
-    let acquired = session.acquire(proposal).await?;
-    session.hold(&display, &acquired).await
+    let acquired = session.acquire(proposal, OnClosedPipe::Release).await?;
+    session
+        .hold(&display, &acquired, OnClosedPipe::Release)
+        .await
 }
 
 /// Prints each new leader until interrupted.
-async fn observe(queue: Queue<'_>, display: &Display) -> Result<(), Failure> {
+async fn observe(context: &Context, name: &str) -> Result<(), Failure> {
+    let (client, display) = &context.connect_retrying(UNLIMITED).await?;
+    let queue = Queue { client, name };
+
     let stop_signal = stop_signal()?;
     let observing = queue.observe(|header, leader| {
         let shown = pb::RangeResponse {

@@ -5,6 +5,7 @@ use crate::client::{Client, UNLIMITED};
 use crate::failure::Failure;
 use crate::options::SnapshotCommand;
 use crate::output::print;
+use crate::program_name::is_etcdctl;
 use crate::progress::{Progress, Unit};
 use bytes::Bytes;
 use prost::Message as _;
@@ -32,6 +33,9 @@ pub(super) async fn run(context: &Context, command: SnapshotCommand) -> Result<(
     let client = client.without_timeout();
     let mut progress: Option<Progress> = None;
     let received = move |bytes: u64, remaining: u64| {
+        if is_etcdctl() {
+            return;
+        }
         let total = Some(bytes.saturating_add(remaining));
         let new = || Progress::new("Saving", Unit::Bytes, total);
         progress.get_or_insert_with(new).add(bytes);

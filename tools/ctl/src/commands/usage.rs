@@ -3,6 +3,7 @@
 use super::groups::{Groups, prefix_label};
 use super::pages::{Pages, count, size};
 use super::{Context, interval};
+use crate::client::BULK_RETRY_TIMEOUT;
 use crate::failure::Failure;
 use crate::go_json::{OrderedObject, escaped};
 use crate::options::{Format, Grouping};
@@ -119,7 +120,7 @@ struct Report {
 }
 
 pub(super) async fn usage(context: &Context, grouping: &Grouping) -> Result<(), Failure> {
-    let (client, display) = context.connect().await?;
+    let (client, display) = context.connect_retrying(BULK_RETRY_TIMEOUT).await?;
     if !matches!(display.format, Format::Simple | Format::Json) {
         return Err(display.unsupported());
     }

@@ -2,6 +2,7 @@
 
 use super::buffered_watch::BufferedWatch;
 use super::{Context, txn};
+use crate::client::UNLIMITED;
 use crate::failure::Failure;
 use crate::go_json::{self, OrderedObject};
 use crate::go_text::quoted;
@@ -44,8 +45,7 @@ pub(super) async fn watch(context: &Context, watch: Watch) -> Result<(), Failure
         return Err(Failure::arguments(NO_COMMANDS));
     }
     let request = request(&watch, &env_range)?;
-    let (client, display) = context.connect().await?;
-    let client = client.retrying_forever();
+    let (client, display) = context.connect_retrying(UNLIMITED).await?;
     let mut watcher = BufferedWatch::new(reeve_client::Watch::new(client.inner(), request));
     loop {
         let update = watcher.next().await?;
@@ -114,8 +114,7 @@ struct Watcher<'a> {
 }
 
 async fn interactive(context: &Context, env_range: &[OsString]) -> Result<(), Failure> {
-    let (client, display) = context.connect().await?;
-    let client = client.retrying_forever();
+    let (client, display) = context.connect_retrying(UNLIMITED).await?;
     let mut lines = input();
     let mut watchers: Vec<Watcher<'_>> = Vec::new();
 
@@ -329,6 +328,8 @@ fn run(command: &[String], revision: i64, event: &Event) -> Result<(), Failure> 
     };
     let exit_status = std::process::Command::new(program)
         .args(arguments)
+        // As with etcdctl, the command can neither wait for the script's stdin nor consume it.
+        .stdin(std::process::Stdio::null())
         .env("ETCD_WATCH_REVISION", revision.to_string())
         .env("ETCD_WATCH_EVENT_TYPE", kind)
         .env("ETCD_WATCH_KEY", quoted(&kv.key))

@@ -6,7 +6,9 @@ mod keys;
 mod options;
 mod print;
 
+use crate::failure::CLOSED_PIPE;
 use crate::output::print_stderr;
+use crate::pipe;
 use clap::Parser as _;
 use endpoints::Endpoints;
 use options::{Command, MemberCommand, Options};
@@ -20,6 +22,7 @@ enum Failure {
     IsDirectory(String),
     /// The details have been printed.
     Unhealthy,
+    ClosedPipe,
 }
 
 impl From<ClientError> for Failure {
@@ -49,6 +52,7 @@ pub(crate) fn main() -> ExitCode {
     let (code, message) = match result {
         Ok(()) => return ExitCode::SUCCESS,
         Err(Failure::Unhealthy) => return ExitCode::from(5),
+        Err(Failure::ClosedPipe) => return ExitCode::from(CLOSED_PIPE),
         Err(Failure::Arguments(message)) => (1, format!("Error:  {message}")),
         Err(Failure::IsDirectory(key)) => (1, format!("{key}: is a directory")),
         Err(Failure::Request(error)) => (4, format!("Error:  {error}")),
@@ -86,8 +90,14 @@ async fn run(options: Options) -> Result<(), Failure> {
         } => keys.list(read, recursive, slash).await,
         Command::Rm(remove) => keys.remove(remove).await,
         Command::Rmdir { key } => keys.remove_directory(key).await,
-        Command::Watch(watch) => keys.watch(watch).await,
+        Command::Watch(watch) => while_open(keys.watch(watch)).await,
         Command::Member(MemberCommand::List) => cluster::list_members(&endpoints).await,
-        Command::ClusterHealth { forever } => cluster::check_health(&endpoints, forever).await,
+        Command::ClusterHealth { forever: false } => cluster::check_health(&endpoints, false).await,
+        Command::ClusterHealth { .. } => while_open(cluster::check_health(&endpoints, true)).await,
     }
+}
+
+async fn while_open(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    let outcome = pipe::while_open(async { Ok(work.await) }).await;
+    outcome.unwrap_or(Err(Failure::ClosedPipe))
 }

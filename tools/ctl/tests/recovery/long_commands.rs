@@ -139,6 +139,73 @@ fn a_mirror_follows_its_source_while_the_destination_is_down() {
 }
 
 #[test]
+fn a_mirror_ends_when_its_destination_is_replaced_by_an_empty_cluster() {
+    if !has_programs() {
+        return;
+    }
+    let source = launch().start();
+    let store = Store::new(&source);
+    store.put("a", "1");
+
+    for is_idle in [false, true] {
+        let mut destination = launch().start();
+        let line = format!(
+            "make-mirror {} --prefix=a --report-interval=50ms",
+            destination.endpoint()
+        );
+        let mut mirror = start(&source, &line);
+        mirror.next_stdout_line(|line| line == "1");
+
+        // The new cluster has the same ID, and reaches the same revision with the next write.
+        destination.kill();
+        std::fs::remove_dir_all(destination.data_dir()).unwrap();
+        destination.restart();
+        if !is_idle {
+            store.put("a", "2");
+        }
+        assert_fails(&mut mirror, "the destination was restored or replaced");
+    }
+}
+
+#[test]
+fn a_lock_is_renewed_again_after_a_refusal_while_its_command_runs() {
+    if !has_programs() {
+        return;
+    }
+    let mut server = launch().start();
+    for line in [
+        "user add root:secret",
+        "user add job:secret",
+        "user grant-role job root",
+        "auth enable",
+    ] {
+        succeeds(command(&server, line));
+    }
+    let change_password = |server: &Server, password: &[u8]| {
+        let mut command = command(
+            server,
+            "--user=root:secret user passwd job --interactive=false",
+        );
+        assert_eq!(
+            reeve_testing::command::run(&mut command, password, TIMEOUT).code,
+            Some(0)
+        );
+    };
+    let (mut lock, gate) = start_with_command(&server, "--user=job:secret lock --ttl=15 name");
+
+    // The restart makes the command log in again.
+    change_password(&server, b"other\n");
+    server.terminate();
+    server.restart();
+    lock.wait_for_log("authentication failed");
+    change_password(&server, b"secret\n");
+
+    drop(gate);
+    let output = lock.finish(TIMEOUT);
+    assert_eq!(output.code, Some(0), "{output:?}");
+}
+
+#[test]
 fn a_watch_stays_connected_while_its_command_runs() {
     if !has_programs() {
         return;

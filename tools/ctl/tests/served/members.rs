@@ -124,7 +124,7 @@ fn unpacked(archive: &Path) -> String {
 
 #[test]
 fn doctor_reports_problems_and_omits_secrets() {
-    with_each(|server, _| {
+    with_each(|server, program| {
         for args in [
             "put name-of-key value-of-key",
             "user add root:password-of-root",
@@ -140,6 +140,10 @@ fn doctor_reports_problems_and_omits_secrets() {
         let output = server.run(&[login, "doctor", &bundle]);
         assert_success!(output.code, "{output:?}");
         assert!(output.stdout.contains("leader"), "{output:?}");
+        let shows_reeve = output
+            .stdout
+            .contains(concat!("Reeve ", env!("CARGO_PKG_VERSION")));
+        assert_eq!(shows_reeve, program.name == "reeve", "{output:?}");
         assert!(output.stdout.contains("there is one voter"), "{output:?}");
         assert!(
             output.stdout.ends_with("No problems found.\n"),

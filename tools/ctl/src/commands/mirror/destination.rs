@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request, response_op::Response};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use tonic::Code;
 
 /// The comparisons need the read permission, and make the request larger.
@@ -65,6 +65,10 @@ impl Write {
     }
 }
 
+fn has_put(writes: &[Write]) -> bool {
+    writes.iter().any(|write| write.value.is_some())
+}
+
 fn operations(writes: &[Write], request: fn(&Write) -> Request) -> Vec<pb::RequestOp> {
     writes
         .iter()
@@ -76,22 +80,81 @@ fn operations(writes: &[Write], request: fn(&Write) -> Request) -> Vec<pb::Reque
 
 pub(super) struct Destination {
     client: Client,
-    /// The revision of the last response.
-    revision: Cell<i64>,
+    /// The header of the last response.
+    last: Cell<pb::ResponseHeader>,
+    /// A key that the user may read.
+    readable_key: RefCell<Option<Bytes>>,
+    /// Set by the first refusal, because etcd logs and counts each one.
+    is_write_only: Cell<bool>,
 }
 
 impl Destination {
     pub(super) fn new(client: Client) -> Self {
         Destination {
-            client: client.retrying_forever(),
-            revision: Cell::new(0),
+            client,
+            last: Cell::default(),
+            readable_key: RefCell::default(),
+            is_write_only: Cell::new(false),
         }
+    }
+
+    /// Fails if the cluster has lost the earlier writes. Without the read permission, only the next write shows that.
+    pub(super) async fn check(&self) -> Result<(), Failure> {
+        let Some(key) = self.readable_key.borrow().clone() else {
+            return Ok(());
+        };
+        let request = pb::RangeRequest {
+            key,
+            count_only: true,
+            ..pb::RangeRequest::default()
+        };
+
+        match self
+            .client
+            .call_with_retry(kv_methods::RANGE, &request, usize::MAX)
+            .await
+        {
+            Ok(response) => self.advance(response.read::<pb::RangeResponse>()?.header, false),
+            // The next write reports a refusal that matters.
+            Err(_) => {
+                self.readable_key.take();
+                Ok(())
+            }
+        }
+    }
+
+    /// Notes the header of a linearizable response, and fails if it does not continue the earlier ones.
+    fn advance(&self, header: Option<pb::ResponseHeader>, has_put: bool) -> Result<(), Failure> {
+        let header = header.unwrap_or_default();
+        let last = self.last.replace(header);
+
+        let change = if last.cluster_id != 0 && header.cluster_id != last.cluster_id {
+            format!(
+                "ID changed from {:x} to {:x}",
+                last.cluster_id, header.cluster_id
+            )
+        } else if header.revision - i64::from(has_put) < last.revision {
+            format!("revision went back from {}", last.revision)
+        } else {
+            return Ok(());
+        };
+        Err(Failure::error(format!(
+            "the destination was restored or replaced: its {change}. Run make-mirror again to copy all keys"
+        )))
     }
 
     /// Applies the writes atomically.
     pub(super) async fn apply(&self, writes: &[Write]) -> Result<(), Failure> {
+        if self.is_write_only.get() {
+            // An empty transaction needs no permission, and waits out an outage before the write that cannot be repeated.
+            self.client
+                .call_with_retry(kv_methods::TXN, &(), usize::MAX)
+                .await?;
+            return self.apply_without_retry(writes).await;
+        }
+
         loop {
-            let revision = self.revision.get();
+            let revision = self.last.get().revision;
             let request = pb::TxnRequest {
                 compare: writes
                     .iter()
@@ -108,12 +171,15 @@ impl Destination {
             };
             let response: pb::TxnResponse = match self.client.inner().retry(attempt).await {
                 Err(status) if GUARD_REFUSALS.contains(&status.code()) => {
+                    self.is_write_only
+                        .set(status.code() == Code::PermissionDenied);
                     return self.apply_without_retry(writes).await;
                 }
                 response => response?.read()?,
             };
-            self.revision
-                .set(response.header.unwrap_or_default().revision);
+            self.advance(response.header, response.succeeded && has_put(writes))?;
+            self.readable_key
+                .replace(writes.first().map(|write| write.key.clone()));
 
             // The keys were changed either by an earlier attempt, or by another client, whose values the mirror overwrites.
             let mut reads = writes.iter().zip(&response.responses);
@@ -130,13 +196,15 @@ impl Destination {
         if let [write] = writes
             && let Request::RequestPut(put) = write.request()
         {
-            return self.client.call(kv_methods::PUT, &put).await.map(drop);
+            let response = self.client.call(kv_methods::PUT, &put).await?;
+            return self.advance(response.read::<pb::PutResponse>()?.header, true);
         }
 
         let request = pb::TxnRequest {
             success: operations(writes, Write::request),
             ..pb::TxnRequest::default()
         };
-        self.client.call(kv_methods::TXN, &request).await.map(drop)
+        let response = self.client.call(kv_methods::TXN, &request).await?;
+        self.advance(response.read::<pb::TxnResponse>()?.header, has_put(writes))
     }
 }

@@ -8,8 +8,9 @@
 
 use super::kubernetes::Root;
 use super::object::{LeaseSpec, Object};
-use super::replay::{self, replay};
+use super::replay::replay;
 use crate::client::Client;
+use crate::commands::past_events::reports_progress_reliably;
 use crate::failure::Failure;
 use crate::go_text::readable;
 use crate::output::print;
@@ -100,7 +101,7 @@ impl Precondition {
             return Ok(None);
         }
         let key = format!("{root}{LEASE}");
-        let accepts_restart = self.stop.is_none() && replay::is_complete(client).await;
+        let accepts_restart = self.stop.is_none() && reports_progress_reliably(client).await;
         if self.stop.is_none() && !accepts_restart {
             print(
                 "This etcd release cannot prove a restart, so kube-controller-manager must be stopped",

@@ -16,7 +16,7 @@ mod time;
 mod verify;
 
 use super::Context;
-use crate::client::Client;
+use crate::client::{BULK_RETRY_TIMEOUT, Client};
 use crate::failure::Failure;
 use crate::go_text::is_printable;
 use crate::options::{ExpiredLeases, LiveLeases, Time, Undo};
@@ -36,7 +36,9 @@ pub(super) async fn run(context: &Context, options: &Undo) -> Result<(), Failure
     if let Some(Time(time_ms)) = options.to_time {
         print(format!("--to-time is {}", describe_time(time_ms)));
     }
-    let (client, _) = context.connect().await?;
+    let (client, _) = context.connect_retrying(BULK_RETRY_TIMEOUT).await?;
+    // Not every request of the search for a time is retried, so the cluster must be up before it begins.
+    current_revision(&client, &scope).await?;
     let past = Past::load(context, &client, &scope, options).await?;
     let previewed_at = match options.previewed_at {
         Some(revision) => revision,
