@@ -10,19 +10,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::{Args, value_parser};
 use indicatif::ProgressBar;
 use reeve_api::etcdserverpb::{
     MemberListResponse, StatusResponse, cluster_methods, kv_methods, maintenance_methods,
 };
-use reeve_client::{Client, Connection, describe_status, escape_controls};
+use reeve_client::{Client, Connection, WatchStream, describe_status, escape_controls};
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Streaming};
+use tonic::Code;
 
 use self::levels::{Levels, Scraper};
 use self::output::Output;
-use self::source::{POLL_INTERVAL, Source, SourceError, probe};
+use self::source::{OUTAGE_TIMEOUT, POLL_INTERVAL, Source, SourceError, probe};
 use crate::clock::parse_duration;
 use crate::error::{BenchError, BenchResult};
 use crate::options::TargetOptions;
@@ -114,7 +113,12 @@ fn client(options: &TargetOptions, target: &Target) -> BenchResult<Client> {
         let scheme = if endpoint.secure { "https" } else { "http" };
         format!("{scheme}://{}", endpoint.authority)
     }));
-    Client::new(&connection, &urls).map_err(|error| BenchError::Options(error.to_string()))
+
+    let client = Client::new(&connection, &urls);
+    let client = client.map_err(|error| BenchError::Options(error.to_string()))?;
+    Ok(client
+        .retrying_for(OUTAGE_TIMEOUT)
+        .with_warnings(|text| printer::error_line(text)))
 }
 
 fn refusal(status: &tonic::Status) -> BenchError {
@@ -157,7 +161,9 @@ async fn record(
     let path = options.trace.display();
     let prefix = options.prefix.as_bytes();
     let cluster: MemberListResponse = unless_stopped(stop, async {
-        client.call(kv_methods::RANGE, &probe(prefix, 0)).await?;
+        client
+            .call_with_retry(kv_methods::RANGE, &probe(prefix, 0), usize::MAX)
+            .await?;
         // The members and the status may need permissions that the user lacks.
         let cluster = client.call_decoded(cluster_methods::MEMBER_LIST, &()).await;
         Ok(cluster.unwrap_or_default())
@@ -344,7 +350,7 @@ fn scope_notes(options: &RecordOptions, scraped: usize, members: usize) -> Vec<S
 async fn follow(
     options: &RecordOptions,
     source: &Source,
-    watch: &mut Streaming<Bytes>,
+    watch: &mut WatchStream,
     last_revision: &mut i64,
     stop: &AtomicBool,
 ) -> Result<(), SourceError> {

@@ -5,29 +5,26 @@ use std::convert::Infallible;
 use std::io;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use prost::Message;
 use reeve_api::etcdserverpb::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader,
-    WatchResponse, kv_methods, lease_methods, watch_methods,
+    WatchCreateRequest, WatchResponse, kv_methods, lease_methods,
 };
 use reeve_api::mvccpb::KeyValue;
 use reeve_api::mvccpb::event::EventType;
-use reeve_client::{Client, describe_status};
+use reeve_client::{Client, WatchStream, describe_status};
 use tokio::sync::Notify;
 use tokio::time::sleep;
-use tokio_stream::StreamExt;
-use tonic::{Code, Status, Streaming};
+use tonic::Status;
 
 use super::output::Output;
-use crate::http2::status::refuses_token;
-use crate::messages::requests;
 use crate::pages::Page;
 use crate::trace::Kind;
 
 /// The recording ends if the cluster is unavailable for this long.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
-const RETRY_DELAY: Duration = Duration::from_millis(200);
+pub(super) const OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The pause before a watch is created again.
+const REOPEN_DELAY: Duration = Duration::from_millis(200);
 const COMPACTION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after each request for a lease's TTL.
@@ -92,34 +89,12 @@ fn is_compacted(status: &Status) -> bool {
     status.message().ends_with("has been compacted")
 }
 
-/// Whether the same request may succeed on another member. etcd's gRPC proxy reports a compaction with the code `Unknown`.
-fn is_member_failure(status: &Status) -> bool {
-    const PERMANENT: [Code; 3] = [
-        Code::InvalidArgument,
-        Code::OutOfRange,
-        Code::PermissionDenied,
-    ];
-    !PERMANENT.contains(&status.code()) && !is_compacted(status)
-}
-
-/// Repeats a request while members restart, catch up or elect a leader.
-async fn retry<T>(request: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
-    let is_temporary = |status: &Status| {
-        is_member_failure(status) || status.message().ends_with("future revision")
-    };
-    let deadline = Instant::now() + OUTAGE_TIMEOUT;
-    loop {
-        match request().await {
-            Err(status) if is_temporary(&status) && Instant::now() < deadline => {
-                sleep(RETRY_DELAY).await;
-            }
-            outcome => return outcome,
-        }
+/// Makes a read temporary that has failed because its member is still catching up.
+fn lag_as_outage(status: Status) -> Status {
+    if status.message().ends_with("future revision") {
+        return Status::unavailable(status.message());
     }
-}
-
-async fn next_response(stream: &mut Streaming<Bytes>) -> Option<WatchResponse> {
-    WatchResponse::decode(stream.message().await.ok()??).ok()
+    status
 }
 
 impl Source {
@@ -133,7 +108,8 @@ impl Source {
             range_end: Page::first(prefix).end().into(),
             ..probe(prefix, 0)
         };
-        let response: RangeResponse = client.call_decoded(kv_methods::RANGE, &count).await?;
+        let attempt = async || client.call_decoded(kv_methods::RANGE, &count).await;
+        let response: RangeResponse = client.retry(attempt).await?;
         let first = response.header.unwrap_or_default();
         Ok(Self {
             client,
@@ -162,16 +138,19 @@ impl Source {
 
     async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Status> {
         self.own_reads.update(|count| count + 1);
-        retry(async || {
+        let attempt = async || {
             let outcome = self.client.call_decoded(kv_methods::RANGE, request).await;
-            if outcome.as_ref().is_err_and(is_member_failure) {
+            if outcome
+                .as_ref()
+                .is_err_and(|status| self.client.should_retry(status))
+            {
                 self.member_failed.notify_one();
             }
             let bytes = outcome.as_ref().map_or(0, RangeResponse::encoded_len);
             self.own_read_bytes.update(|sum| sum + bytes);
-            outcome
-        })
-        .await
+            outcome.map_err(lag_as_outage)
+        };
+        self.client.retry(attempt).await
     }
 
     pub(super) async fn header(&self) -> Result<ResponseHeader, Status> {
@@ -183,30 +162,25 @@ impl Source {
     }
 
     /// Watches from the first revision that has not been recorded.
-    pub(super) async fn open_watch(&self) -> Result<Streaming<Bytes>, SourceError> {
+    pub(super) async fn open_watch(&self) -> Result<WatchStream, SourceError> {
         let all = Page::first(&self.prefix);
-        let mut create = Vec::new();
-        requests::watch_create_with_progress(
-            &mut create,
-            &all.key,
-            &all.end(),
-            self.revision.get() + 1,
-        );
-        let (header, stream) = retry(async || {
+        let request = WatchCreateRequest {
+            key: all.key.clone().into(),
+            range_end: all.end().into(),
+            start_revision: self.revision.get() + 1,
+            progress_notify: true,
+            ..WatchCreateRequest::default()
+        };
+        let attempt = async || {
             // This request also renews an expired token.
             let header = self.header().await?;
-            let requests =
-                tokio_stream::once(Bytes::from(create.clone())).chain(tokio_stream::pending());
-            let mut stream = self.client.stream(watch_methods::WATCH, requests).await?;
-            match next_response(&mut stream).await {
-                Some(created) if !created.canceled => Ok((header, stream)),
-                Some(refused) if !refuses_token(&refused.cancel_reason) => {
-                    Err(Status::permission_denied(refused.cancel_reason))
-                }
-                _ => Err(Status::unavailable("the watch could not be created")),
-            }
-        })
-        .await?;
+            Ok((
+                header,
+                WatchStream::create(&self.client, request.clone()).await?,
+            ))
+        };
+
+        let (header, stream) = self.client.retry(attempt).await?;
         if header.cluster_id != self.first.cluster_id || header.revision < self.revision.get() {
             return Err(SourceError::Replaced);
         }
@@ -215,11 +189,11 @@ impl Source {
 
     pub(super) async fn follow_changes(
         &self,
-        stream: &mut Streaming<Bytes>,
+        stream: &mut WatchStream,
     ) -> Result<Infallible, SourceError> {
         loop {
             let response = tokio::select! {
-                response = next_response(stream) => response,
+                response = stream.next() => response.ok(),
                 // The client has moved to the next endpoint, and the watch follows it.
                 () = self.member_failed.notified() => None,
             };
@@ -240,7 +214,7 @@ impl Source {
                 self.revision.update(|revision| revision.max(compacted));
                 self.has_skipped_compacted.set(true);
             }
-            sleep(RETRY_DELAY).await;
+            sleep(REOPEN_DELAY).await;
             *stream = self.open_watch().await?;
         }
     }

@@ -560,6 +560,29 @@ fn neither_keys_nor_a_trace_are_overwritten() {
 }
 
 #[test]
+fn a_recording_waits_for_the_cluster_to_start() {
+    let Some(workspace) = Workspace::new() else {
+        return;
+    };
+    let mut source = Launch::under_test().start();
+    Store::of(&source).put("key", "", 0);
+    source.kill();
+
+    let line = format!(
+        "record trace --endpoints={} --duration=100ms",
+        source.endpoint()
+    );
+    let recorder = workspace.spawn(&line);
+    wait_until!(
+        TIMEOUT,
+        workspace.read("log").contains("waiting for the server"),
+        "no warning"
+    );
+    source.restart();
+    workspace.finish(recorder, 0, &["recorded"]);
+}
+
+#[test]
 fn an_outage_at_the_end_is_reported_and_a_second_signal_keeps_the_trace() {
     let Some(workspace) = Workspace::new() else {
         return;

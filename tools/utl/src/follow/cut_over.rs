@@ -1,8 +1,8 @@
 //! The cut-over: fetches the state that a watch does not deliver (leases, users and roles), and compares the hashes of etcd and the
 //! copy.
 
-use super::source::is_compacted_error;
-use super::{FollowError, Replication};
+use super::Replication;
+use super::source::{FollowError, is_compacted_error};
 use crate::failure::Failure;
 use crate::hash::hash;
 use reeve_engine::mvcc::KvHash;

@@ -36,12 +36,11 @@ use reeve_datadir::{NewDirectory, files};
 use reeve_engine::disk::FileDisk;
 use report::Report;
 use signal_hook::consts::{SIGINT, SIGTERM};
-use source::Source;
+use source::{FollowError, Source};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tonic::Status;
 
 /// The interval for progress reports and cut-over checks.
 const TICK: Duration = Duration::from_secs(1);
@@ -58,26 +57,6 @@ enum StopReason {
     Compacted,
     /// The cut-over verified that the copy equals etcd.
     Verified(VerifiedState),
-}
-
-/// An error during replication.
-#[derive(Debug)]
-enum FollowError {
-    /// A request to etcd failed, and will be retried.
-    Etcd(Status),
-    Failed(Failure),
-}
-
-impl From<Status> for FollowError {
-    fn from(status: Status) -> Self {
-        FollowError::Etcd(status)
-    }
-}
-
-impl From<Failure> for FollowError {
-    fn from(failure: Failure) -> Self {
-        FollowError::Failed(failure)
-    }
 }
 
 /// Migrates the cluster at these endpoints.
@@ -136,7 +115,7 @@ async fn migrate_live(options: &Migrate, endpoints: Vec<String>) -> Result<Strin
                     "etcd has compacted the revisions after {revision}: another snapshot is needed"
                 ));
                 // The old copy is removed only after the new snapshot has arrived.
-                staging.fetch(&source, &mut report).await?;
+                staging.fetch_after(revision, &source, &mut report).await?;
             }
             StopReason::Verified(verified) => {
                 copy.finish(&staging.initial_cluster)?;
@@ -167,10 +146,7 @@ impl Staging {
     async fn open(options: &Migrate, source: &Source) -> Result<Self, Failure> {
         let wal = options.wal_dir.as_deref();
         let directory = NewDirectory::new(options.data_dir()?, wal, MIGRATING)?;
-        let head = source
-            .head()
-            .await
-            .map_err(|status| source.failed(&status))?;
+        let head = source.retry(async || Ok(source.head().await?)).await?;
         let earlier = MigrationRecord::read(directory.staging())?;
         let record = match &earlier {
             Some(record) => {
@@ -222,20 +198,58 @@ impl Staging {
     }
 
     /// Fetches a snapshot, unless one is already on disk.
-    async fn fetch(&self, source: &Source, report: &mut Report) -> Result<SnapshotFile, Failure> {
+    async fn fetch(
+        &self,
+        source: &Source,
+        report: &mut Report,
+    ) -> Result<SnapshotFile, FollowError> {
         let path = self.snapshot();
         if !path.exists() {
             report.info("fetching a snapshot");
             source.snapshot(&path).await?;
             // The snapshot's presence marks the import as incomplete, so it must be durable before the import starts.
-            files::sync_parent(&path)?;
+            files::sync_parent(&path).map_err(Failure::from)?;
         }
         let opened = SnapshotFile::open(&path);
         let checked = opened.and_then(|file| file.check_hash().map(|()| file));
-        checked.inspect_err(|_| {
+        if checked.is_err() {
             // Otherwise the corrupt snapshot would fail the next attempt too.
             let _ = std::fs::remove_file(&path);
-        })
+        }
+        Ok(checked?)
+    }
+
+    /// Fetches a snapshot that can replace a copy at `revision`, and waits out outages.
+    async fn fetch_after(
+        &self,
+        revision: i64,
+        source: &Source,
+        report: &mut Report,
+    ) -> Result<SnapshotFile, Failure> {
+        let attempt = async || {
+            self.check_identity(source, revision).await?;
+            self.fetch(source, report).await
+        };
+        source.retry(attempt).await
+    }
+
+    /// Fails if the endpoints belong to a different cluster, or if etcd's revision is lower than the copy's. The copy may then be
+    /// the only remaining data.
+    async fn check_identity(&self, source: &Source, revision: i64) -> Result<(), FollowError> {
+        let head = source.head().await?;
+        let what = if head.cluster != self.cluster {
+            "the endpoints now belong to a different cluster than the one that was copied"
+                .to_owned()
+        } else if head.revision < revision {
+            let etcd_revision = head.revision;
+            format!(
+                "etcd is at revision {etcd_revision} and was at {revision} before: it has lost data, or was restored"
+            )
+        } else {
+            return Ok(());
+        };
+        let what = format!("{what}. The copy is unchanged; remove this directory to start over");
+        Err(Failure::at(self.directory.staging(), what).into())
     }
 
     fn remove_snapshot(&self) -> Result<(), Failure> {
@@ -257,7 +271,7 @@ impl Staging {
             report.info(&format!("resuming from revision {}", copy.revision()));
             return Ok(copy);
         }
-        let file = self.fetch(source, report).await?;
+        let file = self.fetch_after(0, source, report).await?;
         let megabytes = file.database.bytes() >> 20;
         report.info(&format!("importing {megabytes} MiB"));
         let copy = CopiedStore::import(disk, &pages, &file, &self.initial_cluster)?;
@@ -282,10 +296,7 @@ impl Staging {
 
 /// The new member's identity from the flags, or else that of etcd's only member.
 async fn membership(flags: &MemberFlags, source: &Source) -> Result<Membership, Failure> {
-    let members = source
-        .members()
-        .await
-        .map_err(|status| source.failed(&status))?;
+    let members = source.retry(async || Ok(source.members().await?)).await?;
     let resolved = match &members[..] {
         [member] => flags.resolve(Some((&member.name, &member.peer_ur_ls))),
         _ => flags.resolve(None),
@@ -323,33 +334,20 @@ struct Replication<'a, 'd> {
 
 impl Replication<'_, '_> {
     async fn run(mut self) -> Result<StopReason, Failure> {
-        loop {
-            let is_stopped = Arc::clone(&self.is_stopped);
-            let end = tokio::select! {
-                end = self.follow() => end,
-                () = stop(&is_stopped) => Ok(StopReason::Interrupted),
-            };
-            match end {
-                Ok(StopReason::Interrupted) => {
-                    self.copy.save()?;
-                    return Ok(StopReason::Interrupted);
-                }
-                Ok(end) => return Ok(end),
-                Err(FollowError::Failed(failure)) => return Err(failure),
-                Err(FollowError::Etcd(status)) => self.wait_for_etcd(&status).await,
+        let (source, is_stopped) = (self.source, Arc::clone(&self.is_stopped));
+        tokio::select! {
+            end = source.retry(async || self.follow().await) => end,
+            () = stop(&is_stopped) => {
+                self.copy.save()?;
+                Ok(StopReason::Interrupted)
             }
         }
     }
 
-    /// Reports an error and waits before retrying. The client fails over to another member if necessary.
-    async fn wait_for_etcd(&mut self, status: &Status) {
-        let what = self.source.failed(status);
-        self.report.warn_throttled(&format!("{what}; retrying"));
-        tokio::time::sleep(TICK).await;
-    }
-
     async fn follow(&mut self) -> Result<StopReason, FollowError> {
-        self.check_identity().await?;
+        self.staging
+            .check_identity(self.source, self.copy.revision())
+            .await?;
         if self.source.is_compacted(self.copy.revision()).await? {
             return Ok(StopReason::Compacted);
         }
@@ -383,25 +381,6 @@ impl Replication<'_, '_> {
             }
             (last_check, last) = (Instant::now(), head);
         }
-    }
-
-    /// Fails if the endpoints belong to a different cluster, or if etcd's revision is lower than the copy's. The copy may then be
-    /// the only remaining data.
-    async fn check_identity(&self) -> Result<(), FollowError> {
-        let (revision, head) = (self.copy.revision(), self.source.head().await?);
-        let what = if head.cluster != self.staging.cluster {
-            "the endpoints now belong to a different cluster than the one that was copied"
-                .to_owned()
-        } else if head.revision < revision {
-            let etcd_revision = head.revision;
-            format!(
-                "etcd is at revision {etcd_revision} and was at {revision} before: it has lost data, or was restored"
-            )
-        } else {
-            return Ok(());
-        };
-        let what = format!("{what}. The copy is unchanged; remove this directory to start over");
-        Err(Failure::at(self.staging.directory.staging(), what).into())
     }
 
     /// Applies a watch response. Returns false if revisions are missing.

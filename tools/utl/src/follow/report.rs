@@ -70,6 +70,16 @@ impl Report {
     }
 }
 
+/// Prints a warning of the client. On a terminal, it replaces the progress line.
+pub(super) fn warn(text: &str) {
+    let before = if stderr().is_terminal() {
+        "\r\x1b[K"
+    } else {
+        ""
+    };
+    let _ = writeln!(stderr(), "{before}{}", escape_controls(text));
+}
+
 fn progress(revision: i64, etcd_revision: i64, rate: Option<f64>) -> String {
     let lag = match etcd_revision - revision {
         ..=0 => "up to date with etcd".to_owned(),

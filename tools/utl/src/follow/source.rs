@@ -1,21 +1,46 @@
 //! Requests to the source etcd.
 
+use super::report;
 use crate::failure::Failure;
 use reeve_api::etcdserverpb::{
     self as pb, auth_methods, cluster_methods, kv_methods, lease_methods, maintenance_methods,
 };
-use reeve_cli::client::{Client, Connection, describe_status, save_snapshot};
+use reeve_cli::client::{Client, Connection, SnapshotError, describe_status, try_save_snapshot};
 use reeve_cli::join_all;
 use reeve_engine::auth::AuthState;
 use reeve_engine::lease::LeaseRow;
 use std::path::Path;
+use std::time::Duration;
 use tonic::{Code, Status};
 
 /// The maximum concurrent requests when fetching leases.
 const CONCURRENT_REQUESTS: usize = 64;
 
+/// How long a migration waits for etcd's first response. It waits out later outages of any length.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A key for reads whose only purpose is the response header.
 const PROBE_KEY: &[u8] = &[0];
+
+/// An error during replication.
+#[derive(Debug)]
+pub(super) enum FollowError {
+    /// A request to etcd failed, and may be worth repeating.
+    Etcd(Status),
+    Failed(Failure),
+}
+
+impl From<Status> for FollowError {
+    fn from(status: Status) -> Self {
+        FollowError::Etcd(status)
+    }
+}
+
+impl From<Failure> for FollowError {
+    fn from(failure: Failure) -> Self {
+        FollowError::Failed(failure)
+    }
+}
 
 /// A cluster's ID and current revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,20 +64,34 @@ impl Source {
         connection: &Connection,
         endpoints: &[String],
     ) -> Result<Self, Failure> {
-        let client = Client::connect(connection, endpoints).await;
-        Ok(Source {
-            client: client.map_err(|error| Failure::Source(error.to_string()))?,
+        let client = Client::new(connection, endpoints);
+        let client = client.map_err(|error| Failure::Source(error.to_string()))?;
+        let mut source = Source {
+            client: client
+                .with_warnings(report::warn)
+                .retrying_for(START_TIMEOUT),
             name: endpoints.join(","),
-        })
+        };
+
+        source.retry(async || Ok(source.head().await?)).await?;
+        source.client = source.client.retrying_forever();
+        Ok(source)
     }
 
-    /// Converts a status into an error that names the endpoints.
-    pub(super) fn failed(&self, status: &Status) -> Failure {
-        Failure::Source(format!(
-            "etcd at {}: {}",
-            self.name,
-            describe_status(status)
-        ))
+    /// Repeats `attempt` for as long as the client's rules allow.
+    pub(super) async fn retry<T>(
+        &self,
+        mut attempt: impl AsyncFnMut() -> Result<T, FollowError>,
+    ) -> Result<T, Failure> {
+        let outcome = self.client.retry(async || match attempt().await {
+            Ok(value) => Ok(Ok(value)),
+            Err(FollowError::Failed(failure)) => Ok(Err(failure)),
+            Err(FollowError::Etcd(status)) => Err(status),
+        });
+        outcome.await.unwrap_or_else(|status| {
+            let text = format!("etcd at {}: {}", self.name, describe_status(&status));
+            Err(Failure::Source(text))
+        })
     }
 
     /// A linearizable read, so the revision includes every acknowledged write.
@@ -217,11 +256,15 @@ impl Source {
     }
 
     /// Downloads a snapshot into a file.
-    pub(super) async fn snapshot(&self, path: &Path) -> Result<(), Failure> {
+    pub(super) async fn snapshot(&self, path: &Path) -> Result<(), FollowError> {
         let client = self.client.clone().without_timeout();
-        let saved = save_snapshot(&client, path, |_, _| {}).await;
-        let failed = |what| Failure::Source(format!("the snapshot was interrupted: {what}"));
-        saved.map(drop).map_err(failed)
+        match try_save_snapshot(&client, path, |_, _| {}).await {
+            Ok(_) => Ok(()),
+            Err(SnapshotError::Transfer(status)) => Err(status.into()),
+            Err(SnapshotError::File(what)) => {
+                Err(Failure::Source(format!("failed to save the snapshot: {what}")).into())
+            }
+        }
     }
 }
 

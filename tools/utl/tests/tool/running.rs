@@ -199,7 +199,7 @@ fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str], written: &At
         line.contains("behind etcd") || line.contains("up to date with etcd")
     });
     etcd.restart(&[]);
-    second.next_stderr_line(|line| line.contains("retrying"));
+    second.next_stderr_line(|line| line.contains("waiting for the server"));
     sleep(stage());
     await_writes(written);
     let output = interrupt(second);
@@ -287,6 +287,40 @@ fn migrates_an_etcd_compacted_to_its_latest_revision() {
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let expected = format!("at revision {last};");
     assert!(ended.stdout.contains(&expected), "{}", ended.stdout);
+}
+
+#[test]
+fn a_migration_waits_for_etcd_to_start_but_not_for_a_rejected_password() {
+    let Some(oracle) = Oracle::find() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    let mut etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
+    for command in [
+        "user add root:root",
+        "user add copier:secret",
+        "role add root",
+        "user grant-role root root",
+        "user grant-role copier root",
+        "auth enable",
+    ] {
+        etcd.ctl(command);
+    }
+    etcd.process.kill();
+
+    let from = format!("--from={}", etcd.url());
+    let data = format!("--data-dir={}", path("reeve").display());
+    let mut migration = start_reeveutl(&["migrate", &from, &data, "--user=copier:secret"]);
+    migration.wait_for_log("waiting for the server");
+    etcd.restart(&[]);
+    migration.wait_for_log("following etcd");
+
+    etcd.ctl("--user=root:root user delete copier");
+    let output = migration.finish(TIMEOUT);
+    assert_eq!(output.code, Some(1), "{output:?}");
+    assert!(
+        output.stderr.contains("authentication failed"),
+        "{output:?}"
+    );
 }
 
 /// Compares the history, the current keys, and the users and roles.
