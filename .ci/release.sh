@@ -4,7 +4,7 @@
 
 check_release() {
     local part
-    for part in readme models simulators servers clusters power_cuts memory twins overload upgrades artifacts platforms; do
+    for part in readme models simulators servers clusters power_cuts memory twins tools overload upgrades artifacts platforms; do
         run_step "release_$part"
     done
 }
@@ -48,7 +48,7 @@ release_simulators() {
 
 release_servers() {
     prepare_release_tests
-    test_servers
+    run_group servers --skip twin::etcd::
     test_on_idle_host
     REEVE_TIER=ci test_without_io_uring
 }
@@ -75,6 +75,12 @@ release_twins() {
     prepare_release_tests
     use_packaged_server
     run_program reeve-net.cluster twin::
+}
+
+# The twin runs of the tools, with etcd and its gRPC proxy as the server.
+release_tools() {
+    prepare_release_tests
+    run_program reeve-ctl.recovery twin::etcd::
 }
 
 release_overload() {

@@ -1,8 +1,8 @@
 //! The commands that end by themselves. Each is in the middle of its reads or writes when the disturbance begins.
 
-use super::Site;
 use super::commands::{FLAGS, TIMEOUT};
 use super::relay::{Direction, Relay};
+use super::site::Site;
 use crate::cluster::Store;
 use crate::tools::reevectl;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request};
@@ -27,7 +27,7 @@ fn run(endpoint: &str, line: &str) -> Running {
 
 impl Job {
     fn start(site: &Site, line: String, direction: Direction) -> Job {
-        let endpoint = site.members[0].endpoint();
+        let endpoint = site.endpoints().remove(0);
         let undisturbed = (direction == Direction::Responses)
             .then(|| run(&endpoint, &line).finish(TIMEOUT).stdout);
 

@@ -1,6 +1,6 @@
 //! The commands of a twin run, and what each must have done after the disturbance.
 
-use super::Site;
+use super::site::{Product, Site};
 use crate::cluster::Store;
 use crate::tools::{Archive, directory, reevectl, wait_until};
 use reeve_api::etcdserverpb::{self as pb, cluster_methods};
@@ -105,6 +105,8 @@ impl Job {
 /// One tool's running commands.
 pub struct Jobs {
     tool: Tool,
+    /// The prefix of the keys that the commands write.
+    own: String,
     jobs: BTreeMap<&'static str, Job>,
     directory: tempfile::TempDir,
 }
@@ -120,6 +122,7 @@ impl Jobs {
         );
         let mut jobs = Jobs {
             tool,
+            own: own.clone(),
             jobs: BTreeMap::new(),
             directory: directory(),
         };
@@ -128,6 +131,9 @@ impl Jobs {
         jobs.start_sessions(site, &own);
         if is_reevectl {
             jobs.start_additions(site);
+        }
+        if is_reevectl && matches!(site.product, Product::Reeve) {
+            jobs.start_additions_for_reeve(site);
         }
 
         for job in jobs.jobs.values_mut() {
@@ -153,8 +159,22 @@ impl Jobs {
         line: &str,
         expected: Expected,
     ) -> &mut Running {
-        let args: Vec<&str> = FLAGS.split(' ').chain(line.split(' ')).collect();
-        let mut command = reevectl(&site.members, &args);
+        let endpoints = match self.tool {
+            Tool::Etcdctl(_) => site.control_endpoints(),
+            Tool::Reevectl => site.endpoints(),
+        };
+        self.run_at(&endpoints, name, line, expected)
+    }
+
+    fn run_at(
+        &mut self,
+        endpoints: &[String],
+        name: &'static str,
+        line: &str,
+        expected: Expected,
+    ) -> &mut Running {
+        let line = format!("--endpoints={} {FLAGS} {line}", endpoints.join(","));
+        let mut command = reevectl([], &Vec::from_iter(line.split(' ')));
         let running = match &self.tool {
             Tool::Etcdctl(path) => Running::with_stdin(isolated(path).args(command.get_args())),
             Tool::Reevectl => Running::with_stdin(command.current_dir(&self.directory)),
@@ -229,6 +249,17 @@ impl Jobs {
         );
     }
 
+    /// Starts a lock holder that renews at the leader every 8 s.
+    pub fn start_short_lock(&mut self, site: &Site) {
+        let endpoints = match site.product {
+            Product::EtcdProxy(_) => site.endpoints(),
+            _ => vec![site.leader().endpoint()],
+        };
+        let line = format!("lock --ttl=24 {}short", self.own);
+        self.run_at(&endpoints, "lock, short", &line, Expected::Exit(0, ""))
+            .next_stdout_line(|_| true);
+    }
+
     fn start_additions(&mut self, site: &Site) {
         // etcdctl cannot add a watch once its token has expired.
         self.run(
@@ -239,11 +270,7 @@ impl Jobs {
         )
         .feed(b"watch unused\n");
 
-        for line in [
-            "top --interval=1s",
-            "top --clients --interval=1s",
-            "backup --every=5s snapshots",
-        ] {
+        for line in ["top --interval=1s", "backup --every=5s snapshots"] {
             self.run(site, line, line, Expected::MoreOutput);
         }
         self.run(
@@ -253,6 +280,12 @@ impl Jobs {
             Expected::Exit(0, "2 keys imported"),
         )
         .feed(b"{\"key\":\"a\",\"value\":\"1\"}\n");
+    }
+
+    /// The commands that etcd does not support, or whose membership change would disturb it.
+    fn start_additions_for_reeve(&mut self, site: &Site) {
+        let line = "top --clients --interval=1s";
+        self.run(site, line, line, Expected::MoreOutput);
 
         let archive = Archive::at(&self.directory.path().join("archive"));
         self.run(
@@ -286,7 +319,9 @@ impl Jobs {
         let later_line = format!("watch {} --prefix --rev={}\n", site.prefix, site.revision);
         for (name, Job { running, .. }) in &mut self.jobs {
             match *name {
-                "lock, holding" | "elect, leading" => running.process.signal(Signal::TERM),
+                "lock, holding" | "lock, short" | "elect, leading" => {
+                    running.process.signal(Signal::TERM)
+                }
                 "watch -i, later line" => running.feed(later_line.as_bytes()),
                 "import" => running.feed_and_close(b"{\"key\":\"b\",\"value\":\"2\"}\n"),
                 "member replace" => remove_learner(&Store::new(&site.members[0])),
