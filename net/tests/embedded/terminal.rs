@@ -8,12 +8,14 @@ use std::process::Command;
 
 const REEVE: &str = env!("CARGO_BIN_EXE_reeve");
 
-/// The terminal's lines until one contains `last`. The server ends when its terminal is closed.
+/// The terminal's lines until one contains `last`. The server ends with `script`.
 fn screen(name: &str, flags: &str, last: &str) -> Vec<String> {
     let directory = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(REEVE, directory.path().join(name)).unwrap();
     let mut script = Command::new("script");
-    script.args(["-qfec", &format!("exec ./{name} {flags}"), "/dev/null"]);
+    // The hangup of the terminal is not enough, because a test that runs under `nohup` passes on an ignored SIGHUP.
+    let command = format!("exec setpriv --pdeathsig=KILL ./{name} {flags}");
+    script.args(["-qfec", &command, "/dev/null"]);
     script.env("SHELL", "/bin/sh");
     let (_script, stdout, _) = Process::piped(script.current_dir(directory.path())).unwrap();
     let log = Log::read(stdout);
