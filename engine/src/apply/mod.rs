@@ -8,6 +8,7 @@ mod auth;
 mod cluster;
 mod deletes;
 mod guarded_put;
+mod lease_checkpoints;
 mod outcome;
 mod parsed;
 mod put;
@@ -19,8 +20,8 @@ use crate::alarms::{AlarmTable, Effect};
 use crate::auth::{AuthChange, AuthState, PermissionCache};
 use crate::btree::{TreeId, View};
 use crate::command::{
-    AlarmChange, Body, Command, CommandError, Compact, Interval, LeaseGrant, LeaseRevoke, Put,
-    RequestId, TimeMark, has_packed_values,
+    AlarmChange, Body, Command, CommandError, Compact, Interval, LeaseCheckpoint, LeaseGrant,
+    LeaseRevoke, Put, RequestId, TimeMark, has_packed_values,
 };
 use crate::lease::{self, LeaseRow};
 use crate::mvcc::{
@@ -279,6 +280,8 @@ enum Work {
     Compact(Compact),
     LeaseGrant(LeaseGrant),
     LeaseRevoke(LeaseRevoke, Deletes),
+    /// Stores these lease checkpoints, and then sets the cluster version.
+    LeaseCheckpoints(std::vec::IntoIter<LeaseCheckpoint>),
     /// Sets member attributes, the cluster version or the downgrade target.
     Members,
     Alarm(AlarmChange),
@@ -306,7 +309,7 @@ impl ApplyTask {
         response: ResponseMode,
     ) -> Result<Self, CommandError> {
         let parsed = Command::parse(command)?;
-        let (effect, name) = (Effect::of(&parsed.body), parsed.body.name());
+        let (effect, mut name) = (Effect::of(&parsed.body), parsed.body.name());
         let work = match parsed.body {
             Body::Put(put) => Work::Put(PutWork::new(command, &put)),
             Body::DeleteRange(delete) => Work::DeleteRange(DeleteWork {
@@ -321,6 +324,10 @@ impl ApplyTask {
             Body::Compact(compact) => Work::Compact(compact),
             Body::LeaseGrant(grant) => Work::LeaseGrant(grant),
             Body::LeaseRevoke(revoke) => Work::LeaseRevoke(revoke, Deletes::default()),
+            Body::ClusterVersion(_) if LeaseCheckpoint::all_in(command).next().is_some() => {
+                name = "LeaseCheckpoint";
+                Work::LeaseCheckpoints(Vec::from_iter(LeaseCheckpoint::all_in(command)).into_iter())
+            }
             Body::MemberAttributes(_) | Body::ClusterVersion(_) | Body::Downgrade(_) => {
                 Work::Members
             }
@@ -487,6 +494,10 @@ impl ApplyTask {
             Work::Compact(compact) => Ok(context.applier.compact(*compact)),
             Work::LeaseGrant(grant) => context.grant(*grant),
             Work::LeaseRevoke(revoke, deletes) => context.revoke(*revoke, deletes, self.term),
+            Work::LeaseCheckpoints(unsaved) => match context.save_lease_checkpoints(unsaved)? {
+                Step::Yield => Ok(Step::Yield),
+                _ => context.set_members(command),
+            },
             Work::Members => context.set_members(command),
             Work::Alarm(change) => context.set_alarm(*change),
             Work::Auth(change) => context.change_auth(command, change, self.index),

@@ -11,8 +11,9 @@ use super::schema::{
 };
 use super::{
     AlarmCause, AlarmChange, Body, ClusterVersion, CommandError, Compact, Compare, CompareTarget,
-    DeleteRange, Downgrade, Header, LeaseGrant, LeaseRevoke, MAX_TXN_DEPTH, MemberAttributes,
-    Operation, Put, RangeRequest, Relation, SortOrder, SortTarget, Txn, ValueEncoding, auth,
+    DeleteRange, Downgrade, Header, LeaseCheckpoint, LeaseGrant, LeaseRevoke, MAX_TXN_DEPTH,
+    MemberAttributes, Operation, Put, RangeRequest, Relation, SortOrder, SortTarget, Txn,
+    ValueEncoding, auth,
 };
 use crate::value::{MAX_COMPRESSED_BYTES, MIN_PACKED_BYTES, Packer};
 
@@ -108,6 +109,19 @@ impl Encoder {
         Ok(self.finish(header, member, body))
     }
 
+    /// Encodes lease checkpoints in a command that restates the cluster version. Requires cluster support for
+    /// [`LEASE_CHECKPOINT_FORMAT`](super::LEASE_CHECKPOINT_FORMAT).
+    #[doc(hidden)]
+    pub fn encode_lease_checkpoints(
+        &mut self,
+        version: &ClusterVersion<'_>,
+        checkpoints: &[LeaseCheckpoint],
+    ) -> Bytes {
+        self.allowance = None;
+        let body = self.write_cluster_version(version, checkpoints);
+        self.finish(&Header::default(), command::CLUSTER_VERSION, body)
+    }
+
     fn finish(&mut self, header: &Header<'_>, member: u8, body: Table) -> Bytes {
         let builder = &mut self.builder;
         let user = (!header.user.is_empty()).then(|| builder.create_byte_string(header.user));
@@ -160,9 +174,10 @@ impl Encoder {
             Body::MemberAttributes(body) => {
                 (command::MEMBER_ATTRIBUTES, self.write_attributes(body))
             }
-            Body::ClusterVersion(body) => {
-                (command::CLUSTER_VERSION, self.write_cluster_version(body))
-            }
+            Body::ClusterVersion(body) => (
+                command::CLUSTER_VERSION,
+                self.write_cluster_version(body, &[]),
+            ),
             Body::Alarm(body) => (command::ALARM, self.write_alarm(body)),
             Body::Auth(body) => (command::AUTH, auth::write(&mut self.builder, body)),
             Body::Downgrade(body) => (command::DOWNGRADE, self.write_downgrade(body)),
@@ -389,13 +404,21 @@ impl Encoder {
         builder.end_table(start)
     }
 
-    fn write_cluster_version(&mut self, body: &ClusterVersion<'_>) -> Table {
+    fn write_cluster_version(
+        &mut self,
+        body: &ClusterVersion<'_>,
+        checkpoints: &[LeaseCheckpoint],
+    ) -> Table {
+        let checkpoints = self.write_optional_bytes(&LeaseCheckpoint::encode_all(checkpoints));
         let version = self.write_optional_bytes(body.version);
         let builder = &mut self.builder;
         let start = builder.start_table();
         builder.push_slot(cluster_version::FORMAT, body.format, 0);
         if let Some(version) = version {
             builder.push_slot_always(cluster_version::VERSION, version);
+        }
+        if let Some(checkpoints) = checkpoints {
+            builder.push_slot_always(cluster_version::LEASE_CHECKPOINTS, checkpoints);
         }
         builder.end_table(start)
     }

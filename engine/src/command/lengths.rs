@@ -4,7 +4,8 @@
 //! estimate before they are proposed. Every command passes through here, so this must be very cheap.
 
 use super::MAX_TXN_DEPTH;
-use super::schema::{command, delete_range, operation, put, txn};
+use super::lease_checkpoints::CHECKPOINT_BYTES;
+use super::schema::{cluster_version, command, delete_range, operation, put, txn};
 
 /// An operation takes at least its offset in a vector and the start of its table.
 const MIN_OPERATION_BYTES: usize = 8;
@@ -65,7 +66,7 @@ impl<'a> UnverifiedTable<'a> {
     }
 }
 
-/// Calls `visit` with the key and value lengths of each put and single-key delete. For a command that changes no keys, it passes
+/// Calls `visit` with the key and value lengths of each put, single-key delete and lease checkpoint. For another command that changes no keys, it passes
 /// the length of the whole command. Returns `None` if the command is unreadable. Also returns `None` if it deletes a range, revokes
 /// a lease or uses `ignore_value`, because the lengths then do not bound the space that it needs.
 pub(crate) fn visit_lengths(buffer: &[u8], visit: &mut impl FnMut(usize, usize)) -> Option<()> {
@@ -81,6 +82,12 @@ pub(crate) fn visit_lengths(buffer: &[u8], visit: &mut impl FnMut(usize, usize))
             visit_txn(body, MAX_TXN_DEPTH, &mut left, visit)
         }
         command::LEASE_REVOKE => None,
+        command::CLUSTER_VERSION if body.vector(cluster_version::LEASE_CHECKPOINTS).0 > 0 => {
+            let (bytes, _) = body.vector(cluster_version::LEASE_CHECKPOINTS);
+            let rows = bytes.min(buffer.len()) / CHECKPOINT_BYTES;
+            (0..rows).for_each(|_| visit(CHECKPOINT_BYTES, 0));
+            Some(())
+        }
         _ => {
             visit(buffer.len(), 0);
             Some(())

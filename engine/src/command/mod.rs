@@ -16,6 +16,7 @@ pub mod check;
 mod encode;
 mod fast_path;
 mod interval;
+mod lease_checkpoints;
 mod lengths;
 mod mark;
 mod name;
@@ -36,6 +37,7 @@ pub use encode::Encoder;
 #[doc(hidden)]
 pub use fast_path::changes_only_keys;
 pub use interval::Interval;
+pub use lease_checkpoints::{LEASE_CHECKPOINT_FORMAT, LeaseCheckpoint, MAX_LEASE_CHECKPOINTS};
 pub use mark::{IDENTITY_FORMAT, TimeMark};
 pub use parse::{CommandError, has_packed_values};
 pub use permission::{Access, Permission, Secret};
@@ -52,9 +54,9 @@ pub const MAX_TXN_DEPTH: usize = 256;
 /// higher number. Such a command is proposed only once the committed cluster version has reached its format, which guarantees that
 /// every member can read it.
 ///
-/// Format 1 is the base. 2 adds alarms, 3 authorization, 4 downgrades, 5 packed values, 6 the dense page layout and 7 the
-/// cluster identity.
-pub const COMMAND_FORMAT: u64 = 7;
+/// Format 1 is the base. 2 adds alarms, 3 authorization, 4 downgrades, 5 packed values, 6 the dense page layout, 7 the
+/// cluster identity and 8 lease checkpoints.
+pub const COMMAND_FORMAT: u64 = 8;
 
 /// The first format with alarms.
 pub const ALARM_FORMAT: u64 = 2;
@@ -338,7 +340,7 @@ pub struct MemberAttributes<'a> {
     pub name: &'a [u8],
     /// Its client URLs, separated by newlines.
     pub client_urls: &'a [u8],
-    /// The highest command format that it can read: its release's [`COMMAND_FORMAT`].
+    /// The highest command format that it agrees to use: at most its release's [`COMMAND_FORMAT`].
     pub format: u64,
 }
 

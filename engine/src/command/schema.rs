@@ -138,6 +138,7 @@ pub(super) mod cluster_version {
     use super::{VOffsetT, slot};
     pub(in super::super) const VERSION: VOffsetT = slot(0);
     pub(in super::super) const FORMAT: VOffsetT = slot(1);
+    pub(in super::super) const LEASE_CHECKPOINTS: VOffsetT = slot(2);
 }
 
 /// Fields of `Alarm`.
@@ -365,6 +366,11 @@ impl Verifiable for ClusterVersionTable {
         v.visit_table(pos)?
             .visit_field::<Bytes<'_>>("version", cluster_version::VERSION, false)?
             .visit_field::<u64>("format", cluster_version::FORMAT, false)?
+            .visit_field::<Bytes<'_>>(
+                "lease_checkpoints",
+                cluster_version::LEASE_CHECKPOINTS,
+                false,
+            )?
             .finish();
         Ok(())
     }

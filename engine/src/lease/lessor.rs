@@ -75,6 +75,8 @@ pub struct Lessor {
     options: LessorOptions,
     leases: BTreeMap<i64, Lease>,
     deadlines: Deadlines,
+    /// The checkpoints in the leases' rows, in seconds. A renewal does not change them.
+    stored_checkpoints: BTreeMap<i64, i64>,
     primary: bool,
 }
 
@@ -86,6 +88,7 @@ impl Lessor {
             options,
             leases: BTreeMap::new(),
             deadlines: Deadlines::default(),
+            stored_checkpoints: BTreeMap::new(),
             primary: false,
         }
     }
@@ -129,9 +132,50 @@ impl Lessor {
         if let Some(lease) = self.leases.remove(&id) {
             self.deadlines.remove(lease.queued_ms, id);
         }
+        self.stored_checkpoints.remove(&id);
     }
 
-    /// Records an applied lease checkpoint: the TTL that the lease will have left after a leader change.
+    /// Records that a lease's row now has this checkpoint, or none if `seconds` is 0. It has no effect on the deadline until
+    /// [`Lessor::resume_from_checkpoints`].
+    #[doc(hidden)]
+    pub fn set_stored_checkpoint(&mut self, id: i64, seconds: i64) {
+        if seconds > 0 && self.contains(id) {
+            self.stored_checkpoints.insert(id, seconds);
+        } else {
+            self.stored_checkpoints.remove(&id);
+        }
+    }
+
+    /// The seconds of the checkpoint in a lease's row.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stored_checkpoint(&self, id: i64) -> Option<i64> {
+        self.stored_checkpoints.get(&id).copied()
+    }
+
+    /// On a primary, shortens each lease with a stored checkpoint to that time, counted from `start_ms`.
+    #[doc(hidden)]
+    pub fn resume_from_checkpoints(&mut self, start_ms: u64) {
+        for (&id, seconds) in self.stored_checkpoints.iter().filter(|_| self.primary) {
+            let deadline_ms = start_ms.saturating_add(seconds.unsigned_abs().saturating_mul(1000));
+            if let Some(lease) = self.leases.get_mut(&id)
+                && deadline_ms < lease.deadline_ms
+            {
+                self.deadlines.remove(lease.queued_ms, id);
+                (lease.deadline_ms, lease.queued_ms) = (deadline_ms, deadline_ms);
+                self.deadlines.insert(deadline_ms, id);
+            }
+        }
+    }
+
+    /// On a primary, the ID, the granted TTL and the deadline of each lease from `first` on, ascending by ID.
+    #[doc(hidden)]
+    pub fn deadlines_from(&self, first: i64) -> impl Iterator<Item = (i64, i64, u64)> {
+        let leases = self.leases.range(first..);
+        leases.map(|(id, lease)| (*id, lease.ttl, lease.deadline_ms))
+    }
+
+    /// Sets the TTL that the next [`Lessor::promote`] gives a lease, unless it is renewed first. The value is only in memory.
     pub fn checkpointed(&mut self, id: i64, remaining: i64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.remaining = remaining;
@@ -284,8 +328,8 @@ impl LessorLoad {
             let Ok(id) = key.try_into().map(i64::from_be_bytes) else {
                 return crate::rows::bad_record(TreeId::Leases, key, "the key is not a lease ID");
             };
-            // A renewal does not update the row, so the remaining TTL in it may be out of date.
             lessor.insert(id, row.ttl, now_ms);
+            lessor.set_stored_checkpoint(id, row.checkpoint());
             self.resume.clear();
             self.resume.extend_from_slice(key);
             self.resume.push(0);

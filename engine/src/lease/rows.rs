@@ -18,8 +18,21 @@ use crate::rows::{Budget, RowReader, Step, Writer, bad_record};
 pub struct LeaseRow {
     /// The granted TTL in seconds.
     pub ttl: i64,
-    /// The remaining TTL in seconds at etcd's last lease checkpoint before an import, or else 0. It does not affect expiry.
+    /// If negative, the negated seconds of the lease's checkpoint. A positive value is etcd's last checkpoint before an import,
+    /// which does not affect expiry, because earlier releases did not reset it at a renewal.
     pub remaining: i64,
+}
+
+impl LeaseRow {
+    /// The seconds that the lease had left at its checkpoint, or 0 if it has none.
+    pub(crate) fn checkpoint(self) -> i64 {
+        self.remaining.saturating_neg().max(0)
+    }
+
+    pub(crate) fn with_checkpoint(self, seconds: i64) -> Self {
+        let remaining = -seconds;
+        LeaseRow { remaining, ..self }
+    }
 }
 
 /// The key of a lease's row, which is also the prefix of its rows in `lease_keys`.

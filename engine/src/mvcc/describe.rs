@@ -49,7 +49,7 @@ pub fn describe_row(
             vec![
                 ("lease", id(key)?),
                 ("ttl", Field::Number(ttl)),
-                ("remaining", Field::Number(remaining)),
+                ("remaining", Field::Number(i64::saturating_abs(remaining))),
             ]
         }
         TreeId::LeaseKeys => vec![

@@ -52,8 +52,6 @@ const LEASE_CHECKPOINT: &str = "LeaseCheckpoint";
 const LEASE_CHECKPOINT_PERSIST: &str = "LeaseCheckpointPersist";
 const SET_MEMBER_LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
 
-const NO_LEASE_CHECKPOINTS: &str = "a leader change resets each lease to its full TTL";
-
 /// The gates of etcd 3.7, and `NonBlockingDefrag` of etcd 3.8.
 const GATES: &[Gate] = &[
     (COMPACT_HASH_CHECK, Alpha, None),
@@ -63,8 +61,9 @@ const GATES: &[Gate] = &[
         Some("lease renewals never wait for the Raft log"),
     ),
     (INITIAL_CORRUPT_CHECK, Alpha, None),
-    (LEASE_CHECKPOINT, Alpha, Some(NO_LEASE_CHECKPOINTS)),
-    (LEASE_CHECKPOINT_PERSIST, Alpha, Some(NO_LEASE_CHECKPOINTS)),
+    (LEASE_CHECKPOINT, Alpha, None),
+    // Checkpoints are always stored, so this gate gets what it asks for.
+    (LEASE_CHECKPOINT_PERSIST, Alpha, None),
     (
         "NonBlockingDefrag",
         Beta,
@@ -99,6 +98,11 @@ impl FeatureGates {
     #[must_use]
     pub fn compact_hash_check(&self) -> bool {
         self.is_on(COMPACT_HASH_CHECK)
+    }
+
+    /// Whether this member records the remaining TTL of leases while it leads.
+    pub(crate) fn lease_checkpoint(&self) -> bool {
+        self.is_on(LEASE_CHECKPOINT)
     }
 
     /// Whether outbound peer connections use this member's advertised address as their source.
@@ -203,6 +207,7 @@ mod tests {
         let all = [
             ('C', gates.compact_hash_check()),
             ('I', gates.initial_corrupt_check()),
+            ('L', gates.lease_checkpoint()),
             ('S', gates.set_member_local_address()),
         ];
         let mut notices = Vec::new();
@@ -221,9 +226,9 @@ mod tests {
                 0,
             ),
             ("InitialCorruptCheck=true,InitialCorruptCheck=false", "", 0),
-            ("LeaseCheckpoint=true,SetMemberLocalAddr=true", "S", 1),
-            ("AllAlpha=true", "CIS", 4),
-            ("InitialCorruptCheck=false,AllAlpha=true", "CS", 4),
+            ("LeaseCheckpoint=true,SetMemberLocalAddr=true", "LS", 0),
+            ("AllAlpha=true", "CILS", 2),
+            ("InitialCorruptCheck=false,AllAlpha=true", "CLS", 2),
             ("AllAlpha=false,InitialCorruptCheck=true", "I", 0),
             ("AllBeta=true,FastLeaseKeepAlive=true", "", 0),
             ("AllBeta=false", "", 3),

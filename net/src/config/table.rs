@@ -295,7 +295,7 @@ const OBSERVABILITY: &[Flag] = &[
 const FEATURES: &[Flag] = &[
     Flag::new("corrupt-check-time", "0s", time!(corrupt_check_time), "Interval between corruption checks across members (0 means 5s)."),
     Flag::new("compact-hash-check-time", "1m0s", time!(compact_hash_check_time), "With the CompactHashCheck feature gate, corruption checks run at this interval or at --corrupt-check-time, whichever is shorter."),
-    Flag::new("feature-gates", "", Kind::Text(|config, value| gates::set(&mut config.feature_gates, value)), "Comma-separated name=true|false pairs. InitialCorruptCheck: compare the store's hash with peers before serving. CompactHashCheck: see --compact-hash-check-time. SetMemberLocalAddr: use the address in --initial-advertise-peer-urls as the source of peer connections."),
+    Flag::new("feature-gates", "", Kind::Text(|config, value| gates::set(&mut config.feature_gates, value)), "Comma-separated name=true|false pairs. InitialCorruptCheck: compare the store's hash with peers before serving. CompactHashCheck: see --compact-hash-check-time. LeaseCheckpoint: leases keep their remaining TTL through leader changes and restarts; once all members have it, the cluster cannot go back to 0.6.0. SetMemberLocalAddr: use the address in --initial-advertise-peer-urls as the source of peer connections."),
     Flag::new("watch-progress-notify-interval", "0s", time!(watch_progress_notify_interval), "Interval between watch progress notifications (0 means 10 minutes)."),
     Flag::new("bootstrap-defrag-threshold-megabytes", "0", number!(bootstrap_defrag_threshold_megabytes), "Defragment at startup if that frees at least this many megabytes (0 disables it)."),
 ];

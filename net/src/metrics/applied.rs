@@ -8,12 +8,13 @@ use super::{
 use std::time::Duration;
 
 /// etcd's operation names. The last one covers all other operations.
-const OPERATIONS: [&str; 23] = [
+const OPERATIONS: [&str; 24] = [
     "Put",
     "Txn",
     "DeleteRange",
     "LeaseGrant",
     "LeaseRevoke",
+    "LeaseCheckpoint",
     "Compaction",
     "Alarm",
     "ClusterMemberAttrSet",

@@ -36,6 +36,8 @@ mod history;
 #[cfg(test)]
 mod leaderless;
 #[cfg(test)]
+mod lease_checkpoints;
+#[cfg(test)]
 mod leases;
 #[cfg(test)]
 mod list_append;

@@ -13,7 +13,7 @@ use reeve_engine::alarms::Alarm;
 use reeve_engine::apply::{Applied, Applier, ApplyTask};
 use reeve_engine::auth::TokenChange;
 use reeve_engine::btree::Store;
-use reeve_engine::command::{Refusal, RequestId};
+use reeve_engine::command::{LeaseCheckpoint, Refusal, RequestId};
 use reeve_engine::members::{MemberRecord, MemberTable};
 use reeve_engine::mvcc::{
     Budget, Digest, Events, ResponseMode, SpaceEstimate, Step, warm_cache, with_upcoming_pages,
@@ -138,6 +138,8 @@ pub(crate) struct Pipeline {
     pub(crate) foreign_commands: CommandTotals,
     /// Disarmed alarms that were not yet reported.
     disarmed_alarms: Vec<Alarm>,
+    /// Lease checkpoints that were not yet reported, in log order.
+    lease_checkpoints: Vec<LeaseCheckpoint>,
     /// Auth token changes that were not yet reported.
     token_changes: Vec<TokenChange>,
     /// Whether the store differs from the published root.
@@ -189,6 +191,7 @@ impl Pipeline {
             unpublished: Vec::new(),
             foreign_commands: CommandTotals::default(),
             disarmed_alarms: Vec::new(),
+            lease_checkpoints: Vec::new(),
             token_changes: Vec::new(),
             dirty: false,
             follows_short_expiry: false,
@@ -270,6 +273,11 @@ impl Pipeline {
         }
     }
 
+    /// Takes the lease checkpoints since the last call. Call it after [`Self::take_results`], once the root is published.
+    pub(crate) fn take_lease_checkpoints(&mut self) -> std::vec::Drain<'_, LeaseCheckpoint> {
+        self.lease_checkpoints.drain(..)
+    }
+
     /// Takes the auth token changes since the last call.
     pub(crate) fn take_token_changes(&mut self) -> std::vec::Drain<'_, TokenChange> {
         self.token_changes.drain(..)
@@ -304,6 +312,7 @@ impl Pipeline {
         self.current = None;
         self.started.clear();
         self.unpublished.clear();
+        self.lease_checkpoints.clear();
     }
 
     /// The unpublished entries after `index`, whether they have started or not.
@@ -543,6 +552,13 @@ impl Pipeline {
             Ok(Applied::ClusterVersion(version)) => {
                 self.members.version = Some(version.clone());
                 check_format(&self.members, self.format)?;
+                if let Some(entry) = self.started.last() {
+                    (self.lease_checkpoints).extend(LeaseCheckpoint::all_in(&entry.data));
+                }
+            }
+            // Checkpoints are reported after the grants, so one for an earlier lease with this ID must be undone.
+            Ok(Applied::LeaseGranted { id, .. }) if !self.lease_checkpoints.is_empty() => {
+                self.lease_checkpoints.push(LeaseCheckpoint::reset(*id));
             }
             Ok(Applied::AlarmEnded(Some(alarm))) => self.disarmed_alarms.push(*alarm),
             Ok(Applied::Auth {

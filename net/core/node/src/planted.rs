@@ -34,6 +34,8 @@ enum Bug {
     EntryAppliedTwice,
     /// A leader that makes no progress stays the leader for as long as its heartbeats arrive.
     UnwellLeaderStays,
+    /// A new leader uses its lease checkpoints although an unapplied entry may reset them.
+    UnappliedReset,
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -80,6 +82,7 @@ const BUGS_BY_NAME: &[(&str, Bug)] = &[
     ("pending-grant-ignored", Bug::PendingGrantIgnored),
     ("entry-applied-twice", Bug::EntryAppliedTwice),
     ("unwell-leader-stays", Bug::UnwellLeaderStays),
+    ("unapplied-reset", Bug::UnappliedReset),
 ];
 
 #[cfg(feature = "planted-bugs")]
@@ -135,6 +138,10 @@ impl Planted {
 
     pub(crate) fn keeps_unwell_leaders(self) -> bool {
         self.bug == Some(Bug::UnwellLeaderStays)
+    }
+
+    pub(crate) fn ignores_unapplied_resets(self) -> bool {
+        self.bug == Some(Bug::UnappliedReset)
     }
 
     /// If this is a storage engine bug, enables it for the current thread. Otherwise disables all engine bugs for the thread.
@@ -203,6 +210,10 @@ impl Planted {
     }
 
     pub(crate) fn keeps_unwell_leaders(self) -> bool {
+        false
+    }
+
+    pub(crate) fn ignores_unapplied_resets(self) -> bool {
         false
     }
 

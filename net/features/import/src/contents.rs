@@ -91,7 +91,7 @@ fn import_leases(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), Fa
         let row = LeaseRow {
             ttl: lease.ttl,
             // Unused, but part of the store's hash, which must not depend on the release that restored the snapshot.
-            remaining: lease.remaining_ttl,
+            remaining: lease.remaining_ttl.max(0),
         };
         store.change(|store| save_lease(store, lease.id, row))
     })

@@ -1,23 +1,31 @@
-//! The version of the Raft command encoding that this process advertises. Members of adjacent releases can run in one cluster,
-//! because no member writes a format that the oldest member cannot read.
+//! The versions of the Raft command encoding that this process reads and advertises. Members of adjacent releases can run in one
+//! cluster, because no member writes a format that another has not advertised.
 
-use reeve_engine::command::COMMAND_FORMAT;
+use crate::config::Config;
+use reeve_engine::command::{COMMAND_FORMAT, LEASE_CHECKPOINT_FORMAT};
 
 /// The highest command format that this process can read.
-///
-/// In builds with debug assertions, `REEVE_COMMAND_FORMAT` overrides it, so that tests can simulate the next release. Release
-/// builds ignore the variable.
 pub(crate) fn command_format() -> u64 {
     #[cfg(feature = "simulation")]
     if let Some(host) = crate::runtime::simulation::host() {
         return host.command_format();
     }
-    #[cfg(debug_assertions)]
-    if let Some(format) = std::env::var("REEVE_COMMAND_FORMAT")
-        .ok()
-        .and_then(|text| text.parse().ok())
-    {
-        return format;
+    simulated_release().unwrap_or(COMMAND_FORMAT)
+}
+
+/// The highest command format to which this member lets its cluster move. Lease checkpoints end the way back to 0.6.0, so only a
+/// member with their feature gate offers their format.
+pub(super) fn advertised_format(config: &Config) -> u64 {
+    match command_format() {
+        LEASE_CHECKPOINT_FORMAT if !config.feature_gates.lease_checkpoint() => {
+            LEASE_CHECKPOINT_FORMAT - 1
+        }
+        format => format,
     }
-    COMMAND_FORMAT
+}
+
+/// In builds with debug assertions, `REEVE_COMMAND_FORMAT` lets tests simulate another release. Release builds ignore it.
+fn simulated_release() -> Option<u64> {
+    let text = cfg!(debug_assertions).then(|| std::env::var("REEVE_COMMAND_FORMAT"));
+    text?.ok()?.parse().ok()
 }

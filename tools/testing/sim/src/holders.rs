@@ -14,6 +14,8 @@ pub(crate) struct Holder {
     seconds: u64,
     lease: i64,
     phase: Phase,
+    /// Holds longer leases and renews them late, so that they get checkpoints.
+    is_slow: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,10 +27,11 @@ enum Phase {
 }
 
 impl Holder {
-    pub(crate) fn new(client: u64) -> Self {
+    pub(crate) fn new(client: u64, is_slow: bool) -> Self {
         Holder {
             key: format!("held {client}").into_bytes(),
-            seconds: 2,
+            seconds: if is_slow { 12 } else { 2 },
+            is_slow,
             lease: 0,
             phase: Phase::Granting,
         }
@@ -84,13 +87,18 @@ impl Holder {
             }
             (Phase::Holding(left), _) => {
                 self.phase = Phase::Holding(left - 1);
-                self.seconds * SECOND / 3
+                let lifetime = self.seconds * SECOND;
+                if self.is_slow {
+                    random.between(lifetime / 2, lifetime * 9 / 10)
+                } else {
+                    lifetime / 3
+                }
             }
         }
     }
 
     fn start_over(&mut self, random: &mut Random) {
-        self.seconds = random.between(2, 4);
+        self.seconds = random.between(2, 4) * if self.is_slow { 3 } else { 1 };
         self.phase = Phase::Granting;
     }
 }

@@ -322,6 +322,12 @@ impl Member {
         if options.seed / 2 % 2 == 1 {
             node.set_follower_commit(FollowerCommit::Offer);
         }
+        if options.has_lease_checkpoints {
+            node.set_lease_checkpoint_precision(2000);
+            if !(self.id + self.incarnation).is_multiple_of(4) {
+                node.enable_lease_checkpoints();
+            }
+        }
         node.set_leader_rank(options.rank_of(self.id));
         if follows_load {
             node.follow_load(reeve_node::LogRetention::OnDemand);

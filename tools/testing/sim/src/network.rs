@@ -4,6 +4,7 @@ use super::options::{MICROSECOND, MILLISECOND, SECOND};
 use super::world::{Event, World};
 use super::{SimResult, finding};
 use bytes::Bytes;
+use reeve_engine::command::LeaseCheckpoint;
 use reeve_raft::{Body, MemberId, Message};
 
 /// A Raft message or a node message in transit.
@@ -20,6 +21,15 @@ pub(crate) struct Envelope {
 enum Content {
     Message(Message),
     NodeMessage(Bytes),
+}
+
+/// The last entry with the reset of a lease checkpoint whose commit the followers of its term did not learn.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct HiddenReset {
+    term: u64,
+    index: u64,
+    /// The earliest time for another one. A lease can expire only if the next leader stays for a while.
+    next_at: u64,
 }
 
 impl World {
@@ -95,8 +105,8 @@ impl World {
     }
 
     fn send(&mut self, sent: Envelope) {
+        let cut = self.cuts.contains(&(sent.from, sent.to)) || self.hides_reset(&sent);
         let network = &self.options.network;
-        let cut = self.cuts.contains(&(sent.from, sent.to));
         let (loss, repeat) = (network.loss_permille, network.duplicate_permille);
         if cut || !self.faults_stopped && self.random.chance(loss) {
             self.summary.count("messages lost");
@@ -109,6 +119,46 @@ impl World {
         }
         let delay = self.delay();
         self.schedule(delay, Event::Deliver(Box::new(sent)));
+    }
+
+    /// Whether to drop a message because it could show that the reset of a lease checkpoint is committed. Sometimes picks such a
+    /// reset, and deposes its leader once that can have confirmed the renewal. The next leader then has yet to apply the reset.
+    fn hides_reset(&mut self, sent: &Envelope) -> bool {
+        let Content::Message(message) = &sent.content else {
+            return false;
+        };
+        let sender = self.members[&sent.from].running.as_ref();
+        let is_active = self.options.has_lease_checkpoints && !self.faults_stopped;
+        let Some(node) = sender.map(|running| &running.node).filter(|_| is_active) else {
+            return false;
+        };
+        let (raft, hidden) = (node.consensus(), self.hidden_reset);
+        if raft.is_leader() && message.term == hidden.term {
+            return raft.commit_index() >= hidden.index
+                && !matches!(message.body, Body::Heartbeat { .. });
+        }
+
+        let Body::Append { entries, .. } = &message.body else {
+            return false;
+        };
+        // Only a checkpoint far below the TTL can end its lease early.
+        let is_low = |checkpoint: LeaseCheckpoint| {
+            let stored = node.lessor().stored_checkpoint(checkpoint.id);
+            let ttls = stored.zip(node.lessor().granted_ttl(checkpoint.id));
+            checkpoint.seconds == 0 && ttls.is_some_and(|(stored, ttl)| stored + 5 < ttl)
+        };
+        let reset = (entries.iter()).find(|entry| LeaseCheckpoint::all_in(&entry.data).any(is_low));
+        if let Some(reset) = reset.filter(|_| self.now >= hidden.next_at) {
+            self.summary.count("hidden resets of lease checkpoints");
+            self.hidden_reset = HiddenReset {
+                term: message.term,
+                index: reset.index,
+                next_at: self.now + 10 * SECOND,
+            };
+            let delay = 6 * (self.options.network.delay + self.options.max_fsync_latency);
+            self.schedule(delay, Event::Depose(sent.from));
+        }
+        false
     }
 
     /// Sometimes crashes a member right after it grants a vote, and may also cut the link from the candidate to that member.

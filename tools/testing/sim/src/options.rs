@@ -32,6 +32,8 @@ pub struct Options {
     pub(crate) users: bool,
     /// Whether the members have random leader ranks.
     pub(crate) has_ranks: bool,
+    /// Whether most members write lease checkpoints, and the leases are long enough to get some.
+    pub(crate) has_lease_checkpoints: bool,
     pub(crate) fault_phase: u64,
     pub(crate) traffic: Traffic,
     pub(crate) network: Network,
@@ -166,6 +168,7 @@ impl Options {
             voters: r.pick(&[3, 3, 5]),
             users: false,
             has_ranks: seed % 5 == 3,
+            has_lease_checkpoints: matches!(seed % 15, 9 | 14),
             fault_phase: FAULT_PHASE,
             traffic: Traffic {
                 clients: r.pick(&[4, 6, 8]),
@@ -216,6 +219,14 @@ impl Options {
         let mut base = base.with_short_log(&mut Random::new(seed ^ 0x5eed));
         base.faults.defragmentation = every(&mut Random::new(seed ^ 0x10c4), 500, 6 * SECOND);
         base.faults.link_reset = every(&mut Random::new(seed ^ 0x2e5e), 500, 3 * SECOND);
+        if base.has_lease_checkpoints {
+            base.traffic.holders = 16;
+            // Checkpoints need terms that last for seconds.
+            base.faults.depose_permille = 0;
+            base.faults.crash_during_io *= 4;
+            base.faults.crash *= 4;
+            base.faults.partition *= 4;
+        }
         match seed % 4 {
             0 => base.with_frequent_elections(r).with_only_elections(r),
             2 => base.with_frequent_elections(r),
@@ -229,6 +240,7 @@ impl Options {
         Self {
             voters,
             has_ranks: false,
+            has_lease_checkpoints: false,
             fault_phase: 45 * SECOND,
             traffic: Traffic {
                 clients: 3,

@@ -6,7 +6,7 @@ use super::faults::Fault;
 use super::history;
 use super::holders::{FIRST_HOLDER, Holder};
 use super::member::{CORRUPT_PAGE, Member};
-use super::network::Envelope;
+use super::network::{Envelope, HiddenReset};
 use super::options::{MILLISECOND, Options, RECOVERY_PHASE, SECOND, TICK};
 use super::random::Random;
 use super::responses;
@@ -77,6 +77,7 @@ pub(crate) struct World {
     sequence: u64,
     pub(crate) members: BTreeMap<MemberId, Member>,
     pub(crate) cuts: BTreeSet<(MemberId, MemberId)>,
+    pub(crate) hidden_reset: HiddenReset,
     /// Members with a turn scheduled for deferred work.
     pub(crate) deferred: BTreeSet<MemberId>,
     pub(crate) clients: Clients,
@@ -105,6 +106,7 @@ impl World {
             sequence: 0,
             members: BTreeMap::new(),
             cuts: BTreeSet::new(),
+            hidden_reset: HiddenReset::default(),
             clients: Clients::default(),
             summary: Summary::default(),
             faults_stopped: false,
@@ -129,7 +131,8 @@ impl World {
             world.schedule(SECOND, Event::NextRequest(client));
         }
         for holder in FIRST_HOLDER..FIRST_HOLDER + world.options.traffic.holders {
-            world.clients.holders.insert(holder, Holder::new(holder));
+            let state = Holder::new(holder, world.options.has_lease_checkpoints);
+            world.clients.holders.insert(holder, state);
             world.schedule(SECOND, Event::NextRequest(holder));
         }
         world.add_watchers();

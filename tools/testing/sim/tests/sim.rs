@@ -22,7 +22,7 @@ const SEEDS: u64 = 60;
 const SEEDS_PER_BUG: u64 = 200;
 
 /// Events that must occur at least once in the release tier.
-const EXPECTED_EVENTS: [&str; 34] = [
+const EXPECTED_EVENTS: [&str; 35] = [
     "lease responses",
     "membership changes",
     "commands proposed again",
@@ -33,6 +33,7 @@ const EXPECTED_EVENTS: [&str; 34] = [
     "events delivered live",
     "failing disks",
     "full disks",
+    "hidden resets of lease checkpoints",
     "leases that expired with keys",
     "kills",
     "leader moves",
@@ -304,6 +305,11 @@ fn finds_a_page_that_is_reused_too_early() {
 #[test]
 fn finds_a_lease_expired_by_an_old_leader() {
     check_planted("lease-expired-by-old-leader", 2);
+}
+
+#[test]
+fn finds_a_lease_checkpoint_whose_reset_is_not_applied() {
+    check_rare("unapplied-reset", 99);
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Summarizes a command from the WAL in a few fields.
 
 use super::line::Line;
-use reeve_engine::command::{AuthCommand, Body, Command, Operation, has_packed_values};
+use reeve_engine::command::{
+    AuthCommand, Body, Command, LeaseCheckpoint, Operation, has_packed_values,
+};
 use reeve_engine::mvcc::Field;
 use reeve_engine::value::unpacked_length;
 
@@ -68,9 +70,10 @@ pub(super) fn describe(line: Line, data: &[u8]) -> Line {
         Body::MemberAttributes(member) => word(line, "member_attributes")
             .with("member", Field::Id(member.member.cast_signed()))
             .bytes("name", member.name),
-        Body::ClusterVersion(version) => {
-            word(line, "cluster_version").bytes("version", version.version)
-        }
+        Body::ClusterVersion(version) => match LeaseCheckpoint::all_in(data).count() {
+            0 => word(line, "cluster_version").bytes("version", version.version),
+            leases => word(line, "lease_checkpoint").number("leases", leases),
+        },
         Body::Alarm(change) => word(line, "alarm").text("change", format!("{change:?}")),
         Body::Auth(auth) => word(line, "auth").text("change", describe_auth(auth)),
         Body::Downgrade(downgrade) => word(line, "downgrade").bytes("target", downgrade.target),

@@ -224,7 +224,8 @@ impl<D: Disk> Node<D> {
         (self.version_proposals).propose_if_due(raft, marks, &self.storage.pipeline, &self.options);
         self.receive_snapshot(now_ms, turn)?;
         let (requests, lessor) = (&mut self.leases.requests, &mut self.leases.lessor);
-        requests.start(&mut self.raft, lessor, &self.leases.appended, now_ms, turn);
+        let (checkpoints, appended) = (&mut self.leases.checkpoints, &self.leases.appended);
+        requests.start(&mut self.raft, lessor, checkpoints, appended, now_ms, turn);
         Ok(())
     }
 
@@ -255,6 +256,7 @@ impl<D: Disk> Node<D> {
     /// `write_out` follows the tasks that rewrite the store, because it must see the pages that they have dirtied and the
     /// truncation that defragmentation has scheduled.
     fn run_background_work(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
+        self.checkpoint_leases(now_ms, turn);
         let (raft, marks, storage) = (&mut self.raft, &mut self.time_marks, &mut self.storage);
         turn.work_left |= self.leases.can_expire_more(raft.applied_index(), now_ms);
         let files = self.incoming.page_files();

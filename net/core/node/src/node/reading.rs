@@ -77,7 +77,14 @@ impl Reads {
             turn.work_left |= lookahead.scan(pipeline.unpublished_after(scanned));
         }
         let (requests, lessor) = (&mut leases.requests, &mut leases.lessor);
-        requests.answer_confirmed(raft, lessor, &leases.appended, now_ms, turn);
+        requests.answer_confirmed(
+            raft,
+            lessor,
+            &mut leases.checkpoints,
+            &leases.appended,
+            now_ms,
+            turn,
+        );
         requests.end_rounds(applied, lessor, lookahead, waiting, now_ms, turn);
         auth.advance(raft, pipeline, lookahead, turn);
     }

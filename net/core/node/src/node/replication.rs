@@ -89,8 +89,10 @@ impl<D: Disk> Node<D> {
 
         // Raft learns the applied index only once it is published, because linearizable reads are released up to that index.
         if !pipeline.is_dirty() {
-            let state = storage.state();
+            let state = pipeline.applier().state();
             raft.applied(state.applied_index);
+            let is_term_applied = state.applied_term == raft.term();
+            (self.leases).note_published(pipeline, is_term_applied, now_ms, turn);
             // All results have been returned, so these forwarded requests were lost in a leader change. The host proposes them
             // again instead of letting their clients time out.
             let lost = self.forwarding.take_lost(state.applied_term);

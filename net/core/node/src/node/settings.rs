@@ -70,6 +70,19 @@ impl<D: Disk> Node<D> {
     /// Gives the cluster a new identity once this member leads it, as `--force-new-cluster` does.
     pub fn renew_cluster_identity(&mut self) {
         self.version_proposals.has_left_cluster = true;
+        self.leases.checkpoints.are_stored_suspect = true;
+    }
+
+    /// Makes this member write lease checkpoints while it leads, once the cluster has agreed on their format.
+    #[doc(hidden)]
+    pub fn enable_lease_checkpoints(&mut self) {
+        self.leases.checkpoints.is_enabled = true;
+    }
+
+    /// Replaces the minute to which lease checkpoints are precise, so that a short simulation has some. All members must agree.
+    #[doc(hidden)]
+    pub fn set_lease_checkpoint_precision(&mut self, milliseconds: u64) {
+        self.leases.checkpoints.precision_ms = milliseconds;
     }
 
     /// Sets this member's part in follower commit, which is off by default.

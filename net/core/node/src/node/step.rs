@@ -22,7 +22,7 @@ use crate::membership::{MemberChange, is_readable};
 use crate::node_message::open;
 use crate::{AuthStamp, NodeMessageError, ProposalRefusal};
 use bytes::Bytes;
-use reeve_engine::command::{Command, CommandError};
+use reeve_engine::command::{Command, CommandError, LEASE_CHECKPOINT_FORMAT};
 use reeve_engine::disk::Disk;
 use reeve_raft::{
     Body, ConfigurationChange, EntryKind, MemberId, Message, ProposalId, ReadError, ReadId,
@@ -331,6 +331,23 @@ impl<D: Disk> Node<D> {
                 }
             }
         }
+    }
+
+    /// Proposes a batch of lease checkpoints. Call it after an `exchange`, so that all grants and revocations in the log are known.
+    pub(super) fn checkpoint_leases(&mut self, now_ms: u64, turn: &mut super::Turn) {
+        if self.agreed_format() < LEASE_CHECKPOINT_FORMAT {
+            return;
+        }
+        let may_scan = !self.storage.is_disk_full();
+        if let Some((command, batch)) = self.leases.due_checkpoints(&self.raft, may_scan, now_ms) {
+            // After a rejection, whatever ends its cause starts another turn.
+            let Ok(index) = self.admit_and_propose(command, Origin::Expiry) else {
+                return;
+            };
+            self.leases.checkpoints.note_proposed(index, &batch);
+            turn.work_left = true;
+        }
+        turn.work_left |= may_scan && self.leases.checkpoints.can_scan(now_ms);
     }
 
     /// Submits a lease request. The response appears in [`Turn::lease_responses`](super::Turn::lease_responses) under `host_request_id`. There is no response if

@@ -26,7 +26,7 @@ pub(super) enum Origin {
     Clients,
     /// Clients of other members.
     Forwarded,
-    /// Revokes of expired leases.
+    /// Revokes of expired leases, and lease checkpoints.
     Expiry,
 }
 

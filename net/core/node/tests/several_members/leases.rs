@@ -6,7 +6,7 @@ use reeve_node::{AuthStamp, LeaseRequest, LeaseResponse};
 use reeve_raft::MemberId;
 
 impl Cluster {
-    fn lease_answers(&mut self, id: MemberId) -> Vec<(u64, LeaseResponse)> {
+    pub(super) fn lease_answers(&mut self, id: MemberId) -> Vec<(u64, LeaseResponse)> {
         self.settle();
         std::mem::take(
             self.members
@@ -17,7 +17,7 @@ impl Cluster {
         )
     }
 
-    fn submit_lease_request(
+    pub(super) fn submit_lease_request(
         &mut self,
         id: MemberId,
         request: LeaseRequest,

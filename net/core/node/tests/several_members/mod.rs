@@ -8,6 +8,7 @@ mod corruption_check;
 mod forwarding;
 mod full_disks;
 mod large_delete;
+mod lease_checkpoints;
 mod leases;
 mod load;
 mod membership;

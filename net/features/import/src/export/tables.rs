@@ -158,7 +158,7 @@ pub(super) fn lease(id: i64, lease: LeaseRow) -> Vec<u8> {
     let lease = leasepb::Lease {
         id,
         ttl: lease.ttl,
-        // An imported lease checkpoint is out of date once the lease has been renewed.
+        // A lease checkpoint is out of date once the lease has been renewed, which may happen after this export.
         remaining_ttl: 0,
     };
     lease.encode_to_vec()

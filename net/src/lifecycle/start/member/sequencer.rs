@@ -85,6 +85,9 @@ impl Member {
                 node.tick();
             }
         }
+        if self.config.feature_gates.lease_checkpoint() {
+            node.enable_lease_checkpoints();
+        }
         node.set_leader_rank(self.config.settings().leader_rank);
         if !self.config.settings().detect_iops_limit {
             node.ignore_iops_limit();

@@ -61,6 +61,10 @@ impl Member {
         let response_limit = crate::runtime::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
         started.node.follow_load(self.config.log_retention());
+        if self.config.feature_gates.lease_checkpoint() {
+            // The simulated leases last only seconds.
+            started.node.set_lease_checkpoint_precision(1000);
+        }
         host.store_opened(started.node.reader());
         Ok(Recovered {
             started,

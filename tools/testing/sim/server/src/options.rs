@@ -128,6 +128,8 @@ pub(crate) struct Options {
     pub(crate) faults: Vec<Fault>,
     /// How long the clients run and faults are injected.
     pub(crate) duration: u64,
+    /// Whether the members have the feature gate `LeaseCheckpoint`.
+    pub(crate) has_lease_checkpoints: bool,
     /// Determines the leader ranks, if the members have any.
     pub(crate) rank_seed: Option<u64>,
     /// Whether the run ends with a restore from a disk snapshot.
@@ -223,6 +225,7 @@ impl Options {
             workload,
             faults,
             duration: pick(&[5000, 6000, 9000]) * MILLISECOND,
+            has_lease_checkpoints: false,
             rank_seed: None,
             restores: chance(15),
             checks_liveness: false,
@@ -253,6 +256,8 @@ impl Options {
             },
             duration: between(0, if has_temporary_faults { 4 } else { 1 } * SECOND),
             restores: false,
+            // A renewal that resets a checkpoint needs working disks.
+            has_lease_checkpoints: false,
             checks_liveness: true,
             permanent_fault: seed,
             ..self

@@ -127,7 +127,8 @@ async fn inject_faults(world: &Rc<World>) -> Vec<Task<()>> {
 async fn start(world: &Rc<World>) {
     let options = &world.options;
     let upgrades = options.faults.contains(&Fault::Upgrade);
-    world.bootstrap_cluster(COMMAND_FORMAT - u64::from(upgrades));
+    let format = COMMAND_FORMAT - u64::from(!options.has_lease_checkpoints);
+    world.bootstrap_cluster(format - u64::from(upgrades));
     if options.storage.has_auto_compaction {
         world.history.borrow_mut().compaction_requested = i64::MAX;
     }

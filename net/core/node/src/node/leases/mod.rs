@@ -5,6 +5,7 @@
 //! revoke to the next batch, so that clients cannot create leases faster than they are revoked.
 
 mod appended;
+mod checkpoints;
 mod requests;
 mod wire;
 
@@ -14,16 +15,17 @@ pub(super) use wire::{
 };
 pub use wire::{LeaseRequest, LeaseResponse};
 
-use super::Turn;
 use super::internal_commands::InternalCommands;
+use super::{CLUSTER_VERSION, Turn};
 use crate::NodeOptions;
-use crate::apply::CommandResult;
+use crate::apply::{CommandResult, Pipeline};
 use appended::AppendedChanges;
 use bytes::Bytes;
+use checkpoints::LeaseCheckpoints;
 use reeve_engine::apply::Applied;
-use reeve_engine::command::{Body, LeaseRevoke, RequestId};
+use reeve_engine::command::{Body, LeaseCheckpoint, LeaseRevoke, RequestId};
 use reeve_engine::lease::Lessor;
-use reeve_raft::Role;
+use reeve_raft::{Raft, Role};
 use requests::LeaseRequests;
 use std::collections::VecDeque;
 
@@ -44,6 +46,7 @@ pub(super) struct Leases {
     pub(super) lessor: Lessor,
     pub(super) requests: LeaseRequests,
     pub(super) appended: AppendedChanges,
+    pub(super) checkpoints: LeaseCheckpoints,
     next_check_ms: u64,
     /// Log indexes of the revokes in the window, ascending.
     pending_revokes: VecDeque<u64>,
@@ -58,6 +61,7 @@ impl Leases {
             lessor,
             requests: LeaseRequests::new(options.incarnation, options.election_ticks),
             appended: AppendedChanges::new(options.planted),
+            checkpoints: LeaseCheckpoints::new(options),
             next_check_ms: 0,
             pending_revokes: VecDeque::new(),
             grants_in_backlog: None,
@@ -79,6 +83,7 @@ impl Leases {
             _ if options.planted.lets_old_leaders_expire() => {}
             _ => self.lessor.demote(),
         }
+        (self.checkpoints).restart(role == Role::Leader, &mut self.lessor, now_ms);
     }
 
     /// Records an applied command, if it has granted or revoked a lease.
@@ -98,7 +103,47 @@ impl Leases {
             _ => return,
         }
         self.requests.changed();
-        turn.work_left |= self.requests.awaits_revoke();
+        turn.work_left |= self.requests.has_blocked();
+    }
+
+    /// Records the published lease checkpoints, after the grants and revocations.
+    pub(super) fn note_published(
+        &mut self,
+        pipeline: &mut Pipeline,
+        is_term_applied: bool,
+        now_ms: u64,
+        turn: &mut Turn,
+    ) {
+        let lessor = &mut self.lessor;
+        for LeaseCheckpoint { id, seconds } in pipeline.take_lease_checkpoints() {
+            lessor.set_stored_checkpoint(id, seconds);
+        }
+
+        let index = pipeline.applier().state().applied_index;
+        if (self.checkpoints).note_applied(index, is_term_applied, lessor, now_ms) {
+            self.requests.changed();
+            turn.work_left |= self.requests.has_blocked();
+        }
+    }
+
+    /// The command with the next batch of checkpoints, if any are due. Resets come first, because renewals wait for them.
+    pub(super) fn due_checkpoints(
+        &mut self,
+        raft: &Raft,
+        may_scan: bool,
+        now_ms: u64,
+    ) -> Option<(Bytes, Vec<LeaseCheckpoint>)> {
+        let batch = if may_scan && self.checkpoints.can_scan(now_ms) {
+            let is_settled = |id| self.appended.is_settled(raft, id);
+            self.checkpoints.scan(&self.lessor, is_settled, now_ms)
+        } else {
+            self.checkpoints.due_resets()
+        };
+        if batch.is_empty() {
+            return None;
+        }
+        let command = (self.commands).encode_lease_checkpoints(CLUSTER_VERSION, &batch);
+        Some((command, batch))
     }
 
     /// Whether a check for expired leases is due and the window has space for another batch.

@@ -9,9 +9,12 @@
 //! If the leader and the sender are a quorum, the request itself confirms the leadership, as for a follower's read. The leader then
 //! responds without a round, unless it has yet to apply a grant or revocation of the lease.
 //!
+//! A renewal of a lease with a checkpoint first waits for its reset (see `checkpoints`).
+//!
 //! A request with an [`AuthStamp`] is served only by a leader that accepts the stamp. Otherwise it is refused and has no effect.
 
 use super::appended::AppendedChanges;
+use super::checkpoints::LeaseCheckpoints;
 use super::wire::{
     self, KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES, KIND_STAMP_REFUSALS,
     KIND_STAMPED_LEASE_REQUESTS, LeaseRequest, LeaseResponse,
@@ -89,9 +92,9 @@ pub(crate) struct LeaseRequests {
     /// The rounds that have their read index and have not been checked against the unapplied entries, oldest first.
     confirmed: VecDeque<ReadReady>,
     next_round: ReadId,
-    /// Keepalives for expired leases, which wait for the revoke to be applied.
-    awaiting_revoke: BTreeMap<Requester, LeaseRequest>,
-    /// Leases were granted or revoked since `awaiting_revoke` was last checked.
+    /// Requests that wait for an entry to be applied: the revoke of an expired lease, or one that concerns its checkpoint.
+    blocked: BTreeMap<Requester, LeaseRequest>,
+    /// Such an entry may have been applied since `blocked` was last checked.
     has_changed: bool,
     /// Responses received from the leader.
     leader_responses: Vec<(u64, LeaseResponse)>,
@@ -121,7 +124,7 @@ impl LeaseRequests {
             rounds: BTreeMap::new(),
             confirmed: VecDeque::new(),
             next_round: FIRST_ROUND,
-            awaiting_revoke: BTreeMap::new(),
+            blocked: BTreeMap::new(),
             has_changed: false,
             leader_responses: Vec::new(),
             stamp_term: 0,
@@ -178,7 +181,7 @@ impl LeaseRequests {
         self.confirmed.iter().any(|round| round.index > index)
     }
 
-    /// Records that a lease was granted or revoked.
+    /// Records that an entry about leases was applied.
     pub(crate) fn changed(&mut self) {
         self.has_changed = true;
     }
@@ -188,9 +191,9 @@ impl LeaseRequests {
         !self.unsent.is_empty() || self.is_stamp_query_due
     }
 
-    /// Whether a keepalive waits for a revoke.
-    pub(crate) fn awaits_revoke(&self) -> bool {
-        !self.awaiting_revoke.is_empty()
+    /// Whether a request waits for an entry to be applied.
+    pub(crate) fn has_blocked(&self) -> bool {
+        !self.blocked.is_empty()
     }
 
     /// Schedules all pending requests for the new leader, which may be this member.
@@ -201,7 +204,7 @@ impl LeaseRequests {
         self.refusals.clear();
         self.rounds.clear();
         self.confirmed.clear();
-        self.awaiting_revoke.clear();
+        self.blocked.clear();
         for outstanding in self.outstanding.values_mut() {
             outstanding.sent_at_tick = None;
         }
@@ -214,7 +217,7 @@ impl LeaseRequests {
         let requesters = pending
             .chain(&self.self_confirmed)
             .map(|pending| &pending.requester)
-            .chain(self.awaiting_revoke.keys());
+            .chain(self.blocked.keys());
         requesters
             .filter(|requester| matches!(requester, Requester::Peer(peer, _) if *peer == member))
             .count()
@@ -291,6 +294,7 @@ impl LeaseRequests {
         &mut self,
         raft: &mut Raft,
         lessor: &mut Lessor,
+        checkpoints: &mut LeaseCheckpoints,
         appended: &AppendedChanges,
         now_ms: u64,
         turn: &mut Turn,
@@ -306,7 +310,7 @@ impl LeaseRequests {
                 turn.send(to, KIND_STAMP_REFUSALS, &body);
             }
             self.queue_local_requests(raft, appended);
-            self.process(raft, lessor, now_ms);
+            self.process(raft, lessor, checkpoints, now_ms);
         }
         self.is_stamp_query_due = false;
     }
@@ -340,12 +344,18 @@ impl LeaseRequests {
     }
 
     /// Renews leases, and starts one ReadIndex round for all requests that can then be answered.
-    fn process(&mut self, raft: &mut Raft, lessor: &mut Lessor, now_ms: u64) {
+    fn process(
+        &mut self,
+        raft: &mut Raft,
+        lessor: &mut Lessor,
+        checkpoints: &mut LeaseCheckpoints,
+        now_ms: u64,
+    ) {
         let mut pending = std::mem::take(&mut self.leader_queue);
         if std::mem::take(&mut self.has_changed) {
-            let awaiting_revoke = std::mem::take(&mut self.awaiting_revoke);
+            let blocked = std::mem::take(&mut self.blocked);
             pending.extend(
-                awaiting_revoke
+                blocked
                     .into_iter()
                     .map(|(requester, request)| LeaderRequest {
                         requester,
@@ -355,7 +365,7 @@ impl LeaseRequests {
             );
         }
         let group: Vec<LeaderRequest> = (pending.into_iter())
-            .filter_map(|request| self.renew(lessor, request, now_ms))
+            .filter_map(|request| self.renew(lessor, checkpoints, request, now_ms))
             .collect();
         if group.is_empty() {
             return;
@@ -369,26 +379,26 @@ impl LeaseRequests {
         }
     }
 
-    /// Renews the lease of a keepalive. Returns the request, unless it has to wait for the revoke of an expired lease.
+    /// Renews the lease of a keepalive. Returns the request, unless it has to wait for an entry.
     fn renew(
         &mut self,
         lessor: &mut Lessor,
+        checkpoints: &mut LeaseCheckpoints,
         pending: LeaderRequest,
         now_ms: u64,
     ) -> Option<LeaderRequest> {
-        let renewal = match pending.request {
-            LeaseRequest::KeepAlive(id) => lessor.renew(id, now_ms),
-            LeaseRequest::TimeToLive(_) => Renewal::Unknown,
+        let (renewed, is_blocked) = match pending.request {
+            LeaseRequest::KeepAlive(id) => match lessor.renew(id, now_ms) {
+                Renewal::Renewed(ttl) => (Some(ttl), !checkpoints.admit_renewal(lessor, id)),
+                Renewal::Unknown | Renewal::NotPrimary => (None, false),
+                Renewal::Expired => (None, true),
+            },
+            LeaseRequest::TimeToLive(id) => (None, checkpoints.is_deadline_unknown(lessor, id)),
         };
-        let renewed = match renewal {
-            Renewal::Renewed(ttl) => Some(ttl),
-            Renewal::Unknown | Renewal::NotPrimary => None,
-            Renewal::Expired => {
-                self.awaiting_revoke
-                    .insert(pending.requester, pending.request);
-                return None;
-            }
-        };
+        if is_blocked {
+            self.blocked.insert(pending.requester, pending.request);
+            return None;
+        }
         Some(LeaderRequest { renewed, ..pending })
     }
 
@@ -398,6 +408,7 @@ impl LeaseRequests {
         &mut self,
         raft: &Raft,
         lessor: &mut Lessor,
+        checkpoints: &mut LeaseCheckpoints,
         appended: &AppendedChanges,
         now_ms: u64,
         turn: &mut Turn,
@@ -405,7 +416,7 @@ impl LeaseRequests {
         let mut answerable = Vec::new();
         for pending in std::mem::take(&mut self.self_confirmed) {
             if appended.is_settled(raft, pending.request.lease()) {
-                answerable.extend(self.renew(lessor, pending, now_ms));
+                answerable.extend(self.renew(lessor, checkpoints, pending, now_ms));
             } else {
                 // The change may never be committed. The round's read index shows whether the request must wait for it.
                 self.leader_queue.push(pending);
@@ -559,7 +570,7 @@ impl LeaseRequests {
         for (number, request) in requests {
             let requester = Requester::Peer(from, number);
             // A resent request may already be waiting for the revoke.
-            if free_slots > 0 && !self.awaiting_revoke.contains_key(&requester) {
+            if free_slots > 0 && !self.blocked.contains_key(&requester) {
                 free_slots -= 1;
                 queue.push(LeaderRequest {
                     requester,

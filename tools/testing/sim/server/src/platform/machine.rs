@@ -187,10 +187,14 @@ impl Machine {
 
     /// The settings that have no field in [`Config`].
     fn config_from_flags(&self) -> Config {
-        let flags = [format!(
-            "--leader-rank={}",
-            self.options().rank_of(self.number)
-        )];
+        let options = self.options();
+        let flags = [
+            format!("--leader-rank={}", options.rank_of(self.number)),
+            format!(
+                "--feature-gates=LeaseCheckpoint={}",
+                options.has_lease_checkpoints
+            ),
+        ];
         let Ok(config::Outcome::Run(loaded)) = config::load(&flags, &Default::default()) else {
             unreachable!("invalid flags: {flags:?}");
         };

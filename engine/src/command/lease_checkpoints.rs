@@ -1,0 +1,55 @@
+//! Lease checkpoints: the remaining TTLs that a leader records, so that its successors do not start every lease again.
+//!
+//! [`Body`](super::Body) is a released enum that cannot gain a variant, so a cluster version command carries them, in a vector of
+//! pairs of little-endian `i64`: the lease ID and the seconds.
+
+use super::schema::{self, Fields, cluster_version, command};
+
+/// The first format with lease checkpoints.
+pub const LEASE_CHECKPOINT_FORMAT: u64 = 8;
+
+/// The checkpoints in one command. A command with more could need more page copies than the store reserves.
+#[doc(hidden)]
+pub const MAX_LEASE_CHECKPOINTS: usize = 256;
+
+pub(super) const CHECKPOINT_BYTES: usize = 16;
+
+/// The remaining TTL of one lease.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseCheckpoint {
+    /// The lease ID.
+    pub id: i64,
+    /// The seconds that the lease has left at most, or 0 to reset its checkpoint.
+    pub seconds: i64,
+}
+
+impl LeaseCheckpoint {
+    /// The checkpoint that gives a lease its full TTL again.
+    #[must_use]
+    pub fn reset(id: i64) -> Self {
+        LeaseCheckpoint { id, seconds: 0 }
+    }
+
+    /// The checkpoints in an encoded command. Most commands have none.
+    pub fn all_in(buffer: &[u8]) -> impl Iterator<Item = Self> {
+        let root = schema::verified_root(buffer).ok().flatten();
+        let root = root.filter(|root| root.byte(command::BODY_TYPE) == command::CLUSTER_VERSION);
+        let body = root.and_then(|root| root.node(command::BODY));
+        let bytes = body.map_or(&[][..], |body| {
+            body.bytes(cluster_version::LEASE_CHECKPOINTS)
+        });
+
+        let (numbers, _) = bytes.as_chunks::<8>();
+        let (pairs, _) = numbers.as_chunks::<2>();
+        pairs.iter().map(|[id, seconds]| LeaseCheckpoint {
+            id: i64::from_le_bytes(*id),
+            seconds: i64::from_le_bytes(*seconds).max(0),
+        })
+    }
+
+    pub(super) fn encode_all(checkpoints: &[Self]) -> Vec<u8> {
+        let numbers = checkpoints.iter().flat_map(|one| [one.id, one.seconds]);
+        numbers.flat_map(i64::to_le_bytes).collect()
+    }
+}
