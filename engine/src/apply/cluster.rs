@@ -2,13 +2,58 @@
 
 use bytes::Bytes;
 
-use super::{Applied, Context};
+use super::{Applied, Applier, Context};
 use crate::command::{AlarmChange, Body, Command, IDENTITY_FORMAT, TimeMark};
 use crate::lineage::Lineage;
 use crate::members;
+use crate::mvcc::{Revision, save_bump};
 use crate::origin::{START_HEADER, save_start};
 use crate::pages::Outcome;
 use crate::rows::{Refusal, Step, Writer};
+
+/// The highest revision that a bump reaches. Snapshots with a higher one are refused.
+const HIGHEST_BUMPED_REVISION: i64 = i64::MAX / 2;
+
+impl Applier {
+    /// Stores the cluster's identity, unless it is 0. Through the digest, it tells two restores of one snapshot apart. An identity
+    /// that it replaces becomes the predecessor.
+    fn set_identity(&mut self, store: &mut impl Writer, identity: u64) -> Outcome<()> {
+        if identity != 0 {
+            if ![0, identity].contains(&self.identity) {
+                let lineage = Lineage::load(store)?.successor(self.state.revision);
+                lineage.save(store)?;
+            }
+            members::save_identity(store, identity)?;
+            self.identity = identity;
+            self.scratch.changed.numbers([identity.cast_signed()]);
+        }
+        Ok(())
+    }
+
+    /// Raises the revision by `amount` and marks all earlier ones as compacted, as `snapshot restore --bump-revision` does. A
+    /// cluster that has an identity gets `identity` instead. This is not a command, so no other member may share this Raft log.
+    ///
+    /// # Errors
+    /// [`PageAccessError`](crate::pages::PageAccessError). The call can be retried.
+    #[doc(hidden)]
+    pub fn bump_revision(
+        &mut self,
+        store: &mut impl Writer,
+        amount: u64,
+        identity: u64,
+    ) -> Outcome<()> {
+        let raised = self.state.revision.saturating_add_unsigned(amount);
+        let raised = raised.min(HIGHEST_BUMPED_REVISION).max(self.state.revision);
+        save_bump(store, Revision::new(raised, 0))?;
+
+        // The lineage gets the revision before the bump, because later ones in the old cluster's backups are not this cluster's.
+        if self.identity != 0 {
+            self.set_identity(store, identity)?;
+        }
+        (self.state.revision, self.state.compacted) = (raised, raised);
+        Ok(())
+    }
+}
 
 impl<W: Writer> Context<'_, W> {
     /// Applies a command that sets member attributes, the cluster version or the downgrade target.
@@ -28,7 +73,8 @@ impl<W: Writer> Context<'_, W> {
                 let agreed = members::set_version(self.store, &version)?;
                 // Members of earlier releases ignore marks, so a mark changes the state only once none of them is left.
                 if version.format >= IDENTITY_FORMAT {
-                    self.set_identity(TimeMark::of(command).unwrap_or_default().identity)?;
+                    let identity = TimeMark::of(command).unwrap_or_default().identity;
+                    self.applier.set_identity(self.store, identity)?;
                 }
                 Ok(Applied::ClusterVersion(agreed))
             }
@@ -41,22 +87,6 @@ impl<W: Writer> Context<'_, W> {
             Ok(applied) => Step::Done(applied),
             Err(refusal) => Step::Refused(refusal),
         })
-    }
-
-    /// Stores the cluster's identity, unless it is 0. Through the digest, it tells two restores of one snapshot apart. An identity
-    /// that it replaces becomes the predecessor.
-    fn set_identity(&mut self, identity: u64) -> Outcome<()> {
-        if identity != 0 {
-            if ![0, identity].contains(&self.applier.identity) {
-                let lineage = Lineage::load(self.store)?.successor(self.applier.state.revision);
-                lineage.save(self.store)?;
-            }
-            members::save_identity(self.store, identity)?;
-            self.applier.identity = identity;
-            let digest = &mut self.applier.scratch.changed;
-            digest.numbers([identity.cast_signed()]);
-        }
-        Ok(())
     }
 
     /// Raises or clears an alarm.

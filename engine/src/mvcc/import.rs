@@ -16,7 +16,7 @@ use crate::value::{MIN_PACKED_BYTES, Packer, StoredValue};
 /// The key of the `meta` row that [`load_bump`] reads. Older releases ignore this row.
 const BUMP_KEY: &[u8] = b"bump";
 
-/// The revision of the empty record that the last `snapshot restore --bump-revision` added, if any. No key refers to that
+/// The revision of the empty record that the last bump of the revision added, if any. No key refers to that
 /// record, but etcd never compacts it and includes it in `HashKV`.
 ///
 /// # Errors

@@ -91,14 +91,15 @@ impl GroupQueue {
         self.builder.is_none() && self.queue.is_empty()
     }
 
-    /// Appends a record to the in-memory log and to the open group.
+    /// Appends a record to the in-memory log and to the open group. With `resets`, a snapshot point discards all entries even if
+    /// it is in the log.
     pub(super) fn append(
         &mut self,
         record: Record,
+        mut resets: bool,
         log: &mut Log,
         pool: &mut BufferPool,
     ) -> Result<AppendOutcome, AppendError> {
-        let mut resets = false;
         match &record {
             Record::Entry(entry) => log.check_entry(entry.index, entry.term)?,
             Record::SnapshotPoint(point) if point.index > MAX_NUMBER => {
@@ -109,7 +110,7 @@ impl GroupQueue {
                     last,
                 });
             }
-            Record::SnapshotPoint(point) => resets = log.is_reset_by(point),
+            Record::SnapshotPoint(point) => resets |= log.is_reset_by(point),
             Record::HardState(_) | Record::Configuration(_) => {}
         }
         let bytes = record.encoded_bytes();

@@ -251,6 +251,20 @@ impl Wal {
     /// # Errors
     /// If the record is too large or inconsistent with the log, or the WAL is poisoned. The WAL is unchanged in that case.
     pub fn append(&mut self, record: Record) -> Result<Position, AppendError> {
+        self.append_record(record, false)
+    }
+
+    /// Appends a snapshot point that discards all entries. Unlike after [`Wal::truncate_before`], reopening does not restore them.
+    ///
+    /// # Errors
+    /// As for [`Wal::append`].
+    #[doc(hidden)]
+    pub fn reset_to(&mut self, point: SnapshotPoint) -> Result<Position, AppendError> {
+        self.append_record(Record::SnapshotPoint(point), true)
+    }
+
+    #[inline]
+    fn append_record(&mut self, record: Record, resets: bool) -> Result<Position, AppendError> {
         if let Some(error) = &self.poisoned {
             return Err(AppendError::Poisoned(Box::new(error.clone())));
         }
@@ -265,7 +279,9 @@ impl Wal {
         let AppendOutcome {
             position,
             last_kept_index,
-        } = self.groups.append(record, &mut self.log, &mut self.pool)?;
+        } = self
+            .groups
+            .append(record, resets, &mut self.log, &mut self.pool)?;
         if let Some(last_kept_index) = last_kept_index {
             let in_flight = self.in_flight.as_mut().map(|write| &mut write.watermark);
             for watermark in [Some(&mut self.durable), in_flight].into_iter().flatten() {

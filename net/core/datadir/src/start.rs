@@ -1,8 +1,8 @@
 //! Decides how a server starts on a data directory.
 
 use crate::names::{
-    FENCED, FORCED, IMPORTED, MIGRATING, PENDING_PROMOTION, REBUILD_PLAN, RECORD, REMOVED,
-    RESTORING, etcd_segment_name,
+    FENCED, FORCED, IMPORTED, MIGRATING, ORIGIN, PENDING_PROMOTION, REBUILD_PLAN, RECORD, REMOVED,
+    RESTORED, RESTORING, etcd_segment_name,
 };
 use crate::plan::{Plan, Step};
 use crate::refusal::{DataDirectoryError, Reason, Refusal};
@@ -79,6 +79,13 @@ impl State {
             |name: &str| [FENCED, PENDING_PROMOTION, FORCED, REMOVED, IMPORTED].contains(&name);
         let stale = self.member.remove_files(is_stale);
         Ok(Start::New(stale.then(self.unmark_restored())))
+    }
+
+    /// Removes the record of a divergence if restored data, on which no member has started yet, has replaced the diverged data.
+    #[doc(hidden)]
+    pub fn forget_replaced_divergence(&self) -> Plan {
+        let is_new_restore = self.snap.has(RESTORED) && !self.snap.has(ORIGIN);
+        (self.member.remove_files(|name| name == FENCED)).only_if(is_new_restore)
     }
 
     /// The last step of a rebuild, if it was interrupted after it had moved the old directory away.

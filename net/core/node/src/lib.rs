@@ -64,6 +64,8 @@ pub use usable_checkpoints::usable_checkpoints;
 pub use applied_entries::AppliedEntry;
 #[doc(hidden)]
 pub use apply_wait::ApplyWait;
+#[doc(hidden)]
+pub use node::force_with_bump;
 
 /// Settings of a node. They should be the same on all members, except for the ID, seed and nonce.
 #[derive(Clone, Debug)]

@@ -74,6 +74,7 @@ pub(super) fn open_directory(config: &Config) -> Result<Opened, FatalError> {
         }
         None => Bootstrap::from_wal(&config, directory.member(), directory.write_ahead_log())?,
     };
+    markers::forget_other_removal(directory.member(), bootstrap.cluster, bootstrap.member)?;
 
     Ok(Opened {
         config,
@@ -95,6 +96,8 @@ fn prepare_directory(config: &Config, layout: &Layout) -> Result<IdentitySource,
         // This marks the WAL if it is the member's own.
         MemberFiles::lock(&config.data_directory(), layout.wal_dir.as_deref())?;
     }
+
+    state.forget_replaced_divergence().run()?;
 
     // Each operation changes the directory, so it is inspected again until only the start is left.
     loop {

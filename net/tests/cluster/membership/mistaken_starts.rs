@@ -8,6 +8,7 @@ use reeve_testing::programs::{built_program, only_for_reeve};
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::{run, scheduler, wait};
 use std::fs;
+use std::path::Path;
 
 const FORCE: &str = "--force-new-cluster";
 const REMOVAL_RECORD: &str = "member/reeve.removed";
@@ -164,4 +165,95 @@ fn the_data_of_a_member_that_has_applied_its_removal_can_be_restored() {
     assert!(has_key(
         &Launch::under_test().data_dir(data.join("restored")).start()
     ));
+}
+
+/// Replaces the page file and the WAL in the data directory `to`, and leaves its markers.
+fn move_data(from: &Path, to: &Path) {
+    for name in ["member/snap", "member/wal"] {
+        fs::remove_dir_all(to.join(name)).expect("failed to remove the old data");
+        fs::rename(from.join(name), to.join(name)).expect("failed to move the data");
+    }
+}
+
+#[test]
+fn the_markers_of_a_removed_member_do_not_apply_to_other_data() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("mistaken_starts::replaced_data") {
+        return;
+    }
+    let Some(tool) = built_program("reeveutl") else {
+        return;
+    };
+    let mut cluster = Plan::new(3).without_proxies().start();
+    put(&cluster.members[0]);
+    (0..3).for_each(|member| cluster.members[member].terminate());
+    let mut survivor = forced(&cluster, 0).start();
+    for member in &cluster.members[1..] {
+        assert_exits(member.launch(), 0, "permanently removed");
+    }
+    survivor.terminate();
+
+    // A restore with the same flags repeats the member's IDs.
+    let (data, own) = (
+        cluster.members[1].data_dir(),
+        cluster.members[1].launch().cluster_config(),
+    );
+    let restore = format!(
+        "snapshot restore member/snap/db --skip-hash-check --data-dir=restored --name={} --initial-cluster={} \
+         --initial-advertise-peer-urls={}",
+        own.name, own.initial_cluster, own.peer_url
+    );
+    reeveutl(&tool, data, &restore);
+    move_data(&data.join("restored"), data);
+    fs::write(data.join("member/reeve.fenced"), "it differs\n").expect("write failed");
+    let restored = cluster.members[1].launch().spawn();
+    let is_recovered = |lines: &[String]| lines.concat().contains("entries-to-apply");
+    assert!(restored.stderr.wait(CHANGE_TIMEOUT, is_recovered));
+    drop(restored);
+
+    // Another member's data has run before.
+    move_data(survivor.data_dir(), cluster.members[2].data_dir());
+    assert!(has_key(&cluster.members[2].launch().start()));
+}
+
+#[test]
+fn the_revision_is_bumped_only_when_the_flag_takes_effect() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("mistaken_starts::bump") {
+        return;
+    }
+    const BUMP: &str = "--force-new-cluster-bump-amount=1000";
+    let revision_after = |launch: Launch| {
+        let server = launch.start();
+        let found = run(async { Client::connect(&server.endpoint()).await.get(b"key").await });
+        let revision = found
+            .expect("get failed")
+            .header
+            .expect("no header")
+            .revision;
+        (revision, server.stderr.clone())
+    };
+    let mut cluster = Plan::new(3).without_proxies().start();
+    cluster.kill(0);
+    assert_exits(forced(&cluster, 0).argument(BUMP), 1, "still have a quorum");
+    let plain = cluster.members[0].launch();
+    assert_eq!(revision_after(plain.clone().argument(BUMP)).0, 1);
+
+    (1..3).for_each(|member| cluster.kill(member));
+    let (revision, log) = revision_after(forced(&cluster, 0));
+    let warns = |lines: &[String]| lines.concat().contains("reuses the revisions");
+    assert!(revision == 1 && log.wait(CHANGE_TIMEOUT, warns));
+    assert_eq!(
+        revision_after(forced(&cluster, 0).argument(BUMP)).0,
+        1,
+        "spent"
+    );
+
+    // The member is alone by now.
+    revision_after(plain.clone());
+    for _ in 0..2 {
+        assert_eq!(revision_after(forced(&cluster, 0).argument(BUMP)).0, 1001);
+    }
+    let too_large = "--force-new-cluster-bump-amount=1000000000000001";
+    assert_exits(plain.argument(too_large), 2, "must be at most");
 }

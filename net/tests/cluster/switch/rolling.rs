@@ -493,8 +493,10 @@ fn the_last_member_of_a_lost_cluster_continues_with_force_new_cluster() {
 
     super::assert_exits(forced.clone(), "refused at an earlier start");
     std::fs::remove_file(forced.folder().join("member/reeve.forced")).expect("no marker");
-    let reeve = forced.start();
-    assert_eq!(ctl(&oracle, &reeve, "get a"), "a\n1\n");
+    let reeve = forced
+        .argument("--force-new-cluster-bump-amount=1000")
+        .start();
+    assert_eq!(ctl(&oracle, &reeve, "get a --rev=1002"), "a\n1\n");
     assert_eq!(ctl(&oracle, &reeve, "member list").lines().count(), 1);
 }
 

@@ -69,7 +69,11 @@ pub(crate) fn change_members(
 }
 
 /// Writes the effect of a change to the store. Idempotent.
-fn write(store: &mut Store, member: u64, validated: &ChangeOutcome) -> pages::Outcome<()> {
+pub(super) fn write(
+    store: &mut Store,
+    member: u64,
+    validated: &ChangeOutcome,
+) -> pages::Outcome<()> {
     match &validated.record {
         Some(record) => save_member(store, record)?,
         None => remove_member(store, member)?,

@@ -23,6 +23,9 @@ mod reading;
 mod recovery;
 mod replication;
 mod retention;
+mod revision_bump;
+#[cfg(test)]
+mod revision_bump_test;
 mod settings;
 mod snapshots;
 mod status;
@@ -41,6 +44,8 @@ pub use leases::{LeaseRequest, LeaseResponse, TooManyLeaseRequests};
 #[doc(hidden)]
 pub use progress::{HandoverWait, Obstacle, Stall};
 pub use recovery::Started;
+#[doc(hidden)]
+pub use recovery::force_with_bump;
 #[doc(hidden)]
 pub use retention::LogRetention;
 #[doc(hidden)]

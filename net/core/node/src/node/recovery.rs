@@ -1,6 +1,7 @@
 //! Starts a node from its WAL and page file.
 
 use super::log_io::consensus_entry;
+use super::revision_bump::{self, Bump};
 use super::{
     Admission, Applying, Background, Checkpoints, CompactionSchedule, CorruptionChecks, DedupTable,
     Forwarding, Incoming, IopsLimit, Leases, LogIo, Node, Outgoing, PageFiles, Progress, Reads,
@@ -53,13 +54,16 @@ impl<D: Disk> Node<D> {
         let OpenedStore {
             mut store, file, ..
         } = opened;
+        let kept_bytes = options.recovered_bytes;
+        let mut recovered = recover_log(&mut wal, &mut disk, &store, kept_bytes)?;
+        if let Some(bump) = Bump::pending(&wal, &recovered) {
+            bump.complete(&options, &mut wal, &mut store, file, &mut disk)?;
+            recovered = recover_log(&mut wal, &mut disk, &store, kept_bytes)?;
+        }
         let applier = with_pages(store.space(), || Applier::open(&store))?;
         let lessor = load_leases(&options, &store)?;
         let state = applier.state();
-        let configuration = load_configuration(&store, &wal)?;
         let members = with_pages(store.space(), || MemberTable::load(&store))?;
-        let kept_bytes = options.recovered_bytes;
-        let mut recovered = recover_log(&mut wal, &mut disk, &state, configuration, kept_bytes)?;
         let has_left_cluster = options.force_new_cluster && !log.created;
         if log.created {
             // The WAL is written in order, so these entries become durable before any others.
@@ -113,6 +117,30 @@ impl<D: Disk> Node<D> {
             commands_to_apply,
         })
     }
+}
+
+/// Durably removes all other members, like [`NodeOptions::force_new_cluster`], and makes [`Node::start`] raise the revision by
+/// `amount`. Changes nothing if an interrupted start has done this already, or if the log is empty. Blocks.
+///
+/// # Errors
+/// [`NodeError`].
+#[doc(hidden)]
+pub fn force_with_bump(
+    amount: u64,
+    wal: &mut Wal,
+    store: &Store,
+    disk: &mut impl Disk,
+) -> Result<(), NodeError> {
+    let own_id = wal.identity().member_id;
+    let mut recovered = recover_log(wal, disk, store, 0)?;
+    if wal.last_index() == 0 || Bump::pending(wal, &recovered).is_some() {
+        return Ok(());
+    }
+
+    // These records form one group commit, so a crash leaves all of them or none.
+    let members = with_pages(store.space(), || MemberTable::load(store))?;
+    membership::force_new_cluster(own_id, &members, &mut recovered, wal, disk)?;
+    revision_bump::record(amount, recovered.hard_state.term + 1, wal, disk)
 }
 
 /// Allocates the store's initial free space. A full disk is not an error, because reads need no space.
@@ -208,10 +236,11 @@ fn log_start(wal: &Wal, state: &State) -> LogPoint {
 fn recover_log(
     wal: &mut Wal,
     disk: &mut dyn Disk,
-    state: &State,
-    configuration: ConfigurationState,
+    store: &Store,
     kept_bytes: u64,
 ) -> Result<Recovered, NodeError> {
+    let state = &with_pages(store.space(), || State::load(store))?;
+    let configuration = load_configuration(store, wal)?;
     let (first, last) = (wal.first_index(), wal.last_index());
     let needed = state.applied_index + 1;
     if last < state.applied_index || (last >= needed && first > needed) {

@@ -106,7 +106,7 @@ fn each_start_has_its_outcome_and_leaves_its_markers() {
             _ => {}
         }
         if is_removed {
-            record_removal(directory).unwrap();
+            record_removal(directory, 1, 2).unwrap();
         }
 
         let outcome = start(flag_is_set, directory, role, answers);

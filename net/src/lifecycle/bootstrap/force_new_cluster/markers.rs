@@ -1,8 +1,9 @@
 //! The files in the directory `member` that record a removal, and the outcome of `--force-new-cluster`.
 //!
-//! A refusal and a removal are empty files, which need no data block on a full disk. A refusal has the file name of a spent flag, so
-//! a release up to 0.5.0 treats it as one.
+//! A refusal is an empty file, which needs no data block on a full disk. It has the file name of a spent flag, so a release up to
+//! 0.5.0 treats it as one. A removal names the member, unless the disk was full or release 0.6.0 recorded it.
 
+use crate::lifecycle::bootstrap::copied::has_origin;
 use reeve_datadir::failure::Failure;
 use reeve_datadir::files;
 use reeve_datadir::names::{FORCED, REMOVED};
@@ -70,6 +71,31 @@ pub(crate) fn record_refusal(directory: &Path) -> Result<(), Failure> {
 }
 
 /// Records that this member was removed from its cluster.
-pub(crate) fn record_removal(directory: &Path) -> Result<(), Failure> {
-    files::replace(&directory.join(REMOVED), b"")
+pub(crate) fn record_removal(directory: &Path, cluster: u64, member: u64) -> Result<(), Failure> {
+    let marker = directory.join(REMOVED);
+    files::replace(&marker, removal_text(cluster, member).as_bytes())
+        .or_else(|_| files::replace(&marker, b""))
+}
+
+fn removal_text(cluster: u64, member: u64) -> String {
+    format!("member {member:x} was removed from cluster {cluster:x}\n")
+}
+
+/// Deletes the record of a removal if other data has replaced that of the removed member. `cluster` and `member` are the IDs in
+/// the WAL. A restore can repeat them, but no member has started on its files.
+pub(crate) fn forget_other_removal(
+    directory: &Path,
+    cluster: u64,
+    member: u64,
+) -> Result<(), Failure> {
+    let marker = directory.join(REMOVED);
+    let Ok(text) = std::fs::read_to_string(&marker) else {
+        return Ok(());
+    };
+    let may_be_own = text.is_empty() || text == removal_text(cluster, member);
+    if may_be_own && has_origin(directory) {
+        return Ok(());
+    }
+    crate::info!("deleting the record of a removal, because the removed member's data was replaced", "path" => &marker);
+    files::remove(&marker).map(drop)
 }

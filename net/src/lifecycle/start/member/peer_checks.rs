@@ -1,7 +1,7 @@
 //! The checks that a restarting member runs against its peers before it serves.
 
 use super::Member;
-use crate::lifecycle::bootstrap::force_new_cluster::markers::Markers;
+use crate::lifecycle::bootstrap::force_new_cluster::markers::{self, Markers};
 use crate::lifecycle::bootstrap::force_new_cluster::survey::Surveyor;
 use crate::lifecycle::bootstrap::force_new_cluster::{self, ForceError};
 use crate::lifecycle::bootstrap::initial_check::{self, CheckError};
@@ -10,7 +10,7 @@ use crate::replica::peer::http::PeerClient;
 use crate::replica::storage::Storage;
 use reeve_engine::btree::OpenedStore;
 use reeve_engine::mvcc::KvHash;
-use reeve_node::{MemberRecord, MemberTable, Node, last_known_others};
+use reeve_node::{MemberRecord, MemberTable, Node, force_with_bump, last_known_others};
 use reeve_raft::LogPoint;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,33 @@ impl Member {
             Ok(surveyor.survey(&members, flag))
         };
         let flag_is_set = self.config.force_new_cluster;
-        force_new_cluster::should_apply(flag_is_set, self.directory(), survey)
+        let is_due = force_new_cluster::should_apply(flag_is_set, self.directory(), survey)?;
+        self.prepare_bump(is_due, storage)?;
+        Ok(is_due)
+    }
+
+    /// If the revision is to be raised, records the forcing and the bump in the WAL. The start of the node applies them.
+    fn prepare_bump(&self, is_forced: bool, storage: &mut Storage) -> Result<(), ForceError> {
+        let Storage { disk, log, store } = storage;
+        match (is_forced, self.config.settings().bump_amount) {
+            (false, 0) => {}
+            (false, _) => crate::info!(
+                "--force-new-cluster-bump-amount is ignored, because this start does not force a new cluster"
+            ),
+            (true, 0) => crate::warn!(
+                "--force-new-cluster without --force-new-cluster-bump-amount reuses the revisions of all writes that this member \
+                 has not received. Watchers can then miss events, Kubernetes can list objects that no longer exist, and fencing \
+                 tokens can repeat. To prevent that, start this member once without the flag, and then with both flags, before \
+                 you add members"
+            ),
+            (true, amount) => {
+                crate::info!("raising the revision, and marking all earlier ones as compacted", "bump-amount" => amount);
+                force_with_bump(amount, &mut log.wal, &store.store, disk)?;
+                // Until the bump is complete, its entry keeps the next start from adding another. Afterwards, only this does.
+                markers::spend_flag(self.directory())?;
+            }
+        }
+        Ok(())
     }
 
     /// The hash of the stored data, if the initial corruption check is enabled and this member has data.

@@ -201,7 +201,8 @@ impl Member {
     }
 
     fn record_removal(&self) {
-        if let Err(failure) = markers::record_removal(self.directory()) {
+        let (cluster, member) = (self.identity.cluster, self.identity.member);
+        if let Err(failure) = markers::record_removal(self.directory(), cluster, member) {
             crate::warn!("failed to record the removal in the data directory; do not restart this member", "error" => DisplayValue(failure));
         }
         self.report_removal();
