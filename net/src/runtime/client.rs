@@ -52,6 +52,11 @@ impl ClientError {
         matches!(self, ClientError::Refused(status) if status.message() == "etcdserver: unhealthy cluster")
     }
 
+    /// Whether the server refused a lease because its ID is in use.
+    pub(crate) fn is_existing_lease(&self) -> bool {
+        matches!(self, ClientError::Refused(status) if status.message() == "etcdserver: lease already exists")
+    }
+
     /// Whether the server responded with `NotFound`.
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, ClientError::Refused(status) if status.code() == Code::NotFound)

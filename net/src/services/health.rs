@@ -1,5 +1,6 @@
 //! The `grpc.health.v1` service, and the member state behind the HTTP health endpoints.
 
+use super::cluster::ClusterOptions;
 use super::failover::until_shutdown;
 use super::require_leader::check_leader;
 use super::{alarm, readings};
@@ -11,7 +12,6 @@ use crate::protocols::grpc::{
     Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode,
 };
 use crate::replica::sequencer::{Failure, SequencerHandle};
-use crate::runtime::tls::CertificateFiles;
 use prost::Message;
 use reeve_api::health::health_check_response::ServingStatus;
 use reeve_api::health::{
@@ -20,7 +20,6 @@ use reeve_api::health::{
 use reeve_engine::mvcc::State;
 use std::collections::HashMap;
 use std::rc::Rc;
-use std::sync::Arc;
 
 /// Why a member with a root password is not ready.
 const AUTHENTICATION_AWAITED: &str = "authentication is not enabled yet";
@@ -100,15 +99,12 @@ async fn watch(
 }
 
 /// The HTTP endpoints.
-pub(crate) fn endpoints(
-    handle: &Rc<SequencerHandle>,
-    certificates: Arc<CertificateFiles>,
-) -> Endpoints {
-    Endpoints::new(Rc::new(Member(Rc::clone(handle), certificates)))
+pub(crate) fn endpoints(handle: &Rc<SequencerHandle>, options: ClusterOptions) -> Endpoints {
+    Endpoints::new(Rc::new(Member(Rc::clone(handle), options)))
 }
 
 /// Provides this member's state to the HTTP endpoints.
-struct Member(Rc<SequencerHandle>, Arc<CertificateFiles>);
+struct Member(Rc<SequencerHandle>, ClusterOptions);
 
 impl Source for Member {
     fn health(&self, request: HealthRequest) -> SourceFuture<Health> {
@@ -152,8 +148,8 @@ impl Source for Member {
     }
 
     fn readings(&self) -> SourceFuture<String> {
-        let (handle, certificates) = (Rc::clone(&self.0), Arc::clone(&self.1));
-        Box::pin(async move { readings::collect(&handle, certificates).await })
+        let (handle, options) = (Rc::clone(&self.0), self.1.clone());
+        Box::pin(async move { readings::collect(&handle, &options).await })
     }
 
     fn raft_status(&self) -> String {

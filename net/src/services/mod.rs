@@ -85,7 +85,7 @@ pub(crate) fn serve(
     health::register(&mut router, handle);
     require_authorization(&mut router, handle);
     clients::count_requests(&mut router, handle);
-    (router, health::endpoints(handle, cluster.certificates()))
+    (router, health::endpoints(handle, cluster.options().clone()))
 }
 
 /// Restricts a learner to the methods that any member may serve.

@@ -1,6 +1,7 @@
 //! The metrics that are computed at scrape time.
 
 use super::alarm;
+use super::cluster::ClusterOptions;
 use crate::config::{CLUSTER_VERSION, COMMIT, ETCD_VERSION, REEVE_VERSION};
 use crate::metrics::{self, Exposition, Kind};
 use crate::replica::sequencer::{Published, SequencerHandle};
@@ -18,10 +19,7 @@ use std::sync::atomic::Ordering;
 const V2_END: &[u8] = b"/_etcd/v20";
 
 /// Computes the metrics, in the Prometheus text format.
-pub(super) async fn collect(
-    handle: &SequencerHandle,
-    certificates: Arc<CertificateFiles>,
-) -> String {
+pub(super) async fn collect(handle: &SequencerHandle, options: &ClusterOptions) -> String {
     let mut to = Exposition::default();
     let (published, own) = (&handle.published, handle.identity.member);
     member(published, own, &mut to);
@@ -33,7 +31,13 @@ pub(super) async fn collect(
         "Size of the largest store that this member reads into the page cache after a start.",
         handle.store().reader().space().page_cache_bytes() as f64,
     );
-    certificate_expiries(certificates, &mut to).await;
+    to.single(
+        Kind::Gauge,
+        reeve_doctor::MAX_LEARNERS_METRIC,
+        "The value of --max-learners.",
+        f64::from(options.max_learners),
+    );
+    certificate_expiries(Arc::clone(&options.certificates), &mut to).await;
     // The store's metrics are omitted if it cannot be read.
     let states = handle.read(|reader| {
         let view = reader.view();

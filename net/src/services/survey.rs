@@ -91,7 +91,7 @@ impl Surveyor {
     /// This member's report, as JSON.
     pub(super) async fn report(&self) -> Result<String, Status> {
         let handle = self.cluster.handle();
-        let readings = readings::collect(handle, self.cluster.certificates()).await;
+        let readings = readings::collect(handle, self.cluster.options()).await;
         let status = maintenance::own_status(handle).await?;
         let files = self.certificate_files.clone();
         let encode = move || {

@@ -53,6 +53,7 @@ pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
         found.check_history(member, now);
     }
     found.check_certificates("--cert or --cacert", &cluster.own_certificates, now);
+    found.0.extend(super::learners::full_limit(cluster));
     found.check_v2_access(cluster);
     found.check_versions(cluster);
     found.check_clocks(cluster);
@@ -110,7 +111,7 @@ impl Findings {
             let text = format!(
                 "{reachable} of {all} voters are reachable: writes need a quorum of {needed}"
             );
-            let advice = "Restart members until there is a quorum. If they are lost permanently, see --force-new-cluster.";
+            let advice = "Restart members until there is a quorum. If they are lost permanently, see --force-new-cluster and --force-new-cluster-bump-amount.";
             self.add(Severity::Problem, text, advice);
         } else if reachable < all && reachable == needed {
             let text = format!(
@@ -224,12 +225,7 @@ impl Findings {
             self.add(Severity::Warning, text, advice);
         }
         if member.is_learner && !is_catching_up {
-            let text = format!("{name} is a learner: it has no vote");
-            self.add(
-                Severity::Note,
-                text,
-                "Promote it with `reevectl member promote`.",
-            );
+            self.0.push(super::learners::role(cluster, member));
         }
         self.check_space(member, status);
         self.check_disk(member);

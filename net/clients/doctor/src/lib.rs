@@ -6,6 +6,7 @@ mod catch_up;
 pub mod certificates;
 mod finding;
 mod history;
+mod learners;
 pub mod metrics;
 mod origin;
 mod paging;
@@ -20,6 +21,8 @@ pub use catch_up::CATCH_UP_METRICS;
 pub use finding::{Finding, Severity};
 #[doc(hidden)]
 pub use history::HISTORY_METRICS;
+#[doc(hidden)]
+pub use learners::MAX_LEARNERS_METRIC;
 #[doc(hidden)]
 pub use origin::ORIGIN_METRIC;
 #[doc(hidden)]

@@ -114,9 +114,9 @@ fn rebuild_in_time(config: &Config, client: &ClientOptions) -> Result<String, Re
     }
 }
 
-/// The wait for a learner does not count, because the time in which another member catches up grows with the data.
+/// The wait for a learner that is catching up does not count, because that time grows with the data.
 fn keeps_waiting(error: &RebuildError, deadline: &mut Instant, now: Instant) -> bool {
-    if matches!(error, RebuildError::TooManyLearners { .. }) {
+    if matches!(error, RebuildError::LearnerCatchesUp { .. }) {
         *deadline = now + RETRY_TIMEOUT;
     }
     error.is_retryable() && now < *deadline
@@ -143,13 +143,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_wait_for_a_learner_has_no_deadline() {
-        let learner = RebuildError::TooManyLearners {
+    fn only_the_wait_for_a_learner_that_catches_up_has_no_deadline() {
+        let learner = RebuildError::LearnerCatchesUp { member: 1 };
+        let other = RebuildError::TooManyLearners {
             max_learners: 1,
             count: 1,
             learners: String::new(),
         };
-        let other = RebuildError::NoServingVoter;
         let mut deadline = Instant::now();
         let late = deadline + RETRY_TIMEOUT;
         assert!(!keeps_waiting(&other, &mut deadline, late));

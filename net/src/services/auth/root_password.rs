@@ -107,7 +107,7 @@ async fn warn_if_different(handle: Rc<SequencerHandle>, password: RootPassword) 
     let verified = authentication.verify_password(ROOT, Some(root.password), password.0);
     if matches!(verified.await, Ok(false)) {
         crate::warn!(
-            "the configured root password is not root's password; change it with `reevectl user passwd root`"
+            "the configured root password is not root's password; change it with `reevectl user passwd root`, or see \"A lost root password\" in docs/operating/authentication.md"
         );
     }
 }

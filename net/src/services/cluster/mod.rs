@@ -99,8 +99,8 @@ pub(crate) fn register(router: &mut Router, cluster: &Rc<Cluster>) {
 }
 
 impl Cluster {
-    pub(super) fn certificates(&self) -> Arc<CertificateFiles> {
-        Arc::clone(&self.options.certificates)
+    pub(super) fn options(&self) -> &ClusterOptions {
+        &self.options
     }
 
     pub(crate) fn new(handle: &Rc<SequencerHandle>, options: ClusterOptions) -> Rc<Self> {

@@ -4,6 +4,7 @@ mod directories;
 mod reads;
 mod retries;
 mod self_repair;
+mod standby;
 mod tls;
 
 use std::fs;

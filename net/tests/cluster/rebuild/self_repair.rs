@@ -11,7 +11,7 @@ use crate::members::Plan;
 use crate::network::Rule;
 
 /// Stops the member and marks it as diverged, as the corruption check does.
-fn fence(server: &mut Server) {
+pub(super) fn fence(server: &mut Server) {
     server.terminate();
     fs::write(
         server.data_dir().join("member/reeve.fenced"),

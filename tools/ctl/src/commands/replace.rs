@@ -1,4 +1,5 @@
-//! `member replace`: adds a learner, promotes it once it has caught up, and removes the old member.
+//! `member replace`: adds a learner, promotes it once it has caught up, and removes the old member. The replacement of a
+//! learner stays a learner.
 //!
 //! The progress is derived from the member list alone, so the command can be run again after any interruption.
 
@@ -54,7 +55,11 @@ pub(super) async fn replace(context: &Context, replace: &Replace) -> Result<(), 
         }
         (Some(_), None) => add(&client, replace, new_urls).await?,
     };
-    promote(context, &client, new).await?;
+
+    // Without the old member, its role is unknown. A further voter is useful only next to an even number of them.
+    let voters = members.iter().filter(|member| !member.is_learner).count();
+    let needs_vote = old.map_or(voters.is_multiple_of(2), |old| !old.is_learner);
+    catch_up(context, &client, new, needs_vote).await?;
     let Some(old) = old else {
         print("The old member was already removed: replacement complete");
         return Ok(());
@@ -119,7 +124,15 @@ async fn add(client: &Client, replace: &Replace, urls: Vec<String>) -> Result<u6
         peer_ur_ls: urls,
         is_learner: true,
     };
-    let response = change_membership(client, cluster_methods::MEMBER_ADD, &request).await?;
+    let response = match change_membership(client, cluster_methods::MEMBER_ADD, &request).await {
+        Err(failure) if failure.text.contains("too many learner members") => {
+            return Err(Failure::error(
+                "the new member joins as a learner, but --max-learners leaves no place for it: remove a learner first, or restart \
+                 all members with a higher limit. Nothing was changed",
+            ));
+        }
+        response => response?,
+    };
     let added: pb::MemberAddResponse = response.read()?;
     let id = added.member.as_ref().map_or(0, |member| member.id);
     print(format!(
@@ -157,8 +170,13 @@ async fn change_membership(
     }
 }
 
-/// Waits until the new member has caught up, and promotes it.
-async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Failure> {
+/// Waits until the new member has caught up, and promotes it if it `needs_vote`.
+async fn catch_up(
+    context: &Context,
+    client: &Client,
+    id: u64,
+    needs_vote: bool,
+) -> Result<(), Failure> {
     let mut last_state = String::new();
     for poll in 0_u32.. {
         let members = list(client).await?;
@@ -170,6 +188,12 @@ async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Fail
         if !member.is_learner {
             break;
         }
+        // A member publishes its client URLs through the log, so it has caught up by then.
+        if !needs_vote && !member.client_ur_ls.is_empty() {
+            print(format!("Member {id:x} has caught up and stays a learner"));
+            break;
+        }
+
         let state = if member.client_ur_ls.is_empty() {
             format!("Waiting for member {id:x} to start")
         } else {

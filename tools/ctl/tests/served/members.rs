@@ -59,6 +59,46 @@ fn member_replace_resumes_after_an_interruption() {
     programs().iter().for_each(check_replacement);
 }
 
+#[test]
+fn member_replace_keeps_a_standby_a_learner_and_needs_a_place() {
+    for program in programs().iter().filter(|program| program.name != "etcd") {
+        let (own, limit) = (free_url(), "--max-learners=2");
+        let launch = program.member("m1", &own, &format!("m1={own}"));
+        let voter = Server::spawn(launch.argument(limit));
+        voter.wait();
+        let add_learner = |name: &str| {
+            let added = voter.ctl(&format!(
+                "member add {name} --learner --peer-urls={}",
+                free_url()
+            ));
+            added.split_whitespace().nth(1).unwrap().to_owned()
+        };
+        let [standby, other] = ["standby", "other"].map(add_learner);
+
+        let peer = free_url();
+        let urls = format!("--peer-urls={peer}");
+        let args = ["member", "replace", &standby, "m2", &urls];
+        let refused = voter.run(&args);
+        assert!(refused.stderr.contains("leaves no place"), "{refused:?}");
+        voter.ctl(&format!("member remove {other}"));
+
+        let mut replace = Running::start(&mut voter.command(&args));
+        let cluster = replace.next_stdout_line(|line| line.contains("ETCD_INITIAL_CLUSTER="));
+        let launch = program.member("m2", &peer, cluster.split('"').nth(1).unwrap());
+        let _new = Server::spawn(launch.arguments(&["--initial-cluster-state=existing", limit]));
+        assert_eq!(replace.finish(TIMEOUT).code, Some(0));
+
+        // A second run does not promote it either.
+        assert_eq!(voter.run(&args).code, Some(0));
+        let members = voter.ctl("member list");
+        let is_learner = |line: &str| line.contains(", m2, ") && line.ends_with("true");
+        assert!(
+            members.lines().count() == 2 && members.lines().any(is_learner),
+            "{members}"
+        );
+    }
+}
+
 /// Starts m1, and m2 as a learner that advertises the URL of another cluster. Also returns m2's `--peer-urls` flag.
 fn misadvertised_learner(program: &Program) -> ([Server; 3], String) {
     let (first, other) = (Server::start(program), Server::start(program));

@@ -5,9 +5,9 @@ use crate::config::urls_equivalent;
 use crate::lifecycle::bootstrap::joining::RemoteCluster;
 use crate::runtime::client::{Client, ClientError, Connection};
 use reeve_api::etcdserverpb::{
-    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
-    MemberRemoveRequest, MemberRemoveResponse, StatusRequest, StatusResponse, cluster_methods,
-    maintenance_methods,
+    LeaseGrantRequest, LeaseRevokeRequest, Member, MemberAddRequest, MemberAddResponse,
+    MemberListRequest, MemberListResponse, MemberRemoveRequest, MemberRemoveResponse,
+    StatusRequest, StatusResponse, cluster_methods, lease_methods, maintenance_methods,
 };
 use reeve_node::MemberRecord;
 use std::time::{Duration, Instant};
@@ -19,6 +19,24 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Enough steps for a removal, an addition and a final check, each possibly repeated after a lost response.
 const MAX_STEPS: u32 = 8;
+
+/// The lease that is the lock of self-repairs. Only one grant of an ID succeeds, and a lease without keys creates no revision.
+const REPAIR_LEASE: LeaseGrantRequest = LeaseGrantRequest {
+    id: i64::from_be_bytes(*b"repair\0\0"),
+    // Long enough for a removal and an addition that are each retried until their timeout.
+    ttl: 4 * RETRY_TIMEOUT.as_secs().cast_signed(),
+};
+
+/// Keeps other members from starting a self-repair, until it is dropped or its lease expires.
+pub(super) struct RepairLock<'a>(&'a Client);
+
+impl Drop for RepairLock<'_> {
+    fn drop(&mut self) {
+        let id = REPAIR_LEASE.id;
+        // After a failure, the lease expires.
+        let _ = (self.0).call::<()>(lease_methods::LEASE_REVOKE, &LeaseRevokeRequest { id });
+    }
+}
 
 /// A client for the other members of the cluster.
 pub(super) struct ClusterClient {
@@ -129,6 +147,20 @@ impl ClusterClient {
             self.own_urls.clone_from(&own.peer_urls);
         }
         self
+    }
+
+    /// Takes the lock of self-repairs. Returns `None` if the cluster grants no leases, as under an alarm, which must not prevent a
+    /// repair.
+    ///
+    /// # Errors
+    /// Another member has the lock, or the cluster is unavailable.
+    pub(super) fn lock_repairs(&self) -> Result<Option<RepairLock<'_>>, RebuildError> {
+        match self.client.call(lease_methods::LEASE_GRANT, &REPAIR_LEASE) {
+            Ok(()) => Ok(Some(RepairLock(&self.client))),
+            Err(error) if error.is_existing_lease() => Err(RebuildError::OtherRepair),
+            Err(error) if error.is_retryable() => Err(RebuildError::RepairLock { error }),
+            Err(_) => Ok(None),
+        }
     }
 
     /// Removes `member_to_remove`, if any, and adds a learner with this member's peer URLs, unless an unstarted one already

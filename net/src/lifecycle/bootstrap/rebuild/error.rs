@@ -88,6 +88,15 @@ pub(crate) enum RebuildError {
         learners: String,
     },
     #[error(
+        "learner {member:x} has not caught up yet, and may be another member's repair. If it will not start, remove it. Nothing \
+         was changed"
+    )]
+    LearnerCatchesUp { member: u64 },
+    #[error("another member is starting its repair. Nothing was changed")]
+    OtherRepair,
+    #[error("failed to check for another member's repair: {error}. Nothing was changed")]
+    RepairLock { error: ClientError },
+    #[error(
         "the data directory belongs to cluster {other:x}, but the other members belong to cluster {cluster:x}"
     )]
     OtherCluster { other: u64, cluster: u64 },

@@ -60,7 +60,7 @@ pub(super) fn check(
         }
         let others = members.iter().filter(|other| other.id != member.id);
         let reports: Vec<_> = others
-            .filter_map(|other| Some((other, report(&client, cluster, other)?)))
+            .filter_map(|other| Some((other, reported_metrics(&client, cluster, other)?)))
             .collect();
         let reported = reports.iter().filter(|(other, _)| !other.learner).count();
         let obstacle = match reports
@@ -78,14 +78,25 @@ pub(super) fn check(
     }
 }
 
-/// Another member's report. That of a release without reports lists no connections.
-fn report(client: &PeerClient, cluster: u64, other: &MemberRecord) -> Option<Vec<u8>> {
-    urls(other).find_map(|url| {
+/// The metrics in another member's report. They are empty for a release without reports.
+pub(super) fn reported_metrics(
+    client: &PeerClient,
+    cluster: u64,
+    other: &MemberRecord,
+) -> Option<String> {
+    let client = PeerClient {
+        timeout: REQUEST_TIMEOUT,
+        ..client.clone()
+    };
+    let report = urls(other).find_map(|url| {
         let response = client.request("GET", &url, REPORT).ok()?;
         let is_of_cluster = response.header(CLUSTER_ID) == Some(&format!("{cluster:x}"));
         (response.status == 404 || (response.status == 200 && is_of_cluster))
             .then_some(response.body)
-    })
+    })?;
+    let report: serde_json::Value = serde_json::from_slice(&report).unwrap_or_default();
+    let text = report.get("metrics").and_then(serde_json::Value::as_str);
+    Some(text.unwrap_or_default().to_owned())
 }
 
 fn urls(member: &MemberRecord) -> impl Iterator<Item = Url> {
@@ -95,12 +106,10 @@ fn urls(member: &MemberRecord) -> impl Iterator<Item = Url> {
         .filter_map(|url| Url::parse(url).ok())
 }
 
-/// Whether another member's report lists a connection to `member`.
-fn is_connected(report: &[u8], member: u64) -> bool {
-    let report: serde_json::Value = serde_json::from_slice(report).unwrap_or_default();
-    let text = report.get("metrics").and_then(serde_json::Value::as_str);
+/// Whether another member's metrics list a connection to `member`.
+fn is_connected(text: &str, member: u64) -> bool {
     let member = format!("{member:x}");
-    metrics::lines(text.unwrap_or_default(), "etcd_network_active_peers")
+    metrics::lines(text, "etcd_network_active_peers")
         .any(|(labels, value)| value > 0.0 && metrics::label(labels, "Remote") == Some(&member))
 }
 

@@ -13,6 +13,7 @@ mod client_options;
 mod cluster_client;
 mod error;
 mod in_use;
+mod learners;
 mod previous_identity;
 
 pub use client_options::ClientOptions;
@@ -48,8 +49,7 @@ pub fn rebuild_with(config: &Config, client: &ClientOptions) -> Result<String, S
     rebuild_for(config, client, Initiator::Operator).map_err(|error| error.to_string())
 }
 
-/// Like [`rebuild_with`], but refuses while another member is a learner, because that member may be being rebuilt, and if an
-/// operator has removed this member.
+/// Like [`rebuild_with`], but refuses while another member may be being rebuilt, and if an operator has removed this member.
 pub(crate) fn rebuild_alone(
     config: &Config,
     client: &ClientOptions,
@@ -88,13 +88,10 @@ fn rebuild_for(
     let others = ClusterClient::new(&remote, &own_urls, client.connection(config))?;
     let members = others.members()?;
     let old = find_own(&members, &own_urls, known)?;
-    let mut max_learners = config.max_learners;
-    if initiator == Initiator::Member {
-        if old.is_none() && previous.pending.is_none() {
-            return Err(RebuildError::Removed);
-        }
-        max_learners = max_learners.min(1);
+    if initiator == Initiator::Member && old.is_none() && previous.pending.is_none() {
+        return Err(RebuildError::Removed);
     }
+
     let role = previous.role(old);
     // A learner that an earlier, interrupted run has added.
     let unstarted_learner =
@@ -107,14 +104,24 @@ fn rebuild_for(
     if let Some(learner) = unstarted_learner.filter(|learner| previous.is_rebuilt_as(learner.id)) {
         return Ok(summary.already_rebuilt_message(learner.id));
     }
+
     if let Some(old) = old {
         in_use::check(&peer_client, remote.id, old, &members, DISCONNECT_TIMEOUT)
             .map_err(|obstacle| RebuildError::of_obstacle(old.id, obstacle))?;
     }
-    if unstarted_learner.is_none() {
-        check_learner_limit(&members, old, max_learners)?;
-    }
     check_free_space(&layout, others.store_bytes()?, config.max_request_bytes)?;
+
+    // Until this member's learner exists, only the lock shows its repair to another member.
+    let mut _repair_lock = None;
+    if unstarted_learner.is_none() {
+        if initiator == Initiator::Member {
+            _repair_lock = others.lock_repairs()?;
+            learners::check_none_catches_up(&others.members()?, summary.old)?;
+        }
+        let limit = || learners::lowest_limit(&peer_client, remote.id, &members, summary.old);
+        learners::check_limit(&members, summary.old, config.max_learners, limit)?;
+    }
+
     let plan = Bootstrap {
         cluster: remote.id,
         member: summary.old.or(known).unwrap_or_default(),
@@ -281,28 +288,6 @@ fn find_own<'a>(
             urls: own_urls.join(","),
         }),
     }
-}
-
-/// Checks the learner limit in advance. Otherwise the cluster would reject the new learner after the old member had already been
-/// removed.
-fn check_learner_limit(
-    members: &[MemberRecord],
-    old: Option<&MemberRecord>,
-    max_learners: u64,
-) -> Result<(), RebuildError> {
-    let learners: Vec<String> = members
-        .iter()
-        .filter(|member| member.learner && Some(member.id) != old.map(|old| old.id))
-        .map(|member| format!("{:x}", member.id))
-        .collect();
-    if (learners.len() as u64) < max_learners {
-        return Ok(());
-    }
-    Err(RebuildError::TooManyLearners {
-        max_learners,
-        count: learners.len(),
-        learners: learners.join(", "),
-    })
 }
 
 #[cfg(test)]

@@ -249,7 +249,8 @@ fn the_learner_limit_is_checked_first() {
         ..member(5, "http://127.0.0.1:5")
     };
     let check = |members: &[MemberRecord], limit| {
-        check_learner_limit(members, Some(&members[0]), limit).map_err(|error| error.to_string())
+        let checked = learners::check_limit(members, Some(members[0].id), limit, || None);
+        checked.map_err(|error| error.to_string())
     };
     assert_eq!(check(&[voter(2)], 1), Ok(()));
     assert_eq!(

@@ -1,0 +1,88 @@
+//! Findings about learners, which are either on their way to a vote or permanent standbys.
+
+use crate::{ClusterState, Finding, Member, Severity, metrics};
+
+/// The gauge with a member's `--max-learners`.
+#[doc(hidden)]
+pub const MAX_LEARNERS_METRIC: &str = "reeve_server_max_learners";
+
+/// One more voter tolerates one more failure only if it makes the number of voters odd.
+fn lacks_voter(cluster: &ClusterState) -> bool {
+    let voters = cluster.members.iter().filter(|member| !member.is_learner);
+    voters.count().is_multiple_of(2)
+}
+
+/// The note about a learner that has caught up.
+pub(crate) fn role(cluster: &ClusterState, learner: &Member) -> Finding {
+    let advice = if lacks_voter(cluster) {
+        "Promote it with `reevectl member promote`."
+    } else {
+        "That suits a standby. One more voter would not let this cluster tolerate more failures."
+    };
+    Finding {
+        severity: Severity::Note,
+        text: format!("{} is a learner: it has no vote", learner.display_name()),
+        advice: advice.to_owned(),
+    }
+}
+
+/// A warning if standbys take the place that the replacement of a voter needs.
+pub(crate) fn full_limit(cluster: &ClusterState) -> Option<Finding> {
+    let members = || cluster.members.iter();
+    let limit_of = |member: &Member| metrics::value(member.metrics()?, MAX_LEARNERS_METRIC);
+    let voters = members().filter(|member| !member.is_learner);
+    let limit = voters.filter_map(limit_of).reduce(f64::min)?;
+
+    // A learner that does not serve yet may be a replacement in progress.
+    let standbys = members().filter(|member| member.is_learner && member.status.is_ok());
+    let standbys = standbys.count();
+    let is_full = standbys > 0 && standbys as f64 >= limit && !lacks_voter(cluster);
+    is_full.then(|| Finding {
+        severity: Severity::Warning,
+        text: format!(
+            "--max-learners={limit} leaves no place for another learner, so no voter can be rebuilt or replaced"
+        ),
+        advice: format!(
+            "If the learners are permanent, restart the members one at a time with --max-learners={}.",
+            standbys + 1
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The learner is the last member.
+    fn cluster(voters: u64, limits: [u32; 2]) -> ClusterState {
+        let member = |id: u64| {
+            let text = format!("{MAX_LEARNERS_METRIC} {}\n", limits[usize::from(id == 1)]);
+            Member {
+                status: Ok(Default::default()),
+                http_responses: vec![("metrics", Ok(text))],
+                ..Member::new(id, "m", id > voters)
+            }
+        };
+        ClusterState {
+            members: (1..=voters + 1).map(member).collect(),
+            ..ClusterState::default()
+        }
+    }
+
+    #[test]
+    fn promotion_is_advised_only_for_an_even_number_of_voters() {
+        for voters in 1..=5 {
+            let cluster = cluster(voters, [2, 2]);
+            let advice = role(&cluster, &cluster.members[voters as usize]).advice;
+            assert_eq!(advice.contains("promote"), voters % 2 == 0, "{voters}");
+        }
+    }
+
+    #[test]
+    fn a_standby_needs_a_second_place_on_every_voter() {
+        assert!(full_limit(&cluster(3, [2, 2])).is_none());
+        assert!(full_limit(&cluster(2, [1, 1])).is_none());
+        let advice = full_limit(&cluster(3, [2, 1])).unwrap().advice;
+        assert!(advice.contains("--max-learners=2"), "{advice}");
+    }
+}
