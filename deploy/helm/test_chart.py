@@ -192,24 +192,35 @@ def run_hook_before_install(cluster: Cluster) -> None:
     subprocess.run(command, env=env, stdin=subprocess.DEVNULL, check=True, timeout=TIMEOUT_SECONDS)
 
 
+def replace_volume_next_to_learner(cluster: Cluster, learner: str) -> None:
+    """The voter is removed only once the other pods have a place for its replacement, whatever its own limit is."""
+    members = cluster.ctl("member list")
+    [old] = [line.split(",")[0] for line in members.splitlines() if ", db-1, " in line]
+    cluster.kill(1)
+    shutil.rmtree(cluster.root / "db-1")
+    objects, cluster.objects = cluster.objects, render(3, upgrade=False, values=",env.ETCD_MAX_LEARNERS=2,leaderRanks={0,7}")
+    cluster.start(1)
+    cluster.objects = objects
+    wait_until("the pod waits for a place", lambda: "--max-learners=1 leaves no place" in (cluster.root / "db-1.log").read_text())
+    assert cluster.ctl("member list") == members
+
+    assert cluster.ctl(f"member remove {learner}")
+    wait_until("a lost volume is replaced", lambda: cluster.voters().get("db-1", old) != old)
+    assert b"\0ETCD_LEADER_RANK=7\0" in b"\0" + Path(f"/proc/{cluster.pods[1].pid}/environ").read_bytes()
+
+
 def live_through(cluster):
     for pod in range(3):
         cluster.start(pod)
     wait_until("three members have bootstrapped", lambda: len(cluster.voters()) == 3)
     assert cluster.ctl("get key", login=False) is None and cluster.ctl("put key precious")
 
-    old = cluster.voters()["db-1"]
-    cluster.kill(1)
-    shutil.rmtree(cluster.root / "db-1")
-    cluster.start(1)
-    wait_until("a lost volume is replaced", lambda: cluster.voters().get("db-1", old) != old)
-
     # The upgrade hook leaves a member that is not one of the pods alone.
     wait_until("a foreign learner is added", lambda: cluster.ctl("member add x --learner --peer-urls=http://10.9.0.7:2380"))
     command, env = cluster.container(cluster.objects["Job"]["spec"]["template"])
     subprocess.run(command, env=env, check=True, timeout=TIMEOUT_SECONDS)
     [foreign] = [line for line in cluster.ctl("member list").splitlines() if "10.9.0.7" in line]
-    assert cluster.ctl(f"member remove {foreign.split(',')[0]}")
+    replace_volume_next_to_learner(cluster, foreign.split(",")[0])
 
     cluster.scale(4)
     voters = cluster.voters()
@@ -368,6 +379,7 @@ def recover(cluster: Cluster) -> None:
     cluster.uids.clear()
     force_with_late_survivor(cluster)
     wait_until("the old members have rejoined", lambda: len(cluster.voters()) == 3)
+    assert json.loads(cluster.ctl("get key --write-out=json"))["header"]["revision"] // 10**9 == 1, "the revision is bumped once"
     assert all((cluster.root / f"db-{pod}/data/member.removed").is_dir() for pod in (0, 2))
     for what, objects in (("while the value is set", cluster.objects), ("without the value", render(3, upgrade=True))):
         lose_volumes(cluster, [])
@@ -426,6 +438,7 @@ def check_values() -> None:
         (",auth.rbac.rootPassword=secret", "rbac"),
         (",adoptBackups={0123456789abcdef}", "adoptBackups"),
         (",backup.encryptTo={age1}", "encryptTo"),
+        (",leaderRanks={0,far}", "leaderRanks"),
     ):
         try:
             render(1, upgrade=False, values=values)
@@ -442,6 +455,12 @@ def check_values() -> None:
     # null removes the default, as --reuse-values does in an upgrade from a chart without the value.
     for values in ("", ",minReadySeconds=null"):
         assert render(3, upgrade=True, values=values)["StatefulSet"]["spec"]["minReadySeconds"] > 30
+    for values, amount in (("=null,leaderRanks=null", "1000000000"), ("=0", "0"), ("=30000000000", "30000000000")):
+        objects = render(3, upgrade=True, values=f",forceNewCluster=db-1,forceNewClusterBumpAmount{values}")
+        assert objects["ConfigMap"]["data"]["FORCE_BUMP_AMOUNT"] == amount
+    affinity = objects["StatefulSet"]["spec"]["template"]["spec"]["affinity"]
+    assert "topology.kubernetes.io/zone" in str(affinity) and "required" not in str(affinity)
+    assert "topology.kubernetes.io" not in str(render(3, upgrade=True, values=",affinity.nodeAffinity.x=y")["StatefulSet"])
 
 
 def main():

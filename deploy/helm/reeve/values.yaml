@@ -26,6 +26,12 @@ selfRepair: true
 # After a loss of quorum: the pod, such as db-1, whose data becomes a new cluster. Other pods that have data wait for that cluster.
 # Follow docs/operating/kubernetes.md, which says when to clear it.
 forceNewCluster: ""
+# The revisions that the forced cluster skips, so that it reuses none. See docs/operating/recovery.md.
+forceNewClusterBumpAmount: 1000000000
+
+# The --leader-rank of each pod, by ordinal. Lower is preferred, and further pods have rank 0. With [0, 0, 1], db-2 hands over
+# the leadership when it can.
+leaderRanks: []
 
 # Creates the cluster from this backup file in this PersistentVolumeClaim. Needs replicas: 1.
 # An existing data claim is used as it is, so delete all data claims first.
@@ -76,7 +82,7 @@ podSecurityContext:
 
 nodeSelector: {}
 tolerations: []
-# Defaults to spreading the members over nodes where possible.
+# Defaults to spreading the members over zones and nodes where possible.
 affinity: {}
 
 backup:

@@ -36,6 +36,20 @@ listed_cluster() {
     }'
 }
 
+# The pod that receives the addition applies its own limit, which differs from this pod's during a rollout.
+has_place_for_learner() {
+    learners=$(echo "$members" | awk -F ', ' -v self="$self" '$4 != self && $6 == "true"' | wc -l)
+    [ "$learners" -gt 0 ] || return 0
+    limit=$({
+        echo "${ETCD_MAX_LEARNERS:-1}"
+        for ordinal in $(seq 0 $((REPLICAS - 1))); do
+            http_proxy='' timeout 5 wget -qO - "http://$STATEFUL_SET-$ordinal.$DOMAIN:2381/metrics" 2>/dev/null |
+                sed -n 's/^reeve_server_max_learners //p'
+        done
+    } | sort -n | head -n 1)
+    [ "$learners" -lt "$limit" ]
+}
+
 is_recovering() { [ -n "${FORCE_NEW_CLUSTER:-}" ]; }
 
 may_bootstrap() {
@@ -70,7 +84,11 @@ all_founders_resolve() {
 
 is_recovering || rm -f "$recovery_file" || true
 # On an empty volume, this spends the flag.
-[ "${FORCE_NEW_CLUSTER:-}" != "$POD_NAME" ] || export ETCD_FORCE_NEW_CLUSTER=true
+if [ "${FORCE_NEW_CLUSTER:-}" = "$POD_NAME" ]; then
+    export ETCD_FORCE_NEW_CLUSTER=true ETCD_FORCE_NEW_CLUSTER_BUMP_AMOUNT="${FORCE_BUMP_AMOUNT:-1000000000}"
+fi
+rank=$(echo "${LEADER_RANKS:-}" | awk -F , -v ordinal="${POD_NAME##*-}" '{ print $(ordinal + 1) }')
+[ -z "$rank" ] || export ETCD_LEADER_RANK="$rank"
 
 if [ -e "$ETCD_DATA_DIR/member/reeve.pages" ] || [ -e "$ETCD_DATA_DIR/member/snap/db" ]; then
     [ "${FORCE_NEW_CLUSTER:-}" != "$POD_NAME" ] || start existing "$founders"
@@ -114,6 +132,8 @@ while :; do
     elif [ -z "$(own_field 1)" ]; then
         log "joining as a learner"
         ctl member add "$POD_NAME" --peer-urls="$self" --learner >/dev/null || true
+    elif [ -n "$(own_field 5)" ] && ! has_place_for_learner; then
+        log "this member has lost its data, but --max-learners=$limit leaves no place for its replacement; waiting until a learner is promoted or removed"
     elif [ -n "$(own_field 5)" ]; then
         log "this member has lost its data; removing its old ID"
         ctl member remove "$(own_field 1)" || true

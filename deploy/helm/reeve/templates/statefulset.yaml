@@ -26,6 +26,7 @@ data:
   {{- end }}
   {{- with .Values.forceNewCluster }}
   FORCE_NEW_CLUSTER: {{ quote . }}
+  FORCE_BUMP_AMOUNT: {{ include "reeve.bumpAmount" $ | quote }}
   {{- end }}
 ---
 apiVersion: apps/v1
@@ -66,6 +67,8 @@ spec:
 {{- /* With --reuse-values, an upgrade does not get the defaults of new values. */}}
 {{- define "reeve.minReadySeconds" }}{{ hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 35 | int }}{{ end }}
 
+{{- define "reeve.bumpAmount" }}{{ hasKey .Values "forceNewClusterBumpAmount" | ternary .Values.forceNewClusterBumpAmount 1000000000 | int64 }}{{ end }}
+
 {{- define "reeve.memberPod" }}
     {{- $restore := .Values.restore | default dict }}
     {{- $minReady := include "reeve.minReadySeconds" . }}
@@ -80,11 +83,13 @@ spec:
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
+            {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
             - weight: 100
               podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
+                topologyKey: {{ . }}
                 labelSelector:
-                  matchLabels: {{- include "reeve.selector" . | nindent 20 }}
+                  matchLabels: {{- include "reeve.selector" $ | nindent 20 }}
+            {{- end }}
       {{- end }}
       {{- include "reeve.restoreContinuous" . | nindent 6 }}
       containers:
@@ -107,6 +112,9 @@ spec:
             - { name: ETCD_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381" }
             {{- if .Values.selfRepair }}
             - { name: ETCD_SELF_REPAIR, value: "true" }
+            {{- end }}
+            {{- with .Values.leaderRanks }}
+            - { name: LEADER_RANKS, value: {{ toJson . | trimAll "[]" | quote }} }
             {{- end }}
             {{- if .Values.tls.enabled }}
             {{- range list "ETCD" "ETCD_PEER" }}
