@@ -134,6 +134,11 @@ fn a_cluster_fails_over_to_its_tie_breaker_and_back() {
 
     (1..=2).for_each(|host| hosts.add_voter(host, 3));
     assert_eq!(hosts.members(3), "m1 m2 m3");
+    wait_until("the tie-breaker to hand over the leadership", || {
+        let status = hosts.ctl(3, "endpoint status -w json");
+        let status = &serde_json::from_str::<serde_json::Value>(&status).unwrap()[0]["Status"];
+        status["leader"].is_u64() && status["leader"] != status["header"]["member_id"]
+    });
     hosts.assert_agree(&[1, 2, 3], "kept new");
 }
 

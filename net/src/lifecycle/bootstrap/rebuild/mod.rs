@@ -73,6 +73,7 @@ fn rebuild_for(
     let layout = Layout::new(&data, wal);
     let interrupted = layout.inspect().finish_rebuild().unwrap_or_default();
     interrupted.run()?;
+
     let directory = DataDirectory::open(&data, wal)?;
     let config = &with_known_peer_url(config, directory.member());
     let previous = PreviousIdentity::read(&data, &directory);
@@ -91,6 +92,7 @@ fn rebuild_for(
     if initiator == Initiator::Member && old.is_none() && previous.pending.is_none() {
         return Err(RebuildError::Removed);
     }
+    let others = others.keeping_urls(previous.peers().chain(old));
 
     let role = previous.role(old);
     // A learner that an earlier, interrupted run has added.
@@ -134,9 +136,7 @@ fn rebuild_for(
     };
     begin(&layout, &plan).map_err(|error| RebuildError::Unmovable { error })?;
     let member_to_remove = summary.old.filter(|_| unstarted_learner.is_none());
-    let (member, peers) = others
-        .keeping_urls(previous.peers().chain(old))
-        .replace_member(member_to_remove)?;
+    let (member, peers) = others.replace_member(member_to_remove)?;
     let quarantined_paths = commit(&layout, plan, member, peers)?;
     Ok(summary.rebuilt_message(member, &quarantined_paths))
 }
