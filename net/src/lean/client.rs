@@ -21,6 +21,10 @@ impl ClientError {
         false
     }
 
+    pub(crate) fn is_existing_lease(&self) -> bool {
+        false
+    }
+
     pub(crate) fn is_not_found(&self) -> bool {
         false
     }
