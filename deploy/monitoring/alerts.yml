@@ -1,4 +1,5 @@
 # Alerts for a cluster that Prometheus scrapes as the job "reeve". Severity "page" needs immediate action; "ticket" can wait.
+# Each `runbook` is the path of the remedy in Reeve's manual.
 groups:
   - name: reeve
     rules:
@@ -8,6 +9,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: At least half of the members are down. The cluster has no quorum and cannot accept writes.
+          runbook: docs/operating/recovery.md#quorum-loss
 
       - alert: ReeveMemberDown
         expr: up{job="reeve"} == 0
@@ -15,6 +17,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} is down."
+          runbook: docs/operating/troubleshooting.md#exit-codes
 
       - alert: ReeveNoLeader
         expr: etcd_server_has_leader{job="reeve"} == 0
@@ -22,6 +25,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} has no leader and cannot serve writes or linearizable reads."
+          runbook: docs/operating/troubleshooting.md#peers
 
       - alert: ReeveMemberStalled
         expr: reeve_server_stalled{job="reeve"} == 1
@@ -29,6 +33,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} makes no progress. Run reevectl doctor to see what it waits for."
+          runbook: docs/operating/troubleshooting.md#a-stalled-member
 
       - alert: ReeveLeaderChangesOften
         expr: increase(etcd_server_leader_changes_seen_total{job="reeve"}[15m]) > 3
@@ -36,12 +41,14 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leader changes in 15 minutes. Check disk and network latency."
+          runbook: docs/operating/hardware.md#network
 
       - alert: ReeveAlarm
         expr: max by (job, server_id, alarm_type) (etcd_debugging_server_alarms{job="reeve"}) > 0
         labels: { severity: page }
         annotations:
           summary: "The {{ $labels.alarm_type }} alarm is active for member {{ $labels.server_id }}."
+          runbook: docs/operating/alerts.md
 
       - alert: ReeveSpaceRunsOut
         expr: etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) > 0.8
@@ -49,6 +56,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota. At 100%, writes that add data are rejected."
+          runbook: docs/operating/maintenance.md#space-quota
 
       - alert: ReeveSpaceNearlyUsedUp
         expr: etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) > 0.9
@@ -56,6 +64,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota. Delete keys and compact, or raise the quota."
+          runbook: docs/operating/maintenance.md#space-quota
 
       - alert: ReeveSlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="reeve"}[5m])) > 0.1
@@ -63,6 +72,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The 99th percentile of WAL fsync latency is {{ $value | humanizeDuration }} on {{ $labels.instance }}."
+          runbook: docs/operating/hardware.md#slow-disks
 
       - alert: ReeveProposalsFail
         expr: rate(etcd_server_proposals_failed_total{job="reeve"}[15m]) > 0.05
@@ -70,6 +80,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value | humanize }} proposals per second are failing on {{ $labels.instance }}."
+          runbook: docs/operating/troubleshooting.md#clients
 
       - alert: ReeveCallsFail
         expr: >
@@ -79,6 +90,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} requests are failing on {{ $labels.instance }}."
+          runbook: docs/operating/troubleshooting.md#clients
 
       - alert: ReeveSlowPeer
         expr: histogram_quantile(0.99, rate(etcd_network_peer_round_trip_time_seconds_bucket{job="reeve"}[5m])) > 0.15
@@ -86,6 +98,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The 99th percentile round-trip time from {{ $labels.instance }} to member {{ $labels.To }} is {{ $value | humanizeDuration }}."
+          runbook: docs/operating/hardware.md#network
 
       # A member forgets the time when it restarts, so the alert looks back a day. It stays silent if no archiver has ever run.
       - alert: ReeveBackupIsStale
@@ -94,6 +107,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The continuous backup is more than a minute behind. Check the log of reevectl backup."
+          runbook: docs/operating/backup.md#monitoring
 
       - alert: ReeveFilesRunOut
         expr: process_open_fds{job="reeve"} / process_max_fds{job="reeve"} > 0.8
@@ -101,6 +115,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptor limit. At the limit, new connections are not accepted."
+          runbook: docs/reference/limits.md#connections
 
       - alert: ReeveCertificateExpiresSoon
         expr: 3 * 86400 <= reeve_certificate_expiration_timestamp_seconds{job="reeve"} - time() < 21 * 86400
@@ -108,6 +123,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A certificate in --{{ $labels.flag }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          runbook: docs/operating/tls.md#renewal-and-revocation
 
       - alert: ReeveCertificateNearlyExpired
         expr: reeve_certificate_expiration_timestamp_seconds{job="reeve"} - time() < 3 * 86400
@@ -115,6 +131,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "A certificate in --{{ $labels.flag }} of {{ $labels.instance }} expires within 3 days or has expired. New connections then fail."
+          runbook: docs/operating/tls.md#renewal-and-revocation
 
       # The value is the time until the quota is full. Automatic compaction runs at least once an hour, which is less than `for`.
       - alert: ReeveHistoryOnlyGrows
@@ -127,3 +144,4 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The history of {{ $labels.instance }} is not compacted and will fill the quota in {{ $value | humanizeDuration }}. Set --auto-compaction-retention."
+          runbook: docs/operating/maintenance.md#compaction

@@ -15,7 +15,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: { severity: ticket, job: reeve, instance: c }
-            exp_annotations: { summary: "c is down." }
+            exp_annotations: { summary: "c is down.", runbook: "docs/operating/troubleshooting.md#exit-codes" }
 
   - name: two members of three are down
     interval: 1m
@@ -28,7 +28,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: { severity: page, job: reeve }
-            exp_annotations: { summary: "At least half of the members are down. The cluster has no quorum and cannot accept writes." }
+            exp_annotations: { summary: "At least half of the members are down. The cluster has no quorum and cannot accept writes.", runbook: "docs/operating/recovery.md#quorum-loss" }
 
   - name: all members are down
     interval: 1m
@@ -48,7 +48,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: { severity: page, job: reeve, instance: b }
-            exp_annotations: { summary: "b makes no progress. Run reevectl doctor to see what it waits for." }
+            exp_annotations: { summary: "b makes no progress. Run reevectl doctor to see what it waits for.", runbook: "docs/operating/troubleshooting.md#a-stalled-member" }
 
   - name: one quota is 90% used and another is disabled
     interval: 1m
@@ -62,7 +62,7 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: { severity: ticket, job: reeve, instance: a }
-            exp_annotations: { summary: "a uses 90% of its quota. At 100%, writes that add data are rejected." }
+            exp_annotations: { summary: "a uses 90% of its quota. At 100%, writes that add data are rejected.", runbook: "docs/operating/maintenance.md#space-quota" }
       - { alertname: ReeveSpaceNearlyUsedUp, eval_time: 15m, exp_alerts: [] }
 
   - name: the archiver stops after ten minutes, and the member restarts
@@ -76,7 +76,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: { severity: ticket, job: reeve }
-            exp_annotations: { summary: "The continuous backup is more than a minute behind. Check the log of reevectl backup." }
+            exp_annotations: { summary: "The continuous backup is more than a minute behind. Check the log of reevectl backup.", runbook: "docs/operating/backup.md#monitoring" }
 
   - name: no continuous backup is set up
     interval: 1m
@@ -95,7 +95,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: { severity: page, job: reeve, instance: a }
-            exp_annotations: { summary: "a uses 95% of its quota. Delete keys and compact, or raise the quota." }
+            exp_annotations: { summary: "a uses 95% of its quota. Delete keys and compact, or raise the quota.", runbook: "docs/operating/maintenance.md#space-quota" }
 
   - name: certificates expire in 60 days, in 10 days, in 2 days and in the past
     interval: 1m
@@ -109,14 +109,14 @@ tests:
         eval_time: 1h
         exp_alerts:
           - exp_labels: { severity: ticket, job: reeve, instance: a, flag: cert-file }
-            exp_annotations: { summary: "A certificate in --cert-file of a expires in 10d 0h 0m 0s." }
+            exp_annotations: { summary: "A certificate in --cert-file of a expires in 10d 0h 0m 0s.", runbook: "docs/operating/tls.md#renewal-and-revocation" }
       - alertname: ReeveCertificateNearlyExpired
         eval_time: 1h
         exp_alerts:
           - exp_labels: { severity: page, job: reeve, instance: b, flag: peer-cert-file }
-            exp_annotations: { summary: "A certificate in --peer-cert-file of b expires within 3 days or has expired. New connections then fail." }
+            exp_annotations: { summary: "A certificate in --peer-cert-file of b expires within 3 days or has expired. New connections then fail.", runbook: "docs/operating/tls.md#renewal-and-revocation" }
           - exp_labels: { severity: page, job: reeve, instance: c, flag: cert-file }
-            exp_annotations: { summary: "A certificate in --cert-file of c expires within 3 days or has expired. New connections then fail." }
+            exp_annotations: { summary: "A certificate in --cert-file of c expires within 3 days or has expired. New connections then fail.", runbook: "docs/operating/tls.md#renewal-and-revocation" }
 
   - name: every store grows by one byte per second, but only one has an unbounded history and a small quota
     interval: 1m
@@ -152,4 +152,4 @@ tests:
         eval_time: 3h
         exp_alerts:
           - exp_labels: { severity: ticket, job: reeve, instance: growing }
-            exp_annotations: { summary: "The history of growing is not compacted and will fill the quota in 1d 0h 0m 0s. Set --auto-compaction-retention." }
+            exp_annotations: { summary: "The history of growing is not compacted and will fill the quota in 1d 0h 0m 0s. Set --auto-compaction-retention.", runbook: "docs/operating/maintenance.md#compaction" }

@@ -36,10 +36,12 @@ spec:
           labels: { severity: ticket, job: {{ quote $job }} }
           annotations:
             summary: A member's pod is Pending or does not exist.
+            runbook: docs/operating/kubernetes.md#repair-a-broken-pod
         - alert: ReeveTooFewPods
           expr: {{ printf "%s * 2 <= %d" $running (int .Values.replicas) | quote }}
           for: 5m
           labels: { severity: page, job: {{ quote $job }} }
           annotations:
             summary: At most half of the members' pods are running. The cluster has no quorum and cannot accept writes.
+            runbook: docs/operating/kubernetes.md#quorum-loss
 {{- end }}
