@@ -7,7 +7,6 @@ use crate::client::{Client, UNLIMITED};
 use crate::failure::Failure;
 use crate::output::{Display, print_stderr};
 use crate::pipe;
-use crate::program_name::is_etcdctl;
 use crate::response::RawResponse;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
@@ -286,13 +285,10 @@ pub(super) async fn lock(context: &Context, ttl: i64, args: Vec<String>) -> Resu
     let mut session = Session::new(Queue { client, name }, lease, ttl, "session expired")?;
     let acquired = session.acquire("", while_waiting).await?;
     if command.is_empty() {
-        // With etcdctl, a script can read the key, close the pipe and go on under the lock.
-        let while_holding = if is_etcdctl() {
-            OnClosedPipe::Continue
-        } else {
-            OnClosedPipe::Release
-        };
-        return session.hold(&display, &acquired, while_holding).await;
+        // A script can read the key, close the pipe and go on under the lock.
+        return session
+            .hold(&display, &acquired, OnClosedPipe::Continue)
+            .await;
     }
 
     let key = session.queue.key(lease);

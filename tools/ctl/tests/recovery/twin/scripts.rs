@@ -161,17 +161,17 @@ fn check_closed_pipe(site: &Site, programs: &Programs) {
     assert_eq!(shell_code(&mut control), Some(141));
     leader.process.signal(Signal::TERM);
 
-    // Under etcdctl's name, a script can read the lock's key and value, and go on under the lock.
+    // A script can read the lock's key and value, and go on under the lock.
     let holders = [
         (&programs.etcdctl, "lock --ttl=60 kept/a"),
         (&programs.alias, "lock --ttl=60 kept/b"),
+        (&programs.reevectl, "lock --ttl=60 kept/c"),
     ];
     let holders = holders.map(|(program, line)| with_closed_pipe(command(site, program, line), 2));
-    assert_eq!(
-        shell_code(&mut start(&programs.reevectl, "lock held")),
-        Some(141)
-    );
-    assert_eq!((count(&store, "held/"), count(&store, "kept/")), (0, 2));
+    // A waiter whose key can reach no reader leaves the queue.
+    let mut waiter = with_closed_pipe(command(site, &programs.reevectl, "lock kept/c"), 0);
+    assert_eq!(shell_code(&mut waiter), Some(141));
+    assert_eq!(count(&store, "kept/"), 3);
     for mut holder in holders {
         holder.signal(Signal::TERM);
         assert_eq!(shell_code(&mut holder), Some(0));
