@@ -127,6 +127,8 @@ struct Search<'a, V> {
     has_missed: bool,
 }
 
+type Visitor<'v, 'a, V> = dyn FnMut(&mut Search<'a, V>, &[u8], Option<KeyRow<'a>>) + 'v;
+
 impl<'a, V: View> Search<'a, V> {
     fn command(&mut self, encoded: &[u8], body: &Body<'_>) {
         match body {
@@ -263,11 +265,7 @@ impl<'a, V: View> Search<'a, V> {
     }
 
     /// Calls `visit` for each key whose row is in memory. If the walk finds no key, it calls `visit` once without a row.
-    fn walk(
-        &mut self,
-        walk: Walk<'_>,
-        visit: &mut dyn FnMut(&mut Self, &[u8], Option<KeyRow<'a>>),
-    ) {
+    fn walk(&mut self, walk: Walk<'_>, visit: &mut Visitor<'_, 'a, V>) {
         let interval = walk.interval;
         let mut cursor = self.view.cursor(TreeId::Keys);
         let mut next = match (interval, walk.is_backward) {

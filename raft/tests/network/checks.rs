@@ -43,13 +43,16 @@ impl Checks {
         }
     }
 
-    /// A read index is committed. Otherwise an election could lose it, and the read would never be served.
-    pub(crate) fn read_index(&self, raft: &Raft, index: u64) -> Result<(), String> {
-        if index > self.commit_index {
+    /// A read index covers `floor`, which was committed when the read began. It is also committed itself, because an election could
+    /// otherwise lose it, and the read would never be served.
+    pub(crate) fn read_index(&self, id: MemberId, index: u64, floor: u64) -> Result<(), String> {
+        if index < floor {
             return Err(format!(
-                "{} has the uncommitted read index {index}",
-                raft.id()
+                "{id} may read at {index}, but {floor} was committed"
             ));
+        }
+        if index > self.commit_index {
+            return Err(format!("{id} has the uncommitted read index {index}"));
         }
         Ok(())
     }

@@ -349,13 +349,7 @@ impl World {
         for ready in &drained.reads {
             let floor = node.reads.remove(&ready.id).unwrap_or(0);
             self.summary.reads += 1;
-            if ready.index < floor {
-                return Err(format!(
-                    "{id} may read at {}, but {floor} was committed",
-                    ready.index
-                ));
-            }
-            self.checks.read_index(raft, ready.index)?;
+            self.checks.read_index(id, ready.index, floor)?;
         }
         self.summary.refused += drained.refused.len() as u64;
         let has_taken_offer = raft.follower_commits() > node.follower_commits;

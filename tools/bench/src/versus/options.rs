@@ -169,9 +169,9 @@ impl VersusOptions {
             } else {
                 run.rate.0.len()
             };
-            let is_set = |id: &&str| flags.value_source(id) == Some(ValueSource::CommandLine);
-            options.has_conns = is_set(&"conns");
-            if let Some(id) = FOREIGN_FLAGS.into_iter().find(is_set) {
+            let is_set = |id: &str| flags.value_source(id) == Some(ValueSource::CommandLine);
+            options.has_conns = is_set("conns");
+            if let Some(id) = FOREIGN_FLAGS.into_iter().find(|id| is_set(id)) {
                 let flag = id.replace('_', "-");
                 return refuse(&format!(
                     "--{flag} does not apply to versus, which starts its own servers; see --tls, --dir and --rate"

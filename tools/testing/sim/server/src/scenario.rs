@@ -72,6 +72,19 @@ pub(crate) async fn run(world: Rc<World>) {
         require(available, RANK_TIMEOUT, "the best rank to lead", settled).await;
     }
 
+    stop_and_drain(&world, clients, watchers).await;
+
+    if let Some(backup) = backup
+        && let Some(backup) = backup.await
+    {
+        let restore = restore::restore(&world, backup);
+        require(available, RECOVERY_TIMEOUT, "the restored cluster", restore).await;
+    }
+}
+
+/// Ends the workload, and waits until the watchers have all events and the members have released their memory.
+async fn stop_and_drain(world: &Rc<World>, clients: Vec<Task<()>>, watchers: Vec<Task<()>>) {
+    let available = Check::Availability;
     world.phase.set(Phase::Stopping);
     require(
         available,
@@ -84,7 +97,7 @@ pub(crate) async fn run(world: Rc<World>) {
         available,
         RECOVERY_TIMEOUT,
         "a stable leader",
-        await_expiry(&world),
+        await_expiry(world),
     )
     .await;
 
@@ -101,18 +114,11 @@ pub(crate) async fn run(world: Rc<World>) {
         available,
         STEP_TIMEOUT,
         "a final read",
-        read_every_member(&world),
+        read_every_member(world),
     )
     .await;
     world.history.borrow_mut().explain_revisions();
-    await_release_of_memory(&world).await;
-
-    if let Some(backup) = backup
-        && let Some(backup) = backup.await
-    {
-        let restore = restore::restore(&world, backup);
-        require(available, RECOVERY_TIMEOUT, "the restored cluster", restore).await;
-    }
+    await_release_of_memory(world).await;
 }
 
 /// Returns the faults that are still being repaired.
