@@ -61,6 +61,8 @@ pub(crate) struct Progress {
     pub(crate) is_append_due: bool,
     /// The peer has responded since the last quorum check.
     pub(crate) active: bool,
+    /// The peer responded between the last two quorum checks.
+    pub(crate) was_active: bool,
     /// The latest ReadIndex round that the peer has confirmed.
     pub(crate) round: u64,
     /// The peer's last heartbeat response was a report, and it has not been silent since.
@@ -87,6 +89,7 @@ impl Progress {
             known_commit: 0,
             is_append_due: false,
             active: false,
+            was_active: false,
             round: 0,
             takes_offers: false,
             offered: 0,

@@ -323,6 +323,7 @@ impl Raft {
         let next = self.log.last_index() + 1;
         self.leading = LeaderState {
             term_start: next,
+            last_at_checks: [next - 1; 2],
             ..LeaderState::default()
         };
         self.lease.confirmed = None;

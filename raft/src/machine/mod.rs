@@ -141,6 +141,8 @@ struct LeaderState {
     progress: BTreeMap<MemberId, Progress>,
     /// The index of the first entry of this term.
     term_start: u64,
+    /// The last index of the log at each of the last two quorum checks, oldest first.
+    last_at_checks: [u64; 2],
     transfer: Option<Transfer>,
     /// The commit index when this leader applied its own removal. It remains leader only until a majority of the remaining voters
     /// has reached that commit index.

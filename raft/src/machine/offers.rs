@@ -31,7 +31,10 @@ impl Raft {
         } else {
             self.writes.durable_index()
         };
-        if self.follower_commit != FollowerCommit::Offer || durable <= self.hard.commit {
+        if self.follower_commit != FollowerCommit::Offer
+            || durable <= self.hard.commit
+            || self.has_lagging_voter()
+        {
             return;
         }
 
@@ -50,6 +53,16 @@ impl Raft {
             }
         }
         self.leading.progress = peers;
+    }
+
+    /// Whether a voter responds, but lacks entries that are an election timeout old. If the other follower failed with an offer,
+    /// reads would have to wait until this one had caught up. A silent voter does not count: reads would then lack a quorum anyway.
+    fn has_lagging_voter(&self) -> bool {
+        self.leading.progress.iter().any(|(&peer, progress)| {
+            (progress.active || progress.was_active)
+                && progress.matched < self.leading.last_at_checks[0]
+                && self.configuration.is_voter(peer)
+        })
     }
 
     /// On a leader, the highest index that any member may have committed.

@@ -247,8 +247,9 @@ impl Raft {
         for progress in progress.values_mut() {
             // Reads would have to wait for a silent peer's reports, or for the fsync of each entry that it was offered.
             progress.takes_offers &= progress.active;
-            progress.active = false;
+            progress.was_active = std::mem::take(&mut progress.active);
         }
+        self.leading.last_at_checks = [self.leading.last_at_checks[1], self.log.last_index()];
         active == quorum::Tally::Won
     }
 

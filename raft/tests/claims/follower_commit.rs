@@ -265,6 +265,45 @@ fn a_silent_follower_gets_no_offers() {
     assert_eq!(read(&mut lab, 1), Some((committed, 2)));
 }
 
+#[test]
+fn offers_continue_without_a_follower_and_pause_while_it_catches_up() {
+    let mut lab = offering(&[1, 2, 3], &[]);
+    lab.cut.insert(3);
+    for writes in 1..=40 {
+        offer_entry(&mut lab);
+        heartbeat(&mut lab);
+        lab.propose(1, "x");
+        lab.flush(1);
+        let offers = lab.wire.iter().filter(|message| is_offer(message)).count();
+        assert_eq!(offers, 1, "write {writes}");
+        lab.run();
+    }
+
+    // Member 3 responds to heartbeats again, but the entries take long to reach it.
+    lab.cut.clear();
+    lab.tick(1, 1);
+    lab.deliver_all();
+    lab.deliver_all();
+    lab.wire.clear();
+    let committed = lab.raft(1).commit_index();
+    lab.propose(1, "x");
+    lab.flush(1);
+    assert!(!lab.wire.iter().any(is_offer));
+
+    // So reads continue if member 2 fails now.
+    lab.cut.insert(2);
+    lab.wire.clear();
+    assert_eq!(read(&mut lab, 1), Some((committed, 2)));
+
+    lab.cut.clear();
+    heartbeat(&mut lab);
+    commit_unnoticed(&mut lab);
+}
+
+fn is_offer(message: &Message) -> bool {
+    message.from == 1 && matches!(message.body, Body::AppendResponse { .. })
+}
+
 /// [`FollowerCommit::Off`] behaves like a release without follower commit.
 #[test]
 fn a_member_that_does_not_take_part_gets_no_offers_and_only_committed_read_indexes() {

@@ -45,26 +45,21 @@ fn one_write_and_one_read() {
         check(voters, LEADER_READS);
         check(voters, FOLLOWER_READS);
     }
-    check(2, FOLLOWER_ASKS_AGAIN);
-    check(2, LEADER_READS_AFTER_RESTART);
 }
 
 #[test]
 fn restarts_and_repeated_requests() {
-    if reeve_tier::includes(Tier::Ci) {
-        check(3, FOLLOWER_ASKS_AGAIN);
-        check(3, LEADER_READS_AFTER_RESTART);
-        check(3, &[(1, Propose), (2, Restart), (3, Read)]);
-        check(2, &[(1, Propose), (2, Restart), (1, Tick), (2, Read)]);
-    }
+    let voters = reeve_tier::size(2, 3, 3);
+    check(voters, FOLLOWER_ASKS_AGAIN);
+    check(voters, LEADER_READS_AFTER_RESTART);
+    check(3, &[(1, Propose), (2, Restart), (3, Read)]);
+    check(2, &[(1, Propose), (2, Restart), (1, Tick), (2, Read)]);
 }
 
 #[test]
 fn elections() {
-    if reeve_tier::includes(Tier::Ci) {
-        check(2, &[(1, Propose), (2, Campaign), (1, Read)]);
-        check(3, ELECTION);
-    }
+    check(2, &[(1, Propose), (2, Campaign), (1, Read)]);
+    check(reeve_tier::size(2, 3, 3), ELECTION);
 }
 
 #[test]
