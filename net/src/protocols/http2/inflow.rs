@@ -10,7 +10,7 @@
 use super::call::{BodyHandling, Incoming};
 use super::calls::{Calls, UnaryRequest};
 use super::limits::CONNECTION_SHARE_BYTES;
-use super::windows::{Windows, may_grant};
+use super::windows::{Windows, may_finish, may_grant};
 use crate::protocols::grpc::{CallId, Status};
 use crate::runtime::budget::{Charge, MemoryBudget, Pool};
 use bytes::Bytes;
@@ -320,6 +320,11 @@ impl Calls {
             incoming.is_granted = true;
             self.inflow.recount(incoming);
             return self.grant_message(id, missing);
+        }
+
+        // With its base window, a distant client would need many round trips for each message of a burst.
+        if incoming.reserved > 0 && may_finish(&self.budget.buffered, missing) {
+            self.connection.raise_connection_window(missing);
         }
 
         let wanted = if !self.inflow.is_throttled || missing == 0 {

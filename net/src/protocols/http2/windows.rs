@@ -28,6 +28,12 @@ pub(super) fn may_grant(pool: &Pool, bytes: usize) -> bool {
     pool.used() + bytes <= pool.limit() / 2
 }
 
+/// Whether a throttled connection may borrow the window for the missing `bytes` of a message that has a reservation. The burst that
+/// got it throttled may have taken the half of the pool that is for grants.
+pub(super) fn may_finish(pool: &Pool, bytes: usize) -> bool {
+    pool.used() + bytes <= pool.limit() / 4 * 3
+}
+
 /// Grown windows may be held for as long as their connection lasts, so they leave memory for the grants to other clients.
 fn may_grow(pool: &Pool, bytes: usize) -> bool {
     pool.used() + bytes <= pool.limit() / 4

@@ -108,6 +108,15 @@ fn a_large_request_takes_two_round_trips_on_a_new_connection_and_one_afterwards(
 }
 
 #[test]
+fn a_burst_beyond_the_connections_share_takes_about_a_round_trip_per_request() {
+    for (memory, calls) in [(256 << 20, 12), (MEMORY, 24), (MEMORY, 100)] {
+        let mut client = Client::new(budget_for(memory), FAR);
+        let round_trips = client.request(calls, MEGABYTE);
+        assert!(round_trips <= 2 * calls as u32, "{calls}: {round_trips}");
+    }
+}
+
+#[test]
 fn many_small_requests_enlarge_the_connection_window() {
     let mut client = Client::new(budget_for(MEMORY), FAR);
     assert!(client.request(1000, 1000) <= 3);
