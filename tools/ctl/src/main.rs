@@ -17,6 +17,7 @@ mod pipe;
 mod program_name;
 mod progress;
 mod response;
+mod signals;
 mod ttl;
 mod v2;
 
@@ -30,6 +31,7 @@ use std::process::ExitCode;
 const NOT_UTF8: &str = "an argument is not valid UTF-8: only the keys and values of get, put, del and watch can be binary";
 
 fn main() -> ExitCode {
+    signals::handle_as_init();
     if v2::is_selected() {
         return v2::main();
     }

@@ -1,10 +1,16 @@
 //! Tests of `reevectl` without a server. Its sessions are compared with etcdctl's in `net/tests/end_to_end/session`.
 #![allow(clippy::unwrap_used)]
 
+use reeve_testing::command::{Running, Signal, isolated};
 use std::ffi::OsStr;
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener};
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Command, Output};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+/// Only detects hangs.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn run(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_reevectl"));
@@ -187,4 +193,74 @@ fn connections_go_through_the_proxy_in_the_environment() {
     let message = String::from_utf8_lossy(&output.stderr).to_lowercase();
     assert!(message.contains("403 denied"), "{message}");
     assert_eq!(proxy.join().unwrap()[0], "CONNECT db.invalid:2379 HTTP/1.1");
+}
+
+/// Closes each connection without a response, as a TCP forwarder does while its backend is down. Returns its address, and a
+/// message for each connection.
+fn closing_server() -> (String, Receiver<()>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (sender, dials) = channel();
+    std::thread::spawn(move || {
+        for mut socket in listener.incoming().map_while(Result::ok) {
+            let _ = sender.send(());
+            let _ = socket.shutdown(Shutdown::Write);
+            let _ = std::io::copy(&mut socket, &mut std::io::sink());
+        }
+    });
+    (address, dials)
+}
+
+#[test]
+fn a_long_command_waits_for_a_server_that_closes_connections() {
+    for (scheme, hint) in [
+        ("https", "the server may not use TLS"),
+        ("http", "the server may require TLS"),
+    ] {
+        let (address, _) = closing_server();
+        let watch = Running::start(
+            isolated(env!("CARGO_BIN_EXE_reevectl"))
+                .arg(format!("--endpoints={scheme}://{address}"))
+                .args(["--insecure-skip-tls-verify", "--command-timeout=1s"])
+                .args(["watch", "key"]),
+        );
+        watch.next_stderr_line(|line| line.contains(hint) && line.contains("waiting for"));
+    }
+}
+
+#[test]
+fn the_delay_between_dials_grows() {
+    let (address, dials) = closing_server();
+    let output = run(&["--endpoints", &address, "--command-timeout=2s", "get", "k"]);
+    assert!(!output.status.success());
+    let count = dials.try_iter().count();
+    assert!(count <= 8, "{count} dials");
+}
+
+#[test]
+fn signals_end_process_1_of_a_container() {
+    let probe = Command::new("unshare").args(["-pf", "true"]).output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        return reeve_testing::skip("signals to process 1: cannot create a PID namespace");
+    }
+
+    for (line, signal, code) in [
+        ("watch key", Signal::TERM, 143),
+        ("lease keep-alive 1", Signal::INT, 130),
+        ("lock name true", Signal::TERM, 143),
+    ] {
+        let (address, dials) = closing_server();
+        let mut container = Running::start(
+            isolated("unshare")
+                .args(["-pf", "--kill-child", env!("CARGO_BIN_EXE_reevectl")])
+                .args(["--endpoints", &address])
+                .args(line.split(' ')),
+        );
+        dials.recv_timeout(TIMEOUT).unwrap();
+
+        let id = container.process.pid();
+        let child = std::fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap();
+        reeve_testing::process::signal(child.trim().parse().unwrap(), signal);
+        assert_eq!(container.finish(TIMEOUT).code, Some(code), "{line}");
+    }
 }

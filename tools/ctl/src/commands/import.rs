@@ -10,7 +10,6 @@ use crate::progress::{Progress, Unit};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods, request_op::Request};
 use reeve_cli::{counted, join_all};
-use signal_hook::consts::{SIGINT, SIGTERM};
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -82,8 +81,7 @@ fn resume_hint(done: u64, unit: &str) -> String {
 
 /// On SIGINT or SIGTERM, prints how to resume and exits.
 fn exit_on_signal(done: Arc<AtomicU64>, unit: &'static str) -> Result<(), Failure> {
-    let signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM]);
-    let mut signals = signals.map_err(|error| Failure::error(error.to_string()))?;
+    let mut signals = crate::signals::take_over()?;
     std::thread::spawn(move || {
         signals.forever().next();
         let failure = Failure::interrupted("interrupted");

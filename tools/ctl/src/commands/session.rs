@@ -28,8 +28,7 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// Resolves on SIGINT or SIGTERM.
 pub(super) fn stop_signal() -> Result<oneshot::Receiver<()>, Failure> {
-    let signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM]);
-    let mut signals = signals.map_err(|error| Failure::error(error.to_string()))?;
+    let mut signals = crate::signals::take_over()?;
     let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || {
         signals.forever().next();

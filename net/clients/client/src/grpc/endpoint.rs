@@ -96,8 +96,7 @@ impl Endpoint {
         });
         let connected = self.settings.connect_with_connector(connect).await;
         let channel = connected.map_err(|error| self.dial_error(&error))?;
-        let hung_up = |_| self.dial_error(&io::Error::from(ErrorKind::ConnectionReset));
-        let preface_outcome = preface_received.await.map_err(hung_up)?;
+        let preface_outcome = preface_received.await.map_err(|_| self.hang_up_error())?;
         preface_outcome.map_err(|error| self.dial_error(&error))?;
         *self.channel.borrow_mut() = Some(channel.clone());
         Ok(channel)
@@ -116,15 +115,26 @@ impl Endpoint {
         *self.channel.borrow_mut() = None;
     }
 
+    /// The error for a connection that was closed before the server's preface.
+    fn hang_up_error(&self) -> DialError {
+        let mut error = self.dial_error(&io::Error::from(ErrorKind::ConnectionReset));
+        // etcd's TLS port closes a plaintext connection without an alert.
+        if self.tls.is_none() {
+            error.text.push_str("; the server may require TLS");
+        }
+        error
+    }
+
     /// Classifies a connection error by its causes.
     fn dial_error(&self, error: &(dyn Error + 'static)) -> DialError {
         let (mut root_cause, mut is_retryable) = (error, true);
         loop {
             if let Some(error) = root_cause.downcast_ref::<io::Error>() {
                 // These errors mean that the server responded with the wrong protocol or certificate, so retrying would not help.
+                // A closed connection is not one of them: a TCP forwarder accepts and closes while its backend is down.
                 is_retryable &= !matches!(
                     error.kind(),
-                    ErrorKind::InvalidData | ErrorKind::InvalidInput | ErrorKind::UnexpectedEof
+                    ErrorKind::InvalidData | ErrorKind::InvalidInput
                 );
             }
             match root_cause.source() {

@@ -50,8 +50,11 @@ use tonic::{Code, Request, Streaming};
 /// How long temporary failures are retried by default.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Delay between connection attempts.
+/// The first delay between attempts to connect, or to send a request.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The delay between attempts doubles up to this limit.
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A timeout that never expires in practice.
 pub const UNLIMITED: Duration = Duration::from_secs(1 << 30);
@@ -385,13 +388,16 @@ impl Client {
             }
         };
         let connect_to_any = async {
+            // Each round tries every endpoint, so the delay does not slow a failover.
+            let mut delay = RETRY_DELAY;
             loop {
                 let (current, count) = (self.current.get(), self.endpoints.len());
                 let all = (current..current + count).map(|index| attempt(index % count));
                 match race::first(all).await {
                     Ok(connection) => return Ok(connection),
                     Err(is_retryable) if self.waits_for_server && is_retryable.contains(&true) => {
-                        sleep(RETRY_DELAY).await;
+                        sleep(delay).await;
+                        delay = MAX_RETRY_DELAY.min(delay * 2);
                     }
                     Err(_) => return Err(()),
                 }

@@ -1,14 +1,13 @@
 //! Decides which failures are temporary, and waits between attempts. Requests, watches and lease renewals share these rules.
 
 use super::error_text::Incompatible;
-use super::{Client, MAX_AUTH_REVISION_RETRIES, NOT_FOR_LEARNER, RETRY_DELAY, UNLIMITED};
+use super::{
+    Client, MAX_AUTH_REVISION_RETRIES, MAX_RETRY_DELAY, NOT_FOR_LEARNER, RETRY_DELAY, UNLIMITED,
+};
 use crate::{describe_status, is_caused_by, is_unavailable};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use tonic::{Code, Status};
-
-/// The delay between attempts doubles up to this limit.
-const MAX_DELAY: Duration = Duration::from_millis(500);
 
 /// A shorter interruption, such as a move to another endpoint, is not reported.
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(1);
@@ -133,7 +132,7 @@ impl Backoff {
         }
 
         sleep_until(self.deadline.min(Instant::now() + self.delay)).await;
-        self.delay = MAX_DELAY.min(self.delay * 2);
+        self.delay = MAX_RETRY_DELAY.min(self.delay * 2);
         if Instant::now() >= self.deadline {
             return Err(status);
         }

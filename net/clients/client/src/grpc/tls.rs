@@ -63,11 +63,22 @@ impl Tls {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let connected = TlsConnector::from(self.config).connect(self.server_name, stream);
-        let stream = connected.await.map_err(with_description)?;
+        let stream = connected.await.map_err(handshake_error)?;
         if stream.get_ref().1.alpn_protocol().is_none() {
             let text = "tls: the server did not negotiate HTTP/2 (ALPN)";
             return Err(io::Error::new(ErrorKind::InvalidData, text));
         }
         Ok(stream)
+    }
+}
+
+fn handshake_error(error: io::Error) -> io::Error {
+    match error.kind() {
+        // A plaintext port and a TCP forwarder without a backend look the same.
+        kind @ (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => {
+            let text = "connection closed during the TLS handshake; the server may not use TLS";
+            io::Error::new(kind, text)
+        }
+        _ => with_description(error),
     }
 }
