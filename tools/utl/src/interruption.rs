@@ -2,7 +2,6 @@
 
 use crate::failure::Failure;
 use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +19,7 @@ fn lock(paths: &Mutex<Vec<PathBuf>>) -> MutexGuard<'_, Vec<PathBuf>> {
 impl RemovedOnSignal {
     /// Takes over the two signals for the rest of the process.
     pub(crate) fn install() -> Result<Self, Failure> {
-        let signals = Signals::new([SIGINT, SIGTERM]);
+        let signals = crate::signals::take_over(&[SIGINT, SIGTERM]);
         let mut signals = signals
             .map_err(|error| Failure::Source(format!("failed to handle signals: {error}")))?;
         let paths: Arc<Mutex<Vec<PathBuf>>> = Arc::default();

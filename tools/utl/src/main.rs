@@ -15,6 +15,7 @@ mod options;
 mod output;
 mod point_in_time;
 mod restore;
+mod signals;
 mod status;
 mod v2_copy;
 mod verify;
@@ -28,6 +29,7 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     reeve_engine::seccomp::probe();
+    signals::handle_as_init();
     // Without the handler, only the explanation of a disk failure is lost.
     let _ = reeve_engine::pages::exit_on_bus_error();
     let options = match options::read(std::env::args_os()) {

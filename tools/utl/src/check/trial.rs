@@ -12,7 +12,6 @@ use reeve_cli::human_bytes;
 use reeve_import::contents::import_database;
 use reeve_import::switch::size::used_bytes;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -28,7 +27,7 @@ pub(super) struct Trial(TempDir);
 impl Trial {
     pub(super) fn new() -> Result<Self, Failure> {
         let failed = |error: std::io::Error| no_scratch_space(&std::env::temp_dir(), &error);
-        let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM]).map_err(failed)?;
+        let mut signals = crate::signals::take_over(&[SIGHUP, SIGINT, SIGTERM]).map_err(failed)?;
         let directory = tempfile::Builder::new()
             .prefix("reeve-check-")
             .permissions(Permissions::from_mode(0o700))
@@ -38,7 +37,7 @@ impl Trial {
         let clean_up = move || {
             if let Some(signal) = signals.forever().next() {
                 let _ = std::fs::remove_dir_all(path);
-                let _ = signal_hook::low_level::emulate_default_handler(signal);
+                crate::signals::terminate(signal);
             }
         };
         std::thread::Builder::new()

@@ -35,7 +35,6 @@ use reeve_datadir::names::MIGRATING;
 use reeve_datadir::{NewDirectory, files};
 use reeve_engine::disk::FileDisk;
 use report::Report;
-use signal_hook::consts::{SIGINT, SIGTERM};
 use source::{FollowError, Source};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -77,40 +76,31 @@ async fn migrate_live(options: &Migrate, endpoints: Vec<String>) -> Result<Strin
         report.info("warning: keys of the v2 API are not copied from a running etcd. If clients use that API, stop etcd and pass its \
                      data directory as --from");
     }
-    let mut signals = None;
+
+    // Only replication has something to save. While a snapshot is fetched or imported, the flag is set, so a signal ends the process.
+    let is_stopped = crate::signals::stop_flag();
+    let is_stopped = is_stopped.map_err(|error| Failure::Arguments(error.to_string()))?;
     let verified = loop {
         let mut copy = staging.copy(&mut disk, &source, &mut report).await?;
-        // Signal handlers are installed only now, because there is nothing to save during the first import.
-        let is_stopped = match signals.take() {
-            Some(is_stopped) => is_stopped,
-            None => stop_flag()?,
-        };
-        signals = Some(Arc::clone(&is_stopped));
+        is_stopped.store(false, Ordering::SeqCst);
         let replication = Replication {
             source: &source,
             copy: &mut copy,
             staging: &staging,
             report: &mut report,
             cuts_over: options.cut_over,
-            is_stopped,
+            is_stopped: Arc::clone(&is_stopped),
             last_save: Instant::now(),
         };
         match replication.run().await? {
-            StopReason::Interrupted => {
-                let directory = staging.directory.staging().display();
-                let state = format!("{directory} is complete up to revision {}", copy.saved());
-                if options.cut_over {
-                    // Fail, so that a script does not go on to stop etcd.
-                    let what = format!("not cut over: {state}. Run the same command to resume");
-                    return Err(Failure::Source(what));
-                }
-                return Ok(format!(
-                    "{state}. Run the same command to resume; with --cut-over it finishes once etcd receives no more writes\n"
-                ));
-            }
+            StopReason::Interrupted => return interrupted(options, &staging, copy.saved()),
             StopReason::Compacted => {
-                let revision = copy.revision();
+                let (revision, saved) = (copy.revision(), copy.saved());
                 copy.discard_unsaved()?;
+                if is_stopped.swap(true, Ordering::SeqCst) {
+                    return interrupted(options, &staging, saved);
+                }
+
                 report.info(&format!(
                     "etcd has compacted the revisions after {revision}: another snapshot is needed"
                 ));
@@ -128,6 +118,20 @@ async fn migrate_live(options: &Migrate, endpoints: Vec<String>) -> Result<Strin
         "{verified}\n{} is ready: stop etcd, and start reeve with --data-dir={}\n",
         staging.directory.member().display(),
         options.data_dir()?.display(),
+    ))
+}
+
+/// The outcome of a migration that a signal has stopped, with the copy saved up to `revision`.
+fn interrupted(options: &Migrate, staging: &Staging, revision: i64) -> Result<String, Failure> {
+    let directory = staging.directory.staging().display();
+    let state = format!("{directory} is complete up to revision {revision}");
+    if options.cut_over {
+        // Fail, so that a script does not go on to stop etcd.
+        let what = format!("not cut over: {state}. Run the same command to resume");
+        return Err(Failure::Source(what));
+    }
+    Ok(format!(
+        "{state}. Run the same command to resume; with --cut-over it finishes once etcd receives no more writes\n"
     ))
 }
 
@@ -297,6 +301,13 @@ impl Staging {
 /// The new member's identity from the flags, or else that of etcd's only member.
 async fn membership(flags: &MemberFlags, source: &Source) -> Result<Membership, Failure> {
     let members = source.retry(async || Ok(source.members().await?)).await?;
+    if members.iter().all(|member| member.peer_ur_ls.is_empty()) {
+        let what = "the endpoint reports no peer URLs, as a gRPC proxy does: specify the new member with --name and \
+                    --initial-advertise-peer-urls";
+        let resolved = flags.resolve(None);
+        return resolved.ok_or_else(|| Failure::Arguments(what.to_owned()));
+    }
+
     let resolved = match &members[..] {
         [member] => flags.resolve(Some((&member.name, &member.peer_ur_ls))),
         _ => flags.resolve(None),
@@ -306,18 +317,6 @@ async fn membership(flags: &MemberFlags, source: &Source) -> Result<Membership, 
                     --initial-advertise-peer-urls. Add the others once it is running (etcdctl member add)";
         Failure::Arguments(what.to_owned())
     })
-}
-
-/// Returns a flag that the first SIGINT or SIGTERM sets. A second signal terminates the process at once.
-fn stop_flag() -> Result<Arc<AtomicBool>, Failure> {
-    let is_stopped = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        let stop_requested = Arc::clone(&is_stopped);
-        signal_hook::flag::register_conditional_default(signal, stop_requested)
-            .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&is_stopped)))
-            .map_err(|error| Failure::Arguments(error.to_string()))?;
-    }
-    Ok(is_stopped)
 }
 
 /// Replicates etcd's changes into the copy.

@@ -9,7 +9,10 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::mvccpb::Event;
 use reeve_cli::client::{Client, Connection};
+use reeve_testing::command::{Running, Signal, isolated};
 use reeve_testing::wait_until;
+use std::io::Read as _;
+use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{Scope, scope, sleep};
 use std::time::Duration;
@@ -321,6 +324,92 @@ fn a_migration_waits_for_etcd_to_start_but_not_for_a_rejected_password() {
         output.stderr.contains("authentication failed"),
         "{output:?}"
     );
+}
+
+#[test]
+fn a_signal_ends_a_migration_that_waits_for_a_second_snapshot() {
+    let Some(oracle) = Oracle::find() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    let etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
+    let from = format!("--from={}", etcd.url());
+    let data = format!("--data-dir={}", path("reeve").display());
+    let first = start_reeveutl(&["migrate", &from, &data]);
+    first.wait_for_log("following etcd");
+    interrupt(first);
+    for command in ["put a 1", "put a 2", "put a 3", "compaction 4"] {
+        etcd.ctl(command);
+    }
+
+    // The second download cannot finish, because the forwarder stops passing responses that are as large as a snapshot.
+    let from = format!("--from=http://{}", stalling_forwarder(etcd.url()));
+    let mut second = start_reeveutl(&["migrate", &from, &data]);
+    second.wait_for_log("fetching a snapshot");
+    second.process.signal(Signal::TERM);
+    let output = second.finish(TIMEOUT);
+    assert_eq!(output.code, None, "{output:?}");
+
+    let from = format!("--from={}", etcd.url());
+    let ended = reeveutl(&["migrate", &from, &data, "--cut-over"]);
+    assert!(ended.stdout.contains("at revision 4;"), "{ended:?}");
+}
+
+/// Forwards connections to `url`, but only the first 12 KiB of each one's responses. Returns its address.
+fn stalling_forwarder(url: &str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let backend = url.trim_start_matches("http://").to_owned();
+    std::thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let server = TcpStream::connect(&backend).unwrap();
+            for (from, to, limit) in [(&client, &server, u64::MAX), (&server, &client, 12 << 10)] {
+                let (from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                std::thread::spawn(move || std::io::copy(&mut from.take(limit), &mut to));
+            }
+        }
+    });
+    address
+}
+
+#[test]
+fn a_signal_ends_process_1_of_a_container() {
+    let probe = isolated("unshare").args(["-pf", "true"]).output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        return reeve_testing::skip("signals to process 1: cannot create a PID namespace");
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut container = Running::start(
+        isolated("unshare")
+            .args(["-pf", "--kill-child", env!("CARGO_BIN_EXE_reeveutl")])
+            .arg("migrate")
+            .arg(format!("--from=http://{}", listener.local_addr().unwrap()))
+            .arg(format!("--data-dir={}", directory.path().display())),
+    );
+    let _connection = listener.accept().unwrap();
+
+    let id = container.process.pid();
+    let child = std::fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap();
+    reeve_testing::process::signal(child.trim().parse().unwrap(), Signal::TERM);
+    assert_eq!(container.finish(TIMEOUT).code, Some(143));
+}
+
+#[test]
+fn a_migration_through_a_grpc_proxy_asks_for_the_member_flags() {
+    let Some(oracle) = Oracle::find() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    let etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
+    let (_proxy, url) = oracle.grpc_proxy(&etcd, &path("proxy"));
+
+    let from = format!("--from={url}");
+    let data = format!("--data-dir={}", path("reeve").display());
+    let refused = reeveutl(&["migrate", &from, &data]);
+    let advice = "--name and --initial-advertise-peer-urls";
+    assert!(refused.stderr.contains(advice), "{refused:?}");
+
+    let peer = "--initial-advertise-peer-urls=http://127.0.0.1:2380";
+    start_reeveutl(&["migrate", &from, &data, "--name=a", peer]).wait_for_log("following etcd");
 }
 
 /// Compares the history, the current keys, and the users and roles.

@@ -55,6 +55,18 @@ impl Oracle {
         None
     }
 
+    /// Starts etcd's gRPC proxy in front of `server`, and returns it with its URL.
+    pub fn grpc_proxy(&self, server: &Server, data: &Path) -> (Running, String) {
+        let address = format!("127.0.0.1:{}", ports::free());
+        let proxy = Running::start(
+            isolated(self.folder.join("etcd"))
+                .args(["grpc-proxy", "start", "--endpoints", server.url()])
+                .args(["--listen-addr", &address, "--data-dir"])
+                .arg(data),
+        );
+        (proxy, format!("http://{address}"))
+    }
+
     pub fn utl(&self, arguments: &[&str]) -> CommandOutput {
         run(isolated(self.folder.join("etcdutl")).args(arguments))
     }
