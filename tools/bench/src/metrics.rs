@@ -9,7 +9,7 @@ use super::target::{Endpoint, Target};
 /// Metric values by name, summed over all label values. Those with the server's version keep their label.
 pub type Metrics = BTreeMap<String, f64>;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Each product, and the text that precedes its version. Reeve comes first, because it serves both metrics.
 const VERSIONS: [(&str, &str); 2] = [
@@ -37,12 +37,24 @@ fn is_version(name: &str) -> bool {
 /// Scrapes the metrics of `endpoint`, or returns `None` if it serves none.
 #[must_use]
 pub fn scrape(target: &Target, endpoint: &Endpoint) -> Option<Metrics> {
-    text(target, endpoint).map(|text| parse(&text))
+    scrape_within(target, endpoint, REQUEST_TIMEOUT)
+}
+
+pub(crate) fn scrape_within(
+    target: &Target,
+    endpoint: &Endpoint,
+    timeout: Duration,
+) -> Option<Metrics> {
+    text_within(target, endpoint, timeout).map(|text| parse(&text))
 }
 
 /// The metrics in the Prometheus text format.
 pub(crate) fn text(target: &Target, endpoint: &Endpoint) -> Option<String> {
-    let response = target.get(endpoint, "/metrics", REQUEST_TIMEOUT).ok()?;
+    text_within(target, endpoint, REQUEST_TIMEOUT)
+}
+
+fn text_within(target: &Target, endpoint: &Endpoint, timeout: Duration) -> Option<String> {
+    let response = target.get(endpoint, "/metrics", timeout).ok()?;
     (response.status() == 200).then(|| String::from_utf8_lossy(response.body()).into_owned())
 }
 

@@ -35,6 +35,8 @@ const START_DELAY: Nanos = 5_000_000;
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// In an open loop, how long to wait after the end of the run for responses to requests that were due before the end.
 const LATE_RESPONSE_TIMEOUT: Nanos = 10 * SECOND;
+/// After a signal, how long to wait for each response that follows the run.
+const STOPPED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A result and the totals it was computed from, which the histogram log needs.
 pub struct Outcome {
@@ -111,13 +113,13 @@ pub(crate) fn run_with_threads(
     });
     progress.record_compactions(compacted);
     live.finish();
-    servers.revoke(&progress.leases);
+    servers.revoke(&progress.leases, clean_up_timeout(run.timeout, stop));
     let measured = progress
         .ended_at
         .min(schedule.end)
         .saturating_sub(schedule.measure);
     progress.collector.finish(measured);
-    let metrics_after = servers.scrape();
+    let metrics_after = servers.scrape_within(clean_up_timeout(metrics::REQUEST_TIMEOUT, stop));
     let metrics = metrics_before
         .iter()
         .zip(&metrics_after)
@@ -163,6 +165,15 @@ pub(crate) fn run_with_threads(
     };
     let collector = progress.collector;
     Ok((Outcome { result, collector }, threads))
+}
+
+/// The timeout of a request that follows the run. An interrupted run still cleans up, unless the server hangs.
+fn clean_up_timeout(timeout: Duration, stop: &AtomicBool) -> Duration {
+    if stop.load(Ordering::Relaxed) {
+        timeout.min(STOPPED_TIMEOUT)
+    } else {
+        timeout
+    }
 }
 
 fn counted_work(plan: &Plan, result: &RunResult) -> Work {

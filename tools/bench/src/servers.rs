@@ -90,16 +90,21 @@ impl Servers {
 
     /// The metrics of every endpoint; empty for one that serves none.
     pub(super) fn scrape(&self) -> Vec<Metrics> {
+        self.scrape_within(metrics::REQUEST_TIMEOUT)
+    }
+
+    pub(super) fn scrape_within(&self, timeout: Duration) -> Vec<Metrics> {
         let endpoints = self.target.endpoints.iter();
         endpoints
-            .map(|end| metrics::scrape(&self.target, end).unwrap_or_default())
+            .map(|end| metrics::scrape_within(&self.target, end, timeout).unwrap_or_default())
             .collect()
     }
 
-    /// Revokes `leases`, so that the locks and keys of one run do not affect the next. If the server is unreachable, they are left
-    /// to expire.
-    pub(super) fn revoke(&self, leases: &[i64]) {
-        let Some(mut client) = (!leases.is_empty()).then(|| self.client().ok()).flatten() else {
+    /// Revokes `leases`, so that the locks and keys of one run do not affect the next. If the server does not respond within
+    /// `timeout`, they are left to expire.
+    pub(super) fn revoke(&self, leases: &[i64], timeout: Duration) {
+        let connect = || Client::connect(&self.target, &self.target.endpoints[0], timeout).ok();
+        let Some(mut client) = (!leases.is_empty()).then(connect).flatten() else {
             return;
         };
         for &lease in leases {

@@ -300,7 +300,8 @@ impl Destination {
     pub(crate) fn clear(&self, script: &Script) -> BenchResult<()> {
         state::delete_keys(script, self.servers.client()?)?;
         let leases = (1..=script.contents.leases).map(|number| lease_id(self.lease_base, number));
-        self.servers.revoke(&Vec::from_iter(leases));
+        self.servers
+            .revoke(&Vec::from_iter(leases), script.options.timeout);
         if self.compacts {
             check_empty(&self.servers.target)?;
             compact(&self.servers, true)?;

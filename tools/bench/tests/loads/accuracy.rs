@@ -10,6 +10,8 @@ use crate::fake::{Fake, Fault, PUT_DURATION};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use reeve_bench::result::{Campaign, Comparison, RunResult};
+use reeve_testing::command::{self, Running};
+use reeve_testing::wait_until;
 
 fn bench(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
@@ -224,6 +226,27 @@ fn renewed_leases_are_revoked() {
     let (granted, left) = server.leases();
     assert!(granted > 0);
     assert_eq!(left, 0, "leases were left behind");
+}
+
+#[test]
+fn the_timeout_and_a_signal_bound_the_revocation_of_leases() {
+    for (flags, is_signaled) in [
+        (["--duration=1s", "--timeout=2s"], false),
+        (["--duration=600s", "--timeout=600s"], true),
+    ] {
+        let server = Fake::start(Fault::HangsWithLeases);
+        let mut generator = Running::start(
+            Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
+                .args(["lock", "--warm-up=0s"])
+                .args(["--endpoints", &server.endpoint()])
+                .args(flags),
+        );
+        wait_until!(Duration::from_secs(120), server.leases().0 > 0, "no leases");
+        if is_signaled {
+            generator.process.signal(command::Signal::TERM);
+        }
+        generator.finish(Duration::from_secs(50));
+    }
 }
 
 #[test]

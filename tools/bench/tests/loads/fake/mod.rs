@@ -53,6 +53,8 @@ pub(crate) enum Fault {
     Stalls,
     /// Only the first five puts and ranges get a response.
     Hangs,
+    /// Lock requests and lease revocations get no response.
+    HangsWithLeases,
     /// The first put is rejected.
     RefusesFirstPut,
     /// Every method returns `Unimplemented`.
@@ -361,6 +363,9 @@ fn respond(stream: u32, request: &Request, out: &SharedWriter, shared: &Arc<Shar
         && ["Put", "Range"].contains(&method)
         && shared.requests.fetch_add(1, Ordering::Relaxed) >= 5
     {
+        return;
+    }
+    if shared.fault == Fault::HangsWithLeases && ["Lock", "LeaseRevoke"].contains(&method) {
         return;
     }
     let is_first_put = method == "Put" && log_put(body, shared) == 1;
