@@ -50,6 +50,7 @@ impl MemoryWatch {
         let previous = self.limit.replace(bytes);
 
         budget().resize(bytes);
+        node.limit_responses(budget().write_response_limit());
         node.reader()
             .space()
             .set_cache_bytes(cache_share(self.limit));
@@ -61,7 +62,8 @@ impl MemoryWatch {
             "the memory limit has changed; resized the page cache, the dirty pages and the memory for clients",
             "previous-bytes" => previous.unwrap_or(0),
             "limit-bytes" => bytes,
-            "unchanged-until-restart" => "the number of reactors, the buffer of watch events and the WAL's size",
+            "unchanged-until-restart" => "the number of reactors, the allocator's mode, the buffer of watch events, the spare page buffers, the snapshot window and the WAL's size",
+            "unchanged-until-reconnect" => "the base windows and socket buffers of client connections",
         );
     }
 }

@@ -125,12 +125,21 @@ fn memory_is_locked_but_not_the_page_file() {
 #[test]
 fn a_member_follows_its_memory_limit() {
     use rustix::process::{Pid, Resource, Rlimit, prlimit};
-    const LIMIT: u64 = 256 << 20;
+    const LIMIT: u64 = 128 << 20;
     let _permit = scheduler::shared();
     if !only_for_reeve("a_member_follows_its_memory_limit") {
         return;
     }
     let server = Launch::under_test().start();
+    let post =
+        |path: &str, body: &str| Http::connect(&server.endpoint()).request("POST", path, &[], body);
+
+    // In base64, these are 17 values of just over 1 MiB.
+    let value = "A".repeat(1_400_000);
+    for key in 'a'..='q' {
+        let put = format!(r#"{{"key":"aaa{key}","value":"{value}"}}"#);
+        assert_eq!(post("/v3/kv/put", &put).status, 200);
+    }
 
     let limit = Rlimit {
         current: Some(LIMIT),
@@ -155,6 +164,10 @@ fn a_member_follows_its_memory_limit() {
     ] {
         assert!(metrics.body.contains(&sample), "{sample}");
     }
+
+    let delete_all = r#"{"key":"AA==","range_end":"AA==","prev_kv":true}"#;
+    let body = post("/v3/kv/deleterange", delete_all).body;
+    assert!(body.contains("its response exceeds 16 MiB"), "{body:.200}");
 }
 
 #[test]
