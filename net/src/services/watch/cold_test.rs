@@ -1,6 +1,7 @@
 //! Watchers of a store whose previous values are not in memory, while the disk stands still.
 
-use super::hub::Hub;
+use super::catch_up::catch_up;
+use super::hub::{Hub, Scratch};
 use super::index::WatchedKeys;
 use super::internal::Inbox;
 use super::outbox::Sink;
@@ -86,16 +87,26 @@ impl Stream {
     async fn open(hub: &Hub, prefix: &str, prev_kv: bool, start: i64) -> Stream {
         let inbox = Rc::<Inbox>::default();
         let number = hub.open_stream(Sink::Service(Rc::clone(&inbox)));
+        let stream = Stream { number, inbox };
+        stream.watch(hub, prefix, prev_kv, start).await;
+        stream
+    }
+
+    async fn watch(&self, hub: &Hub, prefix: &str, prev_kv: bool, start: i64) {
         let keys = WatchedKeys::Range(format!("{prefix}/").into(), format!("{prefix}0").into());
         let options = WatchOptions {
             prev_kv,
             ..WatchOptions::default()
         };
-        hub.create(number, 0, &keys, options, start).unwrap();
+        hub.create(self.number, 0, &keys, options, start).unwrap();
+        assert!(self.next().await.created);
+    }
 
-        let stream = Stream { number, inbox };
-        assert!(stream.next().await.created);
-        stream
+    /// The revision of the next response, which must respond to a progress request.
+    async fn next_progress(&self) -> i64 {
+        let response = self.next().await;
+        assert_eq!(response.watch_id, -1, "{response:?}");
+        response.header.unwrap().revision
     }
 
     async fn next(&self) -> WatchResponse {
@@ -166,10 +177,66 @@ fn a_watcher_that_waits_for_the_disk_delays_only_its_own_events_and_progress() {
         );
         assert_eq!(events.len(), COLD_KEYS + 1);
 
-        let progress = cold.next().await;
-        assert_eq!(
-            (progress.watch_id, progress.header.unwrap().revision),
-            (-1, start + 2)
-        );
+        assert_eq!(cold.next_progress().await, start + 2);
+    });
+}
+
+/// The test takes the place of the delivery task, so that a write follows every scan and the cold watchers stay behind the hub.
+#[test]
+fn a_watcher_that_stays_behind_reports_progress_unless_its_stream_has_had_newer_events() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut disk = FileDisk::for_this_host().unwrap();
+    let mut store = store_with_cold_keys(&mut disk, &folder.path().join("pages"));
+    apply(&mut store, &put("warm/key"));
+
+    reactor::run_here(async move {
+        let hub = Hub::new(Rc::new(test_handle(&store)), Duration::from_secs(600), true);
+        let mut write = |body: &Body<'_>| {
+            let batch = apply(&mut store, body);
+            let revision = batch.revision;
+            hub.handle().events.publish(batch, &mut Default::default());
+            revision
+        };
+        let deliver = async || hub.deliver_live(&mut Scratch::default()).await;
+        let scan = async || catch_up(&hub, &mut Scratch::default()).await;
+        let request = async |stream: &Stream| {
+            future::zip(hub.request_progress(stream.number), deliver()).await;
+        };
+        let with_quiet = Stream::open(&hub, "cold", true, 0).await;
+        with_quiet.watch(&hub, "quiet", false, 0).await;
+        let with_busy = Stream::open(&hub, "cold", true, 0).await;
+        with_busy.watch(&hub, "warm", false, 0).await;
+
+        Pager::stall_loads(true);
+        let deleted = write(&Body::DeleteRange(DeleteRange {
+            key: b"cold/",
+            range_end: b"cold0",
+            prev_kv: false,
+        }));
+        request(&with_quiet).await;
+        request(&with_busy).await;
+        assert!(scan().await);
+        let newest = write(&put("warm/key"));
+        request(&with_quiet).await;
+        assert_eq!(with_busy.next_keys().await, ["warm/key"]);
+        assert_eq!(with_quiet.inbox.bytes(), 0);
+
+        // The scan ends at the revision of the first requests.
+        Pager::stall_loads(false);
+        assert_eq!(with_quiet.next_keys().await.len(), COLD_KEYS);
+        assert_eq!(with_busy.next_keys().await.len(), COLD_KEYS);
+        deliver().await;
+        assert!(hub.has_lagging());
+        assert_eq!(with_quiet.next_progress().await, deleted);
+        assert_eq!(with_busy.inbox.bytes(), 0);
+
+        while with_busy.inbox.bytes() == 0 {
+            scan().await;
+            deliver().await;
+            reactor::sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(with_quiet.next_progress().await, newest);
+        assert_eq!(with_busy.next_progress().await, newest);
+        assert_eq!(with_quiet.inbox.bytes() + with_busy.inbox.bytes(), 0);
     });
 }

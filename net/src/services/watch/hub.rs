@@ -15,6 +15,7 @@ mod final_progress;
 mod lag;
 mod live;
 mod read_progress;
+mod requested_progress;
 
 pub(super) use lag::{CatchUp, ScanResult, ScanWatcher};
 pub(super) use live::Scratch;
@@ -35,7 +36,8 @@ use read_progress::ReadProgress;
 use reeve_api::etcdserverpb::{self as pb, ResponseHeader};
 use reeve_engine::mvcc::State;
 use reeve_engine::pages::PageAccessError;
-use std::cell::RefCell;
+use requested_progress::{OwedProgress, ProgressRequest};
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -58,8 +60,16 @@ struct Stream {
     /// The stream's watchers by watch ID.
     watchers: BTreeMap<i64, WatcherNumber>,
     next_id: i64,
-    /// A progress request waits for watchers that lag because of the disk.
-    owes_progress: bool,
+    owed_progress: Option<OwedProgress>,
+    /// No event, progress response or confirmation of a new watcher on this stream has had a higher revision.
+    sent_revision: Cell<i64>,
+}
+
+impl Stream {
+    fn record_sent(&self, revision: i64) {
+        self.sent_revision
+            .set(self.sent_revision.get().max(revision));
+    }
 }
 
 /// Whether a watcher could be created.
@@ -69,14 +79,6 @@ pub(super) enum Creation {
     DuplicateId,
     /// The memory budget for watchers is exhausted.
     TooMany,
-}
-
-/// A pending progress request.
-struct ProgressRequest {
-    stream: u64,
-    /// The response is sent when the hub reaches this revision.
-    revision: i64,
-    response_sent: Rc<Signal>,
 }
 
 #[derive(Default)]
@@ -92,6 +94,8 @@ struct HubState {
     /// The watchers of closed streams that have not been removed yet.
     closed: Vec<btree_map::IntoValues<i64, WatcherNumber>>,
     progress_requests: VecDeque<ProgressRequest>,
+    /// The streams that are owed a progress response, and whose lagging watchers have advanced or ended.
+    progress_retries: BTreeSet<u64>,
     index: WatcherIndex,
     read_progress: ReadProgress,
     lagging: LaggingWatchers,
@@ -112,19 +116,6 @@ impl HubState {
     /// The revision that a watcher must have passed to become live. It cannot join a batch that is being delivered.
     fn live_after(&self) -> i64 {
         self.revision.max(self.delivering_revision)
-    }
-
-    /// Repeats the progress request that a stream is owed a response to, if there is one.
-    fn retry_progress(&mut self, stream: u64) {
-        if let Some(open) = self.streams.get_mut(&stream)
-            && std::mem::take(&mut open.owes_progress)
-        {
-            self.progress_requests.push_front(ProgressRequest {
-                stream,
-                revision: 0,
-                response_sent: Rc::default(),
-            });
-        }
     }
 }
 
@@ -180,7 +171,8 @@ impl Hub {
                 sink,
                 watchers: BTreeMap::new(),
                 next_id: 0,
-                owes_progress: false,
+                owed_progress: None,
+                sent_revision: Cell::new(0),
             },
         );
         number
@@ -282,6 +274,7 @@ impl Hub {
             ..pb::WatchResponse::default()
         };
         send(&open.sink, &response);
+        open.record_sent(current);
         adjust_gauge(Gauge::Watchers, 1);
         state.watchers.insert(number, Box::new(watcher));
         self.count_memory(state);
@@ -331,61 +324,6 @@ impl Hub {
         }
         self.forget(&mut state, number);
         observe(DurationHistogram::WatchControl, started_at.elapsed());
-    }
-
-    /// Responds to a progress request once the events that are now in the event ring have been delivered. So if a client requests
-    /// progress after its write has completed, the reported revision includes that write.
-    pub(super) async fn request_progress(&self, stream: u64) {
-        let response_sent = Rc::<Signal>::default();
-        self.state
-            .borrow_mut()
-            .progress_requests
-            .push_back(ProgressRequest {
-                stream,
-                revision: self.handle.events.revision(),
-                response_sent: Rc::clone(&response_sent),
-            });
-        self.wakeup.raise();
-        response_sent.wait().await;
-    }
-
-    /// Responds to the progress requests that are due. Must not be called while a revision is partly delivered.
-    fn respond_to_progress_requests(&self, state: &mut HubState) {
-        while state
-            .progress_requests
-            .front()
-            .is_some_and(|request| request.revision <= state.revision)
-            && let Some(request) = state.progress_requests.pop_front()
-        {
-            self.report_progress(state, request.stream);
-            request.response_sent.raise();
-        }
-    }
-
-    /// Sends a progress response if all watchers of the stream are live and have reached their start revisions. Otherwise etcd
-    /// ignores the request. It has no watchers that lag because of the disk, so the response waits for those.
-    fn report_progress(&self, state: &mut HubState, stream: u64) {
-        let Some(open) = state.streams.get_mut(&stream) else {
-            return;
-        };
-        let watchers = open.watchers.values();
-        let mut watchers = watchers.filter_map(|number| state.watchers.get(number));
-
-        match watchers.find(|watcher| !watcher.can_report_progress(state.revision)) {
-            Some(behind) => open.owes_progress |= behind.lags_for_pages,
-            None if open.watchers.is_empty() => {}
-            None => send(&open.sink, &self.progress(-1, state.revision)),
-        }
-    }
-
-    fn progress(&self, id: i64, revision: i64) -> pb::WatchResponse {
-        let revision = revision - i64::from(is_planted(Bug::ProgressGoesBackwards));
-        let header = Some(self.handle.header(revision));
-        pb::WatchResponse {
-            header,
-            watch_id: id,
-            ..pb::WatchResponse::default()
-        }
     }
 
     fn forget(&self, state: &mut HubState, number: WatcherNumber) {
@@ -454,7 +392,7 @@ impl Hub {
             {
                 watcher.last_sent = now;
                 has_notified = true;
-                send(&stream.sink, &self.progress(watcher.id, state.revision));
+                self.send_progress(stream, watcher.id, state.revision);
             }
             let next = watcher.last_sent + self.progress_interval;
             due = Some(due.map_or(next, |due| due.min(next)));

@@ -4,8 +4,8 @@ use crate::runtime::reactor;
 use futures_lite::future;
 use std::time::{Duration, Instant};
 
-/// The delivery task serves all watchers of a reactor. It waits this long for a few quick loads, because a watcher that stays live
-/// can report progress, and no compaction can cancel it.
+/// The delivery task serves all watchers of a reactor. It waits this long for a few quick loads, because no compaction can
+/// cancel a watcher that stays live.
 const DELIVERY_PATIENCE: Duration = Duration::from_millis(10);
 
 /// The time that is left for page loads.

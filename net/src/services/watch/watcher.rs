@@ -44,7 +44,7 @@ pub(super) struct Watcher {
     pub(super) created_revision: i64,
     /// Whether the watcher receives events as they happen ("synced" in etcd), instead of catching up from the store.
     pub(super) live: bool,
-    /// The watcher lags because a previous value was not in memory.
+    /// The watcher has waited for the disk since it was last live.
     pub(super) lags_for_pages: bool,
     /// When the last message was sent to the watcher.
     pub(super) last_sent: Instant,

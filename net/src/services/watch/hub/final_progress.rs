@@ -1,7 +1,7 @@
 //! Progress notifications before the member ends a stream. Without one, a client resumes a quiet watch at its last event, which may
 //! have been compacted long ago.
 
-use super::{Hub, WATCHERS_PER_SLICE, send};
+use super::{Hub, WATCHERS_PER_SLICE};
 use crate::runtime::reactor;
 use futures_lite::future;
 use std::time::Duration;
@@ -60,7 +60,7 @@ impl Hub {
                 && watcher.can_report_progress(state.revision)
                 && watcher.next_revision <= state.revision + 1
             {
-                send(&open.sink, &self.progress(*id, state.revision));
+                self.send_progress(open, *id, state.revision);
             }
         }
         watchers.next().map(|(id, _)| *id).filter(|_| !is_full)

@@ -128,11 +128,12 @@ impl Hub {
 
         catch_up.index = WatcherIndex::default();
         for member in std::mem::take(&mut catch_up.members) {
-            let Some(watcher) = state.watchers.get(&member.number) else {
+            let Some(watcher) = state.watchers.get_mut(&member.number) else {
                 continue;
             };
             let position = (member.next_revision, member.number);
             if is_waiting(&member) || state.scans_aside == MAX_SCANS_ASIDE {
+                watcher.lags_for_pages = true;
                 state.lagging.set_aside(watcher.stream, position);
                 (catch_up.index).add(&watcher.group.watched, catch_up.members.len());
                 catch_up.members.push(member);
@@ -250,7 +251,7 @@ impl HubState {
         let Some(watcher) = self.watchers.get_mut(&number) else {
             return;
         };
-        let Some(Stream { sink, .. }) = self.streams.get(&watcher.stream) else {
+        let Some(open @ Stream { sink, .. }) = self.streams.get(&watcher.stream) else {
             return;
         };
 
@@ -259,6 +260,7 @@ impl HubState {
                 batch.layout.expect_more();
             }
             send_timer.record(batch.count);
+            open.record_sent(batch.layout.revision);
             watcher.last_sent = send_timer.started_at;
             match sink {
                 // The scan has kept only the sizes of the events, so the stream's task reads them again while it sends.
@@ -291,7 +293,10 @@ impl HubState {
             if sink.is_full() {
                 sink.wake_hub_when_read();
             }
-        } else if std::mem::take(&mut watcher.lags_for_pages) {
+        }
+
+        if watcher.lags_for_pages {
+            watcher.lags_for_pages = !watcher.live;
             let stream = watcher.stream;
             self.retry_progress(stream);
         }

@@ -346,7 +346,8 @@ impl HubState {
     ) -> Option<(&Watcher, &Sink)> {
         // A watcher that has become lagging within the revision gets all of its events from a scan.
         let watcher = (self.watchers.get_mut(&number)).filter(|watcher| watcher.live)?;
-        let sink = &self.streams.get(&watcher.stream)?.sink;
+        let stream = self.streams.get(&watcher.stream)?;
+        let sink = &stream.sink;
         if sink.is_full() {
             watcher.lag_from(revision + i64::from(is_planted(Bug::SlowWatcherSkipsRevision)));
             self.lagging
@@ -355,6 +356,7 @@ impl HubState {
             return None;
         }
         send_timer.record(count);
+        stream.record_sent(revision);
         watcher.next_revision = revision + 1;
         watcher.last_sent = send_timer.started_at;
         Some((&**watcher, sink))

@@ -5,7 +5,7 @@
 //! 100 ms. Such a read is recognizable, so the watcher is notified as soon as it has received all events up to that revision.
 //! Other reads cause no notifications.
 
-use super::{Hub, HubState, send};
+use super::{Hub, HubState};
 use crate::protocols::grpc::{ConnectionInfo, RequestContext};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::services::watch::index::{WatchedKeys, WatcherNumber};
@@ -126,7 +126,7 @@ impl Hub {
                 && let Some(watcher) = state.watchers.get(&number)
                 && let Some(stream) = state.streams.get(&watcher.stream)
             {
-                send(&stream.sink, &self.progress(watcher.id, revision));
+                self.send_progress(stream, watcher.id, revision);
             }
         }
         while progress.pending.len() > MAX_PENDING {
@@ -168,7 +168,7 @@ impl Hub {
                 return false;
             }
             (*notified, watcher.last_sent) = (state.revision, Instant::now());
-            send(&stream.sink, &self.progress(watcher.id, state.revision));
+            self.send_progress(stream, watcher.id, state.revision);
         }
         true
     }
