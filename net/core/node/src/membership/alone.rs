@@ -2,25 +2,25 @@
 
 use super::change::{MemberAction, MemberChange};
 use crate::NodeError;
+use bytes::Bytes;
 use reeve_engine::command::RequestId;
 use reeve_engine::disk::Disk;
 use reeve_engine::members::{MemberRecord, MemberTable};
-use reeve_engine::wal::{Entry as LogEntry, HardState, Record, Replay, Wal};
-use reeve_raft::{ChangeKind, ConfigurationChange, Entry, EntryKind, MemberId, Recovered};
+use reeve_engine::wal::{Replay, Wal};
+use reeve_raft::{ChangeKind, ConfigurationChange, EntryKind, MemberId, Recovered};
 use std::collections::BTreeSet;
 
-/// Removes all other members by appending removal entries in a new term. These and all earlier entries are marked committed,
-/// because the earlier ones may have been acknowledged to a client. Does nothing if there is no other member.
+/// The configuration entries that leave this member as the only voter. Empty if no other member is in `table` or in the unapplied log.
 ///
 /// # Errors
 /// [`NodeError`].
-pub(crate) fn force_new_cluster(
+pub(crate) fn changes_to_be_alone(
     own_id: MemberId,
     table: &MemberTable,
-    recovered: &mut Recovered,
+    recovered: &Recovered,
     wal: &mut Wal,
     disk: &mut impl Disk,
-) -> Result<(), NodeError> {
+) -> Result<Vec<Bytes>, NodeError> {
     let configuration = &recovered.configuration;
     let mut others: BTreeSet<MemberId> = configuration.members().collect();
     others.extend(table.members.keys());
@@ -31,43 +31,20 @@ pub(crate) fn force_new_cluster(
     })?;
     others.remove(&own_id);
     if others.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
+
     let promotion = is_learner.then_some((own_id, MemberAction::Promote));
     let removals = others.into_iter().map(|id| (id, MemberAction::Remove));
-    let term = recovered.hard_state.term + 1;
-    let mut index = wal.last_index();
-    for (member, action) in promotion.into_iter().chain(removals) {
-        index += 1;
+    let encode = |(member, action)| {
         let change = MemberChange {
             member,
             request: RequestId::default(),
             action,
         };
-        recovered.entries.push(Entry {
-            index,
-            term,
-            kind: EntryKind::Configuration,
-            data: change.to_configuration_change().to_bytes(),
-        });
-        if let Some(entry) = recovered.entries.last() {
-            wal.append(Record::Entry(LogEntry {
-                index,
-                term,
-                kind: entry.kind.to_byte(),
-                data: entry.data.clone(),
-            }))?;
-        }
-    }
-    recovered.hard_state.term = term;
-    recovered.hard_state.vote = Some(own_id);
-    recovered.hard_state.commit = index;
-    wal.append(Record::HardState(HardState {
-        term,
-        vote: own_id,
-        commit: index,
-    }))?;
-    Ok(())
+        change.to_configuration_change().to_bytes()
+    };
+    Ok(promotion.into_iter().chain(removals).map(encode).collect())
 }
 
 /// The peers of `own_id` in the latest configuration in the Raft log, committed or not. They may have entries that this member

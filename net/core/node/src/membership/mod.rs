@@ -11,7 +11,7 @@ mod rules;
 pub use alone::last_known_others;
 pub use change::{MemberAction, MemberChange};
 
-pub(crate) use alone::force_new_cluster;
+pub(crate) use alone::changes_to_be_alone;
 pub(crate) use change::is_readable;
 pub(crate) use rules::{ChangeOutcome, validate};
 

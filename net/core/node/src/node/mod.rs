@@ -9,6 +9,7 @@ mod checkpoint_options;
 mod checkpoints;
 mod corruption_check;
 mod entry_size;
+mod forcing;
 mod full_disk;
 mod held_appends;
 mod internal_commands;
@@ -40,12 +41,12 @@ mod wal_space;
 pub use auto_compaction::AutoCompaction;
 pub use checkpoint_options::CheckpointOptions;
 pub use entry_size::ProposalRefusal;
+#[doc(hidden)]
+pub use forcing::{force_with_bump, reset_copied_checkpoints};
 pub use leases::{LeaseRequest, LeaseResponse, TooManyLeaseRequests};
 #[doc(hidden)]
 pub use progress::{HandoverWait, Obstacle, Stall};
 pub use recovery::Started;
-#[doc(hidden)]
-pub use recovery::force_with_bump;
 #[doc(hidden)]
 pub use retention::LogRetention;
 #[doc(hidden)]

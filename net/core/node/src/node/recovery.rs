@@ -1,7 +1,8 @@
 //! Starts a node from its WAL and page file.
 
+use super::forcing::force_new_cluster;
 use super::log_io::consensus_entry;
-use super::revision_bump::{self, Bump};
+use super::revision_bump::Bump;
 use super::{
     Admission, Applying, Background, Checkpoints, CompactionSchedule, CorruptionChecks, DedupTable,
     Forwarding, Incoming, IopsLimit, Leases, LogIo, Node, Outgoing, PageFiles, Progress, Reads,
@@ -61,7 +62,7 @@ impl<D: Disk> Node<D> {
             recovered = recover_log(&mut wal, &mut disk, &store, kept_bytes)?;
         }
         let applier = with_pages(store.space(), || Applier::open(&store))?;
-        let lessor = load_leases(&options, &store)?;
+        let lessor = load_leases(lessor_options(&options), &store)?;
         let state = applier.state();
         let members = with_pages(store.space(), || MemberTable::load(&store))?;
         let has_left_cluster = options.force_new_cluster && !log.created;
@@ -70,8 +71,7 @@ impl<D: Disk> Node<D> {
             recovered.entries = membership::bootstrap(&options, &mut wal)?;
             recovered.hard_state.commit = recovered.entries.len() as u64;
         } else if has_left_cluster {
-            let own_id = options.member_id;
-            membership::force_new_cluster(own_id, &members, &mut recovered, &mut wal, &mut disk)?;
+            force_new_cluster(&mut recovered, &mut wal, &store, &mut disk)?;
         }
         let entries_to_apply = wal.last_index() - state.applied_index;
         let commands_to_apply = commands_after(&recovered.entries, state.applied_index);
@@ -119,30 +119,6 @@ impl<D: Disk> Node<D> {
     }
 }
 
-/// Durably removes all other members, like [`NodeOptions::force_new_cluster`], and makes [`Node::start`] raise the revision by
-/// `amount`. Changes nothing if an interrupted start has done this already, or if the log is empty. Blocks.
-///
-/// # Errors
-/// [`NodeError`].
-#[doc(hidden)]
-pub fn force_with_bump(
-    amount: u64,
-    wal: &mut Wal,
-    store: &Store,
-    disk: &mut impl Disk,
-) -> Result<(), NodeError> {
-    let own_id = wal.identity().member_id;
-    let mut recovered = recover_log(wal, disk, store, 0)?;
-    if wal.last_index() == 0 || Bump::pending(wal, &recovered).is_some() {
-        return Ok(());
-    }
-
-    // These records form one group commit, so a crash leaves all of them or none.
-    let members = with_pages(store.space(), || MemberTable::load(store))?;
-    membership::force_new_cluster(own_id, &members, &mut recovered, wal, disk)?;
-    revision_bump::record(amount, recovered.hard_state.term + 1, wal, disk)
-}
-
 /// Allocates the store's initial free space. A full disk is not an error, because reads need no space.
 fn allocate_initial_space(
     store: &mut Store,
@@ -168,11 +144,15 @@ fn allocate_initial_space(
     Ok(())
 }
 
-fn load_leases(options: &NodeOptions, store: &Store) -> Result<Lessor, NodeError> {
-    let mut lessor = Lessor::new(LessorOptions {
+fn lessor_options(options: &NodeOptions) -> LessorOptions {
+    LessorOptions {
         minimum_ttl: options.minimum_lease_ttl,
         retry_ms: options.lease_retry_ms,
-    });
+    }
+}
+
+pub(super) fn load_leases(options: LessorOptions, store: &Store) -> Result<Lessor, NodeError> {
+    let mut lessor = Lessor::new(options);
     let mut load = LessorLoad::default();
     // The time is irrelevant: a lessor sets deadlines only when it becomes primary.
     let loaded = run_to_end(store.space(), || {
@@ -233,7 +213,7 @@ fn log_start(wal: &Wal, state: &State) -> LogPoint {
     point(before).or_else(|| point(first)).unwrap_or(applied)
 }
 
-fn recover_log(
+pub(super) fn recover_log(
     wal: &mut Wal,
     disk: &mut dyn Disk,
     store: &Store,

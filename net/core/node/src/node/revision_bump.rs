@@ -50,7 +50,7 @@ pub(super) fn record(
 }
 
 /// Blocks until all records are durable and the disk is idle.
-fn flush(wal: &mut Wal, disk: &mut impl Disk) -> Result<(), NodeError> {
+pub(super) fn flush(wal: &mut Wal, disk: &mut impl Disk) -> Result<(), NodeError> {
     let mut completions = Vec::new();
     wal.pump(disk)?;
     while disk.outstanding() > 0 {

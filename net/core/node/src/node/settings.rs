@@ -70,7 +70,6 @@ impl<D: Disk> Node<D> {
     /// Gives the cluster a new identity once this member leads it, as `--force-new-cluster` does.
     pub fn renew_cluster_identity(&mut self) {
         self.version_proposals.has_left_cluster = true;
-        self.leases.checkpoints.are_stored_suspect = true;
     }
 
     /// Makes this member write lease checkpoints while it leads, once the cluster has agreed on their format.

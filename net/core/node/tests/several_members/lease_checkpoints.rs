@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use reeve_engine::command::{Body, LEASE_CHECKPOINT_FORMAT, LeaseGrant, LeaseRevoke};
-use reeve_node::{LeaseRequest, LeaseResponse};
+use reeve_node::{LeaseRequest, LeaseResponse, force_with_bump, reset_copied_checkpoints};
 use reeve_raft::MemberId;
 
 const LEASE: i64 = 9;
@@ -13,7 +13,14 @@ fn cluster_with_lease(format: u64, age: u64) -> Cluster {
     let mut cluster = Cluster::configured(3, 0, 1 << 20, 1 << 20, |cluster| {
         cluster.comparison_ticks = 0;
     });
-    (1..=3).for_each(|id| cluster.publish(id, format));
+    grant_lease(&mut cluster, format, age);
+    cluster
+}
+
+fn grant_lease(cluster: &mut Cluster, format: u64, age: u64) {
+    for id in cluster.voters.clone() {
+        cluster.publish(id, format);
+    }
     cluster.lead(1);
     cluster.node(1).enable_lease_checkpoints();
     cluster.propose(
@@ -25,7 +32,6 @@ fn cluster_with_lease(format: u64, age: u64) -> Cluster {
     );
     cluster.settle();
     cluster.pass_seconds(age);
-    cluster
 }
 
 impl Cluster {
@@ -204,19 +210,75 @@ fn a_new_lease_does_not_inherit_the_checkpoint_of_its_id() {
     }
 }
 
-#[test]
-fn a_forced_survivor_that_missed_a_reset_gives_the_full_ttl() {
-    let mut cluster = cluster_with_lease(LEASE_CHECKPOINT_FORMAT, 300);
+/// Only member 3 is left. It has missed a reset, and has the checkpoint in its page file or only in its log.
+fn cluster_with_lagging_survivor(is_in_page_file: bool) -> Cluster {
+    let mut cluster = Cluster::configured(3, 0, 1 << 20, 1 << 20, |cluster| {
+        cluster.comparison_ticks = 0;
+        cluster.checkpoint_entries = if is_in_page_file { 1 } else { 1 << 20 };
+    });
+    grant_lease(&mut cluster, LEASE_CHECKPOINT_FORMAT, 300);
     cluster.partitioned.insert(3);
     let renewal = LeaseRequest::KeepAlive(LEASE);
     assert_eq!(cluster.submit_lease_request(1, renewal), RENEWED);
 
     cluster.partitioned = [1, 2].into();
-    for forced in [Some(3), None] {
-        cluster.forced = forced;
+    cluster.restart(3);
+    assert_eq!(cluster.checkpoint_on(3).is_some(), is_in_page_file);
+    cluster
+}
+
+#[test]
+fn a_forced_survivor_that_missed_a_reset_gives_the_full_ttl_however_early_it_crashes() {
+    for is_in_page_file in [false, true] {
+        let mut forced_runs = 0;
+        for turns in 0..8 {
+            let mut cluster = cluster_with_lagging_survivor(is_in_page_file);
+            cluster.forced = Some(3);
+            cluster.restart(3);
+            for _ in 0..turns {
+                cluster.run_turns();
+            }
+
+            cluster.forced = None;
+            cluster.restart(3);
+            cluster.idle_for(300);
+            if cluster.node(3).members().voters() == [3] {
+                assert!(cluster.remaining() >= Some(TTL), "{turns} turns");
+                forced_runs += 1;
+            }
+        }
+        assert!(forced_runs > 0);
+    }
+}
+
+#[test]
+fn a_bump_resets_the_checkpoints_even_if_the_next_start_has_no_flag() {
+    for is_in_page_file in [false, true] {
+        let mut cluster = cluster_with_lagging_survivor(is_in_page_file);
+        cluster.before_start = |wal, store, disk| force_with_bump(1000, wal, store, disk).unwrap();
         cluster.restart(3);
-        cluster.idle_for(300);
+
+        // Later members get this store in a snapshot.
+        assert!(cluster.node(3).state().revision > 1000);
+        assert_eq!(cluster.checkpoint_on(3), None);
         assert!(cluster.remaining() >= Some(TTL));
+    }
+}
+
+#[test]
+fn a_copy_resets_its_checkpoints_only_if_it_has_no_peers() {
+    for voters in [1, 3] {
+        let mut cluster = Cluster::new(voters, 0, 1 << 20);
+        grant_lease(&mut cluster, LEASE_CHECKPOINT_FORMAT, 100);
+        assert!(cluster.checkpoint_on(1).is_some());
+
+        cluster.before_start =
+            |wal, store, disk| reset_copied_checkpoints(wal, store, disk).unwrap();
+        cluster.restart(1);
+        cluster.before_start = |_, _, _| {};
+        cluster.restart(1);
+        cluster.idle_for(3000);
+        assert_eq!(cluster.remaining() > Some(TTL - 10), voters == 1);
     }
 }
 

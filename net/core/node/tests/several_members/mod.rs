@@ -105,6 +105,8 @@ struct Cluster {
     formats: BTreeMap<MemberId, u64>,
     /// The member to start with `force_new_cluster`.
     forced: Option<MemberId>,
+    /// What the host does with a member's files before it starts the node.
+    before_start: fn(&mut Wal, &Store, &mut SimulatedDisk),
     comparison_ticks: u64,
     auto_compaction: Option<AutoCompaction>,
     apply_bytes: u64,
@@ -177,7 +179,7 @@ fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
         ..WalOptions::new(identity)
     };
     let shortest = cluster.shortest_segment.unwrap_or(wal.segment_bytes);
-    let log = Wal::open_elastic(&mut disk, Path::new("/wal"), wal, shortest).unwrap();
+    let mut log = Wal::open_elastic(&mut disk, Path::new("/wal"), wal, shortest).unwrap();
     if device.read_file(Path::new("/pages")).is_none() {
         create_page_file(&mut disk, Path::new("/pages"), [1, id]).unwrap();
     }
@@ -197,6 +199,7 @@ fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
         },
     )
     .unwrap();
+    (cluster.before_start)(&mut log.wal, &opened.store, &mut disk);
     let space = Arc::clone(opened.store.space());
     let nonce = id << 32 | cluster.sequence;
     let mut options = options(cluster, id, nonce);
@@ -270,6 +273,7 @@ impl Cluster {
             encoder: Encoder::new(),
             formats: BTreeMap::new(),
             forced: None,
+            before_start: |_, _, _| {},
             comparison_ticks: 10,
             auto_compaction: None,
             apply_bytes: 64 << 20,

@@ -112,6 +112,11 @@ impl Member {
 
         // These steps read the WAL and the store as they were found, before the node takes them over.
         let forces_new_cluster = self.decide_force_new_cluster(&mut storage)?;
+        if is_first_start_here(self.directory()) {
+            let (wal, store) = (&mut storage.log.wal, &storage.store.store);
+            reeve_node::reset_copied_checkpoints(wal, store, &mut storage.disk)
+                .map_err(|error| self.node_failure(error))?;
+        }
         let store = &storage.store.store;
         let stored = self.hash_stored(&storage.store)?;
         let pager = Pager::start(store.space(), PAGE_LOADER_THREADS).map_err(FatalError::other)?;
@@ -131,13 +136,7 @@ impl Member {
                 wal: self.files.write_ahead_log().to_owned(),
             }),
         );
-        let mut started = started.map_err(|error| match error {
-            NodeError::Damage(damage) => FatalError::from(StorageError::Damaged {
-                path: self.files.pages(),
-                damage,
-            }),
-            error => FatalError::of_node(&error, &self.files.pages()),
-        })?;
+        let mut started = started.map_err(|error| self.node_failure(error))?;
 
         self.allow_downgrade(&started)?;
         let is_copy = self.detect_copy(&mut started.node);
@@ -163,6 +162,16 @@ impl Member {
             pager,
             kind,
         })
+    }
+
+    fn node_failure(&self, error: NodeError) -> FatalError {
+        match error {
+            NodeError::Damage(damage) => FatalError::from(StorageError::Damaged {
+                path: self.files.pages(),
+                damage,
+            }),
+            error => FatalError::of_node(&error, &self.files.pages()),
+        }
     }
 
     /// From here on the member may vote and acknowledge entries, so its ID must never be reused without this WAL.

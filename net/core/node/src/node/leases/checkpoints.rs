@@ -6,6 +6,7 @@
 //! - A new leader uses checkpoints only once it has applied the first entry of its term, because an earlier entry may reset one.
 //!   Requests for long leases wait until then, because an earlier entry may also set one.
 //! - No checkpoint follows an unapplied grant or revocation of its lease, because it could meet a new lease with the same ID.
+//! - A member whose log may have lost its tail resets all checkpoints before it starts (see `forcing`).
 
 use crate::Planted;
 use reeve_engine::command::{LeaseCheckpoint, MAX_LEASE_CHECKPOINTS};
@@ -43,8 +44,6 @@ pub(crate) struct LeaseCheckpoints {
     /// Whether this member writes checkpoints. It resets them in any case.
     pub(crate) is_enabled: bool,
     pub(crate) precision_ms: u64,
-    /// The log may have lost resets, because it was forced or copied.
-    pub(crate) are_stored_suspect: bool,
     election_ms: u64,
     leading: Option<Leading>,
     planted: Planted,
@@ -55,7 +54,6 @@ impl LeaseCheckpoints {
         LeaseCheckpoints {
             is_enabled: false,
             precision_ms: PRECISION_MS,
-            are_stored_suspect: options.force_new_cluster,
             election_ms: options.election_ms,
             leading: None,
             planted: options.planted,
@@ -86,10 +84,7 @@ impl LeaseCheckpoints {
         };
 
         let mut has_changed = !std::mem::replace(&mut leading.has_resumed, true);
-        if has_changed && std::mem::take(&mut self.are_stored_suspect) {
-            let has_checkpoint = |id: &i64| lessor.stored_checkpoint(*id).is_some();
-            (leading.resets_due).extend(lessor.ids().filter(has_checkpoint));
-        } else if has_changed {
+        if has_changed {
             lessor.resume_from_checkpoints(now_ms + self.election_ms);
         }
 
