@@ -224,6 +224,22 @@ fn a_shutdown_prefers_a_better_voter_that_has_just_started_but_not_one_that_lags
 }
 
 #[test]
+fn a_shutdown_avoids_a_better_voter_that_has_stopped_reporting_but_not_one_that_never_did() {
+    for (has_reported, successor) in [(true, 2), (false, 3)] {
+        let mut cluster = ranked(&[0, 1, 0], 1);
+        if has_reported {
+            cluster.idle_for(2000);
+            cluster.partitioned.insert(3);
+        } else {
+            cluster.drop_filters = KINDS.into_iter().map(|kind| (3, kind)).collect();
+        }
+        // Without writes, the silent voter does not lag.
+        cluster.idle_for(3000);
+        assert_eq!(cluster.shut_down_leader(), successor);
+    }
+}
+
+#[test]
 fn a_stalled_leader_prefers_the_better_rank() {
     for (ranks, successor) in [([0, 1, 0], 3), ([0, 0, 1], 2)] {
         let mut cluster = ranked(&ranks, 1);

@@ -384,11 +384,15 @@ impl Ranks {
         (raft.peers()).filter(|peer| !peer.learner && self.rank_of(peer.member) < self.host.rank)
     }
 
+    /// An election timeout can be shorter than the interval between two reports.
+    fn is_stale(&self, standing: &Standing) -> bool {
+        self.now_ms - standing.received_ms > self.timeout_ms.max(2 * POLL_INTERVAL_MS)
+    }
+
     /// What the voter itself has recently reported.
     fn reported_obstacle(&self, member: MemberId) -> Option<Obstacle> {
-        let is_recent =
-            |standing: &&Standing| self.now_ms - standing.received_ms <= self.timeout_ms;
-        let standing = self.term.standings.get(&member).filter(is_recent);
+        let standing = self.term.standings.get(&member);
+        let standing = standing.filter(|standing| !self.is_stale(standing));
         standing.map_or(Some(Obstacle::NoReport), |standing| {
             standing.report.obstacle
         })
@@ -425,10 +429,20 @@ impl Ranks {
         if !self.has_ranked_voter() {
             return 0;
         }
-        let is_unwell = matches!(
-            self.reported_obstacle(peer.member),
-            Some(Obstacle::ShuttingDown | Obstacle::DiskFull | Obstacle::Faulty | Obstacle::Behind)
-        );
+
+        // A voter that has never reported may run an earlier release, so only one that has stopped reporting is unwell.
+        let standing = self.term.standings.get(&peer.member);
+        let has_gone_silent = standing.is_some_and(|standing| self.is_stale(standing));
+        let is_unwell = has_gone_silent
+            || matches!(
+                self.reported_obstacle(peer.member),
+                Some(
+                    Obstacle::ShuttingDown
+                        | Obstacle::DiskFull
+                        | Obstacle::Faulty
+                        | Obstacle::Behind
+                )
+            );
         let has_failed = self.now_ms < self.backoffs.until_ms(peer.member);
         if is_unwell || has_failed || peer.matched < self.required_index {
             u64::MAX
