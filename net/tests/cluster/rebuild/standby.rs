@@ -9,7 +9,8 @@ use reeve_api::etcdserverpb::{
     lease_methods,
 };
 use reeve_testing::grpc::Client;
-use reeve_testing::{programs, run, scheduler};
+use reeve_testing::tier::{self, Tier};
+use reeve_testing::{programs, run, scheduler, wait_until};
 
 const TWO_LEARNERS: &str = "--max-learners=2";
 
@@ -79,6 +80,55 @@ fn a_self_repair_waits_for_other_repairs_but_not_for_a_standby() {
             .await
     });
     granted.expect("the repair has kept its lock");
+}
+
+/// Next to three voters, a learner can be added only while all three are connected.
+#[test]
+fn the_repair_of_a_standby_waits_for_a_missing_voter_without_the_lock() {
+    if !tier::includes(Tier::Ci) || !programs::only_for_reeve("standby::missing_voter") {
+        return;
+    }
+    let _permit = scheduler::shared();
+    let plan = Plan::new(3).without_proxies();
+    let mut cluster = plan.start_with(|_, launch| launch.argument(TWO_LEARNERS));
+    let endpoint = cluster.members[0].endpoint();
+    let launch = new_member(&cluster, 3).arguments(&["--self-repair", TWO_LEARNERS]);
+    let old_id = add(&endpoint, launch.peer_listen_port(), true).id;
+    let standby = cluster.start_member(launch);
+    let serving_standby = || {
+        let mut listed = run(members(&endpoint)).into_iter();
+        let found = listed.find(|member| member.is_learner && !member.name.is_empty());
+        found.map(|member| member.id)
+    };
+    wait_until!(PROMOTION_TIMEOUT, serving_standby().is_some(), "no standby");
+
+    cluster.members[2].terminate();
+    fence(&mut cluster.members[standby]);
+    // If the repair asked for the lock first, it would report this holder.
+    let id = i64::from_be_bytes(*b"repair\0\0");
+    let grant = LeaseGrantRequest { id, ttl: 3600 };
+    let _: LeaseGrantResponse = run(async {
+        let mut client = Client::connect(&endpoint).await;
+        let granted = client.call(lease_methods::LEASE_GRANT, &grant).await;
+        granted.expect("grant failed")
+    });
+    cluster.respawn(standby);
+    await_log(&mut cluster, standby, "only while 3 of the 3 other voters");
+    assert_eq!(serving_standby(), Some(old_id));
+
+    let _: LeaseRevokeResponse = run(async {
+        let mut client = Client::connect(&endpoint).await;
+        let revoke = LeaseRevokeRequest { id };
+        let revoked = client.call(lease_methods::LEASE_REVOKE, &revoke).await;
+        revoked.expect("revoke failed")
+    });
+    cluster.respawn(2);
+    wait_until!(
+        PROMOTION_TIMEOUT,
+        serving_standby().is_some_and(|id| id != old_id),
+        "{}",
+        cluster.printed()
+    );
 }
 
 /// The limit of the member that receives the addition counts, and not only that of the rebuilt one.

@@ -88,6 +88,11 @@ pub(crate) enum RebuildError {
         learners: String,
     },
     #[error(
+        "the cluster adds a member only while {needed} of the {voters} other voters are connected: start, rebuild or remove the \
+         missing ones first. Nothing was changed"
+    )]
+    TooFewVoters { needed: usize, voters: usize },
+    #[error(
         "learner {member:x} has not caught up yet, and may be another member's repair. If it will not start, remove it. Nothing \
          was changed"
     )]

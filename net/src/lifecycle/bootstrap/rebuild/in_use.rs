@@ -11,7 +11,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long the other members get to notice that the member's previous process has ended.
 pub(super) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The evidence that the member is running. This process does not listen on the member's URLs yet.
 #[derive(Debug, thiserror::Error)]
@@ -107,7 +107,7 @@ fn urls(member: &MemberRecord) -> impl Iterator<Item = Url> {
 }
 
 /// Whether another member's metrics list a connection to `member`.
-fn is_connected(text: &str, member: u64) -> bool {
+pub(super) fn is_connected(text: &str, member: u64) -> bool {
     let member = format!("{member:x}");
     metrics::lines(text, "etcd_network_active_peers")
         .any(|(labels, value)| value > 0.0 && metrics::label(labels, "Remote") == Some(&member))

@@ -7,6 +7,7 @@ use super::in_use;
 use crate::replica::peer::http::PeerClient;
 use reeve_doctor::{MAX_LEARNERS_METRIC, metrics};
 use reeve_node::MemberRecord;
+use std::time::Instant;
 
 fn others(members: &[MemberRecord], old: Option<u64>) -> impl Iterator<Item = &MemberRecord> {
     members.iter().filter(move |member| Some(member.id) != old)
@@ -43,6 +44,42 @@ pub(super) fn check_limit(
         count: learners.len(),
         learners: learners.join(", "),
     })
+}
+
+/// Fails unless enough voters are connected to each other for `--strict-reconfig-check`, which counts the new member as a voter that
+/// is down. A standby next to three voters therefore needs all three.
+pub(super) fn check_voters(
+    client: &PeerClient,
+    cluster: u64,
+    members: &[MemberRecord],
+    old: Option<u64>,
+) -> Result<(), RebuildError> {
+    let voters: Vec<_> = others(members, old)
+        .filter(|member| !member.learner)
+        .collect();
+    if voters.len() == 1 {
+        return Ok(());
+    }
+
+    let needed = voters.len().div_ceil(2) + 1;
+    let would_accept = |report: &String| {
+        let peers = (voters.iter()).filter(|voter| in_use::is_connected(report, voter.id));
+        // A release without reports is assumed to be connected.
+        report.is_empty() || peers.count() + 1 >= needed
+    };
+    let deadline = Instant::now() + in_use::DISCONNECT_TIMEOUT;
+    loop {
+        let reports =
+            (voters.iter()).filter_map(|voter| in_use::reported_metrics(client, cluster, voter));
+        if reports.filter(would_accept).count() >= needed {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            let voters = voters.len();
+            return Err(RebuildError::TooFewVoters { needed, voters });
+        }
+        std::thread::sleep(in_use::POLL_INTERVAL);
+    }
 }
 
 /// The lowest `--max-learners` that the other voters report. Releases up to 0.6.0 do not report it.

@@ -77,10 +77,7 @@ fn rebuild_for(
     let directory = DataDirectory::open(&data, wal)?;
     let config = &with_known_peer_url(config, directory.member());
     let previous = PreviousIdentity::read(&data, &directory);
-    let peer_client = PeerClient {
-        timeout: JOIN_TIMEOUT,
-        credentials: Credentials::for_peers(config).map_err(RebuildError::Settings)?,
-    };
+    let peer_client = peer_client(config)?;
     let remote = fetch(&peer_client, &peer_urls(config, previous.peers())?, true)
         .map_err(|error| RebuildError::NoPeerResponds { error })?;
     let own_urls = url_strings(&config.initial_advertise_peer_urls);
@@ -116,6 +113,10 @@ fn rebuild_for(
     // Until this member's learner exists, only the lock shows its repair to another member.
     let mut _repair_lock = None;
     if unstarted_learner.is_none() {
+        // This precedes the lock, because the missing voter may need the lock for its own repair.
+        if config.strict_reconfig_check {
+            learners::check_voters(&peer_client, remote.id, &members, summary.old)?;
+        }
         if initiator == Initiator::Member {
             _repair_lock = others.lock_repairs()?;
             learners::check_none_catches_up(&others.members()?, summary.old)?;
@@ -139,6 +140,13 @@ fn rebuild_for(
     let (member, peers) = others.replace_member(member_to_remove)?;
     let quarantined_paths = commit(&layout, plan, member, peers)?;
     Ok(summary.rebuilt_message(member, &quarantined_paths))
+}
+
+fn peer_client(config: &Config) -> Result<PeerClient, RebuildError> {
+    Ok(PeerClient {
+        timeout: JOIN_TIMEOUT,
+        credentials: Credentials::for_peers(config).map_err(RebuildError::Settings)?,
+    })
 }
 
 /// `store_bytes` is the size in use of the other members' stores.
