@@ -120,7 +120,7 @@ impl Findings {
             self.add(
                 Severity::Problem,
                 text,
-                "Bring the missing member back or replace it.",
+                "Bring the missing member back, or remove it and then add a new one.",
             );
         } else if all == 1 {
             let text =
@@ -175,7 +175,7 @@ impl Findings {
             ),
             Ok(AlarmType::Corrupt) => (
                 format!("{member} has a CORRUPT alarm: its data differs from the other members'"),
-                "Rebuild the member (`reeve rebuild`) or replace it (`reevectl member replace`), then run `reevectl alarm disarm`.",
+                "Rebuild the member (`reeve rebuild`), or remove it and add a new one, then run `reevectl alarm disarm`.",
             ),
             _ => (format!("{member} has raised an alarm"), "See its log."),
         };
@@ -204,7 +204,7 @@ impl Findings {
                 let advice = if is_catching_up {
                     "A new member serves clients only once it has caught up."
                 } else {
-                    "Restart it, or replace it with `reevectl member replace`."
+                    "Restart it. If it is lost, run `reevectl member remove` first, and then add a new member with `reevectl member add --learner`."
                 };
                 return self.add(Severity::Problem, text, advice);
             }

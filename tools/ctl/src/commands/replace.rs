@@ -5,7 +5,7 @@
 
 use super::member::{cluster_variables, urls};
 use super::{Context, endpoint};
-use crate::client::Client;
+use crate::client::{BULK_RETRY_TIMEOUT, Client};
 use crate::failure::Failure;
 use crate::go_text::readable;
 use crate::options::Replace;
@@ -13,7 +13,7 @@ use crate::output::{print, print_stderr};
 use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
 use reeve_cli::join_all;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// The interval between polls of the cluster.
@@ -22,17 +22,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The waiting message is repeated after this many polls.
 const POLLS_PER_REMINDER: u32 = 60;
 
+/// How long an addition is retried. A voter counts as connected five seconds after its start, so a longer refusal means that one is down.
+const ADDITION_TIMEOUT: Duration = Duration::from_secs(15);
+
+const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
+
 /// etcd's errors for membership changes that may succeed later.
 const TRANSIENT_ERRORS: [&str; 4] = [
     "etcdserver: can only promote a learner member which is in sync with leader",
-    "etcdserver: unhealthy cluster",
+    UNHEALTHY,
     "etcdserver: re-configuration failed due to not enough started members",
     "etcdserver: leader changed",
 ];
 
 pub(super) async fn replace(context: &Context, replace: &Replace) -> Result<(), Failure> {
     let new_urls = urls(&replace.peer_urls)?;
-    let (client, _) = context.connect().await?;
+    let (client, _) = context.connect_retrying(BULK_RETRY_TIMEOUT).await?;
     let members = list(&client).await?;
     let new = members
         .iter()
@@ -53,7 +58,7 @@ pub(super) async fn replace(context: &Context, replace: &Replace) -> Result<(), 
             print(format!("Member {:x} was already added: resuming", new.id));
             new.id
         }
-        (Some(_), None) => add(&client, replace, new_urls).await?,
+        (Some(old), None) => add(&client, replace, old, new_urls).await?,
     };
 
     // Without the old member, its role is unknown. A further voter is useful only next to an even number of them.
@@ -119,12 +124,19 @@ fn describe_member(member: &pb::Member) -> String {
     }
 }
 
-async fn add(client: &Client, replace: &Replace, urls: Vec<String>) -> Result<u64, Failure> {
+async fn add(
+    client: &Client,
+    replace: &Replace,
+    old: &pb::Member,
+    urls: Vec<String>,
+) -> Result<u64, Failure> {
     let request = pb::MemberAddRequest {
         peer_ur_ls: urls,
         is_learner: true,
     };
-    let response = match change_membership(client, cluster_methods::MEMBER_ADD, &request).await {
+    let path = cluster_methods::MEMBER_ADD;
+    let response = match change_membership(client, path, &request, ADDITION_TIMEOUT).await {
+        Err(failure) if failure.text.contains(UNHEALTHY) => return Err(too_few_voters(old)),
         Err(failure) if failure.text.contains("too many learner members") => {
             return Err(Failure::error(
                 "the new member joins as a learner, but --max-learners leaves no place for it: remove a learner first, or restart \
@@ -145,19 +157,39 @@ async fn add(client: &Client, replace: &Replace, urls: Vec<String>) -> Result<u6
     Ok(id)
 }
 
-/// Sends a membership change, retrying until the cluster allows it.
+/// A removal cannot be undone, and the old member may only be restarting, so the operator decides.
+fn too_few_voters(old: &pb::Member) -> Failure {
+    let refusal = format!(
+        "too few voters are connected to add a member ({UNHEALTHY}). Nothing was changed. Start the voters that `reevectl doctor` \
+         reports as unreachable, and run this command again"
+    );
+    if old.is_learner {
+        return Failure::error(refusal);
+    }
+    Failure::error(format!(
+        "{refusal}. If {} is lost, run `reevectl member remove {:x}` instead, then add the new member with \
+         `reevectl member add --learner`, start it and promote it",
+        describe_member(old),
+        old.id
+    ))
+}
+
+/// Sends a membership change, and retries it for `timeout` while the cluster does not allow it.
 async fn change_membership(
     client: &Client,
     path: &'static str,
     request: &impl Message,
+    timeout: Duration,
 ) -> Result<crate::response::RawResponse, Failure> {
+    let deadline = Instant::now() + timeout;
     let mut polls = 0_u32;
     loop {
         match client.try_call(path, request).await {
             Err(status)
-                if TRANSIENT_ERRORS
-                    .iter()
-                    .any(|error| status.message().starts_with(error)) =>
+                if Instant::now() < deadline
+                    && TRANSIENT_ERRORS
+                        .iter()
+                        .any(|error| status.message().starts_with(error)) =>
             {
                 if polls.is_multiple_of(POLLS_PER_REMINDER) {
                     print_stderr(&format!("Waiting: {}", status.message()));
@@ -301,7 +333,8 @@ async fn remove(
     }
     let client = Client::new(&context.globals, &urls).await?;
     let request = pb::MemberRemoveRequest { id: old.id };
-    change_membership(&client, cluster_methods::MEMBER_REMOVE, &request).await?;
+    let path = cluster_methods::MEMBER_REMOVE;
+    change_membership(&client, path, &request, BULK_RETRY_TIMEOUT).await?;
     print(format!(
         "Removed {}: replacement complete",
         describe_member(old)

@@ -99,6 +99,44 @@ fn member_replace_keeps_a_standby_a_learner_and_needs_a_place() {
     }
 }
 
+#[test]
+fn the_advice_for_a_dead_voter_works() {
+    if !reeve_testing::tier::includes(reeve_testing::tier::Tier::Ci) {
+        return;
+    }
+    for program in programs().iter().filter(|program| program.name != "etcd") {
+        let peers = ["m1", "m2", "m3"].map(|name| (name, free_url()));
+        let cluster = (peers.each_ref().map(|(name, url)| format!("{name}={url}"))).join(",");
+        let servers = peers.map(|(name, url)| {
+            let launch = program.member(name, &url, &cluster);
+            Server::spawn(launch.argument("--strict-reconfig-check=true"))
+        });
+        servers.iter().for_each(Server::wait);
+        let [first, _second, dead] = servers;
+        drop(dead);
+        let list = || first.run(&["member", "list"]).stdout;
+        reeve_testing::wait_until!(TIMEOUT, list().contains(", m3, "), "no leader");
+
+        let advice = first.run(&["doctor"]).stdout;
+        assert!(
+            advice.contains("`reevectl member remove` first"),
+            "{advice}"
+        );
+        let urls = format!("--peer-urls={}", free_url());
+        let mut replace =
+            Running::start(&mut first.command(&["member", "replace", "m3", "m4", &urls]));
+        let refused = replace.finish(3 * TIMEOUT);
+        assert_eq!(refused.code, Some(1), "{refused:?}");
+        assert_eq!(list().lines().count(), 3);
+
+        let mut quoted = refused.stderr.split('`');
+        let id = quoted.find_map(|text| text.strip_prefix("reevectl member remove "));
+        first.ctl(&format!("member remove {}", id.unwrap()));
+        first.ctl(&format!("member add m4 --learner {urls}"));
+        assert!(!list().contains(", m3, "));
+    }
+}
+
 /// Starts m1, and m2 as a learner that advertises the URL of another cluster. Also returns m2's `--peer-urls` flag.
 fn misadvertised_learner(program: &Program) -> ([Server; 3], String) {
     let (first, other) = (Server::start(program), Server::start(program));
