@@ -13,7 +13,6 @@ use reeve_api::etcdserverpb::{
     TxnRequest, TxnResponse, kv_methods, maintenance_methods,
 };
 use reeve_testing::grpc::Client;
-use reeve_testing::http1::Http;
 use reeve_testing::random::incompressible;
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::{programs, run, scheduler, wait_until};
@@ -126,13 +125,6 @@ fn requests_of(volume: &Volume, action: impl FnOnce()) -> usize {
     completed() - before
 }
 
-fn metric(server: &Server, name: &str) -> u64 {
-    let response = Http::connect(&server.endpoint()).request("GET", "/metrics", &[], "");
-    let mut samples = response.body.lines();
-    let value = samples.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.unwrap().parse::<f64>().unwrap() as u64
-}
-
 /// Takes each operation's name, requests and budget. Without any request, the data was not cold.
 #[track_caller]
 fn assert_budgets(counts: &[(&str, usize, usize)]) {
@@ -190,7 +182,7 @@ fn start_and_list(
         run(list(restarted.endpoint(), keys));
         wait_until!(
             QUIET_TIMEOUT,
-            metric(&restarted, "reeve_warm_up_remaining_bytes") == 0,
+            restarted.metric("reeve_warm_up_remaining_bytes") == 0,
             "the warm-up does not end"
         );
     });
@@ -230,23 +222,27 @@ fn a_large_store_is_read_by_extents_whether_or_not_it_fits_in_memory() {
         .start();
 
     let small = (0..300).map(|number| format!("small/{number:03}"));
-    let large = (0..15).map(|number| format!("large/{number}"));
-    // The large values are contiguous in a new file, and keep the small ones out of the read-ahead of its meta pages.
+    let large = (0..35).map(|number| format!("large/{number:02}"));
+    // The large values are contiguous in a new file. The first 20 keep all others out of the read-ahead of its meta pages.
     run(put_all(server.endpoint(), large.clone().collect(), 200_000));
     run(put_all(server.endpoint(), small.clone().collect(), 700));
     run(fill_and_age(server.endpoint(), KEYS));
 
     reboot(&volume, &mut server);
-    let misses = metric(&server, "reeve_page_misses_total");
+    let misses = server.metric("reeve_page_misses_total");
     let mut counts = vec![
         (
             "one page",
             median_of_gets(&volume, &server, small.step_by(20)),
             1,
         ),
-        ("200 KB", median_of_gets(&volume, &server, large), 4),
+        (
+            "200 KB",
+            median_of_gets(&volume, &server, large.skip(20).rev()),
+            4,
+        ),
     ];
-    assert!(metric(&server, "reeve_page_misses_total") > misses);
+    assert!(server.metric("reeve_page_misses_total") > misses);
 
     let mut scan = |name, action: &dyn Fn(String)| {
         reboot(&volume, &mut server);
