@@ -39,7 +39,10 @@ impl Client<'_> {
     pub fn members(&self, count: usize) -> String {
         wait::until_ok(TIMEOUT, || {
             let list = self.run("member list");
-            let is_voter = |line: &&str| line.contains(", started, ") && line.ends_with("false");
+            // A founding member has its name, and so counts as started, before it has published its client URLs.
+            let is_voter = |line: &&str| {
+                line.contains(", started, ") && line.ends_with("false") && !line.contains(", , ")
+            };
             let is_complete = list.lines().filter(is_voter).count() == count;
             if is_complete { Ok(list) } else { Err(list) }
         })
