@@ -220,12 +220,7 @@ impl Options {
         base.faults.defragmentation = every(&mut Random::new(seed ^ 0x10c4), 500, 6 * SECOND);
         base.faults.link_reset = every(&mut Random::new(seed ^ 0x2e5e), 500, 3 * SECOND);
         if base.has_lease_checkpoints {
-            base.traffic.holders = 16;
-            // Checkpoints need terms that last for seconds.
-            base.faults.depose_permille = 0;
-            base.faults.crash_during_io *= 4;
-            base.faults.crash *= 4;
-            base.faults.partition *= 4;
+            base.favor_lease_checkpoints();
         }
         match seed % 4 {
             0 => base.with_frequent_elections(r).with_only_elections(r),
@@ -233,6 +228,15 @@ impl Options {
             _ if seed % 8 == 7 => base.with_slow_receivers(r),
             _ => base,
         }
+    }
+
+    /// Checkpoints need many leases, and terms that last for seconds.
+    fn favor_lease_checkpoints(&mut self) {
+        self.traffic.holders = 16;
+        self.faults.depose_permille = 0;
+        self.faults.crash_during_io *= 4;
+        self.faults.crash *= 4;
+        self.faults.partition *= 4;
     }
 
     /// A cluster without random faults, with the server's default timers and up to 1 ms for a message or an fsync.
