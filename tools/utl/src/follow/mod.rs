@@ -212,7 +212,7 @@ impl Staging {
             report.info("fetching a snapshot");
             source.snapshot(&path).await?;
             // The snapshot's presence marks the import as incomplete, so it must be durable before the import starts.
-            files::sync_parent(&path).map_err(Failure::from)?;
+            files::sync_parent(&path)?;
         }
         let opened = SnapshotFile::open(&path);
         let checked = opened.and_then(|file| file.check_hash().map(|()| file));
