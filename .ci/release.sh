@@ -63,6 +63,8 @@ release_power_cuts() {
     prepare_release_tests
     use_packaged_server
     run_program reeve-net.cluster power_loss::
+    # Members on one host are too close for it to turn itself on.
+    REEVE_FOLLOWER_COMMIT=always run_program reeve-net.cluster power_loss::a_cluster
 }
 
 release_memory() {
