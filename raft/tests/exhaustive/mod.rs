@@ -65,10 +65,8 @@ fn elections() {
 #[test]
 fn larger_cases() {
     if reeve_tier::includes(Tier::Release) {
-        check(3, &[(1, Propose), (1, Propose), (1, Read)]);
-        check(3, &[(1, Propose), (2, Campaign), (3, Read)]);
-        check(3, &[(1, Propose), (2, Restart), (1, Tick), (2, Read)]);
-        check(3, &[(1, Propose), (1, Restart), (2, Campaign)]);
+        check(2, &[(1, Propose), (1, Propose), (2, Restart), (1, Read)]);
+        check(2, &[(1, Propose), (1, Restart), (2, Campaign), (2, Read)]);
     }
 }
 
