@@ -155,9 +155,11 @@ fn doctor_suggests_a_rank_and_explains_a_wait() {
     let launch = cluster.members[FAR].launch();
     cluster.members[FAR] = launch.argument("--leader-rank=1").start();
     await_finding(&cluster, "leader ranks: ");
-    cluster.make_leader(FAR);
-    await_finding(
-        &cluster,
-        "rank: an operator has moved the leader; the wait ends in ",
-    );
+
+    // The move holds only once the leader has heard of the new rank, which can take a second.
+    let mut is_held = || {
+        cluster.make_leader(FAR);
+        doctor(&cluster).contains("rank: an operator has moved the leader; the wait ends in ")
+    };
+    wait_until!(WAIT_TIMEOUT, is_held(), "the move does not hold");
 }
