@@ -53,7 +53,7 @@ fn check_writable(directory: &Path) -> io::Result<()> {
     // An fsync of the directory needs read permission.
     let access = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
     let check = |flags| accessat(CWD, directory, access, flags);
-    // Where a seccomp filter forbids `faccessat2`, the real user stands in for the effective one.
+    // Where a seccomp filter forbids `faccessat2`, check the real user instead of the effective one.
     match (!Optional::EffectiveAccess.is_fatal()).then(|| check(AtFlags::EACCESS)) {
         None | Some(Err(rustix::io::Errno::PERM)) => Ok(check(AtFlags::empty())?),
         Some(result) => Ok(result?),

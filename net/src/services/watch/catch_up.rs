@@ -3,8 +3,8 @@
 use super::deliveries::{Deliveries, LOW_MEMORY_BYTES};
 use super::hub::{CatchUp, Hub, ScanResult, ScanWatcher, Scratch};
 use super::index::WatcherNumber;
-use super::patience::Patience;
 use super::previous::read_previous;
+use super::wait_budget::WaitBudget;
 use crate::replica::sequencer::Failure;
 use crate::runtime::budget::budget;
 use crate::runtime::planted::{Bug, is_planted};
@@ -42,7 +42,7 @@ const BYTES_PER_WATCHER: usize = 1024;
 const LIVE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A scan that is set aside lets further watchers leave whenever it has waited this long for pages that they do not need.
-const ASIDE_PATIENCE: Duration = Duration::from_millis(50);
+const ASIDE_WAIT_BUDGET: Duration = Duration::from_millis(50);
 
 /// The cancel reason for a watch whose history is corrupt. It is etcd's text for a corrupt store.
 const CORRUPT: &str = "etcdserver: corrupt cluster";
@@ -55,7 +55,7 @@ pub(super) async fn catch_up(hub: &Rc<Hub>, scratch: &mut Scratch) -> bool {
     };
 
     let mut scan = Scan::new(hub, catch_up);
-    let mut patience = Patience::default();
+    let mut wait_budget = WaitBudget::default();
     let mut delivered_at = Instant::now();
     loop {
         if delivered_at.elapsed() >= LIVE_INTERVAL {
@@ -63,7 +63,7 @@ pub(super) async fn catch_up(hub: &Rc<Hub>, scratch: &mut Scratch) -> bool {
             delivered_at = Instant::now();
         }
 
-        match scan.step(&mut patience).await {
+        match scan.step(&mut wait_budget).await {
             Progress::Continues => yield_if_needed().await,
             Progress::Waits => {
                 scan.set_aside(hub);
@@ -76,13 +76,13 @@ pub(super) async fn catch_up(hub: &Rc<Hub>, scratch: &mut Scratch) -> bool {
 }
 
 async fn continue_aside(hub: Rc<Hub>, mut scan: Scan) {
-    let mut patience = Patience(ASIDE_PATIENCE);
+    let mut wait_budget = WaitBudget(ASIDE_WAIT_BUDGET);
     let end = loop {
-        match scan.step(&mut patience).await {
+        match scan.step(&mut wait_budget).await {
             Progress::Continues => yield_if_needed().await,
             Progress::Waits => {
                 scan.set_aside(&hub);
-                patience = Patience(ASIDE_PATIENCE);
+                wait_budget = WaitBudget(ASIDE_WAIT_BUDGET);
             }
             Progress::Ended(end) => break end,
         }
@@ -95,7 +95,7 @@ async fn continue_aside(hub: Rc<Hub>, mut scan: Scan) {
 /// The state of a scan after a step.
 enum Progress {
     Continues,
-    /// A page load has outlasted the patience. The next step waits for the same load.
+    /// A page load has outlasted the wait budget. The next step waits for the same load.
     Waits,
     Ended(End),
 }
@@ -146,11 +146,11 @@ impl Scan {
     ///
     /// After a load, the scan resumes at the event that needed it. It must not restart, because in a large store the pages of all
     /// events may never be in memory at the same time.
-    async fn step(&mut self, patience: &mut Patience) -> Progress {
+    async fn step(&mut self, wait_budget: &mut WaitBudget) -> Progress {
         let Some(load) = &mut self.load else {
             return self.run_slice();
         };
-        match patience.wait_for(&mut load.pages).await {
+        match wait_budget.wait_for(&mut load.pages).await {
             None => Progress::Waits,
             Some(Ok(())) => {
                 self.load = None;

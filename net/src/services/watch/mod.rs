@@ -10,11 +10,11 @@ mod internal;
 mod lagging;
 mod numbered;
 mod outbox;
-mod patience;
 mod previous;
 mod response;
 mod send_timer;
 mod streamed;
+mod wait_budget;
 mod watcher;
 
 pub(crate) use hub::Hub;

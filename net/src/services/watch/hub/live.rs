@@ -12,10 +12,10 @@ use crate::services::watch::deliveries::LOW_MEMORY_BYTES;
 use crate::services::watch::index::WatcherNumber;
 use crate::services::watch::lagging::WATCHERS_PER_SCAN;
 use crate::services::watch::outbox::Sink;
-use crate::services::watch::patience::Patience;
 use crate::services::watch::previous::read_previous;
 use crate::services::watch::response::{Head, event_length, put_event};
 use crate::services::watch::send_timer::SendTimer;
+use crate::services::watch::wait_budget::WaitBudget;
 use crate::services::watch::watcher::{WatchOptions, Watcher};
 use bytes::Bytes;
 use reeve_engine::mvcc::{Event, Events, LazyEvent, State};
@@ -27,7 +27,7 @@ const BATCHES_PER_READ: usize = 64;
 #[derive(Default)]
 pub(in super::super) struct Scratch {
     /// What is left of it in the current call of [`Hub::deliver_live`].
-    patience: Patience,
+    wait_budget: WaitBudget,
     /// The live watchers that match the current event.
     matched: Vec<(WatcherNumber, WatchOptions)>,
     /// The current event's encoded `prev_kv` field, if any matching watcher wants it.
@@ -83,7 +83,7 @@ impl Hub {
         };
         let is_full = unread.batches.len() == BATCHES_PER_READ;
 
-        scratch.patience = Patience::default();
+        scratch.wait_budget = WaitBudget::default();
         for batch in unread.batches {
             self.deliver_batch(&batch, scratch).await;
             let state = &mut *self.state.borrow_mut();
@@ -210,7 +210,7 @@ impl Hub {
             let Err(error) = outcome else {
                 return Ok(());
             };
-            match scratch.patience.wait_for(store.resolve(error)).await {
+            match scratch.wait_budget.wait_for(store.resolve(error)).await {
                 Some(loaded) => loaded.map_err(|_| Undeliverable)?,
                 None => break,
             }

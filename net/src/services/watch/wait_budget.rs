@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 
 /// The delivery task serves all watchers of a reactor. It waits this long for a few quick loads, because no compaction can
 /// cancel a watcher that stays live.
-const DELIVERY_PATIENCE: Duration = Duration::from_millis(10);
+const DELIVERY_WAIT_BUDGET: Duration = Duration::from_millis(10);
 
 /// The time that is left for page loads.
-pub(super) struct Patience(pub(super) Duration);
+pub(super) struct WaitBudget(pub(super) Duration);
 
-impl Default for Patience {
+impl Default for WaitBudget {
     fn default() -> Self {
-        Patience(DELIVERY_PATIENCE)
+        WaitBudget(DELIVERY_WAIT_BUDGET)
     }
 }
 
-impl Patience {
+impl WaitBudget {
     /// Awaits `load`. Returns `None` if the time runs out first.
     pub(super) async fn wait_for<T>(&mut self, load: impl Future<Output = T>) -> Option<T> {
         let started_at = Instant::now();
