@@ -129,6 +129,10 @@ impl Forwarding {
 
     /// Groups the waiting commands, which are sent in `term`.
     pub(crate) fn take_groups(&mut self, term: u64) -> Vec<Group> {
+        if self.waiting.is_empty() && self.stamped.is_none() {
+            return Vec::new();
+        }
+
         let waiting = std::mem::take(&mut self.waiting);
         let mut groups = self.split(waiting, term);
         if let Some((stamp, commands)) = self.stamped.take() {

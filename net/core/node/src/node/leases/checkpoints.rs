@@ -89,8 +89,10 @@ impl LeaseCheckpoints {
         }
 
         let entries = &mut leading.pending_entries;
-        let applied = entries.partition_point(|(index, _)| *index <= applied_index);
-        for (index, ids) in entries.drain(..applied) {
+        while let Some(&(index, _)) = entries.front()
+            && index <= applied_index
+            && let Some((_, ids)) = entries.pop_front()
+        {
             for id in ids {
                 if leading
                     .pending

@@ -299,6 +299,10 @@ impl LeaseRequests {
         now_ms: u64,
         turn: &mut Turn,
     ) {
+        if self.is_idle() {
+            return;
+        }
+
         self.deliver_responses(turn);
         if !raft.is_leader() {
             if let Some(leader) = raft.leader() {
@@ -313,6 +317,16 @@ impl LeaseRequests {
             self.process(raft, lessor, checkpoints, now_ms);
         }
         self.is_stamp_query_due = false;
+    }
+
+    /// Whether [`Self::start`] has nothing to do, as in most turns.
+    fn is_idle(&self) -> bool {
+        self.leader_responses.is_empty()
+            && self.unsent.is_empty()
+            && self.leader_queue.is_empty()
+            && self.refusals.is_empty()
+            && !self.is_stamp_query_due
+            && !self.has_changed
     }
 
     fn forward(&mut self, leader: MemberId, raft: &Raft, turn: &mut Turn) {
@@ -477,6 +491,10 @@ impl LeaseRequests {
         now_ms: u64,
         turn: &mut Turn,
     ) {
+        if answerable.is_empty() {
+            return;
+        }
+
         let mut responses: BTreeMap<MemberId, Vec<(u64, LeaseResponse)>> = BTreeMap::new();
         for pending in answerable {
             let Some(response) = self.response(lessor, pending, now_ms) else {
