@@ -7,20 +7,11 @@ use reeve_client::human_bytes;
 
 const WARM_UP_REMAINING: &str = "reeve_warm_up_remaining_bytes";
 const WARM_UP_LIMIT: &str = "reeve_warm_up_limit_bytes";
-const MISSES: &str = "reeve_page_misses_total";
 const READ_WAIT: &str = "reeve_recent_page_read_wait_seconds";
 const APPLY_WAIT: &str = "reeve_recent_apply_wait_seconds";
 
 /// The metrics that these checks use.
-pub(crate) const METRICS: [&str; 5] = [
-    WARM_UP_REMAINING,
-    WARM_UP_LIMIT,
-    MISSES,
-    READ_WAIT,
-    APPLY_WAIT,
-];
-
-const PAGE_BYTES: f64 = 8192.0;
+pub(crate) const METRICS: [&str; 4] = [WARM_UP_REMAINING, WARM_UP_LIMIT, READ_WAIT, APPLY_WAIT];
 
 /// Shorter total waits in a minute are not reported.
 const MIN_WAIT_SECONDS: f64 = 1.0;
@@ -99,14 +90,13 @@ fn misses(name: &str, text: &str, used_bytes: f64) -> Option<Finding> {
             format!("the store of {name} ({size}) does not fit in its memory"),
             "For the lowest latency, keep the size in use below three quarters of its memory limit. Add memory or compact, or else use a disk with more read IOPS.",
         )
-    } else if metrics::value(text, MISSES)? * PAGE_BYTES > 2.0 * used_bytes {
-        // A warm-up cannot explain this many misses.
-        (
-            format!("the store of {name} ({size}) has not stayed in the page cache"),
-            "Give it more memory, or move other processes off its host.",
-        )
     } else {
-        return None;
+        (
+            format!(
+                "the store of {name} ({size}) fits in its memory, but parts of it were not in the page cache"
+            ),
+            "That is normal after a start or a raised memory limit, until those parts have been read. Otherwise, give it more memory, or move other processes off its host.",
+        )
     };
 
     Some(Finding {
@@ -126,7 +116,7 @@ mod tests {
     /// The findings for a store of 1 GB whose reads have waited for 2 s. The samples in `changed` take precedence.
     fn found(changed: &str) -> Vec<String> {
         let text = format!(
-            "{changed}\n{WARM_UP_REMAINING} 0\n{WARM_UP_LIMIT} 2e9\n{MISSES} 1000\n{READ_WAIT} 2\n\
+            "{changed}\n{WARM_UP_REMAINING} 0\n{WARM_UP_LIMIT} 2e9\n{READ_WAIT} 2\n\
              {APPLY_WAIT}{{reason=\"pages\"}} 0.1\n{APPLY_WAIT}{{reason=\"backlog\"}} 50\n"
         );
         let member = Member {
@@ -152,9 +142,9 @@ mod tests {
                 1e8,
                 "its memory: in the last minute, writes have waited for the disk for 0.1 s, and reads for 2.0 s",
             ),
-            (MISSES, 1e6, "has not stayed in the page cache"),
+            (WARM_UP_LIMIT, 2e9, "fits in its memory, but"),
             (
-                &format!("{APPLY_WAIT}{{reason=\"sweep\"}}"),
+                &format!("{READ_WAIT} 0\n{APPLY_WAIT}{{reason=\"sweep\"}}"),
                 12.0,
                 "the writes of m1 have waited for the compaction sweep for 12 s",
             ),
@@ -165,9 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_past_warm_up_and_a_large_store_without_recent_misses_are_not_reported() {
-        assert!(found("").is_empty());
-        let quiet = format!("{WARM_UP_LIMIT} 1e8\n{MISSES} 1e9\n{READ_WAIT} 0");
-        assert!(found(&quiet).is_empty());
+    fn a_large_store_without_recent_waits_is_not_reported() {
+        assert!(found(&format!("{WARM_UP_LIMIT} 1e8\n{READ_WAIT} 0")).is_empty());
     }
 }
