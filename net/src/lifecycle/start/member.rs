@@ -6,12 +6,12 @@ mod handover;
 mod node;
 mod peer_checks;
 mod readiness;
+mod replay_prefetch;
 mod sequencer;
 mod services;
 #[cfg(feature = "simulation")]
 mod simulated;
 mod v2;
-mod warm_up;
 
 use super::control::Control;
 use super::launch::{

@@ -1,6 +1,6 @@
 //! Recovers the node from disk at startup.
 
-use super::warm_up::warm_up;
+use super::replay_prefetch::prefetch_for_replay;
 use super::{Member, random};
 use crate::lifecycle::bootstrap::{command_format, has_origin, is_first_start_here, record_origin};
 use crate::metrics::TimedDisk;
@@ -146,7 +146,7 @@ impl Member {
         started.node.limit_responses(response_limit);
         started.node.follow_load(self.config.log_retention());
 
-        warm_up(&mut started);
+        prefetch_for_replay(&mut started);
         if let Some(stored) = stored {
             self.check_with_peers(&started.node, &stored)?;
         }

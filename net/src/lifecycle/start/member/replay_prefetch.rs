@@ -37,7 +37,7 @@ const MAX_THREADS: usize = 4;
 
 /// Starts prefetching for the commands to be replayed. The threads exit when they are done. In a single-member cluster this waits
 /// for the first window. A member with peers does not wait, because it must respond to them immediately.
-pub(super) fn warm_up(started: &mut Started<TimedDisk>) {
+pub(super) fn prefetch_for_replay(started: &mut Started<TimedDisk>) {
     let commands = std::mem::take(&mut started.commands_to_apply);
     if commands.len() < MIN_COMMANDS {
         return;
@@ -88,7 +88,7 @@ fn prefetch_in_parallel(started: &Started<TimedDisk>, keys: &[Bytes], threads: u
 }
 
 fn thread() -> std::thread::Builder {
-    std::thread::Builder::new().name("warm-up".to_owned())
+    std::thread::Builder::new().name("replay-prefetch".to_owned())
 }
 
 /// The keys that these commands will read, sorted.
