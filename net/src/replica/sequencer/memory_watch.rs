@@ -63,7 +63,7 @@ impl MemoryWatch {
             "previous-bytes" => previous.unwrap_or(0),
             "limit-bytes" => bytes,
             "unchanged-until-restart" => "the number of reactors, the allocator's mode, the buffer of watch events, the spare page buffers, the snapshot window and the WAL's size",
-            "unchanged-until-reconnect" => "the base windows and socket buffers of client connections",
+            "unchanged-until-reconnect" => "the windows and socket buffers of client connections",
         );
     }
 }
