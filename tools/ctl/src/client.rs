@@ -42,6 +42,15 @@ impl Client {
         Ok(Client(client))
     }
 
+    /// Like [`Client::new`], for the URLs of one member. It may be down, so the connection timeout is short, and it may be a learner.
+    pub(crate) async fn for_member(globals: &Globals, urls: &[String]) -> Result<Self, Failure> {
+        let client = Client::before_login(globals, urls)?.0;
+        let client = client.with_connect_timeout(globals.dial_timeout.0);
+        let voters = Client::before_login(globals, &globals.endpoints)?.0;
+        client.log_in_or_ask(&voters).await.map_err(login_failure)?;
+        Ok(Client(client))
+    }
+
     /// A client that logs in with its first request.
     pub(crate) fn before_login(globals: &Globals, endpoints: &[String]) -> Result<Self, Failure> {
         globals.check_files()?;
@@ -81,11 +90,6 @@ impl Client {
             Some(_) => self,
             None => self.without_timeout(),
         }
-    }
-
-    /// Shortens the connection timeout, for probing a server that may be down.
-    pub(crate) fn with_connect_timeout(self, timeout: Duration) -> Self {
-        Client(self.0.with_connect_timeout(timeout))
     }
 
     /// Returns a client with the same credentials and its own connections.
@@ -158,7 +162,7 @@ impl From<client::Client> for Client {
     }
 }
 
-fn login_failure(status: Status) -> Failure {
+pub(crate) fn login_failure(status: Status) -> Failure {
     Failure::from(status).into_connection_error()
 }
 

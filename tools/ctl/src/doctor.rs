@@ -10,14 +10,17 @@ pub(crate) use http::Http;
 pub(crate) use reeve_doctor::metrics::value as metric;
 pub(crate) use survey::read_pages;
 
+use crate::client::{Client, login_failure};
 use crate::colour::{Colour, Paint};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::go_json::{OrderedObject, escaped};
 use crate::options::{Doctor, Format};
 use crate::output::{Text, columns, print};
+use reeve_cli::client::is_unavailable;
 use reeve_cli::human_bytes;
 use reeve_doctor::{ClusterState, Finding, Member, Severity, metrics, reported};
+use tonic::Code;
 
 pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Failure> {
     let display = context.display()?;
@@ -25,11 +28,14 @@ pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Fai
         return Err(display.unsupported());
     }
 
-    let (client, _) = context.connect().await?;
-    // Without a quorum, both wait for a timeout.
-    let (cluster_state, identity) =
-        tokio::join!(survey::survey(context, &client), client.cluster_identity());
-    let cluster_state = cluster_state?;
+    let client = Client::before_login(&context.globals, &context.globals.endpoints)?;
+    let (cluster_state, identity) = match client.inner().log_in().await {
+        Ok(()) => inspect(context, &client).await?,
+        Err(status) if status.code() == Code::DeadlineExceeded || is_unavailable(&status) => {
+            inspect_without_login(context, login_failure(status)).await?
+        }
+        Err(status) => return Err(login_failure(status)),
+    };
 
     let findings = reeve_doctor::findings(&cluster_state);
     match display.format {
@@ -59,6 +65,37 @@ pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Fai
     } else {
         Ok(())
     }
+}
+
+/// The state of the members, and the cluster's identity.
+async fn inspect(
+    context: &Context,
+    client: &Client,
+) -> Result<(ClusterState, Option<u64>), Failure> {
+    // Without a quorum, both wait for a timeout.
+    let (cluster_state, identity) =
+        tokio::join!(survey::survey(context, client), client.cluster_identity());
+    Ok((cluster_state?, identity))
+}
+
+/// A login needs a quorum, and a diagnosis is needed most without one. A client certificate may be enough for it.
+async fn inspect_without_login(
+    context: &Context,
+    login: Failure,
+) -> Result<(ClusterState, Option<u64>), Failure> {
+    let mut globals = context.globals.clone();
+    (globals.user, globals.password) = (None, None);
+    let context = Context { globals };
+
+    let (client, _) = context.connect().await?;
+    inspect(&context, &client).await.map_err(|_| Failure {
+        text: format!(
+            "cannot log in ({}): a login needs a quorum. Check that the members run and reach each other. To diagnose them without a quorum, \
+             pass the client certificate of a user, or read /health of each",
+            login.text
+        ),
+        ..login
+    })
 }
 
 /// The table row for a member.

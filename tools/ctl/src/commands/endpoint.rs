@@ -83,10 +83,21 @@ async fn check_cluster_id(client: &Client, expected: u64) -> Result<(), Failure>
     }
 }
 
-/// A client of one endpoint, with a short connection timeout because it may be down.
 pub(super) async fn client(context: &Context, endpoint: &str) -> Result<Client, Failure> {
-    let client = Client::new(&context.globals, &[endpoint.to_owned()]).await?;
-    Ok(client.with_connect_timeout(context.globals.dial_timeout.0))
+    Client::for_member(&context.globals, &[endpoint.to_owned()]).await
+}
+
+/// A client of one of `count` endpoints. As in etcdctl, a failed login at the only endpoint ends the command, which is the outer error.
+/// Among several, it must not keep the others from being served.
+async fn client_among(
+    context: &Context,
+    endpoint: &str,
+    count: usize,
+) -> Result<Result<Client, Failure>, Failure> {
+    match client(context, endpoint).await {
+        Err(failure) if count == 1 => Err(failure),
+        client => Ok(client),
+    }
 }
 
 /// The result of one endpoint's health check.
@@ -229,19 +240,16 @@ fn write_health(format: Format, all: &[Health], text: &mut Text) -> Result<(), (
     Ok(())
 }
 
-/// Sends a request to one endpoint. The outer error means that the client could not be set up, and the inner error that the request
-/// failed.
 async fn call_endpoint(
     context: &Context,
-    endpoint: &str,
+    mut client: Client,
     path: &'static str,
     request: &impl prost::Message,
-) -> Result<Result<RawResponse, Failure>, Failure> {
-    let mut client = client(context, endpoint).await?;
+) -> Result<RawResponse, Failure> {
     if path == maintenance_methods::HASH_KV {
         client = client.for_whole_store(&context.globals);
     }
-    Ok(client.call(path, request).await)
+    client.call(path, request).await
 }
 
 /// Sends a request to each endpoint and reports failures on stderr. Returns the responses and the last failure.
@@ -254,9 +262,14 @@ async fn call_each(
 ) -> Result<(Vec<(String, RawResponse)>, Option<Failure>), Failure> {
     let (mut responses, mut failed) = (Vec::new(), None);
     let endpoints = endpoints(context, cluster).await?;
-    let calls = endpoints
-        .iter()
-        .map(|endpoint| call_endpoint(context, endpoint, path, request));
+    let calls = endpoints.iter().map(async |endpoint| {
+        Ok::<_, Failure>(
+            match client_among(context, endpoint, endpoints.len()).await? {
+                Ok(client) => call_endpoint(context, client, path, request).await,
+                Err(failure) => Err(failure),
+            },
+        )
+    });
     let results = join_all(calls).await;
     for (endpoint, response) in endpoints.into_iter().zip(results) {
         match response? {
@@ -424,11 +437,12 @@ async fn hash(context: &Context, cluster: bool, revision: i64) -> Result<(), Fai
 pub(super) async fn defragment(context: &Context, cluster: bool) -> Result<(), Failure> {
     let mut failures = 0;
     let (urls, cluster_id) = endpoints_and_cluster_id(context, cluster).await?;
-    for endpoint in urls {
-        let client = client(context, &endpoint).await?;
+    for endpoint in &urls {
+        let client = client_among(context, endpoint, urls.len()).await?;
         let started = Instant::now();
         let request = pb::DefragmentRequest::default();
         let done = async {
+            let client = client?;
             if let Some(expected) = cluster_id {
                 check_cluster_id(&client, expected).await?;
             }

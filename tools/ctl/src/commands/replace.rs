@@ -267,7 +267,7 @@ async fn progress(context: &Context, client: &Client, member: &pb::Member) -> St
     let request = pb::StatusRequest::default();
     let cluster_status = client.call(maintenance_methods::STATUS, &request).await;
     let learner_status = async {
-        let client = Client::new(&context.globals, &member.client_ur_ls).await?;
+        let client = Client::for_member(&context.globals, &member.client_ur_ls).await?;
         client.call(maintenance_methods::STATUS, &request).await
     };
     match (

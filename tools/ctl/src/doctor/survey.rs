@@ -52,8 +52,7 @@ pub(super) async fn survey(context: &Context, client: &Client) -> Result<Cluster
 
 async fn status(context: &Context, endpoint: &str) -> Result<pb::StatusResponse, String> {
     let response = async {
-        let client = Client::new(&context.globals, &[endpoint.to_owned()]).await?;
-        let client = client.with_connect_timeout(context.globals.dial_timeout.0);
+        let client = Client::for_member(&context.globals, &[endpoint.to_owned()]).await?;
         let request = pb::StatusRequest::default();
         let response = client.call(maintenance_methods::STATUS, &request).await?;
         response.read::<pb::StatusResponse>()

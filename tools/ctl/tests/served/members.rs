@@ -1,6 +1,8 @@
 //! Tests of `member replace` and `doctor`.
 
-use crate::servers::{Program, Server, TIMEOUT, command, free_url, programs, with_each};
+use crate::servers::{
+    Program, Server, TIMEOUT, command, free_url, programs, run_command, with_each,
+};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use reeve_testing::assert_success;
 use reeve_testing::command::Running;
@@ -241,6 +243,85 @@ fn doctor_reports_problems_and_omits_secrets() {
         assert_eq!(output.code, Some(1), "{output:?}");
         assert!(
             output.stdout.contains("it has never been started"),
+            "{output:?}"
+        );
+    });
+}
+
+/// Starts m2 as a learner of `first`.
+fn join_as_learner(first: &Server, program: &Program) -> Server {
+    first.process.wait_for_etcd_versions();
+    let peer = free_url();
+    let added = first.ctl(&format!("member add m2 --learner --peer-urls={peer}"));
+    let mut lines = added.lines();
+    let cluster = lines.find(|line| line.contains("ETCD_INITIAL_CLUSTER="));
+    let launch = program.member("m2", &peer, cluster.unwrap().split('"').nth(1).unwrap());
+    let learner = Server::spawn(launch.argument("--initial-cluster-state=existing"));
+    reeve_testing::wait_until!(
+        TIMEOUT,
+        first.ctl("member list").contains(&learner.client),
+        "m2 did not publish its URL"
+    );
+    learner
+}
+
+const LOGIN: &str = "--user=root:password";
+
+fn enable_authentication(server: &Server) {
+    for args in [
+        "user add root:password",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        server.ctl(args);
+    }
+}
+
+#[test]
+fn a_password_reaches_a_learner_and_a_dead_member_hides_no_other() {
+    with_each(|first, program| {
+        let learner = join_as_learner(first, program);
+        enable_authentication(first);
+
+        let rows = first.ctl(&format!("{LOGIN} endpoint status --cluster"));
+        assert!(
+            rows.contains(&learner.client) && rows.contains(&first.client),
+            "{rows}"
+        );
+        let report = first.ctl(&format!("{LOGIN} doctor"));
+        assert!(
+            report.contains("learner") && !report.contains("unreachable"),
+            "{report}"
+        );
+
+        let endpoints = format!("--endpoints={},{}", learner.client, first.client);
+        drop(learner);
+        for args in [&["endpoint", "status"][..], &["defrag"]] {
+            let mut ctl = command(env!("CARGO_BIN_EXE_reevectl"));
+            ctl.args([LOGIN, &endpoints, "--command-timeout=60s"])
+                .args(args);
+            let output = run_command(ctl, b"");
+            assert!(
+                output.code == Some(1) && output.stdout.contains(&first.client),
+                "{output:?}"
+            );
+        }
+    });
+}
+
+#[test]
+fn doctor_says_that_a_login_needs_a_quorum() {
+    with_each(|server, _| {
+        server.process.wait_for_etcd_versions();
+        enable_authentication(server);
+        server.ctl(&format!("{LOGIN} member add m2 --peer-urls={}", free_url()));
+
+        let mut ctl = command(env!("CARGO_BIN_EXE_reevectl"));
+        let endpoints = format!("--endpoints={}", server.client);
+        ctl.args([LOGIN, &endpoints, "--command-timeout=1s", "doctor"]);
+        let output = run_command(ctl, b"");
+        assert!(
+            output.stderr.contains("a login needs a quorum"),
             "{output:?}"
         );
     });

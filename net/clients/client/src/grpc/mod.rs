@@ -183,6 +183,22 @@ impl Client {
         Ok(())
     }
 
+    /// Like [`Client::log_in`], but a learner's refusal is not final: `voters`, a client of the same cluster, then obtains the token.
+    ///
+    /// # Errors
+    /// See [`Client::call`].
+    pub async fn log_in_or_ask(&self, voters: &Client) -> Result<(), Status> {
+        match self.log_in().await {
+            Err(status) if status.message() == NOT_FOR_LEARNER => {
+                voters.log_in().await?;
+                self.token.replace(voters.token.borrow().clone());
+                self.is_logged_in.set(true);
+                Ok(())
+            }
+            login => login,
+        }
+    }
+
     /// Removes the request timeout. The connection timeout still applies.
     #[must_use]
     pub fn without_timeout(mut self) -> Self {
