@@ -643,5 +643,12 @@ fn unusable_settings_end_the_archiver() {
             &["backup", "--continuous", &archive.place],
         ));
         assert_contains(&output, &["does not support continuous backup"]);
+
+        // With a member down, the refusal is not final, but it is reported.
+        let mut down = Launch::program(oracle.etcd()).spawn();
+        down.kill();
+        let args = ["backup", "--continuous", &archive.place];
+        Archiver::spawn(reevectl([&etcd, &down], &args))
+            .wait_for_output("does not support continuous backup");
     }
 }

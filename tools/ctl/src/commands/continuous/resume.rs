@@ -169,19 +169,27 @@ impl Archiver {
             _ = join_all(reads) => {}
             () = has_enough.notified() => {}
         }
-        let (mut responses, mut failure) = (Vec::new(), None);
+
+        let (mut responses, mut failures) = (Vec::new(), Vec::new());
         for result in results.take() {
             match result {
                 Ok(response) => responses.push(response),
-                // A refusal is final only if all members refuse.
-                Err(_) if matches!(failure, Some(Interruption::Failed(_))) => {}
-                Err(error) => failure = Some(error),
+                Err(failure) => failures.push(failure),
             }
         }
-        match failure {
-            Some(failure) if responses.is_empty() => Err(failure),
-            _ => Ok(responses),
+        if !responses.is_empty() {
+            return Ok(responses);
         }
+
+        // A refusal is final only if all members refuse, but a member that is down must not hide it.
+        let is_final = (failures.iter()).all(|failure| matches!(failure, Interruption::Refused(_)));
+        let texts: Vec<String> = failures.into_iter().map(Interruption::into_text).collect();
+        let text = texts.join("; ");
+        Err(if is_final {
+            Interruption::Refused(text)
+        } else {
+            Interruption::Failed(text)
+        })
     }
 
     /// A member that can continue after `tail`.
