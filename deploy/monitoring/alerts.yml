@@ -9,7 +9,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: At least half of the members are down. The cluster has no quorum and cannot accept writes.
-          runbook: docs/operating/recovery.md#quorum-loss
+          runbook: docs/operating/alerts.md
 
       - alert: ReeveMemberDown
         expr: up{job="reeve"} == 0
@@ -17,7 +17,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} is down."
-          runbook: docs/operating/troubleshooting.md#exit-codes
+          runbook: docs/operating/alerts.md
 
       - alert: ReeveNoLeader
         expr: etcd_server_has_leader{job="reeve"} == 0

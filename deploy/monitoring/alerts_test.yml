@@ -15,7 +15,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: { severity: ticket, job: reeve, instance: c }
-            exp_annotations: { summary: "c is down.", runbook: "docs/operating/troubleshooting.md#exit-codes" }
+            exp_annotations: { summary: "c is down.", runbook: "docs/operating/alerts.md" }
 
   - name: two members of three are down
     interval: 1m
@@ -28,7 +28,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: { severity: page, job: reeve }
-            exp_annotations: { summary: "At least half of the members are down. The cluster has no quorum and cannot accept writes.", runbook: "docs/operating/recovery.md#quorum-loss" }
+            exp_annotations: { summary: "At least half of the members are down. The cluster has no quorum and cannot accept writes.", runbook: "docs/operating/alerts.md" }
 
   - name: all members are down
     interval: 1m

@@ -8,5 +8,8 @@ rule_files:
 
 scrape_configs:
   - job_name: reeve
+    # If the client ports use TLS:
+    # scheme: https
+    # tls_config: { ca_file: ca.pem, cert_file: client.pem, key_file: client.key }
     static_configs:
       - targets: ["127.0.0.1:2379", "127.0.0.1:22379", "127.0.0.1:32379"]
