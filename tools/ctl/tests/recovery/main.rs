@@ -12,6 +12,7 @@ mod hosts;
 mod identity;
 mod keys;
 mod lineage;
+mod logins;
 mod long_commands;
 mod oracle;
 mod random;

@@ -51,14 +51,24 @@ impl WatchStream {
             .map(WatchStream)
     }
 
-    /// Sends the request and waits for its confirmation. A refusal is an error, which [`Client::retry`] can judge.
+    /// Sends the request and waits for its confirmation. Like [`Client::call`], it replaces a rejected token. Any other refusal is an
+    /// error, which [`Client::retry`] can judge.
     pub async fn create(client: &Client, request: WatchCreateRequest) -> Result<Self, Status> {
-        let mut stream = open(client, request, Leader::Optional).await?;
-        let response: WatchResponse = stream.response(client).await?;
-        if response.canceled {
-            return Err(refusal(&response.cancel_reason));
+        let mut retries = 0;
+        loop {
+            let mut stream = open(client, request.clone(), Leader::Optional).await?;
+            let response: WatchResponse = stream.response(client).await?;
+            if !response.canceled {
+                return Ok(WatchStream(stream));
+            }
+
+            let refusal = refusal(&response.cancel_reason);
+            if retries >= client.max_auth_retries(&refusal) {
+                return Err(refusal);
+            }
+            retries += 1;
+            client.is_logged_in.set(false);
         }
-        Ok(WatchStream(stream))
     }
 
     /// The next response. This is cancel-safe.

@@ -248,7 +248,8 @@ impl Archiver {
             fragment: true,
             ..WatchCreateRequest::default()
         };
-        let stream = WatchStream::open(self.members.client(source.endpoint).inner(), request).await;
+        let stream =
+            WatchStream::create(self.members.client(source.endpoint).inner(), request).await;
         Ok(Events {
             stream: stream.map_err(|status| self.members.failure(source.endpoint, &status))?,
             buffer: VecDeque::new(),

@@ -29,6 +29,8 @@ const DEFAULT_FLUSH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The delay before a failed request is repeated, and between checks of a condition.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A refusal lasts until an operator acts, and each failed login costs a member a password check and a warning.
+const REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(2);
 const MAX_STORE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// How long the last changes may take to be stored after SIGINT or SIGTERM.
@@ -180,7 +182,7 @@ pub(super) async fn run(
 impl Archiver {
     /// Reads changes until a signal arrives, and then waits until they are stored.
     async fn follow(&self) -> Result<(), Failure> {
-        let mut log = FailureLog::default();
+        let (mut failures, mut refusals) = (FailureLog::default(), FailureLog::default());
         let mut final_attempts = 0;
         while !self.has_finished.get() {
             if self.writer.is_full() {
@@ -205,8 +207,12 @@ impl Archiver {
                 Err(Interruption::Refused(text)) if self.tail.get().is_none() => {
                     return Err(Failure::error(text));
                 }
-                Err(Interruption::Failed(text) | Interruption::Refused(text)) => {
-                    log.report(&text);
+                Err(Interruption::Refused(text)) => {
+                    refusals.report(&text);
+                    sleep(REFUSAL_RETRY_DELAY).await;
+                }
+                Err(Interruption::Failed(text)) => {
+                    failures.report(&text);
                     sleep(RETRY_DELAY).await;
                 }
                 Err(Interruption::Gap(reason)) => {
