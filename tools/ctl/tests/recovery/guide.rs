@@ -9,7 +9,7 @@ use std::process::Command;
 
 const GUIDE: &str = include_str!("../../../../docs/operating/backup.md");
 
-/// The commands of all `sh` blocks, without comments.
+/// The commands of all `sh` blocks, without comments. Lines that `&&` joins are separate commands.
 fn commands() -> Vec<String> {
     let blocks = GUIDE.split("```sh\n").skip(1);
     let text: String = blocks
@@ -17,6 +17,7 @@ fn commands() -> Vec<String> {
         .collect();
     let without_comment = |line: &str| line.split(" #").next().unwrap().trim().to_owned();
     text.replace("\\\n", "")
+        .replace(" &&\n", "\n")
         .lines()
         .map(without_comment)
         .collect()
