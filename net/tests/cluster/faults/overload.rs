@@ -1,4 +1,4 @@
-//! Overload, equally slow disks and long deletes are not faults, so they must cause no election.
+//! Overload, equally slow fsyncs and long deletes are not faults, so they must cause no election.
 //!
 //! A host that pauses a member for a second causes one all the same, so these run only in the release tier, on an idle host.
 
@@ -12,7 +12,8 @@ use reeve_testing::tier::{self, Tier};
 use reeve_testing::{report_figures, run, scheduler};
 use tokio::task::JoinSet;
 
-use crate::members::{Cluster, Plan, statuses};
+use super::volume::Volume;
+use crate::members::{Cluster, Plan, name, statuses};
 
 const PUTS_PER_TXN: u64 = 128;
 
@@ -96,16 +97,27 @@ fn saturation_causes_no_election() {
     });
 }
 
+/// Only the WAL's volume is limited. Under a shared limit of one write per second, a checkpoint would block the WAL for 20 s, and a
+/// leader must hand over then if another voter is ahead.
 #[test]
 fn fsyncs_of_one_second_on_all_members_cause_no_election() {
     if !tier::includes(Tier::Release) {
         return;
     }
     let _permit = scheduler::exclusive();
-    let mut cluster = Plan::new(3).without_proxies().start();
+    let Some(volume) = Volume::mount("slow fsyncs") else {
+        return;
+    };
+    let mut cluster = Plan::new(3).without_proxies().start_with(|member, launch| {
+        let wal = volume.path().join(name(member));
+        launch.argument(format!("--wal-dir={}", wal.display()))
+    });
     cluster.leader();
+    // A member that is still filling its spare segment with zeros would have half of the others' rate for minutes.
+    std::thread::sleep(Duration::from_secs(5));
+
     let members = cluster.members.iter();
-    let disks = members.map(|member| SlowDisk::of("slow fsyncs", member.pid(), member.data_dir()));
+    let disks = members.map(|member| SlowDisk::of("slow fsyncs", member.pid(), &volume.path()));
     let Some(disks) = disks.collect::<Option<Vec<_>>>() else {
         return;
     };
