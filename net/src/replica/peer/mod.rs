@@ -36,6 +36,8 @@ mod dial_test;
 #[cfg(test)]
 mod peer_test;
 #[cfg(test)]
+mod ping_test;
+#[cfg(test)]
 mod port_test;
 #[cfg(test)]
 mod reverse_test;

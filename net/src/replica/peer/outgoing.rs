@@ -17,6 +17,7 @@ use reeve_peer::{Direction, Encoder, FrameKind, FrameReader, Hello, Lane, Output
 use reeve_raft::{Body, MemberId, Message};
 use std::cell::{Cell, RefCell};
 use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -51,8 +52,8 @@ pub(super) struct Outgoing {
     pub(super) redial_now: Signal,
     /// Raised when the socket buffer is full, so that the writer task waits until the socket is writable.
     blocked: Signal,
-    /// When the oldest unanswered ping was sent.
-    ping_sent_at: Cell<Option<Instant>>,
+    /// The times in pings count from this instant.
+    created_at: Instant,
     /// The shortest round trip of a ping on this connection.
     shortest_round_trip: Cell<Option<Duration>>,
     counts: Arc<PeerCounts>,
@@ -98,7 +99,7 @@ impl Outgoing {
             is_refused: Cell::new(false),
             redial_now: Signal::default(),
             blocked: Signal::default(),
-            ping_sent_at: Cell::default(),
+            created_at: Instant::now(),
             shortest_round_trip: Cell::default(),
             counts: metrics::peer(peer),
             warnings: RepeatedLines::every(WARNING_INTERVAL),
@@ -211,11 +212,19 @@ impl Outgoing {
         self.flush();
     }
 
+    /// A ping ends with its send time, because several can be in flight. Every release ignores these bytes, and echoes them.
     fn push_ping(&self, state: &mut State, origin: Option<StatedOrigin>) {
-        let content = origin.map_or(vec![0; 8], StatedOrigin::to_bytes);
+        let sent_at = self.created_at.elapsed().as_nanos() as u64;
+        let mut content = origin.map(StatedOrigin::to_bytes).unwrap_or_default();
+        content.extend(sent_at.to_le_bytes());
         state.output.push_frame(FrameKind::Ping, &content.into());
-        self.ping_sent_at
-            .set(self.ping_sent_at.get().or(Some(Instant::now())));
+    }
+
+    /// The time since the ping that `pong` echoes. A pong without a ping consists of zeros.
+    fn round_trip_of(&self, pong: &[u8]) -> Option<Duration> {
+        let sent_at = NonZeroU64::new(u64::from_le_bytes(*pong.last_chunk()?))?;
+        let sent_at = Duration::from_nanos(sent_at.get());
+        self.created_at.elapsed().checked_sub(sent_at)
     }
 
     /// Sends the origin ahead of all later messages, because the peer may have seen an earlier one.
@@ -304,7 +313,6 @@ impl Outgoing {
         } = connection.await?;
         self.offered.take();
         self.last_received.set(Instant::now());
-        self.ping_sent_at.take();
         self.is_refused.set(false);
         *self.state.borrow_mut() = State {
             stream: Some(Rc::clone(&stream)),
@@ -392,8 +400,8 @@ impl Outgoing {
                 match frame.kind {
                     FrameKind::Pong => {
                         self.last_received.set(Instant::now());
-                        if let Some(sent_at) = self.ping_sent_at.take() {
-                            self.record_round_trip(sent_at.elapsed());
+                        if let Some(took) = self.round_trip_of(&frame.content) {
+                            self.record_round_trip(took);
                         }
                     }
                     kind => return Err(format!("unexpected {kind:?} frame from the peer")),
