@@ -18,7 +18,6 @@ mod latency_chart;
 mod page;
 mod parts;
 mod profile;
-mod readme_chart;
 mod results;
 mod runner;
 mod server;

@@ -15,13 +15,12 @@ use crate::lab::Product;
 use crate::parts::{self, Part};
 use crate::results::Run;
 use crate::table::{self, Ranges, Row};
-use crate::{files, latency_chart, print_line, readme_chart};
+use crate::{files, latency_chart, print_line};
 
 pub(crate) const TEMPLATE: &str = "perf/page.md.in";
 pub(crate) const RESULTS: &str = "perf/results";
 const PAGE: &str = "docs/performance.md";
 const README: &str = "README.md";
-const README_CHART: &str = "docs/images/versus-etcd.svg";
 const README_HEADING: &str = "\n## Performance\n";
 const SUMMARY: &str = "$summary";
 const HOST: &str = "$host";
@@ -65,7 +64,7 @@ fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
     Ok(benchmarks::ALL.into_iter().filter(is_named).collect())
 }
 
-/// Writes the page, the README and its chart. For a smoke test, it writes copies into the run's directory instead.
+/// Writes the page and the README. For a smoke test, it writes copies into the run's directory instead.
 pub(crate) fn render(run: &Run) -> LabResult<()> {
     let (template, readme) = (
         files::read(Path::new(TEMPLATE))?,
@@ -76,14 +75,13 @@ pub(crate) fn render(run: &Run) -> LabResult<()> {
     for part in parts::ALL {
         page.replace_range(part.range_in(&page)?, &old[part.range_in(&old)?]);
     }
-    let chart = readme_chart::svg(run, &chart_conditions(run));
 
     let paths = if run.is_quick {
-        ["performance.md", README, "versus-etcd.svg"].map(|name| run.directory.join(name))
+        ["performance.md", README].map(|name| run.directory.join(name))
     } else {
-        [PAGE.into(), README.into(), README_CHART.into()]
+        [PAGE.into(), README.into()]
     };
-    for (path, text) in paths.iter().zip([page, readme, chart]) {
+    for (path, text) in paths.iter().zip([page, readme]) {
         files::write(path, &text)?;
         print_line(format!("wrote {}", path.display()));
     }
@@ -251,16 +249,6 @@ fn build(run: &Run) -> String {
         Some(command) => format!("built with `{command}`"),
         None => "as a prebuilt binary".to_owned(),
     }
-}
-
-fn chart_conditions(run: &Run) -> String {
-    format!(
-        "{} and {}, one member on {} cores shared with the load generator. Medians of {}.",
-        versioned(run, Product::Etcd),
-        versioned(run, Product::Reeve),
-        run.environment.processors,
-        rounds(run, is_headline),
-    )
 }
 
 fn host(run: &Run, opening: &str, parent: &str) -> String {
