@@ -1,4 +1,4 @@
-//! Overload, equally slow fsyncs and long deletes are not faults, so they must cause no election.
+//! Overload and long deletes are not faults, so they must cause no election. Under equally slow fsyncs, leadership must settle.
 //!
 //! A host that pauses a member for a second causes one all the same, so these run only in the release tier, on an idle host.
 
@@ -22,11 +22,9 @@ fn terms(cluster: &Cluster) -> Vec<u64> {
     statuses.map(|status| status.raft_term).collect()
 }
 
-/// Repeats `round`, which returns the number of keys that it has changed.
-fn assert_no_election(name: &str, cluster: &mut Cluster, round: impl AsyncFn(&[Client]) -> u64) {
-    let duration = Duration::from_secs(300);
-    cluster.leader();
-    let (before, started_at, mut changes) = (terms(cluster), Instant::now(), 0);
+/// Repeats `round`, which returns the number of keys that it has changed, and returns their sum.
+fn repeat_for(duration: Duration, cluster: &Cluster, round: impl AsyncFn(&[Client]) -> u64) -> u64 {
+    let (started_at, mut changes) = (Instant::now(), 0);
     run(async {
         let mut clients = Vec::new();
         for endpoint in cluster.endpoints() {
@@ -36,6 +34,14 @@ fn assert_no_election(name: &str, cluster: &mut Cluster, round: impl AsyncFn(&[C
             changes += round(&clients).await;
         }
     });
+    changes
+}
+
+fn assert_no_election(name: &str, cluster: &mut Cluster, round: impl AsyncFn(&[Client]) -> u64) {
+    let duration = Duration::from_secs(300);
+    cluster.leader();
+    let before = terms(cluster);
+    let changes = repeat_for(duration, cluster, round);
     let after = terms(cluster);
     report_figures(
         &serde_json::json!({ name: { "changes": changes, "terms": [&before, &after] } }),
@@ -100,7 +106,7 @@ fn saturation_causes_no_election() {
 /// Only the WAL's volume is limited. Under a shared limit of one write per second, a checkpoint would block the WAL for 20 s, and a
 /// leader must hand over then if another voter is ahead.
 #[test]
-fn fsyncs_of_one_second_on_all_members_cause_no_election() {
+fn leadership_settles_under_fsyncs_of_one_second_on_all_members() {
     if !tier::includes(Tier::Release) {
         return;
     }
@@ -122,9 +128,11 @@ fn fsyncs_of_one_second_on_all_members_cause_no_election() {
         return;
     };
     disks.iter().for_each(|disk| disk.limit(1));
-    assert_no_election("slow fsyncs", &mut cluster, async |clients| {
-        fill(clients, 6 * PUTS_PER_TXN, 8, 3).await
-    });
+    let round = async |clients: &[Client]| fill(clients, 6 * PUTS_PER_TXN, 8, 3).await;
+
+    // In the first seconds of the slowdown, a follower can stay ahead of the leader, which then hands over.
+    repeat_for(Duration::from_secs(20), &cluster, round);
+    assert_no_election("slow fsyncs", &mut cluster, round);
 }
 
 #[test]
