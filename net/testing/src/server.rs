@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::command::{has_failed, isolated};
 use super::http1::Http;
 pub use super::log::Log;
-use super::{ports, programs, target};
+use super::{ports, programs, target, wait};
 
 /// Time limit for a server to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -344,6 +344,17 @@ pub const EXIT_CORRUPT: Option<i32> = Some(65);
 pub struct Exit {
     pub code: Option<i32>,
     pub stderr: String,
+}
+
+/// Waits until `/version` reports the final storage version, which follows the cluster version. etcd logs it before the transaction
+/// that stores it has ended, so [`Server::wait_for_etcd_versions`] is not enough for a test that reads it.
+pub fn await_reported_versions(endpoint: &str) {
+    wait::until_ok(START_TIMEOUT, || {
+        let mut http = Http::connect(endpoint);
+        let body = http.request("GET", "/version", &[], "").body;
+        let is_final = body.contains(r#""storage":"3.7.0""#);
+        is_final.then_some(()).ok_or(body)
+    });
 }
 
 /// A running server; dropping it kills it.

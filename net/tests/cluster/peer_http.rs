@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::members::Plan;
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::programs::{self, Oracle};
-use reeve_testing::{ports, scheduler, wait_until};
+use reeve_testing::server::await_reported_versions;
+use reeve_testing::{ports, scheduler};
 
 /// Time limit for one response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -73,13 +74,6 @@ fn fetch(port: u16, (method, path, body): (&str, &str, &str)) -> String {
     compared.join("\n")
 }
 
-/// Waits for the cluster and storage versions, which etcd sets in the background.
-fn await_versions(port: u16) {
-    let versions = || fetch(port, ("GET", "/version", ""));
-    let is_decided = |text: String| !text.contains("not_decided") && !text.contains("unknown");
-    wait_until!(RESPONSE_TIMEOUT, is_decided(versions()), "{}", versions());
-}
-
 /// The responses from a cluster of one program, in which the first member is the leader and the second a follower.
 fn responses(
     program: std::path::PathBuf,
@@ -117,7 +111,7 @@ fn responses(
 
     let mut responses = Vec::new();
     for (_, peer_port) in &ports[..2] {
-        await_versions(*peer_port);
+        await_reported_versions(&format!("127.0.0.1:{peer_port}"));
         for (method, path, body) in REQUESTS {
             let path = path.replace("{SECOND}", &second.to_string());
             let role = if *peer_port == ports[0].1 {

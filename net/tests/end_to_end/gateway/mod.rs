@@ -8,7 +8,7 @@ mod streams;
 use reeve_testing::http1::{Http, HttpResponse};
 use reeve_testing::programs::Oracle;
 use reeve_testing::scheduler;
-use reeve_testing::server::{Launch, Server};
+use reeve_testing::server::{Launch, Server, await_reported_versions};
 use requests::{Request, SESSIONS, STREAMS};
 
 /// Masks values that differ between servers, and the whitespace that Go's protobuf library randomizes per build.
@@ -86,6 +86,7 @@ struct Side {
 
 impl Side {
     fn of(server: &Server) -> Side {
+        await_reported_versions(&server.endpoint());
         Side {
             http: Http::connect(&server.endpoint()),
             mask: Mask::of(server),
