@@ -5,6 +5,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
+/// Time limit for the end of the output. It only detects hangs.
+const END_TIMEOUT: Duration = Duration::from_secs(300);
+
 /// The captured lines of a process's stdout or stderr.
 #[derive(Clone)]
 pub struct Log(Arc<(Mutex<Lines>, Condvar)>);
@@ -67,16 +70,14 @@ impl Log {
         }
     }
 
-    /// Waits for end of file, without a timeout, and returns all output.
+    /// Waits for end of file, and returns all output. Panics on timeout, for example if a child of the process holds the pipe.
+    #[track_caller]
     pub fn finished(&self) -> String {
-        let (_, changed) = &*self.0;
-        let mut lines = self.lock();
-        while !lines.ended {
-            lines = changed
-                .wait(lines)
-                .expect("the log mutex must not be poisoned");
-        }
-        lines.text.concat()
+        self.wait(END_TIMEOUT, |_| false);
+        let has_ended = self.lock().ended;
+        let text = self.lock().text.concat();
+        assert!(has_ended, "timed out: the output did not end:\n{text}");
+        text
     }
 
     /// The lines so far.

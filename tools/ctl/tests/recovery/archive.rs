@@ -637,7 +637,7 @@ fn unusable_settings_end_the_archiver() {
         );
     }
     if let Some(oracle) = Oracle::find("continuous backup of etcd") {
-        let etcd = Launch::program(oracle.etcd()).spawn();
+        let etcd = Launch::program(oracle.etcd()).start_serving();
         let output = fails(reevectl(
             [&etcd],
             &["backup", "--continuous", &archive.place],

@@ -3,8 +3,8 @@
 use crate::cluster::{Store, launch, three_members};
 use crate::fake_clock::{Clock, library};
 use crate::tools::{
-    Archive, Archiver, assert_contains, directory, fails, has_programs, now, reevectl, reeveutl,
-    succeeds, wait_until,
+    Archive, Archiver, assert_contains, directory, fails, has_programs, now, output_of, reevectl,
+    reeveutl, succeeds, wait_until,
 };
 use reeve_api::journalpb::{JournalRequest, JournalResponse, journal_methods};
 use reeve_backup::archive::{format_time, parse_time};
@@ -175,10 +175,7 @@ fn a_restart_with_the_clock_behind_is_a_step_even_if_the_last_write_is_older() {
     let mistake = site.put("mistake");
     site.archiver.signal(Signal::CONT);
     site.archive.wait_for(mistake);
-    let output = dry_run(&site.archive, &shifted(&written, 3900))
-        .output()
-        .unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
+    let text = output_of(&mut dry_run(&site.archive, &shifted(&written, 3900))).stdout;
     assert!(!text.contains(&format!("revision {mistake} ")), "{text}");
     assert_contains(
         &succeeds(site.archive.ctl(&["backup", "status"], &[])),
@@ -194,8 +191,8 @@ fn assert_undo_leaves_out_the_mistake(good: i64, switch: impl FnOnce() -> Server
     let leader = switch();
     Store::new(&leader).put("key", "mistake");
     wait_until("the time to repeat", || shifted(&now(), -3000) > time);
-    let output = undo(&leader, &time, &[]).output().unwrap();
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let output = output_of(&mut undo(&leader, &time, &[]));
+    let text = output.stdout + &output.stderr;
     // On a slow machine, the mistake is later than the time by both clocks.
     let answers = [
         format!("--to-revision={good}"),

@@ -127,7 +127,8 @@ impl Hosts {
         // The limit ends a loop that never succeeds.
         let shell = self.shell(host, block);
         let mut command = Command::new("/usr/bin/timeout");
-        command.arg("300").arg("bash").args(shell.get_args());
+        command.args(["--signal=KILL", "300", "bash"]);
+        command.args(shell.get_args());
         let variables = shell.get_envs();
         let variables = variables.filter_map(|(name, value)| Some((name, value?)));
         command.env_clear().envs(variables);

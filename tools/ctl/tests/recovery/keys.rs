@@ -3,8 +3,8 @@
 use crate::archive::archived_server;
 use crate::cluster::{Store, launch};
 use crate::tools::{
-    Archive, Archiver, TIMEOUT, assert_contains, directory, fails, has_programs, reevectl,
-    reeveutl, succeeds, wait_until,
+    Archive, Archiver, TIMEOUT, assert_contains, directory, fails, has_programs, output_of,
+    reevectl, reeveutl, succeeds, wait_until,
 };
 use age::secrecy::ExposeSecret as _;
 use reeve_testing::{etcdctl, process};
@@ -156,8 +156,7 @@ fn a_killed_restore_does_not_become_an_empty_cluster() {
     archiver.stop();
     let launch = launch();
     succeeds(archive.restore_command(&launch, &[]));
-    let dry_run = archive.restore_command(&launch, &["--dry-run"]).output();
-    let warning = String::from_utf8(dry_run.unwrap().stderr).unwrap();
+    let warning = output_of(&mut archive.restore_command(&launch, &["--dry-run"])).stderr;
     assert_contains(&warning, &["the restore itself would fail", "not empty"]);
 
     let member = launch.folder().join("member");

@@ -4,8 +4,8 @@ use crate::archive::archived_server;
 use crate::cluster::{Store, launch};
 use crate::identity::{archive_once, clone_running_disk, copy_data_dir};
 use crate::tools::{
-    Archive, Archiver, assert_contains, directory, fails, has_programs, reevectl, succeeds,
-    wait_until,
+    Archive, Archiver, assert_contains, directory, fails, has_programs, output_of, reevectl,
+    succeeds, wait_until,
 };
 use reeve_testing::programs::Oracle;
 use reeve_testing::server::{Launch, Server};
@@ -273,7 +273,7 @@ fn a_drill_does_not_hide_productions_snapshot_backups() {
     archiver.wait_for_output("Snapshot stored");
     wait_until("production's backup to be stale", || {
         let mut status = archive.ctl(&["backup", "status"], &["--max-age=6s"]);
-        !status.output().unwrap().status.success()
+        output_of(&mut status).code != Some(0)
     });
     let refusal = archive.refusal(&[]);
     assert_contains(&refusal, &["only a drill"]);

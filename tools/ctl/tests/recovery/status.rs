@@ -3,7 +3,8 @@
 use crate::archive::archived_server;
 use crate::cluster::{Store, launch};
 use crate::tools::{
-    Archive, assert_contains, directory, fails, has_programs, reevectl, succeeds, wait_until,
+    Archive, assert_contains, directory, fails, has_programs, output_of, reevectl, succeeds,
+    wait_until,
 };
 use std::fs;
 use std::path::Path;
@@ -21,7 +22,7 @@ fn a_stopped_archiver_fails_status_and_verify() {
         let check = |max_age| archive.ctl(&["backup", command], &[max_age]);
         succeeds(check("--max-age=1h"));
         wait_until("the archive to be stale", || {
-            !check("--max-age=1s").output().unwrap().status.success()
+            output_of(&mut check("--max-age=1s")).code != Some(0)
         });
         assert_contains(&fails(check("--max-age=1s")), &["the backup is stale"]);
     }

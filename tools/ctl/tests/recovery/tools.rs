@@ -2,6 +2,7 @@
 
 use crate::cluster::launch;
 use reeve_backup::archive::format_time;
+use reeve_testing::command::{Output, Running};
 use reeve_testing::programs::built_program;
 use reeve_testing::server::{Launch, Log, Server};
 use reeve_testing::{etcdctl, process, timeouts, wait};
@@ -12,6 +13,7 @@ use std::thread::sleep;
 use std::time::{Duration, UNIX_EPOCH};
 
 pub const TIMEOUT: Duration = Duration::from_secs(90);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Whether the other programs of the workspace have been built.
 pub fn has_programs() -> bool {
@@ -70,14 +72,20 @@ pub fn reeveutl(args: &[&str]) -> Command {
     command
 }
 
+/// Runs a command to its end. Several commands retry without a limit, so one that does not end fails the test with its output.
+#[track_caller]
+pub fn output_of(command: &mut Command) -> Output {
+    Running::start(command).finish(COMMAND_TIMEOUT)
+}
+
 /// Returns stdout followed by stderr.
 #[track_caller]
 fn run(mut command: Command, should_succeed: bool) -> String {
-    let output = command.output().unwrap();
-    timeouts::assert_no_timeout(output.status.code(), &output.stderr);
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let output = output_of(&mut command);
+    timeouts::assert_no_timeout(output.code, &output.stderr);
+    let text = output.stdout + &output.stderr;
     assert_eq!(
-        output.status.success(),
+        output.code == Some(0),
         should_succeed,
         "{command:?}:\n{text}"
     );
@@ -124,11 +132,7 @@ impl Archive {
 
     /// The output of `backup status -w json`; empty until the archive has a file.
     pub fn histories(&self) -> Vec<serde_json::Value> {
-        let output = self
-            .ctl(&["backup", "status"], &["-w", "json"])
-            .output()
-            .unwrap();
-        let text = String::from_utf8(output.stdout).unwrap();
+        let text = output_of(&mut self.ctl(&["backup", "status"], &["-w", "json"])).stdout;
         text.lines()
             .map(|line| serde_json::from_str(line).unwrap())
             .collect()

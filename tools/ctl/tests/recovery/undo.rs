@@ -4,9 +4,10 @@ use crate::archive::archived_server;
 use crate::cluster::{LONG_TTL, Store, launch};
 use crate::fake_clock::{Clock, library};
 use crate::tools::{
-    Archive, Archiver, TIMEOUT, assert_contains, directory, fails, has_programs, now, reevectl,
-    succeeds, wait_until,
+    Archive, Archiver, TIMEOUT, assert_contains, directory, fails, has_programs, now, output_of,
+    reevectl, succeeds, wait_until,
 };
+use reeve_testing::etcdctl;
 use reeve_testing::programs::built_program;
 use reeve_testing::server::{Log, Server};
 use std::io::Write as _;
@@ -92,7 +93,7 @@ fn a_key_that_changes_after_the_preview_is_left_alone_also_when_resuming() {
     );
     store.put("app/b", "new");
     process.stdin.take().unwrap().write_all(b"y\n").unwrap();
-    assert!(!process.wait().unwrap().success());
+    assert!(!etcdctl::wait(&mut process, TIMEOUT).unwrap().success());
     let output = stdout.finished();
     assert_contains(
         &output,
@@ -228,11 +229,7 @@ fn a_proxy_does_not_hide_that_a_backup_is_of_another_cluster() {
     let _proxy = Archiver::spawn(proxy);
     let through_proxy = |args: &[&str]| reevectl([], &[&["--endpoints", &address], args].concat());
     wait_until("the proxy", || {
-        through_proxy(&["get", "key"])
-            .output()
-            .unwrap()
-            .status
-            .success()
+        output_of(&mut through_proxy(&["get", "key"])).code == Some(0)
     });
     let undo = [
         "undo",

@@ -1,7 +1,7 @@
 //! Undoes random parts of random histories, and compares the results with a model.
 
 use crate::cluster::{LONG_TTL, Store, launch};
-use crate::tools::{has_programs, reevectl, succeeds};
+use crate::tools::{has_programs, output_of, reevectl, succeeds};
 use crate::undo_kubernetes::{LEASE, lease, object};
 use reeve_api::etcdserverpb::{DeleteRangeRequest, kv_methods};
 use reeve_testing::random::Random;
@@ -202,8 +202,8 @@ fn an_undo_never_exposes_an_object_to_the_garbage_collector() {
             [&server],
             &["undo", prefix, &flag, "--yes", "--verify-after=0s"],
         );
-        let result = undo.output().unwrap();
-        let output = String::from_utf8([result.stdout, result.stderr].concat()).unwrap();
+        let result = output_of(&mut undo);
+        let output = result.stdout + &result.stderr;
 
         let (earlier, before, after) = (read(&store, target), read(&store, start), read(&store, 0));
         let mut is_complete = true;
@@ -214,7 +214,7 @@ fn an_undo_never_exposes_an_object_to_the_garbage_collector() {
             assert_eq!(after.get(key), expected.get(key), "{key}\n{output}");
             is_complete &= !is_skipped;
         }
-        assert_eq!(result.status.success(), is_complete, "{output}");
+        assert_eq!(result.code == Some(0), is_complete, "{output}");
         assert!(is_complete || prefix.len() > "/registry/".len(), "{output}");
         assert_eq!(orphans(&after), [""; 0], "{output}");
 

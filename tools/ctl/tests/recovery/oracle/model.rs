@@ -2,7 +2,7 @@
 
 use crate::cluster::{State, Store, launch};
 use crate::fake_clock::Clock;
-use crate::tools::Archive;
+use crate::tools::{Archive, output_of};
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Server};
 use std::collections::BTreeMap;
@@ -118,11 +118,11 @@ impl Model {
     ) -> Result<Server, String> {
         let launch = self.target.clone().unwrap_or_else(launch);
         let mut command = archive.restore_command(&launch, flags);
-        let output = command.args(&self.identities).output().unwrap();
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let output = output_of(command.args(&self.identities));
+        let text = output.stdout + &output.stderr;
         self.log(format!("restore {flags:?}: {text}"));
-        if !output.status.success() {
-            assert!(!text.contains("panicked") && output.status.code().is_some());
+        if output.code != Some(0) {
+            assert!(!text.contains("panicked") && output.code.is_some());
             assert_eq!(launch.folder().read_dir().map_or(0, Iterator::count), 0);
             return Err(text);
         }

@@ -11,7 +11,8 @@
 use crate::cluster::Store;
 use crate::identity::{clone_running_disk, copy_data_dir};
 use crate::tools::{
-    Archive, Archiver, directory, has_programs, now, reevectl, reeveutl, succeeds, wait_until,
+    Archive, Archiver, directory, has_programs, now, output_of, reevectl, reeveutl, succeeds,
+    wait_until,
 };
 use reeve_backup::archive::Writer;
 use reeve_testing::random::Random;
@@ -309,11 +310,11 @@ impl Fleet {
         let file = self.path("restored");
         let mut command = reeveutl(&["snapshot", "restore", &self.archive.place]);
         command.arg("--output-snapshot").arg(&file);
-        let output = command.args(&target).args(&history).output().unwrap();
-        let text = String::from_utf8(output.stderr).unwrap();
+        let output = output_of(command.args(&target).args(&history));
+        let text = output.stderr;
         self.events
             .push(format!("restore {target:?} {history:?}: {text}"));
-        if !output.status.success() {
+        if output.code != Some(0) {
             assert!(!text.contains("panicked") && !file.exists());
             return false;
         }

@@ -5,7 +5,7 @@ use super::model::{Generation, Model};
 use crate::cluster::{LONG_TTL, Store, launch};
 use crate::fake_clock::Clock;
 use crate::s3::archive_in;
-use crate::tools::{Archive, Archiver, directory, reevectl, succeeds, wait_until};
+use crate::tools::{Archive, Archiver, directory, output_of, reevectl, succeeds, wait_until};
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
 use reeve_s3_mock::Mock;
 use reeve_testing::cluster::form;
@@ -157,9 +157,8 @@ impl Site {
     /// `backup status` as monitoring runs it. Returns its errors if it fails.
     pub fn status(&self, max_age: &str) -> Result<(), String> {
         let mut command = self.reevectl(&[], &["backup", "status", "--max-age", max_age]);
-        let output = command.output().unwrap();
-        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        output.status.success().then_some(()).ok_or(errors)
+        let output = output_of(&mut command);
+        (output.code == Some(0)).then_some(()).ok_or(output.stderr)
     }
 
     /// Asserts that `status` passes after ordinary incidents.

@@ -13,6 +13,7 @@ use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
 /// The programs under test, as a script finds them.
@@ -120,8 +121,12 @@ fn with_closed_pipe(mut command: Command, lines: usize) -> Process {
     let stdout = child.stdout.take().unwrap();
     let process = Process::from(child);
 
-    let read = BufReader::new(stdout).lines().take(lines).count();
-    assert_eq!(read, lines, "{command:?}");
+    let (sender, read) = channel();
+    std::thread::spawn(move || {
+        let count = BufReader::new(stdout).lines().take(lines).count();
+        sender.send(count)
+    });
+    assert_eq!(read.recv_timeout(TIMEOUT), Ok(lines), "{command:?}");
     process
 }
 
