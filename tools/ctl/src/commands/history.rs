@@ -130,9 +130,6 @@ async fn print_changes(
             if revision <= last {
                 printer.event(event);
             }
-            if revision >= last {
-                return Ok(None);
-            }
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Reads past events with a watch, and finds out when it has caught up. Only a progress notification can prove that.
+//! Reads past events with a watch, until it has reached a revision. An event at or after that revision proves this, and so does a
+//! progress notification. Both are needed, because progress is requested only in a pause, which a busy range never has.
 
 use super::watch;
 use crate::client::Client;
@@ -39,6 +40,8 @@ pub(super) struct PastEvents<'a> {
     watch: Watch<'a>,
     /// The revision that the watch must reach.
     revision: i64,
+    /// The revision of the last event.
+    event_revision: Option<i64>,
     /// The result of [`reports_progress_reliably`], once it was needed.
     is_reliable: Option<bool>,
 }
@@ -49,11 +52,16 @@ impl<'a> PastEvents<'a> {
             client,
             watch: Watch::new(client.inner(), request),
             revision,
+            event_revision: None,
             is_reliable: None,
         }
     }
 
     pub(super) async fn next(&mut self) -> Result<Replayed, Failure> {
+        if self.event_revision >= Some(self.revision) {
+            return Ok(Replayed::CaughtUp);
+        }
+
         let mut silent_intervals = 0;
         loop {
             let Ok(update) = timeout(PROGRESS_INTERVAL, self.watch.next()).await else {
@@ -72,7 +80,8 @@ impl<'a> PastEvents<'a> {
                 return Ok(Replayed::Compacted(update.compact_revision));
             } else if update.canceled {
                 return Err(Failure::interrupted(watch::reason(&update)));
-            } else if !update.events.is_empty() {
+            } else if let Some(last) = update.events.last() {
+                self.event_revision = last.kv.as_ref().map(|kv| kv.mod_revision);
                 return Ok(Replayed::Events(update.events));
             } else if update.header.unwrap_or_default().revision >= self.revision {
                 return Ok(Replayed::CaughtUp);

@@ -217,6 +217,32 @@ fn dependents_of_an_owner_that_another_undo_restored_need_a_restart_too() {
 }
 
 #[test]
+fn an_undo_ends_although_other_objects_are_deleted_without_a_pause() {
+    if !has_programs() {
+        return;
+    }
+    // A slow fsync would be a pause.
+    let server = launch().argument("--unsafe-no-fsync").start();
+    let store = Store::new(&server);
+    renew("first")(&store);
+    store.put(SET, &object("set", &[]));
+    let revision = store.put(CLAIM, &object("claim", &["set"]));
+    store.delete_prefix(SET);
+    store.delete_prefix(CLAIM);
+    let run = |key| succeeds(undo(&server, revision, &[key, "--verify-after=0s"]));
+    run(SET);
+    renew("second")(&store);
+
+    let expire_event = |store: &Store| {
+        store.put("/registry/events/other/one", "");
+        store.delete_prefix("/registry/events/other/one");
+    };
+    let output = meanwhile(&server, expire_event, || run(CLAIM));
+    assert_contains(&output, &["must have been restarted"]);
+    assert_eq!(keys_in_write_order(&store), [SET, CLAIM]);
+}
+
+#[test]
 fn the_revisions_of_another_cluster_do_not_prove_that_an_owner_was_never_deleted() {
     if !has_programs() {
         return;

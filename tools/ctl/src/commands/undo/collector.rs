@@ -109,7 +109,7 @@ impl Precondition {
         }
         let mut last_holder = None;
         loop {
-            let Some(lease) = get(client, &key).await? else {
+            let (Some(lease), revision) = get(client, &key).await? else {
                 return Ok(Some(Refusal::NoLease(key)));
             };
             let spec = LeaseSpec::parse(&lease.value);
@@ -117,7 +117,7 @@ impl Precondition {
             let holder = spec
                 .map(|spec| spec.holder_identity)
                 .filter(|_| accepts_restart);
-            if holder.is_some() && self.has_new_leader(client, root, &lease).await? {
+            if holder.is_some() && self.has_new_leader(client, root, &lease, revision).await? {
                 return Ok(None);
             }
             // A second renewal by the same process shows that it is still running.
@@ -135,7 +135,7 @@ impl Precondition {
             let expiry = Instant::now() + Duration::from_secs(seconds);
             loop {
                 let has_expired = Instant::now() >= expiry;
-                if get(client, &key).await?.as_ref() != Some(&lease) {
+                if get(client, &key).await?.0.as_ref() != Some(&lease) {
                     break;
                 } else if has_expired {
                     return Ok(None);
@@ -145,12 +145,14 @@ impl Precondition {
         }
     }
 
-    /// Whether the history proves that the holder of the Lease has seen none of the owners or their dependents disappear.
+    /// Whether the history up to `revision` proves that the holder of the Lease has seen none of the owners or their dependents
+    /// disappear. They may have been deleted after its last renewal.
     async fn has_new_leader(
         &self,
         client: &Client,
         root: &Root,
         lease: &KeyValue,
+        revision: i64,
     ) -> Result<bool, Failure> {
         let request = pb::WatchCreateRequest {
             key: lease.key.clone(),
@@ -182,8 +184,7 @@ impl Precondition {
                 || deleted
                     .is_some_and(|object| object.owner_ids().any(|id| self.owners.contains(id)));
         };
-        let (has_seen, first_revision) =
-            replay(client, request, lease.mod_revision, observe).await?;
+        let (has_seen, first_revision) = replay(client, request, revision, observe).await?;
         Ok(!has_seen && first_revision == acquired_at)
     }
 }
@@ -214,7 +215,8 @@ impl Tenure {
     }
 }
 
-async fn get(client: &Client, key: &str) -> Result<Option<KeyValue>, Failure> {
+/// Returns a key and the current revision.
+async fn get(client: &Client, key: &str) -> Result<(Option<KeyValue>, i64), Failure> {
     let request = pb::RangeRequest {
         key: key.to_owned().into(),
         ..pb::RangeRequest::default()
@@ -222,5 +224,6 @@ async fn get(client: &Client, key: &str) -> Result<Option<KeyValue>, Failure> {
     let response = client
         .call_with_retry(kv_methods::RANGE, &request, usize::MAX)
         .await?;
-    Ok(response.read::<pb::RangeResponse>()?.kvs.pop())
+    let mut found: pb::RangeResponse = response.read()?;
+    Ok((found.kvs.pop(), found.header.unwrap_or_default().revision))
 }

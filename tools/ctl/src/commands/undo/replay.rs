@@ -7,7 +7,7 @@ use crate::output::print_stderr;
 use reeve_api::etcdserverpb as pb;
 use reeve_api::mvccpb::Event;
 
-/// Folds the events of a watch until it has caught up, and has reached at least `revision`. Starts again at the compact revision
+/// Folds the events of a watch up to `revision`, and possibly some later ones. Starts again at the compact revision
 /// if events have been compacted. Returns the result and the first revision that it covers.
 pub(super) async fn replay<T: Default>(
     client: &Client,
