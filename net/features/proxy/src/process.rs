@@ -21,17 +21,18 @@ pub(crate) fn raise_file_limit() -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, raised)?)
 }
 
-/// Waits for SIGTERM or SIGINT.
-pub(crate) async fn wait_for_stop_signal() -> Result<(), String> {
+/// Catches SIGTERM and SIGINT from now on, and returns a future that waits for one. Call this before announcing readiness.
+pub(crate) fn stop_signal() -> Result<impl Future<Output = ()>, String> {
     let listen = |kind| signal(kind).map_err(|error| format!("cannot wait for signals: {error}"));
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
-    let name = tokio::select! {
-        _ = terminate.recv() => "terminated",
-        _ = interrupt.recv() => "interrupt",
-    };
-    log::info!("received signal; shutting down", "signal" => name);
-    Ok(())
+    Ok(async move {
+        let name = tokio::select! {
+            _ = terminate.recv() => "terminated",
+            _ = interrupt.recv() => "interrupt",
+        };
+        log::info!("received signal; shutting down", "signal" => name);
+    })
 }
 
 /// Binds a listener as Go does: a wildcard address, or none, accepts both IPv4 and IPv6, and a host name prefers its IPv4 address.

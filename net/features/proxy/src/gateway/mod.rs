@@ -7,9 +7,7 @@ mod endpoints;
 
 use crate::discovery::discover;
 use crate::options::Gateway;
-use crate::process::{
-    ACCEPT_RETRY_DELAY, listen, notify_systemd_ready, wait_for_stop_signal, with_host,
-};
+use crate::process::{ACCEPT_RETRY_DELAY, listen, notify_systemd_ready, stop_signal, with_host};
 use connection::Connections;
 use endpoints::{Endpoint, Endpoints};
 use reeve_log as log;
@@ -50,6 +48,7 @@ pub(crate) async fn run(options: Gateway, lookup: Lookup) -> Result<(), String> 
         return Err("no endpoints found".to_owned());
     }
     reject_loop(&options.listen_addr, &endpoints).await?;
+    let stopped = stop_signal()?;
     let listener = listen(&options.listen_addr).await?;
     let endpoints = Arc::new(Endpoints::new(endpoints, options.retry_delay.0));
     log::info!(
@@ -61,7 +60,7 @@ pub(crate) async fn run(options: Gateway, lookup: Lookup) -> Result<(), String> 
     let monitor = tokio::spawn(Arc::clone(&endpoints).monitor());
     let connections = Connections::new(endpoints);
     tokio::select! {
-        stopped = wait_for_stop_signal() => stopped?,
+        () = stopped => {}
         () = accept(&listener, &connections) => {}
     }
     drop(listener);

@@ -18,7 +18,7 @@ use crate::discovery::discover;
 use crate::memory::Memory;
 use crate::namespace::Namespace;
 use crate::options::GrpcProxy;
-use crate::process::{listen, notify_systemd_ready, wait_for_stop_signal};
+use crate::process::{listen, notify_systemd_ready, stop_signal};
 use crate::tls::{ClientTls, ServerTls};
 use crate::upstream::{Cluster, DialOptions};
 use crate::watch::Watches;
@@ -112,6 +112,7 @@ pub(crate) async fn run(
     if options.enable_pprof {
         log::warn!("--enable-pprof has no effect: the proxy has no profiles");
     }
+    let stopped = stop_signal()?;
     let shutdown = watch::Sender::new(false);
     let proxy = Proxy::new(&options, Arc::clone(&cluster), shutdown.subscribe(), memory);
     let proxy = Arc::new(proxy);
@@ -144,7 +145,7 @@ pub(crate) async fn run(
     });
     log::info!("started gRPC proxy", "address" => options.listen_addr);
     notify_systemd_ready();
-    wait_for_stop_signal().await?;
+    stopped.await;
     shutdown.send_replace(true);
     let drained = async {
         if let Some(registration_task) = registration_task {
