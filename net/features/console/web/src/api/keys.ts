@@ -120,18 +120,24 @@ export async function getPrevious({ key, modified, version }: KeyValue, keysOnly
 }
 
 /** If a compare-and-swap fails, `current` is the key as it is now; it is undefined if the key has been deleted. */
-export type Outcome = { succeeded: true } | { succeeded: false; current?: KeyValue };
+export type Outcome = { succeeded: true; revision: number } | { succeeded: false; current?: KeyValue };
 
 /** Runs an operation if the key's last modification is still `revision`; 0 means that the key must not exist. */
-async function ifUnchanged(key: Bytes, revision: number, operation: object): Promise<Outcome> {
-  type Response = { succeeded?: boolean; responses: { response_range?: RangeResponse }[] };
-  const { succeeded, responses } = await call<Response>('v3/kv/txn', {
-    compare: [{ key: btoa(key), target: 'MOD', result: 'EQUAL', mod_revision: revision }],
-    success: [operation],
-    failure: [{ request_range: { key: btoa(key) } }],
-  });
+async function ifUnchanged(key: Bytes, revision: number, operation: object, signal?: AbortSignal): Promise<Outcome> {
+  type Response = { header: { revision: string }; succeeded?: boolean; responses: { response_range?: RangeResponse }[] };
+  const { header, succeeded, responses } = await call<Response>(
+    'v3/kv/txn',
+    {
+      compare: [{ key: btoa(key), target: 'MOD', result: 'EQUAL', mod_revision: revision }],
+      success: [operation],
+      failure: [{ request_range: { key: btoa(key) } }],
+    },
+    signal,
+  );
   const current = responses[0]?.response_range?.kvs?.[0];
-  return succeeded ? { succeeded } : { succeeded: false, current: current && toKeyValue(current) };
+  return succeeded
+    ? { succeeded, revision: Number(header.revision) }
+    : { succeeded: false, current: current && toKeyValue(current) };
 }
 
 /** Saves a key. It is attached to a new lease if `ttl` is given, and otherwise to `lease`, if any. */
@@ -143,15 +149,24 @@ export async function saveKey(key: Bytes, revision: number, change: { value: Byt
   return outcome;
 }
 
-export const deleteKey = ({ key, modified }: KeyValue) =>
-  ifUnchanged(key, modified, { request_delete_range: { key: btoa(key) } });
+export const deleteKey = ({ key, modified }: KeyValue, signal?: AbortSignal) =>
+  ifUnchanged(key, modified, { request_delete_range: { key: btoa(key) } }, signal);
 
-/** Deletes a prefix unless a key was created in it after `revision`. */
-export async function deletePrefix(prefix: Bytes, revision: number): Promise<boolean> {
+/** Deletes a prefix and returns the revision and size of the delete, unless a key was created in it after `revision`. */
+export async function deletePrefix(prefix: Bytes, revision: number, signal?: AbortSignal) {
+  type Response = {
+    header: { revision: string };
+    succeeded?: boolean;
+    responses: { response_delete_range?: { deleted?: string } }[];
+  };
   const range = wireRange(prefixRange(prefix));
   const compare = [{ ...range, target: 'CREATE', result: 'LESS', create_revision: revision + 1 }];
-  const response = await call<{ succeeded?: boolean }>('v3/kv/txn', { compare, success: [{ request_delete_range: range }] });
-  return response.succeeded ?? false;
+  const response = await call<Response>('v3/kv/txn', { compare, success: [{ request_delete_range: range }] }, signal);
+  if (!response.succeeded) return undefined;
+  return {
+    revision: Number(response.header.revision),
+    count: Number(response.responses[0]?.response_delete_range?.deleted ?? 0),
+  };
 }
 
 /** One page of sizes by folder. Keys directly below the prefix are summed under the empty key. */

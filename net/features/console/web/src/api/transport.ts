@@ -2,6 +2,7 @@
 import { Store } from '../ui/store';
 
 export const Code = {
+  Canceled: 1,
   Invalid: 3,
   Timeout: 4,
   Denied: 7,
@@ -28,6 +29,11 @@ export class ApiError extends Error {
 
   get isDisconnected() {
     return this.code === Code.Unavailable || this.code === Code.Timeout;
+  }
+
+  /** Whether a write that ended with this error may have been applied. */
+  get isUnconfirmed() {
+    return this.isDisconnected || this.code === Code.Canceled;
   }
 }
 
@@ -65,11 +71,16 @@ export async function redeemLink() {
   if (response.ok) localStorage.setItem('session', ((await response.json()) as { session: string }).session);
 }
 
+function interruption(error: Error, signal?: AbortSignal) {
+  const isStopped = signal?.aborted && (signal.reason as Error).name === 'AbortError';
+  return new ApiError(isStopped ? Code.Canceled : Code.Unavailable, error.message);
+}
+
 async function post(route: string, body: string, token: string | null, signal?: AbortSignal): Promise<Response> {
   const headers = { 'x-reeve-console': localStorage.getItem('session') ?? '1', ...(token && { authorization: token }) };
   const request = { method: 'POST', headers, body, signal: signal ?? AbortSignal.timeout(TIMEOUT_MS) };
   const response = await fetch(`api/${route}`, request).catch((error: Error) => {
-    throw new ApiError(Code.Unavailable, error.message);
+    throw interruption(error, signal);
   });
   if (response.ok) return response;
   type Failure = { code?: number; message?: string; error?: Failure };
@@ -97,9 +108,10 @@ export async function send(route: string, body: string, signal?: AbortSignal, ma
   }
 }
 
-export async function call<T = unknown>(route: string, request: object = {}, signal?: AbortSignal): Promise<T> {
+export async function call<T = unknown>(route: string, request: object = {}, stop?: AbortSignal): Promise<T> {
+  const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...(stop ? [stop] : [])]);
   const response = await send(route, JSON.stringify(request), signal);
   return (await response.json().catch((error: Error) => {
-    throw new ApiError(Code.Unavailable, error.message);
+    throw interruption(error, signal);
   })) as T;
 }

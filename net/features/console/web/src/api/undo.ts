@@ -8,8 +8,8 @@ import { type Range, wireRange } from './ranges';
 import { ApiError, Code, call, hasCode } from './transport';
 
 /** The page holds both states of the range in memory. */
-const MAX_KEYS = 5000;
-const MAX_BYTES = 64 << 20;
+export const MAX_KEYS = 5000;
+export const MAX_BYTES = 64 << 20;
 const PAGE_KEYS = 50;
 
 /** The most revisions that the server looks up in one request. */

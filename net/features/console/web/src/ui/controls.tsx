@@ -2,6 +2,7 @@
 import type { ComponentChildren } from 'preact';
 import { ancestors } from '../api/ranges';
 import { t } from '../i18n';
+import { formatCount } from '../i18n/format';
 import { type Bytes, escapeBytes } from '../values/bytes';
 import { Icon, type IconName } from './icon';
 
@@ -51,6 +52,16 @@ export function Meter({ fraction, tone }: { fraction: number; tone?: Tone }) {
     <span class={`meter ${tone ?? ''}`}>
       <span style={{ width: `${Math.min(100, fraction * 100 || 0)}%` }} />
     </span>
+  );
+}
+
+export function Progress({ done, total }: { done?: number; total: number }) {
+  if (done === undefined) return null;
+  return (
+    <div class="gauge" role="status">
+      <Meter fraction={done / total} />
+      {formatCount(done)} / {formatCount(total)}
+    </div>
   );
 }
 

@@ -1,9 +1,9 @@
 // Modal dialogs, form fields and toasts.
-import type { ComponentChildren, InputHTMLAttributes, VNode } from 'preact';
+import type { ComponentChildren, DialogHTMLAttributes, InputHTMLAttributes, VNode } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { explain } from '../api/errors';
 import { refresh } from '../api/session';
 import { t } from '../i18n';
-import { visible } from '../values/bytes';
 import { Button } from './controls';
 import { Icon } from './icon';
 import { Notice } from './states';
@@ -12,27 +12,58 @@ import { Store, useStore } from './store';
 const TOAST_MS = 4000;
 
 const dialog = new Store<VNode | undefined>(undefined);
-const toastText = new Store('');
+const shownToast = new Store<{ text: string; action?: ToastAction } | undefined>(undefined);
 let toastTimer = 0;
 
 export const openDialog = (content: VNode) => dialog.set(content);
 
-export function toast(text: string) {
-  toastText.set(text);
-  clearTimeout(toastTimer);
-  toastTimer = setTimeout(() => toastText.set(''), TOAST_MS);
+interface ToastAction {
+  label: string;
+  run: () => void;
 }
 
+/** A toast with an action stays until the user takes it or dismisses it. */
+export function toast(text: string, action?: ToastAction) {
+  shownToast.set({ text, action });
+  clearTimeout(toastTimer);
+  if (!action) toastTimer = setTimeout(() => shownToast.set(undefined), TOAST_MS);
+}
+
+/** Removes what the previous user left on the screen. */
+export function closeOverlays() {
+  dialog.set(undefined);
+  shownToast.set(undefined);
+}
+
+/** The second click of a double click, or a held key, was aimed at whatever was there before. */
+function ignoreRepeats(event: MouseEvent | KeyboardEvent) {
+  const isRepeated = event instanceof KeyboardEvent ? event.repeat && event.key !== 'Tab' : event.detail > 1;
+  if (!isRepeated) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
+const deliberate = { onClickCapture: ignoreRepeats, onKeyDownCapture: ignoreRepeats };
+
 export function Overlays() {
-  const text = useStore(toastText);
+  const shown = useStore(shownToast);
+  const dismiss = () => shownToast.set(undefined);
+  const take = () => {
+    dismiss();
+    shown?.action?.run();
+  };
   return (
     <>
       {useStore(dialog)}
       <div role="status">
-        {text && (
-          <div class="toast">
+        {shown && (
+          <div class="toast" {...deliberate}>
             <Icon name="check" />
-            {text}
+            {shown.text}
+            {shown.action && [
+              <Button label={shown.action.label} onClick={take} />,
+              <Button icon="close" iconOnly label={t('Close')} onClick={dismiss} />,
+            ]}
           </div>
         )}
       </div>
@@ -40,67 +71,159 @@ export function Overlays() {
   );
 }
 
+/** Asks the browser to confirm a reload or the closing of the tab. */
+function useUnloadWarning(isNeeded: boolean) {
+  useLayoutEffect(() => {
+    const warn = (event: Event) => event.preventDefault();
+    if (isNeeded) addEventListener('beforeunload', warn);
+    return () => removeEventListener('beforeunload', warn);
+  }, [isNeeded]);
+}
+
+/** A modal that only its owner closes. Browsers let a second Esc close any dialog, so it then opens again. */
+export function Modal({ onEscape, ...attributes }: { onEscape: () => void } & DialogHTMLAttributes<HTMLDialogElement>) {
+  const element = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => {
+    const modal = element.current;
+    modal?.showModal();
+    // Closing it gives the focus back to the control that opened it.
+    return () => modal?.close();
+  }, []);
+  const cancel = (event: Event) => {
+    // A file input reports its closed picker with the same event.
+    if (event.target !== element.current) return;
+    event.preventDefault();
+    onEscape();
+  };
+  return <dialog {...attributes} ref={element} onCancel={cancel} onClose={() => element.current?.showModal()} />;
+}
+
 interface DialogProps {
   title: string;
   action?: string;
+  /** The action destroys something, so only its button starts it. */
   danger?: boolean;
   wide?: boolean;
   disabled?: boolean;
-  /** Returning false keeps the dialog open. `signal` aborts when the user closes it. */
+  /**
+   * Set if the action has changed since the user last chose it. It then waits for a tick in a box with this label, and for
+   * another one whenever `of` changes.
+   */
+  review?: { of: unknown; label: string };
+  /** Set by an editor, which stays editable during its action: whether closing it would lose text. */
+  hasDraft?: boolean;
+  /** Returning false keeps the dialog open, and so does an error. `signal` aborts when the user chooses Stop. */
   onSubmit?: (signal: AbortSignal) => Promise<unknown>;
   children: ComponentChildren;
 }
 
-export function Dialog({ title, action, danger, wide, disabled, onSubmit, children }: DialogProps) {
-  const element = useRef<HTMLDialogElement>(null);
-  const [closed] = useState(() => new AbortController());
-  const [state, setState] = useState<{ busy?: boolean; error?: string }>({});
-  useLayoutEffect(() => element.current?.showModal(), []);
-  const close = () => {
-    if (closed.signal.aborted) return;
-    closed.abort();
-    element.current?.close();
-    dialog.set(undefined);
-  };
-  const submit = async (event: Event) => {
-    event.preventDefault();
-    if (state.busy || disabled) return;
-    setState({ busy: true });
+function useAction(onSubmit: DialogProps['onSubmit']) {
+  const [state, setState] = useState<{ isBusy?: boolean; error?: string }>({});
+  // A second submit can arrive before the next render.
+  const running = useRef<AbortController>();
+  const [own] = useState(dialog.value);
+  const close = () => dialog.value === own && dialog.set(undefined);
+
+  const start = async () => {
+    if (running.current) return;
+    running.current = new AbortController();
+    setState({ isBusy: true });
     try {
-      if ((await onSubmit?.(closed.signal)) === false) setState({});
-      else close();
+      if ((await onSubmit?.(running.current.signal)) !== false) close();
+      setState({});
     } catch (error) {
-      setState({ error: visible((error as Error).message) });
+      const isStop = error === running.current.signal.reason;
+      setState({ error: isStop ? t('Stopped.') : explain(error) });
     }
+    running.current = undefined;
     refresh();
   };
-  const onKeyDown = (event: KeyboardEvent) => {
-    if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) element.current?.querySelector('form')?.requestSubmit();
+  const stop = () => {
+    running.current?.abort();
+    setState({ ...state });
   };
+  return { ...state, canStop: running.current?.signal.aborted === false, start, stop, close };
+}
+
+export function Dialog({ title, action, danger, wide, disabled, review, hasDraft, onSubmit, children }: DialogProps) {
+  const form = useRef<HTMLFormElement>(null);
+  const { isBusy = false, error, canStop, start, stop, close } = useAction(onSubmit);
+  const [reviewed, setReviewed] = useState<unknown>();
+  const [hasInput, setHasInput] = useState(false);
+  const [asksToDiscard, setAsksToDiscard] = useState(false);
+  const isBlocked = isBusy || disabled || asksToDiscard || (review && review.of !== reviewed);
+  useUnloadWarning(isBusy || Boolean(hasDraft));
+
+  const leave = (asksFirst?: boolean) => (canStop ? stop() : asksFirst ? setAsksToDiscard(true) : close());
+  const submit = (event: Event) => {
+    event.preventDefault();
+    if (!isBlocked && !danger) void start();
+  };
+  const onKeyDown = (event: KeyboardEvent) => {
+    const isShortcut = event.key === 'Enter' && (event.ctrlKey || event.metaKey);
+    if (isShortcut) event.preventDefault();
+    if (isShortcut && !danger && !event.repeat) form.current?.requestSubmit();
+  };
+  const onInput = () => {
+    setHasInput(true);
+    setAsksToDiscard(false);
+  };
+
   return (
-    <dialog ref={element} class={wide ? 'wide' : ''} aria-label={title} onClose={close} onKeyDown={onKeyDown}>
-      <form onSubmit={(event) => void submit(event)}>
+    <Modal class={wide ? 'wide' : ''} aria-label={title} onEscape={() => leave(hasDraft ?? hasInput)} onKeyDown={onKeyDown}>
+      <form ref={form} onSubmit={submit}>
         <h2>{title}</h2>
-        <div class="dialog-body">{children}</div>
-        {state.error && <Notice tone="bad">{state.error}</Notice>}
-        <footer>
-          <Button label={action ? t('Cancel') : t('Close')} onClick={close} />
-          {action && (
-            <button class={`button ${danger ? 'destructive' : 'primary'}`} disabled={state.busy || disabled}>
-              {action}
-            </button>
-          )}
-        </footer>
+        <fieldset class="dialog-body" disabled={isBusy && hasDraft === undefined} onInput={onInput}>
+          {children}
+        </fieldset>
+        {error && <Notice tone="bad">{error}</Notice>}
+        {asksToDiscard ? (
+          <footer key="discard" {...deliberate}>
+            <Button kind="danger" label={t('Discard changes')} onClick={close} />
+            <span class="muted spacer">{t('What you typed has not been saved.')}</span>
+            <Button kind="primary" label={t('Keep editing')} onClick={() => setAsksToDiscard(false)} />
+          </footer>
+        ) : (
+          <footer {...deliberate}>
+            {review && (
+              <label class="checkbox">
+                <input
+                  type="checkbox"
+                  checked={review.of === reviewed}
+                  onChange={(event) => setReviewed(event.currentTarget.checked ? review.of : undefined)}
+                />
+                {review.label}
+              </label>
+            )}
+            <span class="spacer" />
+            <Button label={canStop ? t('Stop') : action ? t('Cancel') : t('Close')} onClick={() => leave(hasDraft)} />
+            {action && (
+              <button
+                class={`button ${danger ? 'destructive' : 'primary'}`}
+                type={danger ? 'button' : 'submit'}
+                disabled={isBlocked}
+                onClick={() => danger && form.current?.reportValidity() && void start()}
+              >
+                {action}
+              </button>
+            )}
+          </footer>
+        )}
       </form>
-    </dialog>
+    </Modal>
   );
 }
 
-/** Asks before an action that cannot be undone. */
-export function confirmDanger(title: string, action: string, text: ComponentChildren, run: () => Promise<unknown>) {
+/** Asks before an action that destroys what `subject` shows. */
+export function confirmDanger(
+  title: string,
+  action: string,
+  subject: ComponentChildren,
+  run: (signal: AbortSignal) => Promise<unknown>,
+) {
   openDialog(
     <Dialog title={title} action={action} danger onSubmit={run}>
-      <p>{text}</p>
+      <div class="subject">{subject}</div>
     </Dialog>,
   );
 }

@@ -5,11 +5,12 @@ import { prefixRange, wireRange } from '../../api/ranges';
 import { type ImportLine, exportPrefix, importLines, parseImport } from '../../api/transfer';
 import { t } from '../../i18n';
 import { formatCount, formatKeys } from '../../i18n/format';
-import { KeyText, Meter, download } from '../../ui/controls';
+import { KeyText, Progress, download } from '../../ui/controls';
 import { Dialog, toast } from '../../ui/dialog';
 import { useLoad } from '../../ui/load';
 import { Await, Notice } from '../../ui/states';
 import type { Bytes } from '../../values/bytes';
+import { announceDelete } from './deleted';
 
 export const PREVIEW_KEYS = 100;
 
@@ -29,25 +30,15 @@ function Preview({ title, keys, total }: { title: string; keys: Bytes[]; total: 
   );
 }
 
-function Progress({ done, total }: { done?: number; total: number }) {
-  if (done === undefined) return null;
-  return (
-    <div class="gauge" role="status">
-      <Meter fraction={done / total} />
-      {formatCount(done)} / {formatCount(total)}
-    </div>
-  );
-}
-
 export function DeletePrefix({ prefix }: { prefix: Bytes }) {
   const loaded = useLoad(prefix, () => readRange({ ...wireRange(prefixRange(prefix)), keys_only: true, limit: PREVIEW_KEYS }));
   const [outdated, setOutdated] = useState<number>();
   const { revision = 0, count = 0 } = loaded.data ?? {};
   const remove = async () => {
-    const succeeded = await deletePrefix(prefix, revision);
-    if (succeeded) toast(t('Deleted'));
+    const deleted = await deletePrefix(prefix, revision);
+    if (deleted) announceDelete({ range: prefixRange(prefix), ...deleted });
     else setOutdated(revision);
-    return succeeded;
+    return Boolean(deleted);
   };
   return (
     <Dialog

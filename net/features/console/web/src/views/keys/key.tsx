@@ -8,12 +8,13 @@ import { t } from '../../i18n';
 import { formatBytes, formatCount } from '../../i18n/format';
 import { Breadcrumbs, Button, KeyText, PageHeader, Stat } from '../../ui/controls';
 import { Countdown } from '../../ui/countdown';
-import { confirmDanger, openDialog, toast } from '../../ui/dialog';
+import { confirmDanger, openDialog } from '../../ui/dialog';
 import { useLoad } from '../../ui/load';
 import { type Params, link, navigate } from '../../ui/router';
 import { Await, Empty, Notice } from '../../ui/states';
 import type { Bytes } from '../../values/bytes';
 import { isSecret } from '../../values/kubernetes';
+import { announceDelete } from './deleted';
 import { Editor, SetTtl, conflictText } from './editor';
 import { History } from './history';
 import { prefixLink } from './prefix';
@@ -37,7 +38,7 @@ function askToDelete(kv: KeyValue) {
   confirmDanger(t('Delete this key?'), t('Delete'), <KeyText bytes={kv.key} />, async () => {
     const outcome = await deleteKey(kv);
     if (!outcome.succeeded) throw new Error(conflictText(outcome.current));
-    toast(t('Deleted'));
+    announceDelete({ range: keyRange(kv.key), revision: outcome.revision, count: 1 });
     navigate(prefixLink(kv.key.slice(0, kv.key.lastIndexOf('/') + 1)));
   });
 }
