@@ -11,7 +11,7 @@ use super::options::{Cli, Command, RunOptions, Workload};
 use super::thresholds::Thresholds;
 
 /// The default of `--key-prefix`.
-const KEY_PREFIX: &str = "bench/";
+pub(crate) const KEY_PREFIX: &str = "bench/";
 
 /// Moves the flags that precede the subcommand behind it. `arguments` begins with the program's name.
 pub(crate) fn subcommand_first(

@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 use clap::{Args, Parser, ValueEnum};
 use serde::Serialize;
 
+use crate::arguments::KEY_PREFIX;
 use crate::campaign::once;
 use crate::clock::parse_duration;
+use crate::compactions::holds_only;
 use crate::error::{BenchError, BenchResult};
 use crate::files::{check_writable, to_json, write};
 use crate::messages::requests;
@@ -46,6 +48,9 @@ pub(crate) struct BystanderOptions {
     /// Pause between the bystander's puts
     #[arg(long, value_parser = parse_duration, default_value = "10ms")]
     pause: Duration,
+    /// Let the large flood compact a store that holds other keys; this discards their history
+    #[arg(long)]
+    compact: bool,
     /// Write the result to this file as JSON
     #[arg(long)]
     json: Option<PathBuf>,
@@ -77,6 +82,12 @@ pub(crate) fn run(options: &BystanderOptions, stop: &Arc<AtomicBool>) -> BenchRe
     }
     options.json.as_deref().map_or(Ok(()), check_writable)?;
     let servers = Servers::connect(&options.target)?;
+    let compacts = options.floods.contains(&Flood::Large);
+    if compacts && !options.compact && !holds_only(&servers, KEY_PREFIX)? {
+        let text = "the large flood compacts the store, which may hold other keys: pass --floods=small, or --compact to discard their history";
+        return Err(BenchError::Options(text.into()));
+    }
+
     let mut results = Vec::new();
     for &flood in &options.floods {
         let result = measure(options, flood, &servers, stop)?;

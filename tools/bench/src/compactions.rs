@@ -4,9 +4,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use super::error::{BenchError, BenchResult};
+use super::keys::prefix_end;
 use super::messages::requests;
 use super::method::Method;
-use super::servers::Servers;
+use super::servers::{Servers, listed_member};
 
 /// The outcome of a run's compactions.
 #[derive(Debug, Default)]
@@ -66,4 +67,25 @@ pub(crate) fn compact(servers: &Servers, physical: bool) -> BenchResult<()> {
         Err(BenchError::Refused { status, .. }) if status.message.contains("compacted") => Ok(()),
         outcome => outcome.map(drop),
     }
+}
+
+/// Whether all keys of the store are under `prefix`, so that a compaction discards only the load generator's history. With an empty
+/// prefix, the store must be empty.
+pub(crate) fn holds_only(servers: &Servers, prefix: &str) -> BenchResult<bool> {
+    let mut client = servers.client()?;
+    // A proxy can hide other tenants' keys behind a namespace. It lists itself instead of the members.
+    let member = client.status()?.member;
+    if listed_member(&mut client, member).is_none() {
+        return Ok(false);
+    }
+
+    let (key, end) = (prefix.as_bytes(), prefix_end(prefix.as_bytes()));
+    let others: &[(&[u8], &[u8])] = match prefix {
+        "" => &[(b"\0", b"\0")],
+        _ => &[(b"\0", key), (&end, b"\0")],
+    };
+    // A user who may not count the other keys cannot rule them out.
+    Ok(others
+        .iter()
+        .all(|(key, end)| matches!(client.count(key, end), Ok((0, _)))))
 }

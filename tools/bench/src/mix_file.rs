@@ -132,8 +132,19 @@ pub fn ycsb(workload: Ycsb) -> &'static str {
     }
 }
 
-/// The built-in Kubernetes-like mix.
-pub const KUBERNETES: &str = include_str!("mixes/kubernetes.toml");
+/// The built-in Kubernetes-like mix, with all its keys under `prefix`.
+pub(crate) fn kubernetes(prefix: &str) -> BenchResult<MixFile> {
+    let mut file = MixFile::parse("kubernetes", include_str!("mixes/kubernetes.toml"))?;
+    let written = file
+        .operation
+        .iter_mut()
+        .flat_map(|operation| &mut operation.key_prefix);
+    let watched = file.watch.iter_mut().map(|watch| &mut watch.key_prefix);
+    written
+        .chain(watched)
+        .for_each(|own| own.insert_str(0, prefix));
+    Ok(file)
+}
 
 impl MixFile {
     /// Parses a mix file.

@@ -15,7 +15,7 @@ pub(crate) fn warn_of_ignored_settings(workload: &Workload) -> BenchResult<Vec<S
             MixFile::parse(&file.display().to_string(), &mix_file::read(file)?)?
         }
         Workload::Ycsb { workload, .. } => MixFile::parse("ycsb", mix_file::ycsb(*workload))?,
-        Workload::Kubernetes(_) => MixFile::parse("kubernetes", mix_file::KUBERNETES)?,
+        Workload::Kubernetes(run) => mix_file::kubernetes(&run.data.key_prefix)?,
         _ => return Ok(Vec::new()),
     };
     let data = &workload.run_options().data;
@@ -96,16 +96,17 @@ fn unused_keys(from: &OperationEntry) -> impl Iterator<Item = &'static str> {
 /// Warnings for the flags that every operation overrides.
 fn overridden_flags(file: &MixFile, data: &DataOptions) -> BenchResult<Vec<String>> {
     let default = default_run_options()?.data;
-    let all = |is_set: fn(&OperationEntry) -> bool| file.enabled().all(|(_, from)| is_set(from));
+    let all =
+        |is_set: &dyn Fn(&OperationEntry) -> bool| file.enabled().all(|(_, from)| is_set(from));
 
     #[rustfmt::skip]
     let flags = [
-        ("key-prefix", data.key_prefix != default.key_prefix && all(|from| from.key_prefix.is_some())),
-        ("key-space-size", data.key_space_size != default.key_space_size && all(|from| from.key_space_size.is_some())),
-        ("key-size", data.key_size != default.key_size && all(|from| from.key_size.is_some())),
-        ("val-size", data.val_size != default.val_size && all(|from| from.val_size.is_some())),
-        ("key-order", data.key_order != default.key_order && all(|from| from.key_order.is_some())),
-        ("sequential-keys", data.sequential_keys && all(|from| from.key_order.is_some())),
+        ("key-prefix", data.key_prefix != default.key_prefix && all(&|from| from.key_prefix.as_ref().is_some_and(|own| !own.starts_with(&data.key_prefix)))),
+        ("key-space-size", data.key_space_size != default.key_space_size && all(&|from| from.key_space_size.is_some())),
+        ("key-size", data.key_size != default.key_size && all(&|from| from.key_size.is_some())),
+        ("val-size", data.val_size != default.val_size && all(&|from| from.val_size.is_some())),
+        ("key-order", data.key_order != default.key_order && all(&|from| from.key_order.is_some())),
+        ("sequential-keys", data.sequential_keys && all(&|from| from.key_order.is_some())),
     ];
     let warnings = flags
         .into_iter()

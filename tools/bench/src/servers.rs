@@ -156,21 +156,28 @@ pub(crate) fn statuses(target: &Target, timeout: Duration) -> BenchResult<Vec<Se
 
 /// The advertised client URL of the member `leader`. It must use TLS if the first endpoint does, so that credentials stay encrypted.
 fn advertised_leader(target: &Target, leader: u64) -> Option<Endpoint> {
-    const MEMBERS: u32 = 2;
-    const ID: u32 = 1;
     const CLIENT_URLS: u32 = 4;
-    let repeated = |message, wanted| {
-        let fields = Fields(message).filter(move |(number, _)| *number == wanted);
-        fields.map(|(_, value)| value.bytes())
-    };
     let first = &target.endpoints[0];
     let mut client = Client::connect(target, first, target.dial_timeout).ok()?;
-    let response = client.call(Method::MemberList, |_| {}).ok()?;
-    let member = repeated(&response[..], MEMBERS)
-        .find(|member| number_of(member, ID).cast_unsigned() == leader)?;
-    repeated(member, CLIENT_URLS)
+    let member = listed_member(&mut client, leader)?;
+    repeated(&member, CLIENT_URLS)
         .filter_map(|url| Endpoint::parse(&String::from_utf8_lossy(url), first.secure).ok())
         .find(|endpoint| endpoint.secure == first.secure)
+}
+
+/// The encoded entry with this ID in the server's member list.
+pub(crate) fn listed_member(client: &mut Client, id: u64) -> Option<Vec<u8>> {
+    const MEMBERS: u32 = 2;
+    const ID: u32 = 1;
+    let response = client.call(Method::MemberList, |_| {}).ok()?;
+    let member =
+        repeated(&response, MEMBERS).find(|member| number_of(member, ID).cast_unsigned() == id);
+    member.map(<[u8]>::to_vec)
+}
+
+fn repeated(message: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
+    let fields = Fields(message).filter(move |(number, _)| *number == wanted);
+    fields.map(|(_, value)| value.bytes())
 }
 
 /// Removes all endpoints and statuses except the leader's.

@@ -42,12 +42,13 @@ impl Plan {
         workload: &Workload,
         revision: impl Fn() -> BenchResult<i64>,
     ) -> BenchResult<Self> {
-        let of_text = |name: &str, run: &RunOptions, text: &str| {
-            let mix = MixFile::parse(name, text)?.build(&run.data)?;
+        let of_file = |name: &str, run: &RunOptions, file: MixFile| {
+            let mix = file.build(&run.data)?;
             let spaces = mix.entries.iter().map(|entry| Arc::clone(&entry.keys));
             inserts.resume(spaces.collect());
             Self::of_mix(name, run, mix)
         };
+        let of_text = |name: &str, run, text: &str| of_file(name, run, MixFile::parse(name, text)?);
         let entry = |action: &str| OperationEntry {
             action: action.into(),
             ..Default::default()
@@ -100,7 +101,11 @@ impl Plan {
             Workload::Lock { run, names } => Self::contention(Contest::Lock, run, *names),
             Workload::Election { run, names } => Self::contention(Contest::Election, run, *names),
             Workload::ConnStorm(run) => Self::storm(run),
-            Workload::Kubernetes(run) => of_text("kubernetes", run, mix_file::KUBERNETES),
+            Workload::Kubernetes(run) => of_file(
+                "kubernetes",
+                run,
+                mix_file::kubernetes(&run.data.key_prefix)?,
+            ),
             Workload::Ycsb { run, workload } => {
                 let name = format!("ycsb-{workload:?}").to_lowercase();
                 of_text(&name, run, mix_file::ycsb(*workload))

@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::clock::{Nanos, nanos, now};
+use crate::compactions::holds_only;
 use crate::error::{BenchError, BenchResult};
 use crate::files::{check_writable, to_json, write};
 use crate::http2::Code;
@@ -125,6 +126,7 @@ fn write_load(
     observer: &mut dyn Observer,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<(Report, ThreadCosts)> {
+    let compact_every = compaction_interval(run, servers)?;
     let stats = Arc::new(Mutex::new(WriteStats::new()?));
     let driver = ApiServers::new(options, run, objects, &stats, stop);
     let connection_count = options.api_servers * Resource::ALL.len();
@@ -150,7 +152,11 @@ fn write_load(
     let is_over = AtomicBool::new(false);
     let (written, listed, compacted, memory) = std::thread::scope(|scope| {
         let lists = scope.spawn(|| list_repeatedly(options, servers, objects, &is_over));
-        let compactions = scope.spawn(|| compact_repeatedly(run, servers, &is_over));
+        let compactions = scope.spawn(|| {
+            compact_every.map_or(Ok(()), |interval| {
+                compact_repeatedly(run, interval, servers, &is_over)
+            })
+        });
         let memory = scope.spawn(|| median_anonymous_bytes(servers, &is_over));
         let written = run_until(now() + nanos(run.duration));
         is_over.store(true, Ordering::Relaxed);
@@ -203,13 +209,26 @@ fn list_repeatedly(
     Ok(total)
 }
 
+/// A store that holds other keys is compacted only on request.
+fn compaction_interval(run: &RunOptions, servers: &Servers) -> BenchResult<Option<Duration>> {
+    let is_due = run.duration >= options::COMPACTION_INTERVAL;
+    if run.compact_every.is_none() && is_due && !holds_only(servers, &run.data.key_prefix)? {
+        printer::error_line(
+            "NOTE: nothing is compacted, because the store may hold other keys; --compact-every would discard their history",
+        );
+        return Ok(None);
+    }
+    Ok(run.compact_every.or(Some(options::COMPACTION_INTERVAL)))
+}
+
 /// Compacts periodically as the API server does: puts a marker key if its version is unchanged, then compacts to the revision of the previous round.
 fn compact_repeatedly(
     run: &RunOptions,
+    interval: Duration,
     servers: &Servers,
     is_over: &AtomicBool,
 ) -> BenchResult<()> {
-    let interval = nanos(run.compact_every.unwrap_or(options::COMPACTION_INTERVAL));
+    let interval = nanos(interval);
     let key = format!("{}compact_rev_key", run.data.key_prefix).into_bytes();
     let mut client = servers.client()?;
     let marker = requests::Range {

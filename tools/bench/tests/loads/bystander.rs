@@ -30,3 +30,33 @@ fn the_bystander_and_the_flood_are_both_measured() {
         assert!(figure.as_f64().unwrap() > 0.0, "{result}");
     }
 }
+
+#[test]
+fn other_clients_keep_their_keys_and_their_history() {
+    let Some(etcd) = Etcd::start("other clients") else {
+        return;
+    };
+    let endpoint = format!("--endpoints={}", etcd.endpoint);
+    let bench = |line: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_reeve-bench"));
+        command
+            .args(line.split(' '))
+            .arg(&endpoint)
+            .output()
+            .unwrap()
+    };
+    let is_refused = || {
+        let output = bench("bystander --floods=large --duration=1ms");
+        String::from_utf8_lossy(&output.stderr).contains("may hold other keys")
+    };
+    let output = bench("kubernetes --no-load --clients=2 --total=200");
+    assert_success!(output.status.code(), "{output:?}");
+
+    // The harmless twin. It also shows that the mix wrote nothing outside its prefix.
+    assert!(!is_refused());
+    for key in ["a", "c"] {
+        etcd.control(&[&endpoint, "put", key, "1"]);
+        assert!(is_refused(), "{key}");
+        etcd.control(&[&endpoint, "del", key]);
+    }
+}
