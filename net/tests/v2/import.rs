@@ -170,23 +170,36 @@ fn a_corrupt_snapshot_file_is_refused_with_a_remedy() {
 }
 
 #[test]
-fn a_live_migration_warns_that_it_omits_v2_keys() {
+fn a_live_migration_omits_v2_keys_only_if_told_to() {
     let (Some(etcd), Some(reeveutl)) = (servers::etcd(), built_program("reeveutl")) else {
         return;
     };
-    let (etcd, copy) = (etcd.start(), servers::reeve());
+    let etcd = etcd.start();
     Client::new(&etcd).wait_for_cluster_version();
     let from = format!("--from=http://127.0.0.1:{}", etcd.client_port());
-    let output = Command::new(reeveutl)
-        .args(["migrate", &from, "--cut-over", "--data-dir"])
-        .arg(copy.folder())
-        .output()
-        .unwrap();
+    let migrate = |flags: &[&str]| {
+        let copy = servers::reeve();
+        let mut command = Command::new(&reeveutl);
+        command.args(["migrate", &from, "--cut-over"]).args(flags);
+        command
+            .arg("--data-dir")
+            .arg(copy.folder())
+            .output()
+            .unwrap()
+    };
+    let output = migrate(&[]);
     assert_success!(output.status.code(), "{output:?}");
+
+    Client::new(&etcd).ok("PUT", "/a", "value=1");
+    let output = migrate(&[]);
+    let error = String::from_utf8_lossy(&output.stderr);
     assert!(
-        String::from_utf8_lossy(&output.stderr).contains("v2 API are not copied"),
+        !output.status.success() && error.contains("etcd has v2 keys"),
         "{output:?}"
     );
+
+    let output = migrate(&["--without-v2-keys"]);
+    assert_success!(output.status.code(), "{output:?}");
 }
 
 /// The v2 store then starts from the snapshot file that the rollback wrote.

@@ -283,6 +283,9 @@ pub(crate) struct Migrate {
     /// runs until Ctrl-C, and the same command resumes it.
     #[arg(long)]
     pub(crate) cut_over: bool,
+    /// Copy a running etcd although it has keys of the v2 API, which are left behind.
+    #[arg(long, requires = "from", conflicts_with = "check")]
+    pub(crate) without_v2_keys: bool,
     #[command(flatten)]
     pub(crate) connection: ConnectionFlags,
     /// Accepted for compatibility with etcdutl; Reeve's files do not depend on the etcd version.

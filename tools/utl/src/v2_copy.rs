@@ -37,16 +37,7 @@ pub(crate) fn copy(connection: &Connection, endpoints: &[String]) -> Result<Stri
         .enable_all()
         .build();
     let runtime = runtime.map_err(|error| Failure::Source(error.to_string()))?;
-    let login = connection.login.as_ref();
-    let api = V2Api {
-        url: url.trim_end_matches('/'),
-        client: client::Client {
-            ca_file: connection.cacert.clone(),
-            identity: connection.identity.clone(),
-            login: login.map(|(name, password)| format!("{name}:{password}")),
-            connect_timeout: TIMEOUT,
-        },
-    };
+    let api = V2Api::new(connection, url.clone());
     let copied = runtime.block_on(copy_pages(connection, endpoints, &api));
     let (created, existing) = copied.map_err(|error| Failure::Source(format!("{url}: {error}")))?;
     Ok(format!(
@@ -58,7 +49,7 @@ pub(crate) fn copy(connection: &Connection, endpoints: &[String]) -> Result<Stri
 async fn copy_pages(
     connection: &Connection,
     endpoints: &[String],
-    api: &V2Api<'_>,
+    api: &V2Api,
 ) -> Result<(u64, u64), String> {
     let v3 = Client::new(connection, endpoints).map_err(|error| error.to_string())?;
     check_is_etcd(&v3).await?;
@@ -115,12 +106,26 @@ async fn has_v3_authentication(client: &Client) -> Result<bool, String> {
     }
 }
 
-struct V2Api<'a> {
-    url: &'a str,
+/// The v2 API of one etcd member.
+pub(crate) struct V2Api {
+    url: String,
     client: client::Client,
 }
 
-impl V2Api<'_> {
+impl V2Api {
+    pub(crate) fn new(connection: &Connection, url: String) -> Self {
+        let login = connection.login.as_ref();
+        V2Api {
+            url,
+            client: client::Client {
+                ca_file: connection.cacert.clone(),
+                identity: connection.identity.clone(),
+                login: login.map(|(name, password)| format!("{name}:{password}")),
+                connect_timeout: TIMEOUT,
+            },
+        }
+    }
+
     /// Fails if the v2 API serves clients without credentials.
     async fn check_protected(&self) -> Result<(), String> {
         let enabled = self.request("GET", "auth/enable", &[]).await;
@@ -161,13 +166,13 @@ impl V2Api<'_> {
         reply.decode::<Value>().map(drop)
     }
 
-    async fn request(
+    pub(crate) async fn request(
         &self,
         method: &str,
         path: &str,
         fields: &[(&str, Vec<u8>)],
     ) -> Result<Reply, ClientError> {
-        let url = format!("{}/v2/{path}", self.url);
+        let url = format!("{}/v2/{path}", self.url.trim_end_matches('/'));
         let reply = tokio::time::timeout(TIMEOUT, self.client.send(method, &url, fields)).await;
         reply.map_err(|error| ClientError::Transport(error.to_string()))?
     }

@@ -20,6 +20,7 @@ mod cut_over;
 mod record;
 mod report;
 mod source;
+mod v2_keys;
 
 use crate::failure::Failure;
 use crate::initial_cluster::InitialCluster;
@@ -68,14 +69,14 @@ pub(crate) fn follow(options: &Migrate, endpoints: Vec<String>) -> Result<String
 }
 
 async fn migrate_live(options: &Migrate, endpoints: Vec<String>) -> Result<String, Failure> {
-    let source = Source::connect(&options.connection.settings()?, &endpoints).await?;
+    let connection = options.connection.settings()?;
+    let source = Source::connect(&connection, &endpoints).await?;
+    let mut report = Report::new();
+    if !options.without_v2_keys && source.may_have_v2_keys().await.unwrap_or(true) {
+        v2_keys::refuse_to_omit(&connection, &endpoints, &mut report).await?;
+    }
     let staging = Staging::open(options, &source).await?;
     let mut disk = disk()?;
-    let mut report = Report::new();
-    if source.may_have_v2_keys().await.unwrap_or(true) {
-        report.info("warning: keys of the v2 API are not copied from a running etcd. If clients use that API, stop etcd and pass its \
-                     data directory as --from");
-    }
 
     // Only replication has something to save. While a snapshot is fetched or imported, the flag is set, so a signal ends the process.
     let is_stopped = crate::signals::stop_flag();
