@@ -172,7 +172,10 @@ fn read_compare(line: &str) -> Result<pb::Compare, Failure> {
         ),
         "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number()?)),
         "val" | "value" => (CompareTarget::Value, TargetUnion::Value(value.into())),
-        "lease" => (CompareTarget::Lease, TargetUnion::Lease(number()?)),
+        "lease" => {
+            let id = read_lease(&String::from_utf8_lossy(&value), line)?;
+            (CompareTarget::Lease, TargetUnion::Lease(id))
+        }
         _ => {
             let text = format!("malformed comparison: {line} (unknown target {target})");
             return Err(Failure::input(text));
@@ -185,6 +188,31 @@ fn read_compare(line: &str) -> Result<pb::Compare, Failure> {
         range_end: Default::default(),
         target_union: Some(value),
     })
+}
+
+/// Parses a lease ID, which `lease list` prints in hexadecimal and JSON in decimal.
+fn read_lease(text: &str, line: &str) -> Result<i64, Failure> {
+    let (decimal, hexadecimal) = match text.split_once("0x") {
+        Some((sign @ ("" | "-"), digits)) => {
+            (None, super::lease_id(&format!("{sign}{digits}")).ok())
+        }
+        _ => (text.parse::<i64>().ok(), super::lease_id(text).ok()),
+    };
+
+    match (decimal, hexadecimal) {
+        (Some(decimal), Some(hexadecimal)) if decimal != hexadecimal => {
+            let sign = if decimal < 0 { "-" } else { "" };
+            let [decimal, hexadecimal] = [decimal, hexadecimal].map(i64::unsigned_abs);
+            Err(Failure::input(format!(
+                "ambiguous lease ID in {line}: write \"{sign}0x{hexadecimal:x}\" if it is hexadecimal, as `lease list` prints it, \
+                 or \"{sign}0x{decimal:x}\" if it is decimal"
+            )))
+        }
+        (Some(id), _) | (_, Some(id)) => Ok(id),
+        (None, None) => Err(Failure::input(format!(
+            "invalid txn compare request: {line}"
+        ))),
+    }
 }
 
 #[cfg(test)]
@@ -210,5 +238,32 @@ mod tests {
         ] {
             assert!(read_compare(line).is_err(), "{line}");
         }
+    }
+
+    #[test]
+    fn a_lease_id_has_one_meaning_or_is_refused() {
+        let read = |id: &str| read_compare(&format!("lease(\"k\") = \"{id}\""));
+        for (text, id) in [
+            ("0", 0),
+            ("0000000000000007", 7),
+            ("694d77aa9e38260f", 0x694d_77aa_9e38_260f),
+            ("7587852521871320591", 7_587_852_521_871_320_591),
+            ("0x10", 16),
+            ("-0x10", -16),
+            ("-00000000000002a", -42),
+        ] {
+            assert_eq!(
+                read(text).unwrap().target_union,
+                Some(TargetUnion::Lease(id))
+            );
+        }
+        for text in ["0000000000000010", "10", "-10"] {
+            let error = read(text).unwrap_err().text;
+            assert!(
+                error.contains("0x10\"") && error.contains("0xa\""),
+                "{error}"
+            );
+        }
+        assert!(read("0x").is_err() && read("").is_err());
     }
 }
