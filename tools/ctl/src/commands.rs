@@ -39,7 +39,7 @@ mod watch;
 use crate::context::Context;
 use crate::discovery;
 use crate::failure::Failure;
-use crate::key_range::{interval, prefix_end};
+use crate::key_range::interval;
 use crate::options::{Command, Globals, Options, SnapshotCommand, global_options_help, program};
 use crate::output::{print, print_stderr};
 use crate::pipe::while_open;

@@ -16,7 +16,9 @@ pub(crate) use recovery::{
 };
 pub(crate) use usage::{suggest_commands, usage_error};
 
-pub(crate) use added::{Console, Copy, Doctor, Export, Grouping, Import, Replace, Top};
+pub(crate) use added::{
+    Console, Copy, Doctor, Export, Grouping, Import, Replace, SurplusKeys, Top,
+};
 pub(crate) use arguments::{
     AlarmCommand, AuthCommand, Check, CheckCommand, Command, Delete, DowngradeCommand,
     EndpointCommand, Get, LeaseCommand, MemberCommand, Mirror, Put, RoleCommand, SnapshotCommand,

@@ -4,6 +4,7 @@ use super::Context;
 use super::records::{Lease, Records};
 use crate::client::{BULK_RETRY_TIMEOUT, Client};
 use crate::failure::Failure;
+use crate::go_text::quoted;
 use crate::options::Import;
 use crate::output::{print, print_stderr};
 use crate::progress::{Progress, Unit};
@@ -42,23 +43,28 @@ pub(super) async fn import(context: &Context, import: &Import) -> Result<(), Fai
         ready: Vec::new(),
         keys: HashSet::new(),
         leases: HashMap::new(),
-        without_lease: 0,
+        drops_missing_leases: import.drop_missing_leases,
+        without_lease: WithoutLease::default(),
         written: 0,
         progress: Progress::new("Importing", Unit::Bytes, length),
         done: &done,
     };
     let outcome = importer.run(import.skip).await;
     let written = importer.written;
-    let without_lease = importer.without_lease;
+    let without_lease = std::mem::take(&mut importer.without_lease);
     drop(importer);
-    if without_lease == 1 {
-        print_stderr(
-            "Warning: the lease of 1 key does not exist in this cluster; this key will not expire.",
-        );
-    } else if without_lease > 0 {
-        print_stderr(&format!(
-            "Warning: the leases of {without_lease} keys do not exist in this cluster; these keys will not expire."
-        ));
+    if let Some(first) = without_lease.first {
+        let keys = counted(without_lease.count, "key");
+        let first = quoted(&first);
+        print_stderr(&if import.drop_missing_leases {
+            format!(
+                "Warning: imported {keys} without an expiry, because the lease does not exist in this cluster. The first is {first}."
+            )
+        } else {
+            format!(
+                "Warning: skipped {keys} whose lease does not exist in this cluster. The first is {first}. To import such keys without an expiry, pass --drop-missing-leases."
+            )
+        });
     }
     match outcome {
         Ok(()) => {
@@ -113,6 +119,13 @@ struct Batch {
     last: u64,
 }
 
+/// The keys whose lease neither exists nor can be granted.
+#[derive(Default)]
+struct WithoutLease {
+    count: u64,
+    first: Option<Bytes>,
+}
+
 struct Importer<'a> {
     client: &'a Client,
     records: Records,
@@ -124,8 +137,8 @@ struct Importer<'a> {
     keys: HashSet<Bytes>,
     /// Whether a lease exists, by its ID.
     leases: HashMap<i64, bool>,
-    /// The number of keys, in input from `etcdctl get -w json`, whose lease does not exist in this cluster.
-    without_lease: u64,
+    drops_missing_leases: bool,
+    without_lease: WithoutLease,
     written: u64,
     progress: Progress,
     /// The number of records that have been written.
@@ -171,28 +184,36 @@ impl Importer<'_> {
 
     /// The next put; `None` at the end of the input.
     async fn read(&mut self, skip: u64) -> Result<Option<pb::PutRequest>, Failure> {
-        let before = self.records.bytes_read();
-        let record = self.records.next(skip);
-        self.progress.add(self.records.bytes_read() - before);
-        let Some(record) =
-            record.map_err(|error| Failure::input(format!("{}: {error}", self.position())))?
-        else {
-            return Ok(None);
-        };
-        let lease = match record.lease {
-            Lease::Granted { id, ttl } => self.ensure_lease(id, ttl).await?,
-            Lease::IfExisting(id) if id != 0 && !self.lease_exists(id).await? => {
-                self.without_lease += 1;
-                0
-            }
-            Lease::Existing(id) | Lease::IfExisting(id) => id,
-        };
-        Ok(Some(pb::PutRequest {
-            key: record.key,
-            value: record.value,
-            lease,
-            ..pb::PutRequest::default()
-        }))
+        loop {
+            let before = self.records.bytes_read();
+            let record = self.records.next(skip);
+            self.progress.add(self.records.bytes_read() - before);
+            let Some(record) =
+                record.map_err(|error| Failure::input(format!("{}: {error}", self.position())))?
+            else {
+                return Ok(None);
+            };
+
+            let lease = match record.lease {
+                Lease::Granted { id, ttl } => self.ensure_lease(id, ttl).await?,
+                Lease::Existing(id) if id == 0 || self.lease_exists(id).await? => id,
+                Lease::Existing(_) => {
+                    self.without_lease.count += 1;
+                    self.without_lease.first.get_or_insert(record.key.clone());
+                    // Without its lease, a lock or a registration would stay for ever.
+                    if !self.drops_missing_leases {
+                        continue;
+                    }
+                    0
+                }
+            };
+            return Ok(Some(pb::PutRequest {
+                key: record.key,
+                value: record.value,
+                lease,
+                ..pb::PutRequest::default()
+            }));
+        }
     }
 
     /// Ensures that the lease exists. An ID of 0 grants a new one.

@@ -1,13 +1,15 @@
 //! `make-mirror`: copies the keys under a prefix to another cluster, then replicates each change.
 
 mod destination;
+mod surplus;
 
+use super::Context;
 use super::buffered_watch::BufferedWatch;
 use super::pages::Pages;
 use super::watch::{by_revision, reason};
-use super::{Context, prefix_end};
 use crate::client::{Client, UNLIMITED};
 use crate::failure::Failure;
+use crate::key_range::interval;
 use crate::options::{Globals, Mirror};
 use crate::output::print;
 use bytes::Bytes;
@@ -76,18 +78,15 @@ impl Replicator<'_> {
     }
 
     async fn run(&self, source: &Client) -> Result<(), Failure> {
-        let (key, range_end) = match self.mirror.prefix.as_bytes() {
-            [] => (vec![0], vec![0]),
-            prefix => (prefix.to_vec(), prefix_end(prefix)),
-        };
+        let (key, range_end) = interval(&self.mirror.prefix, true, false);
         let revision = match self.mirror.rev {
             // Copy the keys at one revision, then watch from the next.
-            ..=1 => self.copy_all(source, &key, &range_end).await? + 1,
+            ..=1 => self.copy_all(source).await? + 1,
             revision => revision,
         };
         let request = pb::WatchCreateRequest {
-            key: key.into(),
-            range_end: range_end.into(),
+            key,
+            range_end,
             start_revision: revision,
             ..pb::WatchCreateRequest::default()
         };
@@ -111,9 +110,9 @@ impl Replicator<'_> {
         }
     }
 
-    /// Copies all keys and returns the revision at which they were read.
-    async fn copy_all(&self, source: &Client, key: &[u8], end: &[u8]) -> Result<i64, Failure> {
-        let range = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(end));
+    /// Makes the destination equal to the source, and returns the revision at which the source was read.
+    async fn copy_all(&self, source: &Client) -> Result<i64, Failure> {
+        let range = interval(&self.mirror.prefix, true, false);
         // Only the header is needed, so count one key rather than the whole range.
         let request = pb::RangeRequest {
             key: range.0.clone(),
@@ -125,6 +124,17 @@ impl Replicator<'_> {
             .await?;
         let found: pb::RangeResponse = response.read()?;
         let revision = found.header.map_or(0, |header| header.revision);
+
+        let stale =
+            surplus::keys_to_delete(self.mirror, source, revision, &self.destination).await?;
+        for keys in stale.chunks(self.mirror.max_txn_ops.max(1)) {
+            let deletes = keys.iter().map(|key| Write {
+                key: self.destination_key(key),
+                value: None,
+            });
+            self.apply(&Vec::from_iter(deletes)).await?;
+        }
+
         let mut pages = Pages::new(source, range, revision).with_short_pages();
         loop {
             let page = pages.next().await?;
@@ -155,19 +165,20 @@ impl Replicator<'_> {
         }
     }
 
-    /// Maps a key to the destination prefix, which defaults to the source prefix.
-    fn destination_key(&self, key: &Bytes) -> Bytes {
-        let Mirror {
-            prefix,
-            dest_prefix,
-            no_dest_prefix,
-            ..
-        } = self.mirror;
-        match key.strip_prefix(prefix.as_bytes()) {
-            Some(rest) if *no_dest_prefix || !dest_prefix.is_empty() => {
-                [dest_prefix.as_bytes(), rest].concat().into()
-            }
-            _ => key.clone(),
-        }
+    fn destination_key(&self, key: &[u8]) -> Bytes {
+        replace_prefix(key, &self.mirror.prefix, destination_prefix(self.mirror))
     }
+}
+
+fn destination_prefix(mirror: &Mirror) -> &str {
+    if mirror.no_dest_prefix || !mirror.dest_prefix.is_empty() {
+        &mirror.dest_prefix
+    } else {
+        &mirror.prefix
+    }
+}
+
+fn replace_prefix(key: &[u8], old: &str, new: &str) -> Bytes {
+    let rest = key.strip_prefix(old.as_bytes()).unwrap_or(key);
+    [new.as_bytes(), rest].concat().into()
 }

@@ -30,12 +30,10 @@ pub(super) struct Record {
 /// The lease of a key, by its ID. An ID of zero means no lease, except in `Granted`, where it requests a new lease.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Lease {
-    /// The lease must exist.
+    /// The input lacks the TTL, so the lease cannot be granted.
     Existing(i64),
     /// The lease is granted with this TTL if it does not exist.
     Granted { id: i64, ttl: i64 },
-    /// The lease is used if it exists. It cannot be granted, because etcdctl's output does not include its TTL.
-    IfExisting(i64),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -289,7 +287,7 @@ fn from_key_value(kv: &KeyValue) -> Result<Record, RecordError> {
     Ok(Record {
         key: decode("key", &kv.key)?,
         value: decode("value", &kv.value)?,
-        lease: Lease::IfExisting(kv.lease),
+        lease: Lease::Existing(kv.lease),
     })
 }
 

@@ -24,6 +24,9 @@ pub(crate) struct Import {
     /// Keys per transaction; must not exceed the server's --max-txn-ops
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(crate) max_txn_ops: u64,
+    /// If a key's lease does not exist and the input lacks its TTL, import the key without a lease instead of skipping it
+    #[arg(long)]
+    pub(crate) drop_missing_leases: bool,
     /// JSON Lines as written by `export`, a JSON array of such objects, or the output of `etcdctl get -w json` [default: the standard input]
     pub(crate) file: Option<PathBuf>,
 }
@@ -106,4 +109,10 @@ pub(crate) struct Doctor {
     /// Also write a diagnostics archive (contains no keys, values or passwords)
     #[arg(long, value_name = "FILE")]
     pub(crate) bundle: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum SurplusKeys {
+    Keep,
+    Delete,
 }

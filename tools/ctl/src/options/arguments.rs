@@ -1,6 +1,6 @@
 //! The commands and their flags.
 
-use super::added::{Console, Copy, Doctor, Export, Grouping, Import, Replace, Top};
+use super::added::{Console, Copy, Doctor, Export, Grouping, Import, Replace, SurplusKeys, Top};
 use crate::ttl::Seconds;
 use clap::{Args, Subcommand};
 use reeve_cli::Shell;
@@ -551,6 +551,9 @@ pub(crate) struct Mirror {
     /// Destination password for authentication
     #[arg(long)]
     pub(crate) dest_password: Option<String>,
+    /// What to do with keys that only the destination has, if the source's history shows no deletion [default: exit and list them]
+    #[arg(long, value_enum)]
+    pub(crate) surplus_keys: Option<SurplusKeys>,
     /// Interval between progress reports
     #[arg(long, default_value = "30s", hide = true)]
     pub(crate) report_interval: GoDuration,

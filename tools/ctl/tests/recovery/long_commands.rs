@@ -1,7 +1,9 @@
 //! Long-running commands that cannot go on, or that do not know whether a write took effect.
 
 use crate::cluster::{Store, launch};
-use crate::tools::{assert_contains, directory, has_programs, reevectl, succeeds, wait_until};
+use crate::tools::{
+    Archive, assert_contains, directory, has_programs, reevectl, succeeds, wait_until,
+};
 use reeve_testing::command::{Running, Signal};
 use reeve_testing::http1::Http;
 use reeve_testing::server::Server;
@@ -259,6 +261,68 @@ fn a_mirror_writes_without_the_read_permission_and_ends_when_its_watch_is_refuse
     server.terminate();
     server.restart();
     assert_fails(&mut mirror, "permission denied");
+}
+
+#[test]
+fn a_write_only_mirror_repeats_deletions_and_waits_for_a_quorum() {
+    if !has_programs() {
+        return;
+    }
+    let (source, mut members) = (launch().start(), crate::cluster::three_members());
+    for line in [
+        "user add root:secret",
+        "user add mirror:secret",
+        "role add mirror",
+        "user grant-role mirror mirror",
+        "role grant-permission mirror write a --prefix",
+        "put a/deleted 1",
+        "auth enable",
+    ] {
+        succeeds(command(&members[0], line));
+    }
+    let store = Store::new(&source);
+    store.put("a/deleted", "1");
+    store.delete_prefix("a");
+    let flags = "--dest-user=mirror:secret --prefix=a --command-timeout=2s --report-interval=50ms";
+    let mirror = start(
+        &source,
+        &format!("make-mirror {} {flags}", members[0].endpoint()),
+    );
+    mirror.next_stdout_line(|line| line == "1");
+
+    members[1..].iter_mut().for_each(|member| _ = member.kill());
+    store.put("a/new", "1");
+    mirror.wait_for_log("waiting for the server");
+    members[1..]
+        .iter_mut()
+        .for_each(|member| _ = member.restart());
+
+    mirror.next_stdout_line(|line| line == "2");
+    assert_eq!(Store::new(&members[0]).contents(), ["a/new=1"]);
+}
+
+#[test]
+fn a_mirror_ends_when_its_destination_is_restored_to_a_higher_revision() {
+    if !has_programs() {
+        return;
+    }
+    let (source, mut destination, place) = (launch().start(), launch().start(), directory());
+    let snapshot = place.path().join("snapshot").display().to_string();
+    succeeds(command(&destination, &format!("snapshot save {snapshot}")));
+    Store::new(&source).put("a", "1");
+    let line = format!(
+        "make-mirror {} --report-interval=50ms",
+        destination.endpoint()
+    );
+    let mut mirror = start(&source, &line);
+    mirror.next_stdout_line(|line| line == "1");
+
+    destination.kill();
+    std::fs::remove_dir_all(destination.data_dir()).unwrap();
+    let flags = ["--bump-revision=1000000000", "--mark-compacted"];
+    succeeds(Archive::at(snapshot.as_ref()).restore_command(&destination.launch(), &flags));
+    destination.restart();
+    assert_fails(&mut mirror, "its revision jumped");
 }
 
 #[test]

@@ -111,9 +111,13 @@ fn the_json_output_of_etcdctl_is_imported() {
         server.ctl(&format!("lease revoke {}", leases.lines().last().unwrap()));
         let imported = server.run_with_stdin(&["import"], &json);
         assert!(
-            imported.code == Some(0) && imported.stderr.contains("lease of 1 key "),
+            imported.stdout == "2 keys imported\n" && imported.stderr.contains("skipped 1 key "),
             "{imported:?}"
         );
+        assert_eq!(server.ctl("export leased"), "");
+
+        let imported = server.run_with_stdin(&["import", "--drop-missing-leases"], &json);
+        assert_eq!(imported.stdout, "3 keys imported\n");
         assert_eq!(
             server.ctl("export leased"),
             "{\"key\":\"leased\",\"value\":\"1\"}\n"

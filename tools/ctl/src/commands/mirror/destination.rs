@@ -4,10 +4,13 @@
 //! version, and a delayed one overwrites no later value.
 
 use crate::client::Client;
+use crate::commands::pages::Pages;
 use crate::failure::Failure;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request, response_op::Response};
+use reeve_api::etcdserverpb::{
+    self as pb, cluster_methods, kv_methods, request_op::Request, response_op::Response,
+};
 use std::cell::{Cell, RefCell};
 use tonic::Code;
 
@@ -17,6 +20,9 @@ const GUARD_REFUSALS: [Code; 3] = [
     Code::InvalidArgument,
     Code::ResourceExhausted,
 ];
+
+/// A restore raises the revision by at least a billion, less the writes that it loses. Clients do not write half of that between two requests.
+const RESTORE_RISE: i64 = 500_000_000;
 
 pub(super) struct Write {
     pub(super) key: Bytes,
@@ -98,6 +104,24 @@ impl Destination {
         }
     }
 
+    /// The keys in a range, or `None` if the user may not read all of it.
+    pub(super) async fn list(&self, range: (Bytes, Bytes)) -> Result<Option<Pages<'_>>, Failure> {
+        let request = pb::RangeRequest {
+            key: range.0.clone(),
+            range_end: range.1.clone(),
+            count_only: true,
+            ..pb::RangeRequest::default()
+        };
+        let response = self
+            .client
+            .call_with_retry(kv_methods::RANGE, &request, usize::MAX);
+        match response.await {
+            Ok(_) => Ok(Some(Pages::new(&self.client, range, 0).without_values())),
+            Err(status) if status.code() == Code::PermissionDenied => Ok(None),
+            Err(status) => Err(status.into()),
+        }
+    }
+
     /// Fails if the cluster has lost the earlier writes. Without the read permission, only the next write shows that.
     pub(super) async fn check(&self) -> Result<(), Failure> {
         let Some(key) = self.readable_key.borrow().clone() else {
@@ -135,6 +159,8 @@ impl Destination {
             )
         } else if header.revision - i64::from(has_put) < last.revision {
             format!("revision went back from {}", last.revision)
+        } else if last.revision != 0 && header.revision - last.revision >= RESTORE_RISE {
+            format!("revision jumped from {}", last.revision)
         } else {
             return Ok(());
         };
@@ -146,9 +172,10 @@ impl Destination {
     /// Applies the writes atomically.
     pub(super) async fn apply(&self, writes: &[Write]) -> Result<(), Failure> {
         if self.is_write_only.get() {
-            // An empty transaction needs no permission, and waits out an outage before the write that cannot be repeated.
+            // This needs a quorum but no permission, so it waits out an outage before the write that cannot be repeated.
+            let request = pb::MemberListRequest { linearizable: true };
             self.client
-                .call_with_retry(kv_methods::TXN, &(), usize::MAX)
+                .call_with_retry(cluster_methods::MEMBER_LIST, &request, usize::MAX)
                 .await?;
             return self.apply_without_retry(writes).await;
         }
