@@ -174,9 +174,9 @@ fn report(
             Severity::Note => (Colour::Green, "note"),
         };
         let severity = paint.paint(colour, &format!("{severity:<8}"));
-        text.line(format!("{severity}{}", finding.text));
-        if !finding.advice.is_empty() {
-            text.line(format!("        {}", finding.advice));
+        text.line(format!("{severity}{}", finding.text.english));
+        if !finding.advice.english.is_empty() {
+            text.line(format!("        {}", finding.advice.english));
         }
     }
     let is_healthy = findings
@@ -231,8 +231,8 @@ fn json(cluster_state: &ClusterState, identity: Option<u64>, findings: &[Finding
         };
         OrderedObject::default()
             .with("weight", severity)
-            .with("text", text(&finding.text))
-            .with("advice", text(&finding.advice))
+            .with("text", text(&finding.text.english))
+            .with("advice", text(&finding.advice.english))
             .to_string()
     };
     OrderedObject::default()

@@ -4,6 +4,7 @@ use super::certificates::Certificate;
 use super::finding::{Finding, Severity};
 use super::state::{ClusterState, Member};
 use super::{history, metrics};
+use crate::phrase::{Phrase, phrase};
 use reeve_api::etcdserverpb::{self as pb, AlarmType};
 use reeve_client::{escape_controls, human_bytes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,8 +84,7 @@ fn certificates_in_metrics(cluster: &ClusterState, member: &Member) -> Vec<Certi
 struct Findings(Vec<Finding>);
 
 impl Findings {
-    fn add(&mut self, severity: Severity, text: String, advice: &str) {
-        let advice = advice.to_owned();
+    fn add(&mut self, severity: Severity, text: Phrase, advice: Phrase) {
         self.0.push(Finding {
             severity,
             text,
@@ -102,40 +102,76 @@ impl Findings {
         let has_leader = |voter: &Member| matches!(&voter.status, Ok(status) if status.leader != 0);
         if reachable < needed && voters().any(has_leader) {
             // A leader steps down soon after it loses its quorum. Forcing a new cluster next to a working one would split it.
-            let text = format!(
-                "{reachable} of {all} voters are reachable from here, but the cluster has a leader"
+            let text = phrase!(
+                "voters-unreachable-from-here",
+                "{reachable} of {all} voters are reachable from here, but the cluster has a leader",
+                reachable = reachable,
+                all = all
             );
-            let advice = "The other members are probably running. Check that this host can reach their advertised URLs.";
+            let advice = phrase!(
+                "check-advertised-urls",
+                "The other members are probably running. Check that this host can reach their advertised URLs."
+            );
             self.add(Severity::Problem, text, advice);
         } else if reachable < needed {
-            let text = format!(
-                "{reachable} of {all} voters are reachable: writes need a quorum of {needed}"
+            let text = phrase!(
+                "quorum-lost",
+                "{reachable} of {all} voters are reachable: writes need a quorum of {needed}",
+                reachable = reachable,
+                all = all,
+                needed = needed
             );
-            let advice = "Restart members until there is a quorum. If they are lost permanently, see --force-new-cluster and --force-new-cluster-bump-amount.";
+            let advice = phrase!(
+                "restore-quorum",
+                "Restart members until there is a quorum. If they are lost permanently, see --force-new-cluster and --force-new-cluster-bump-amount."
+            );
             self.add(Severity::Problem, text, advice);
         } else if reachable < all && reachable == needed {
-            let text = format!(
-                "{reachable} of {all} voters are reachable: one more failure loses the quorum"
+            let text = phrase!(
+                "quorum-at-risk",
+                "{reachable} of {all} voters are reachable: one more failure loses the quorum",
+                reachable = reachable,
+                all = all
             );
             self.add(
                 Severity::Problem,
                 text,
-                "Bring the missing member back, or remove it and then add a new one.",
+                phrase!(
+                    "bring-member-back",
+                    "Bring the missing member back, or remove it and then add a new one."
+                ),
             );
-        } else if all == 1 {
-            let text =
-                "there is one voter: the cluster is unavailable whenever it is down".to_owned();
+        } else {
+            self.check_voter_count(all);
+        }
+    }
+
+    fn check_voter_count(&mut self, all: usize) {
+        if all == 1 {
+            let text = phrase!(
+                "single-voter",
+                "there is one voter: the cluster is unavailable whenever it is down"
+            );
             self.add(
                 Severity::Note,
                 text,
-                "A cluster of three members tolerates one failure.",
+                phrase!(
+                    "use-three-members",
+                    "A cluster of three members tolerates one failure."
+                ),
             );
         } else if all.is_multiple_of(2) {
-            let text = format!(
-                "{all} voters have the same fault tolerance as a cluster of {}",
-                all - 1
+            let text = phrase!(
+                "even-voters",
+                "{all} voters have the same fault tolerance as a cluster of {fewer}",
+                all = all,
+                fewer = all - 1
             );
-            self.add(Severity::Note, text, "Use an odd number of voters.");
+            self.add(
+                Severity::Note,
+                text,
+                phrase!("use-odd-voters", "Use an odd number of voters."),
+            );
         }
     }
 
@@ -146,38 +182,70 @@ impl Findings {
             .filter_map(|member| member.status.as_ref().ok());
         let leaders: BTreeSet<u64> = statuses.map(|status| status.leader).collect();
         if leaders.contains(&0) {
-            let text = "a member has no leader".to_owned();
-            let advice = "Check that the peer ports are reachable in both directions. An election takes about a second.";
+            let text = phrase!("no-leader", "a member has no leader");
+            let advice = phrase!(
+                "check-peer-ports-both-ways",
+                "Check that the peer ports are reachable in both directions. An election takes about a second."
+            );
             self.add(Severity::Problem, text, advice);
         } else if leaders.len() > 1 {
-            let text = "members report different leaders".to_owned();
-            let advice =
-                "Check again in a few seconds. If this persists, the network is partitioned.";
+            let text = phrase!("different-leaders", "members report different leaders");
+            let advice = phrase!(
+                "check-for-partition",
+                "Check again in a few seconds. If this persists, the network is partitioned."
+            );
             self.add(Severity::Warning, text, advice);
         }
     }
 
     fn check_alarm(&mut self, alarm: &pb::AlarmMember) {
         let member = match alarm.member_id {
-            0 => "the cluster".to_owned(),
-            id => format!("member {id:x}"),
+            0 => phrase!("the-cluster", "the cluster"),
+            id => phrase!("member-id", "member {id}", id = format!("{id:x}")),
         };
         let (text, advice) = match AlarmType::try_from(alarm.alarm) {
             Ok(AlarmType::Nospace) if alarm.member_id == FREEZE_MEMBER_ID => (
-                "`reeveutl rollback --from` has frozen the cluster with a NOSPACE alarm: writes are refused".to_owned(),
-                "Finish going back to etcd. Run `reevectl alarm disarm` only to stay on Reeve: \
-                 the saved snapshot will lack all later writes.",
+                phrase!(
+                    "frozen",
+                    "`reeveutl rollback --from` has frozen the cluster with a NOSPACE alarm: writes are refused"
+                ),
+                phrase!(
+                    "finish-rollback",
+                    "Finish going back to etcd. Run `reevectl alarm disarm` only to stay on Reeve: \
+                 the saved snapshot will lack all later writes."
+                ),
             ),
             Ok(AlarmType::Nospace) => (
-                format!("{member} has a NOSPACE alarm: writes are refused"),
-                "Delete keys (`reevectl du` shows usage by prefix) and compact (on etcd, also defragment), \
-                 then run `reevectl alarm disarm`.",
+                phrase!(
+                    "nospace-alarm",
+                    "{member} has a NOSPACE alarm: writes are refused",
+                    member = member
+                ),
+                phrase!(
+                    "free-space-and-disarm",
+                    "Delete keys (`reevectl du` shows usage by prefix) and compact (on etcd, also defragment), \
+                 then run `reevectl alarm disarm`."
+                ),
             ),
             Ok(AlarmType::Corrupt) => (
-                format!("{member} has a CORRUPT alarm: its data differs from the other members'"),
-                "Rebuild the member (`reeve rebuild`), or remove it and add a new one, then run `reevectl alarm disarm`.",
+                phrase!(
+                    "corrupt-alarm",
+                    "{member} has a CORRUPT alarm: its data differs from the other members'",
+                    member = member
+                ),
+                phrase!(
+                    "rebuild-and-disarm",
+                    "Rebuild the member (`reeve rebuild`), or remove it and add a new one, then run `reevectl alarm disarm`."
+                ),
             ),
-            _ => (format!("{member} has raised an alarm"), "See its log."),
+            _ => (
+                phrase!(
+                    "other-alarm",
+                    "{member} has raised an alarm",
+                    member = member
+                ),
+                phrase!("see-log", "See its log."),
+            ),
         };
         self.add(Severity::Problem, text, advice);
     }
@@ -189,39 +257,21 @@ impl Findings {
         self.0.extend(catch_up);
         let status = match &member.status {
             Ok(status) => status,
-            Err(_) if member.lacks_report => {
-                let text = format!(
-                    "{name} runs an older release that does not report its status to peers"
-                );
-                return self.add(
-                    Severity::Note,
-                    text,
-                    "Upgrade it, or use `reevectl console`.",
-                );
-            }
-            Err(error) => {
-                let text = format!("member {:x} {name} is unreachable: {error}", member.id);
-                let advice = if is_catching_up {
-                    "A new member serves clients only once it has caught up."
-                } else {
-                    "Restart it. If it is lost, run `reevectl member remove` first, and then add a new member with `reevectl member add --learner`."
-                };
-                return self.add(Severity::Problem, text, advice);
-            }
+            Err(error) => return self.check_unreachable(member, error, is_catching_up),
         };
-        let mut errors = status.errors.iter();
-        let stall = errors.find_map(|error| error.strip_prefix("this member is stalled"));
-        // A member that still serves reads reports its stall only in the metrics.
-        let gauge = metrics::value(member.metrics().unwrap_or_default(), "reeve_server_stalled");
-        if let Some(stall) = stall.or((gauge == Some(1.0)).then_some("")) {
-            let text = format!("{name} is stalled{}", escape_controls(stall));
-            let advice = "Check its disks and its links to the leader. It recovers by itself once the fault has ended.";
-            self.add(Severity::Problem, text, advice);
-        }
+
+        self.check_stall(member, status);
         if let Some(lag @ MAX_LAG_ENTRIES..) = cluster.apply_lag(status) {
-            let text = format!("{name} is {lag} entries behind");
-            let advice =
-                "It may have started just now. If the lag grows, its disk or network is too slow.";
+            let text = phrase!(
+                "lag",
+                "{name} is {lag} entries behind",
+                name = name,
+                lag = lag
+            );
+            let advice = phrase!(
+                "watch-lag",
+                "It may have started just now. If the lag grows, its disk or network is too slow."
+            );
             self.add(Severity::Warning, text, advice);
         }
         if member.is_learner && !is_catching_up {
@@ -236,13 +286,78 @@ impl Findings {
             .iter()
             .find(|page| page.0 == "metrics")
         {
-            let text = format!("cannot read the metrics of {name}: {error}");
+            let text = phrase!(
+                "metrics-unreadable",
+                "cannot read the metrics of {name}: {error}",
+                name = name,
+                error = error
+            );
             self.add(
                 Severity::Note,
                 text,
-                "All checks that need them were skipped, including those of stalls, continuous backups, disk latency, history growth \
-                 and peer certificates. Rely on the alerts for these.",
+                phrase!("rely-on-alerts", "All checks that need them were skipped, including those of stalls, continuous backups, disk latency, history growth \
+                 and peer certificates. Rely on the alerts for these."),
             );
+        }
+    }
+
+    fn check_unreachable(&mut self, member: &Member, error: &str, is_catching_up: bool) {
+        let name = member.display_name();
+        if member.lacks_report {
+            let text = phrase!(
+                "older-release",
+                "{name} runs an older release that does not report its status to peers",
+                name = name
+            );
+            return self.add(
+                Severity::Note,
+                text,
+                phrase!(
+                    "upgrade-or-use-reevectl",
+                    "Upgrade it, or use `reevectl console`."
+                ),
+            );
+        }
+
+        let text = phrase!(
+            "unreachable",
+            "member {id} {name} is unreachable: {error}",
+            id = format!("{:x}", member.id),
+            name = name,
+            error = error
+        );
+        let advice = if is_catching_up {
+            phrase!(
+                "wait-for-new-member",
+                "A new member serves clients only once it has caught up."
+            )
+        } else {
+            phrase!(
+                "restart-or-replace",
+                "Restart it. If it is lost, run `reevectl member remove` first, and then add a new member with `reevectl member add --learner`."
+            )
+        };
+        self.add(Severity::Problem, text, advice);
+    }
+
+    fn check_stall(&mut self, member: &Member, status: &pb::StatusResponse) {
+        let name = member.display_name();
+        let mut errors = status.errors.iter();
+        let stall = errors.find_map(|error| error.strip_prefix("this member is stalled"));
+        // A member that still serves reads reports its stall only in the metrics.
+        let gauge = metrics::value(member.metrics().unwrap_or_default(), "reeve_server_stalled");
+        if let Some(stall) = stall.or((gauge == Some(1.0)).then_some("")) {
+            let text = phrase!(
+                "stalled",
+                "{name} is stalled{reason}",
+                name = name,
+                reason = escape_controls(stall)
+            );
+            let advice = phrase!(
+                "check-disks-and-links",
+                "Check its disks and its links to the leader. It recovers by itself once the fault has ended."
+            );
+            self.add(Severity::Problem, text, advice);
         }
     }
 
@@ -252,15 +367,31 @@ impl Findings {
         let [percent, file_percent] = [quota_usage, status.db_size]
             .map(|bytes| bytes.saturating_mul(100) / status.db_size_quota.max(1));
         if status.db_size_quota > 0 && member.metrics().is_none() && file_percent >= 80 {
-            let text = format!("if {name} runs etcd, its file uses {file_percent} % of its quota");
-            let advice =
-                "On etcd, compact and run `reevectl defrag`. Reeve counts only the pages in use.";
+            let text = phrase!(
+                "file-near-quota",
+                "if {name} runs etcd, its file uses {file_percent} % of its quota",
+                name = name,
+                file_percent = file_percent
+            );
+            let advice = phrase!(
+                "compact-and-defragment",
+                "On etcd, compact and run `reevectl defrag`. Reeve counts only the pages in use."
+            );
             self.add(Severity::Note, text, advice);
         }
         if status.db_size_quota > 0 && percent >= 80 {
             let quota = human_bytes(status.db_size_quota.unsigned_abs());
-            let text = format!("{name} uses {percent} % of its quota of {quota}");
-            let advice = "`reevectl du` shows usage by prefix. Delete keys, compact, or raise --quota-backend-bytes.";
+            let text = phrase!(
+                "near-quota",
+                "{name} uses {percent} % of its quota of {quota}",
+                name = name,
+                percent = percent,
+                quota = quota
+            );
+            let advice = phrase!(
+                "free-space-or-raise-quota",
+                "`reevectl du` shows usage by prefix. Delete keys, compact, or raise --quota-backend-bytes."
+            );
             let severity = if percent >= 95 {
                 Severity::Problem
             } else {
@@ -271,8 +402,16 @@ impl Findings {
         let free = status.db_size - status.db_size_in_use;
         if member.is_etcd() && free > 100_000_000 && free > status.db_size / 2 {
             let free = human_bytes(free.unsigned_abs());
-            let text = format!("the database file of {name} has {free} of free space");
-            let advice = "`reevectl defrag` reclaims the space. It blocks an etcd member, so defragment one member at a time.";
+            let text = phrase!(
+                "fragmented",
+                "the database file of {name} has {free} of free space",
+                name = name,
+                free = free
+            );
+            let advice = phrase!(
+                "defragment",
+                "`reevectl defrag` reclaims the space. It blocks an etcd member, so defragment one member at a time."
+            );
             self.add(Severity::Note, text, advice);
         }
     }
@@ -286,21 +425,30 @@ impl Findings {
             return;
         };
         let (name, revisions) = (member.display_name(), growth.revisions);
-        let mut text =
-            format!("the history of {name} is not compacted and has {revisions:.0} revisions");
+        let mut text = phrase!(
+            "history-not-compacted",
+            "the history of {name} is not compacted and has {revisions} revisions",
+            name = name,
+            revisions = format!("{revisions:.0}")
+        );
         let mut severity = Severity::Note;
         let free_bytes = status.db_size_quota as f64 - status.db_size_in_use as f64;
         if free_bytes > 0.0 && growth.bytes_per_second > 0.0 {
             let seconds = free_bytes / growth.bytes_per_second;
-            text += &format!(
-                "; at the write rate since its start, the quota is full in {}",
-                history::roughly(seconds)
+            text = phrase!(
+                "history-fills-quota",
+                "{history}; at the write rate since its start, the quota is full in {time}",
+                history = text,
+                time = history::roughly(seconds)
             );
             if seconds < QUOTA_WARNING_SECONDS {
                 severity = Severity::Warning;
             }
         }
-        let advice = "Set --auto-compaction-retention=1h on all members, or run `reevectl compaction` regularly.";
+        let advice = phrase!(
+            "compact-regularly",
+            "Set --auto-compaction-retention=1h on all members, or run `reevectl compaction` regularly."
+        );
         self.add(severity, text, advice);
     }
 
@@ -312,20 +460,29 @@ impl Findings {
             return;
         }
         let text = if latency.p99.is_finite() {
-            format!("up to {:.0} ms", latency.p99 * 1000.0)
+            phrase!(
+                "up-to-milliseconds",
+                "up to {milliseconds} ms",
+                milliseconds = format!("{:.0}", latency.p99 * 1000.0)
+            )
         } else {
-            "above the largest histogram bucket".to_owned()
+            phrase!("above-histogram", "above the largest histogram bucket")
         };
-        let text = format!(
-            "the p99 WAL fsync latency of {} is {text}",
-            member.display_name()
+        let text = phrase!(
+            "slow-fsync",
+            "the p99 WAL fsync latency of {name} is {latency}",
+            name = member.display_name(),
+            latency = text
         );
         let severity = if latency.p99 > SLOW_FSYNC_SECONDS {
             Severity::Warning
         } else {
             Severity::Note
         };
-        let advice = "Every write waits for an fsync. Move the WAL to a dedicated or faster disk.";
+        let advice = phrase!(
+            "move-wal",
+            "Every write waits for an fsync. Move the WAL to a dedicated or faster disk."
+        );
         self.add(severity, text, advice);
     }
 
@@ -341,8 +498,17 @@ impl Findings {
         let hours = (now.map_or(0.0, |elapsed| elapsed.as_secs_f64()) - started).max(0.0) / 3600.0;
         if changes >= 5.0 && changes > hours {
             let name = member.display_name();
-            let text = format!("{name} has seen {changes:.0} leader changes in {hours:.1} hours");
-            let advice = "Slow disks, a slow network or CPU starvation cause election timeouts.";
+            let text = phrase!(
+                "frequent-elections",
+                "{name} has seen {changes} leader changes in {hours} hours",
+                name = name,
+                changes = format!("{changes:.0}"),
+                hours = format!("{hours:.1}")
+            );
+            let advice = phrase!(
+                "causes-of-elections",
+                "Slow disks, a slow network or CPU starvation cause election timeouts."
+            );
             self.add(Severity::Warning, text, advice);
         }
     }
@@ -353,13 +519,25 @@ impl Findings {
                 &certificate.subject,
                 (certificate.not_after - now).div_euclid(DAY),
             );
-            let unit = if days.abs() == 1 { "day" } else { "days" };
+            let period = match days.abs() {
+                1 => phrase!("one-day", "1 day"),
+                days => phrase!("days", "{days} days", days = days),
+            };
             let text = match days {
-                ..0 => format!(
-                    "a certificate of {owner} expired {} {unit} ago: {subject}",
-                    -days
+                ..0 => phrase!(
+                    "certificate-expired",
+                    "a certificate of {owner} expired {period} ago: {subject}",
+                    owner = owner,
+                    period = period,
+                    subject = subject
                 ),
-                0..30 => format!("a certificate of {owner} expires in {days} {unit}: {subject}"),
+                0..30 => phrase!(
+                    "certificate-expires",
+                    "a certificate of {owner} expires in {period}: {subject}",
+                    owner = owner,
+                    period = period,
+                    subject = subject
+                ),
                 _ => continue,
             };
             let severity = if days < 7 {
@@ -370,7 +548,10 @@ impl Findings {
             self.add(
                 severity,
                 text,
-                "Renew the certificate; the files are reloaded without a restart.",
+                phrase!(
+                    "renew-certificate",
+                    "Renew the certificate; the files are reloaded without a restart."
+                ),
             );
         }
     }
@@ -384,9 +565,15 @@ impl Findings {
             .filter_map(unprotected)
             .any(|keys| keys > 0.0)
         {
-            let text = "every client that can connect can read and write the v2 keys".to_owned();
-            let advice = "A migration does not import etcd's v2 users and roles. If they protected these keys, create v3 users \
-                          with permissions below /_etcd/v2/, and run `reevectl auth enable`.";
+            let text = phrase!(
+                "v2-unprotected",
+                "every client that can connect can read and write the v2 keys"
+            );
+            let advice = phrase!(
+                "protect-v2-keys",
+                "A migration does not import etcd's v2 users and roles. If they protected these keys, create v3 users \
+                          with permissions below /_etcd/v2/, and run `reevectl auth enable`."
+            );
             self.add(Severity::Note, text, advice);
         }
     }
@@ -408,8 +595,16 @@ impl Findings {
                 format!("{version} ({})", names.join(", "))
             };
             let versions: Vec<String> = versions.iter().map(describe).collect();
-            let text = format!("members run different versions: {}", versions.join("; "));
-            self.add(Severity::Warning, text, "Finish the upgrade.");
+            let text = phrase!(
+                "different-versions",
+                "members run different versions: {versions}",
+                versions = versions.join("; ")
+            );
+            self.add(
+                Severity::Warning,
+                text,
+                phrase!("finish-upgrade", "Finish the upgrade."),
+            );
         }
     }
 
@@ -424,249 +619,20 @@ impl Findings {
         // Include this machine's clock, whose offset is 0.
         let skew = last.max(0.0) - first.min(0.0);
         if first <= last && skew >= MAX_CLOCK_SKEW {
-            let text = format!("clocks are {skew:.0} s apart, including this machine's");
-            let advice = "Certificates, tokens and logs need synchronized clocks: run an NTP client on each machine.";
+            let text = phrase!(
+                "clock-skew",
+                "clocks are {skew} s apart, including this machine's",
+                skew = format!("{skew:.0}")
+            );
+            let advice = phrase!(
+                "run-ntp",
+                "Certificates, tokens and logs need synchronized clocks: run an NTP client on each machine."
+            );
             self.add(Severity::Warning, text, advice);
         }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn member(id: u64) -> Member {
-        let status = pb::StatusResponse {
-            header: Some(pb::ResponseHeader {
-                member_id: id,
-                ..pb::ResponseHeader::default()
-            }),
-            version: "3.7.5".to_owned(),
-            leader: 1,
-            raft_index: 10_000,
-            raft_applied_index: 10_000,
-            db_size: 90,
-            db_size_in_use: 10,
-            db_size_quota: 1000,
-            ..pb::StatusResponse::default()
-        };
-        Member {
-            status: Ok(status),
-            http_responses: vec![("metrics", Ok("reeve_version 1".to_owned()))],
-            clock_offset_seconds: Some(0.2),
-            ..Member::new(id, &format!("m{id}"), false)
-        }
-    }
-
-    fn findings_after(change: impl FnOnce(&mut ClusterState)) -> Vec<(Severity, String)> {
-        let mut cluster = ClusterState {
-            members: (1..=3).map(member).collect(),
-            ..ClusterState::default()
-        };
-        change(&mut cluster);
-        let found = findings(&cluster).into_iter();
-        found
-            .map(|finding| (finding.severity, finding.text))
-            .collect()
-    }
-
-    /// Applies `change` to the second member, and returns the single finding that must result.
-    fn single_finding(change: impl FnOnce(&mut Member)) -> (Severity, String) {
-        let mut found = findings_after(|cluster| change(&mut cluster.members[1]));
-        assert_eq!(found.len(), 1, "{found:?}");
-        found.remove(0)
-    }
-
-    fn with_status(change: impl FnOnce(&mut pb::StatusResponse)) -> (Severity, String) {
-        single_finding(|member| change(member.status.as_mut().unwrap()))
-    }
-
-    #[test]
-    fn a_healthy_cluster_has_no_findings() {
-        assert_eq!(findings_after(|_| ()), []);
-    }
-
-    #[test]
-    fn a_member_without_metrics_is_not_assumed_to_run_etcd() {
-        let with_large_file = |metrics: Result<&str, &str>| {
-            findings_after(|cluster| {
-                let member = &mut cluster.members[1];
-                let metrics = metrics.map(str::to_owned).map_err(str::to_owned);
-                member.http_responses = vec![("metrics", metrics)];
-                let status = member.status.as_mut().unwrap();
-                (status.db_size, status.db_size_quota) = (190_000_000, 200_000_000);
-            })
-        };
-        let notes = [
-            "if m2 runs etcd, its file uses 95 % of its quota",
-            "cannot read the metrics of m2: refused",
-        ];
-        let notes = notes.map(|text| (Severity::Note, text.to_owned()));
-        assert_eq!(with_large_file(Err("refused")), notes);
-        let on_etcd = format!("{:?}", with_large_file(Ok("etcd_server_version 1")));
-        for text in ["95 % of its quota", "different versions", "of free space"] {
-            assert!(on_etcd.contains(text), "{on_etcd}");
-        }
-    }
-
-    #[test]
-    fn the_freeze_of_a_rollback_is_not_reported_as_lack_of_space() {
-        for (member_id, advice) in [(u64::MAX, "Finish going back"), (1, "Delete keys")] {
-            let mut found = Findings(Vec::new());
-            found.check_alarm(&pb::AlarmMember {
-                member_id,
-                alarm: AlarmType::Nospace.into(),
-            });
-            assert!(found.0[0].advice.starts_with(advice), "{:?}", found.0);
-        }
-    }
-
-    #[test]
-    fn each_fault_has_a_finding() {
-        let lag = with_status(|status| status.raft_applied_index = 1000);
-        assert_eq!(
-            lag,
-            (Severity::Warning, "m2 is 9000 entries behind".to_owned())
-        );
-        let gauge = "reeve_version 1\nreeve_server_stalled 1";
-        assert_eq!(
-            single_finding(|member| member.http_responses = vec![("metrics", Ok(gauge.to_owned()))]),
-            (Severity::Problem, "m2 is stalled".to_owned())
-        );
-        let stall = "this member is stalled: it waits for free disk space";
-        let text = "m2 is stalled: it waits for free disk space".to_owned();
-        assert_eq!(
-            with_status(|status| status.errors = vec![stall.to_owned()]),
-            (Severity::Problem, text)
-        );
-        assert!(
-            with_status(|status| status.version = "3.6.0".to_owned())
-                .1
-                .contains("3.6.0 (m2)")
-        );
-        assert_eq!(
-            with_status(|status| status.db_size_in_use = 850).0,
-            Severity::Warning
-        );
-        assert_eq!(
-            with_status(|status| status.db_size_in_use = 960).0,
-            Severity::Problem
-        );
-        assert!(
-            with_status(|status| status.leader = 0)
-                .1
-                .contains("no leader")
-        );
-        assert!(
-            single_finding(|member| member.clock_offset_seconds = Some(-3.0))
-                .1
-                .contains("3 s apart")
-        );
-        let expiring_at = |not_after| {
-            vec![Certificate {
-                subject: "CN=x".to_owned(),
-                common_name: None,
-                not_after,
-            }]
-        };
-        assert!(
-            single_finding(|member| member.certificates = expiring_at(0))
-                .1
-                .contains("days ago: CN=x")
-        );
-        let slow = "reeve_version 1\netcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.512\"} 500\n\
-                    etcd_disk_wal_fsync_duration_seconds_count 500";
-        let slow =
-            single_finding(|member| member.http_responses = vec![("metrics", Ok(slow.to_owned()))]);
-        assert!(slow.1.contains("up to 512 ms"), "{slow:?}");
-    }
-
-    fn now() -> u64 {
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap()
-            .as_secs()
-    }
-
-    #[test]
-    fn a_certificate_that_only_the_metrics_show_is_reported_once() {
-        let expiry = now() + 3 * 86_400 + 3600;
-        let text = ["peer-cert-file", "peer-client-cert-file"].map(|flag| {
-            format!("reeve_certificate_expiration_timestamp_seconds{{flag=\"{flag}\"}} {expiry}\n")
-        });
-        let found = single_finding(|member| {
-            member.http_responses = vec![("metrics", Ok(text.concat() + "reeve_version 1"))]
-        });
-        let expected = "a certificate of m2 expires in 3 days: --peer-cert-file";
-        assert_eq!(found, (Severity::Problem, expected.to_owned()));
-    }
-
-    /// The findings for a member that has run for a day and uses 1 % of its quota for 100,000 revisions.
-    fn history_findings(
-        keys: u64,
-        writes: u64,
-        hours_since_compaction: Option<u64>,
-    ) -> Vec<(Severity, String)> {
-        let (compacted, last) =
-            hours_since_compaction.map_or((0, 0), |hours| (500_000, now() - hours * 3600));
-        let text = format!(
-            "etcd_debugging_mvcc_current_revision {}\netcd_debugging_mvcc_compact_revision {compacted}\n\
-             etcd_debugging_mvcc_keys_total {keys}\netcd_debugging_mvcc_db_compaction_last {last}\n\
-             etcd_server_apply_duration_seconds_count{{op=\"Txn\",success=\"true\"}} {writes}\n\
-             etcd_server_apply_duration_seconds_count{{op=\"LeaseGrant\",success=\"true\"}} 999999\n\
-             process_start_time_seconds {}\nreeve_version 1",
-            compacted + 100_000,
-            now() - 86_400,
-        );
-        findings_after(|cluster| cluster.members[1].http_responses = vec![("metrics", Ok(text))])
-    }
-
-    #[test]
-    fn history_that_only_grows_is_reported_with_the_time_until_the_quota() {
-        let finding = |severity, time: &str| {
-            let text = "the history of m2 is not compacted and has 100000 revisions";
-            let estimate = "; at the write rate since its start, the quota is full in ";
-            let estimate = if time.is_empty() { "" } else { estimate };
-            [(severity, format!("{text}{estimate}{time}"))]
-        };
-        assert_eq!(
-            history_findings(10, 100_000, None),
-            finding(Severity::Note, "about 99 days")
-        );
-        assert_eq!(
-            history_findings(10, 500_000, Some(7)),
-            finding(Severity::Warning, "about 20 days")
-        );
-        assert_eq!(history_findings(10, 0, None), finding(Severity::Note, ""));
-        assert_eq!(history_findings(10, 500_000, Some(1)), []);
-        assert_eq!(history_findings(90_000, 100_000, None), []);
-    }
-
-    #[test]
-    fn a_member_without_a_report_still_counts_for_the_quorum() {
-        let (severity, text) = single_finding(|member| {
-            member.status = Err("404".to_owned());
-            member.lacks_report = true;
-        });
-        assert_eq!(severity, Severity::Note);
-        assert!(text.contains("m2 runs an older release"), "{text}");
-    }
-
-    #[test]
-    fn unreachable_members_are_rated_against_the_quorum() {
-        let lost = |member: &mut Member| member.status = Err("refused".to_owned());
-        let found = findings_after(|cluster| lost(&mut cluster.members[2]));
-        assert!(
-            found[0].1.contains("2 of 3 voters are reachable: one more"),
-            "{found:?}"
-        );
-        assert_eq!(found.len(), 2);
-        let found = findings_after(|cluster| cluster.members[1..].iter_mut().for_each(lost));
-        assert!(found[0].1.contains("has a leader"), "{found:?}");
-        let found = findings_after(|cluster| {
-            cluster.members[1..].iter_mut().for_each(lost);
-            cluster.members[0].status.as_mut().unwrap().leader = 0;
-        });
-        assert!(found[0].1.contains("writes need a quorum"), "{found:?}");
-    }
-}
+#[path = "advice_test.rs"]
+mod tests;

@@ -2,6 +2,7 @@
 
 use crate::finding::{Finding, Severity};
 use crate::metrics;
+use crate::phrase::phrase;
 use crate::state::ClusterState;
 
 /// The threshold of the `ReeveBackupIsStale` alert, in seconds.
@@ -9,8 +10,6 @@ const MAX_AGE: f64 = 60.0;
 
 /// After this many seconds, the archiver was probably stopped on purpose. The alert ends then too.
 const ABANDONED_AGE: f64 = 86_400.0;
-
-const ADVICE: &str = "Check that `reevectl backup --continuous` is running, and read its log. `reevectl backup status` shows what can be restored.";
 
 /// `now` is in seconds since the Unix epoch.
 pub(crate) fn finding(cluster: &ClusterState, now: f64) -> Option<Finding> {
@@ -26,8 +25,11 @@ pub(crate) fn finding(cluster: &ClusterState, now: f64) -> Option<Finding> {
     let (time, age) = reports.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
     // An archiver reports one millisecond until it has stored a snapshot, and while the next one is overdue.
     let (severity, text) = if time < 1.0 {
-        let text = "the continuous backup lacks a snapshot that is due, so the latest state may not be restorable";
-        (Severity::Warning, text.to_owned())
+        let text = phrase!(
+            "backup-lacks-snapshot",
+            "the continuous backup lacks a snapshot that is due, so the latest state may not be restorable"
+        );
+        (Severity::Warning, text)
     } else if age > MAX_AGE {
         let is_abandoned = age > ABANDONED_AGE;
         let severity = if is_abandoned {
@@ -37,8 +39,10 @@ pub(crate) fn finding(cluster: &ClusterState, now: f64) -> Option<Finding> {
         };
         (
             severity,
-            format!(
-                "the continuous backup is stale: its archiver has failed to store changes or snapshots for {age:.0} s"
+            phrase!(
+                "backup-stale",
+                "the continuous backup is stale: its archiver has failed to store changes or snapshots for {age} s",
+                age = format!("{age:.0}")
             ),
         )
     } else {
@@ -53,18 +57,25 @@ pub(crate) fn finding(cluster: &ClusterState, now: f64) -> Option<Finding> {
     if let Some(member) = unread {
         return Some(Finding {
             severity: Severity::Note,
-            text: format!(
-                "cannot check the continuous backup: its archiver may report to {}, whose metrics are unreadable",
-                member.display_name()
+            text: phrase!(
+                "backup-unchecked",
+                "cannot check the continuous backup: its archiver may report to {name}, whose metrics are unreadable",
+                name = member.display_name()
             ),
-            advice: "Run `reevectl backup status --max-age=60s` on the archive.".to_owned(),
+            advice: phrase!(
+                "check-archive",
+                "Run `reevectl backup status --max-age=60s` on the archive."
+            ),
         });
     }
 
     Some(Finding {
         severity,
         text,
-        advice: ADVICE.to_owned(),
+        advice: phrase!(
+            "check-archiver",
+            "Check that `reevectl backup --continuous` is running, and read its log. `reevectl backup status` shows what can be restored."
+        ),
     })
 }
 

@@ -2,6 +2,7 @@
 
 use crate::finding::{Finding, Severity};
 use crate::metrics;
+use crate::phrase::phrase;
 use crate::state::{ClusterState, Member};
 use reeve_client::human_bytes;
 
@@ -12,9 +13,6 @@ pub const CATCH_UP_METRICS: [&str; 3] = [
     "reeve_catch_up_remaining_seconds",
 ];
 
-const WAIT: &str = "Wait for it. Restarting it or the leader starts the transfer again.";
-const SPEED_UP: &str = "Check again in a minute. If it is still not gaining, check that it is running, and give it a faster disk or link, or reduce the writes.";
-
 pub(crate) fn finding(cluster: &ClusterState, member: &Member) -> Option<Finding> {
     let id = format!("{:x}", member.id);
     let [sent, remaining, seconds] = CATCH_UP_METRICS.map(|name| {
@@ -24,24 +22,43 @@ pub(crate) fn finding(cluster: &ClusterState, member: &Member) -> Option<Finding
     });
     let (labels, sent) = sent?;
     let stage = match metrics::label(labels, "stage")? {
-        "snapshot" => "a snapshot",
-        _ => "the log after its snapshot",
+        "snapshot" => phrase!("a-snapshot", "a snapshot"),
+        _ => phrase!("log-after-snapshot", "the log after its snapshot"),
     };
     let seconds = seconds?.1;
     let (outlook, advice) = if seconds.is_finite() {
-        (format!("about {seconds:.0} s left"), WAIT)
+        (
+            phrase!(
+                "seconds-left",
+                "about {seconds} s left",
+                seconds = format!("{seconds:.0}")
+            ),
+            phrase!(
+                "wait-for-transfer",
+                "Wait for it. Restarting it or the leader starts the transfer again."
+            ),
+        )
     } else {
-        ("and it is not gaining".to_owned(), SPEED_UP)
+        (
+            phrase!("not-gaining", "and it is not gaining"),
+            phrase!(
+                "speed-up-transfer",
+                "Check again in a minute. If it is still not gaining, check that it is running, and give it a faster disk or link, or reduce the writes."
+            ),
+        )
     };
     Some(Finding {
         severity: Severity::Warning,
-        text: format!(
-            "{} is receiving {stage}: {} of about {}, {outlook}",
-            member.display_name(),
-            human_bytes(sent as u64),
-            human_bytes((sent + remaining?.1) as u64)
+        text: phrase!(
+            "catching-up",
+            "{name} is receiving {stage}: {sent} of about {total}, {outlook}",
+            name = member.display_name(),
+            stage = stage,
+            sent = human_bytes(sent as u64),
+            total = human_bytes((sent + remaining?.1) as u64),
+            outlook = outlook
         ),
-        advice: advice.to_owned(),
+        advice,
     })
 }
 

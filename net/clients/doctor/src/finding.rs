@@ -1,5 +1,7 @@
 //! The result type of all checks.
 
+use crate::phrase::Phrase;
+
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -17,7 +19,7 @@ pub struct Finding {
     /// Its severity.
     pub severity: Severity,
     /// What was observed.
-    pub text: String,
+    pub text: Phrase,
     /// What to do about it.
-    pub advice: String,
+    pub advice: Phrase,
 }

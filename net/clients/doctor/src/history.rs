@@ -1,6 +1,7 @@
 //! Detects history that is never compacted, and estimates when it will fill the quota.
 
 use crate::metrics;
+use crate::phrase::{Phrase, phrase};
 
 /// A store below both limits is not worth a finding. With large values, a few thousand revisions fill the default quota.
 const MIN_REVISIONS: f64 = 10_000.0;
@@ -68,12 +69,20 @@ pub(crate) fn growth(text: &str, used_bytes: f64, now: f64) -> Option<Growth> {
 }
 
 /// A duration with the precision that an estimate deserves.
-pub(crate) fn roughly(seconds: f64) -> String {
+pub(crate) fn roughly(seconds: f64) -> Phrase {
     match seconds / 3600.0 {
-        ..2.0 => "less than 2 hours".to_owned(),
-        hours @ ..48.0 => format!("about {hours:.0} hours"),
-        hours @ ..8760.0 => format!("about {:.0} days", hours / 24.0),
-        _ => "more than a year".to_owned(),
+        ..2.0 => phrase!("under-two-hours", "less than 2 hours"),
+        hours @ ..48.0 => phrase!(
+            "about-hours",
+            "about {hours} hours",
+            hours = format!("{hours:.0}")
+        ),
+        hours @ ..8760.0 => phrase!(
+            "about-days",
+            "about {days} days",
+            days = format!("{:.0}", hours / 24.0)
+        ),
+        _ => phrase!("over-a-year", "more than a year"),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Findings about learners, which are either on their way to a vote or permanent standbys.
 
+use crate::phrase::phrase;
 use crate::{ClusterState, Finding, Member, Severity, metrics};
 
 /// The gauge with a member's `--max-learners`.
@@ -15,14 +16,24 @@ fn lacks_voter(cluster: &ClusterState) -> bool {
 /// The note about a learner that has caught up.
 pub(crate) fn role(cluster: &ClusterState, learner: &Member) -> Finding {
     let advice = if lacks_voter(cluster) {
-        "Promote it with `reevectl member promote`."
+        phrase!(
+            "promote-learner",
+            "Promote it with `reevectl member promote`."
+        )
     } else {
-        "That suits a standby. One more voter would not let this cluster tolerate more failures."
+        phrase!(
+            "keep-standby",
+            "That suits a standby. One more voter would not let this cluster tolerate more failures."
+        )
     };
     Finding {
         severity: Severity::Note,
-        text: format!("{} is a learner: it has no vote", learner.display_name()),
-        advice: advice.to_owned(),
+        text: phrase!(
+            "learner",
+            "{name} is a learner: it has no vote",
+            name = learner.display_name()
+        ),
+        advice,
     }
 }
 
@@ -39,13 +50,8 @@ pub(crate) fn full_limit(cluster: &ClusterState) -> Option<Finding> {
     let is_full = standbys > 0 && standbys as f64 >= limit && !lacks_voter(cluster);
     is_full.then(|| Finding {
         severity: Severity::Warning,
-        text: format!(
-            "--max-learners={limit} leaves no place for another learner, so no voter can be rebuilt or replaced"
-        ),
-        advice: format!(
-            "If the learners are permanent, restart the members one at a time with --max-learners={}.",
-            standbys + 1
-        ),
+        text: phrase!("learner-limit", "--max-learners={limit} leaves no place for another learner, so no voter can be rebuilt or replaced", limit = limit),
+        advice: phrase!("raise-learner-limit", "If the learners are permanent, restart the members one at a time with --max-learners={limit}.", limit = standbys + 1),
     })
 }
 
@@ -73,7 +79,9 @@ mod tests {
     fn promotion_is_advised_only_for_an_even_number_of_voters() {
         for voters in 1..=5 {
             let cluster = cluster(voters, [2, 2]);
-            let advice = role(&cluster, &cluster.members[voters as usize]).advice;
+            let advice = role(&cluster, &cluster.members[voters as usize])
+                .advice
+                .english;
             assert_eq!(advice.contains("promote"), voters % 2 == 0, "{voters}");
         }
     }
@@ -82,7 +90,7 @@ mod tests {
     fn a_standby_needs_a_second_place_on_every_voter() {
         assert!(full_limit(&cluster(3, [2, 2])).is_none());
         assert!(full_limit(&cluster(2, [1, 1])).is_none());
-        let advice = full_limit(&cluster(3, [2, 1])).unwrap().advice;
+        let advice = full_limit(&cluster(3, [2, 1])).unwrap().advice.english;
         assert!(advice.contains("--max-learners=2"), "{advice}");
     }
 }

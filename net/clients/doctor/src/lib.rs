@@ -10,6 +10,7 @@ mod learners;
 pub mod metrics;
 mod origin;
 mod paging;
+mod phrase;
 mod ranks;
 #[doc(hidden)]
 pub mod reported;
@@ -25,6 +26,7 @@ pub use history::HISTORY_METRICS;
 pub use learners::MAX_LEARNERS_METRIC;
 #[doc(hidden)]
 pub use origin::ORIGIN_METRIC;
+pub use phrase::{Parameter, Phrase};
 #[doc(hidden)]
 pub use ranks::{HANDOVER_WAIT_METRIC, RANK_METRIC};
 pub use state::{ClusterState, Member};

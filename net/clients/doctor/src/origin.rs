@@ -2,13 +2,11 @@
 
 use crate::finding::{Finding, Severity};
 use crate::metrics;
+use crate::phrase::phrase;
 use crate::state::{ClusterState, Member};
 
 /// The metric in which a member lists the peers that it refuses.
 pub const ORIGIN_METRIC: &str = "reeve_peer_origin_mismatch";
-
-const REBUILD: &str = "If the others have the right data, stop it, move its data directory away and run `reeve rebuild`. If only it has the right data, stop the others and start it with --force-new-cluster.";
-const RESTORE: &str = "Stop all members and restore the same snapshot on each, or continue from one member with --force-new-cluster.";
 
 pub(crate) fn findings(cluster: &ClusterState) -> impl Iterator<Item = Finding> {
     let has_leader = |member: &Member| matches!(&member.status, Ok(status) if status.leader != 0);
@@ -20,13 +18,8 @@ pub(crate) fn findings(cluster: &ClusterState) -> impl Iterator<Item = Finding> 
         let witness = witnesses.find(|witness| refuses(witness, member.id))?;
         Some(Finding {
             severity: Severity::Problem,
-            text: format!(
-                "member {:x} {} has data of another origin or cluster ID than {}: they do not replicate",
-                member.id,
-                member.display_name(),
-                witness.display_name()
-            ),
-            advice: if has_quorum { REBUILD } else { RESTORE }.to_owned(),
+            text: phrase!("other-origin", "member {id} {name} has data of another origin or cluster ID than {witness}: they do not replicate", id = format!("{:x}", member.id), name = member.display_name(), witness = witness.display_name()),
+            advice: if has_quorum { phrase!("rebuild-from-others", "If the others have the right data, stop it, move its data directory away and run `reeve rebuild`. If only it has the right data, stop the others and start it with --force-new-cluster.") } else { phrase!("restore-all-members", "Stop all members and restore the same snapshot on each, or continue from one member with --force-new-cluster.") },
         })
     })
 }
@@ -65,8 +58,9 @@ mod tests {
         let [finding] = &found(1)[..] else {
             panic!("{:?}", found(1));
         };
-        assert!(finding.text.starts_with("member 2 m2 ") && finding.advice == REBUILD);
-        let advice = found(0).into_iter().map(|finding| finding.advice);
-        assert_eq!(Vec::from_iter(advice), [RESTORE; 2]);
+        assert!(finding.text.english.starts_with("member 2 m2 "));
+        assert_eq!(finding.advice.id, "rebuild-from-others");
+        let advice = found(0).into_iter().map(|finding| finding.advice.id);
+        assert_eq!(Vec::from_iter(advice), ["restore-all-members"; 2]);
     }
 }

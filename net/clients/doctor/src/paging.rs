@@ -2,6 +2,7 @@
 
 use crate::finding::{Finding, Severity};
 use crate::metrics;
+use crate::phrase::{Phrase, phrase};
 use crate::state::Member;
 use reeve_client::human_bytes;
 
@@ -19,18 +20,52 @@ const MIN_WAIT_SECONDS: f64 = 1.0;
 /// If applying has waited for more than half of the minute, that is a warning instead of a note.
 const LONG_WAIT_SECONDS: f64 = 30.0;
 
-const FASTER_WRITES: &str = "Give the member a disk with more write throughput.";
-
 /// The labels of [`APPLY_WAIT`], what applying has waited for, and the advice. [`misses`] explains `pages`. A snapshot has a finding
 /// of its own, and a backlog is normal under full load.
-#[rustfmt::skip]
-const REASONS: [(&str, &str, &str); 5] = [
-    ("sweep", "the compaction sweep", "The sweep lags behind the writes. Give the member more memory or read IOPS, or compact more often."),
-    ("dirty_pages", "a checkpoint", FASTER_WRITES),
-    ("write_back", "the write-back of large values", FASTER_WRITES),
-    ("free_pages", "free space in the page file", "Check the free space of the data directory's file system."),
-    ("wal", "its WAL", "Its disk is slower than those of its peers. Check etcd_disk_wal_fsync_duration_seconds."),
-];
+fn reasons() -> [(&'static str, Phrase, Phrase); 5] {
+    [
+        (
+            "sweep",
+            phrase!("compaction-sweep", "the compaction sweep"),
+            phrase!(
+                "speed-up-sweep",
+                "The sweep lags behind the writes. Give the member more memory or read IOPS, or compact more often."
+            ),
+        ),
+        (
+            "dirty_pages",
+            phrase!("a-checkpoint", "a checkpoint"),
+            phrase!(
+                "faster-writes",
+                "Give the member a disk with more write throughput."
+            ),
+        ),
+        (
+            "write_back",
+            phrase!("write-back", "the write-back of large values"),
+            phrase!(
+                "faster-writes",
+                "Give the member a disk with more write throughput."
+            ),
+        ),
+        (
+            "free_pages",
+            phrase!("free-pages", "free space in the page file"),
+            phrase!(
+                "check-file-system",
+                "Check the free space of the data directory's file system."
+            ),
+        ),
+        (
+            "wal",
+            phrase!("its-wal", "its WAL"),
+            phrase!(
+                "check-fsync",
+                "Its disk is slower than those of its peers. Check etcd_disk_wal_fsync_duration_seconds."
+            ),
+        ),
+    ]
+}
 
 pub(crate) fn findings(member: &Member) -> Vec<Finding> {
     let (Ok(status), Some(text)) = (&member.status, member.metrics()) else {
@@ -40,14 +75,18 @@ pub(crate) fn findings(member: &Member) -> Vec<Finding> {
     let used_bytes = status.db_size_in_use as f64;
 
     let reading = warm_up(&name, text).or_else(|| misses(&name, text, used_bytes));
-    let applying = REASONS.iter().filter_map(|(reason, what, advice)| {
+    let applying = reasons().into_iter().filter_map(|(reason, what, advice)| {
         let seconds = apply_wait(text, reason).filter(|seconds| *seconds >= MIN_WAIT_SECONDS)?;
         Some(Finding {
             severity: severity(seconds),
-            text: format!(
-                "the writes of {name} have waited for {what} for {seconds:.0} s of the last minute"
+            text: phrase!(
+                "writes-waited",
+                "the writes of {name} have waited for {what} for {seconds} s of the last minute",
+                name = name,
+                what = what,
+                seconds = format!("{seconds:.0}")
             ),
-            advice: (*advice).to_owned(),
+            advice,
         })
     });
     reading.into_iter().chain(applying).collect()
@@ -72,8 +111,16 @@ fn warm_up(name: &str, text: &str) -> Option<Finding> {
     let bytes = metrics::value(text, WARM_UP_REMAINING).filter(|bytes| *bytes > 0.0)?;
     Some(Finding {
         severity: Severity::Note,
-        text: format!("{name} is warming up: {} left to read", human_bytes(bytes as u64)),
-        advice: "Its requests may wait for the disk until then. Wait before you restart the next member.".to_owned(),
+        text: phrase!(
+            "warming-up",
+            "{name} is warming up: {size} left to read",
+            name = name,
+            size = human_bytes(bytes as u64)
+        ),
+        advice: phrase!(
+            "wait-for-warm-up",
+            "Its requests may wait for the disk until then. Wait before you restart the next member."
+        ),
     })
 }
 
@@ -87,24 +134,42 @@ fn misses(name: &str, text: &str, used_bytes: f64) -> Option<Finding> {
     let size = human_bytes(used_bytes as u64);
     let (cause, advice) = if used_bytes > metrics::value(text, WARM_UP_LIMIT)? {
         (
-            format!("the store of {name} ({size}) does not fit in its memory"),
-            "For the lowest latency, keep the size in use below three quarters of its memory limit. Add memory or compact, or else use a disk with more read IOPS.",
+            phrase!(
+                "store-exceeds-memory",
+                "the store of {name} ({size}) does not fit in its memory",
+                name = name,
+                size = size
+            ),
+            phrase!(
+                "add-memory",
+                "For the lowest latency, keep the size in use below three quarters of its memory limit. Add memory or compact, or else use a disk with more read IOPS."
+            ),
         )
     } else {
         (
-            format!(
-                "the store of {name} ({size}) fits in its memory, but parts of it were not in the page cache"
+            phrase!(
+                "store-not-cached",
+                "the store of {name} ({size}) fits in its memory, but parts of it were not in the page cache",
+                name = name,
+                size = size
             ),
-            "That is normal after a start or a raised memory limit, until those parts have been read. Otherwise, give it more memory, or move other processes off its host.",
+            phrase!(
+                "wait-for-cache",
+                "That is normal after a start or a raised memory limit, until those parts have been read. Otherwise, give it more memory, or move other processes off its host."
+            ),
         )
     };
 
     Some(Finding {
         severity: severity(apply_seconds),
-        text: format!(
-            "{cause}: in the last minute, writes have waited for the disk for {apply_seconds:.1} s, and reads for {read_seconds:.1} s in total"
+        text: phrase!(
+            "disk-waits",
+            "{cause}: in the last minute, writes have waited for the disk for {writes} s, and reads for {reads} s in total",
+            cause = cause,
+            writes = format!("{apply_seconds:.1}"),
+            reads = format!("{read_seconds:.1}")
         ),
-        advice: advice.to_owned(),
+        advice,
     })
 }
 
@@ -129,7 +194,7 @@ mod tests {
         };
         findings(&member)
             .into_iter()
-            .map(|finding| finding.text)
+            .map(|finding| finding.text.english)
             .collect()
     }
 

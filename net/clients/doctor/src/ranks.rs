@@ -2,6 +2,7 @@
 
 use crate::finding::{Finding, Severity};
 use crate::metrics;
+use crate::phrase::{Phrase, phrase};
 use crate::state::{ClusterState, Member};
 
 /// The metric with a member's `--leader-rank`.
@@ -41,75 +42,105 @@ fn rank(member: &Member) -> Option<f64> {
 fn list_ranks(voters: &[&Member]) -> Option<Finding> {
     voters.iter().find(|voter| rank(voter) > Some(0.0))?;
     let describe = |voter: &&Member| match rank(voter) {
-        Some(rank) => format!("{} has {rank}", voter.display_name()),
-        None => format!("{} reports none", voter.display_name()),
+        Some(rank) => phrase!(
+            "rank",
+            "{name} has {rank}",
+            name = voter.display_name(),
+            rank = rank
+        ),
+        None => phrase!(
+            "no-rank",
+            "{name} reports none",
+            name = voter.display_name()
+        ),
     };
-    let ranks: Vec<String> = voters.iter().map(describe).collect();
+    let join = |first: Phrase, next: Phrase| {
+        phrase!("list", "{first}, {next}", first = first, next = next)
+    };
+    let ranks = voters.iter().map(describe).reduce(join)?;
     Some(Finding {
         severity: Severity::Note,
-        text: format!("leader ranks: {}", ranks.join(", ")),
-        advice: "A leader hands over to a healthy voter of a lower rank.".to_owned(),
+        text: phrase!("ranks", "leader ranks: {ranks}", ranks = ranks),
+        advice: phrase!(
+            "ranks-explained",
+            "A leader hands over to a healthy voter of a lower rank."
+        ),
     })
 }
 
 fn wait(leader: &Member, voter: &Member) -> Option<Finding> {
-    const BY_ITSELF: &str = "It takes over by itself once that has ended.";
-    const MOVE: &str = "To end the wait, run `reevectl move-leader`.";
-
     let (labels, seconds) = samples_for(leader, HANDOVER_WAIT_METRIC, voter).next()?;
-    let (severity, cause, advice) = match metrics::label(labels, "reason")? {
-        // An unreachable member has a finding of its own, and its rank is unknown.
-        "no-report" if voter.status.is_err() || rank(voter) >= rank(leader) => return None,
-        "no-report" if rank(voter).is_none() => (
-            Severity::Note,
-            "its release has no leader ranks",
-            "Upgrade it, or run `reevectl move-leader`.",
-        ),
-        "no-report" => (
-            Severity::Warning,
-            "it does not respond to the leader",
-            "Check that the peer ports are reachable.",
-        ),
-        "disconnected" => (
-            Severity::Warning,
-            "it cannot reach a voter that the leader reaches",
-            "Check that the peer ports are reachable.",
-        ),
-        "backoff" => (
-            Severity::Warning,
-            "it did not keep the leadership after the last hand-over",
-            "Look for a crash or a stall in its log. To end the wait, run `reevectl move-leader`.",
-        ),
-        "disk-full" => (Severity::Warning, "its disk is full", "Free some space."),
-        "behind" => (Severity::Note, "it is catching up", BY_ITSELF),
-        "shutting-down" => (Severity::Note, "it is shutting down", "Start it again."),
-        "warming-up" => (Severity::Note, "it is warming up its cache", BY_ITSELF),
-        "probation" => (
-            Severity::Note,
-            "it has been healthy for less than 10 s",
-            "It takes over by itself.",
-        ),
-        "move-leader" => (Severity::Note, "an operator has moved the leader", MOVE),
-        _ => (
-            Severity::Warning,
-            "its disk or its links are faulty",
-            BY_ITSELF,
-        ),
-    };
+    let reason = metrics::label(labels, "reason")?;
+    // An unreachable member has a finding of its own, and its rank is unknown.
+    if reason == "no-report" && (voter.status.is_err() || rank(voter) >= rank(leader)) {
+        return None;
+    }
+    let (severity, cause, advice) = explain_wait(reason, voter);
 
-    let mut text = format!(
-        "{} leads although {} has a better leader rank: {cause}",
-        leader.display_name(),
-        voter.display_name()
+    let mut text = phrase!(
+        "handover-waits",
+        "{leader} leads although {voter} has a better leader rank: {cause}",
+        leader = leader.display_name(),
+        voter = voter.display_name(),
+        cause = cause
     );
     if seconds.is_finite() {
-        text += &format!("; the wait ends in {seconds:.0} s");
+        text = phrase!(
+            "wait-ends",
+            "{wait}; the wait ends in {seconds} s",
+            wait = text,
+            seconds = format!("{seconds:.0}")
+        );
     }
     Some(Finding {
         severity,
         text,
-        advice: advice.to_owned(),
+        advice,
     })
+}
+
+/// The severity, cause and advice for a `reason` of [`HANDOVER_WAIT_METRIC`].
+#[rustfmt::skip]
+fn explain_wait(reason: &str, voter: &Member) -> (Severity, Phrase, Phrase) {
+    let by_itself = phrase!("takes-over-afterwards", "It takes over by itself once that has ended.");
+    let check_ports = phrase!("check-peer-ports", "Check that the peer ports are reachable.");
+    match reason {
+        "no-report" if rank(voter).is_none() => (
+            Severity::Note,
+            phrase!("release-without-ranks", "its release has no leader ranks"),
+            phrase!("upgrade-or-move-leader", "Upgrade it, or run `reevectl move-leader`."),
+        ),
+        "no-report" => (
+            Severity::Warning,
+            phrase!("silent-to-leader", "it does not respond to the leader"),
+            check_ports,
+        ),
+        "disconnected" => (
+            Severity::Warning,
+            phrase!("misses-a-voter", "it cannot reach a voter that the leader reaches"),
+            check_ports,
+        ),
+        "backoff" => (
+            Severity::Warning,
+            phrase!("lost-leadership", "it did not keep the leadership after the last hand-over"),
+            phrase!("look-for-crash", "Look for a crash or a stall in its log. To end the wait, run `reevectl move-leader`."),
+        ),
+        "disk-full" => (Severity::Warning, phrase!("disk-full", "its disk is full"), phrase!("free-disk-space", "Free some space.")),
+        "behind" => (Severity::Note, phrase!("is-catching-up", "it is catching up"), by_itself),
+        "shutting-down" => (Severity::Note, phrase!("is-shutting-down", "it is shutting down"), phrase!("start-again", "Start it again.")),
+        "warming-up" => (Severity::Note, phrase!("is-warming-up", "it is warming up its cache"), by_itself),
+        "probation" => (
+            Severity::Note,
+            phrase!("on-probation", "it has been healthy for less than 10 s"),
+            phrase!("takes-over", "It takes over by itself."),
+        ),
+        "move-leader" => (Severity::Note, phrase!("leader-moved", "an operator has moved the leader"), phrase!("move-leader", "To end the wait, run `reevectl move-leader`.")),
+        _ => (
+            Severity::Warning,
+            phrase!("faulty", "its disk or its links are faulty"),
+            by_itself,
+        ),
+    }
 }
 
 fn far_leader(leader: &Member, voters: &[&Member]) -> Option<Finding> {
@@ -126,15 +157,19 @@ fn far_leader(leader: &Member, voters: &[&Member]) -> Option<Finding> {
     let name = leader.display_name();
     Some(Finding {
         severity: Severity::Note,
-        text: format!(
-            "the leader {name} needs {:.0} ms for a round trip to a majority, and {} would need {:.0} ms",
-            far * 1000.0,
-            nearest.display_name(),
-            near * 1000.0
+        text: phrase!(
+            "far-leader",
+            "the leader {name} needs {far} ms for a round trip to a majority, and {nearest} would need {near} ms",
+            name = name,
+            far = format!("{:.0}", far * 1000.0),
+            nearest = nearest.display_name(),
+            near = format!("{:.0}", near * 1000.0)
         ),
-        advice: format!(
-            "Every write waits for that round trip. Unless the clients are near {name}, restart it with --leader-rank={}.",
-            nearest_rank + 1.0
+        advice: phrase!(
+            "raise-rank",
+            "Every write waits for that round trip. Unless the clients are near {name}, restart it with --leader-rank={rank}.",
+            name = name,
+            rank = nearest_rank + 1.0
         ),
     })
 }
@@ -209,7 +244,7 @@ mod tests {
         };
         let lines = findings(&cluster).into_iter();
         lines
-            .map(|found| format!("{}\n{}\n", found.text, found.advice))
+            .map(|found| format!("{}\n{}\n", found.text.english, found.advice.english))
             .collect()
     }
 

@@ -3,7 +3,7 @@
 use reeve_api::etcdserverpb::AlarmMember;
 use reeve_doctor::certificates::Certificate;
 use reeve_doctor::reported::{FSYNC, KEYS, LATENCY, REEVE_COMMIT, REEVE_VERSION, REQUESTS_STARTED};
-use reeve_doctor::{ClusterState, Finding, Member, Severity, findings, metrics};
+use reeve_doctor::{ClusterState, Finding, Member, Parameter, Phrase, Severity, findings, metrics};
 use serde_json::{Value, json};
 
 /// The only request latency histogram in older etcd releases, which export it only with `--metrics=extensive`.
@@ -104,7 +104,18 @@ fn finding(finding: &Finding) -> Value {
         Severity::Warning => "warning",
         Severity::Note => "note",
     };
-    json!({ "severity": severity, "text": finding.text, "advice": finding.advice })
+    json!({ "severity": severity, "text": phrase(&finding.text), "advice": phrase(&finding.advice) })
+}
+
+fn phrase(text: &Phrase) -> Value {
+    let parameters = text
+        .parameters
+        .iter()
+        .map(|(name, parameter)| match parameter {
+            Parameter::Verbatim(value) => (*name, json!(value)),
+            Parameter::Phrase(inner) => (*name, phrase(inner)),
+        });
+    json!({ "id": text.id, "english": text.english, "parameters": Value::from_iter(parameters) })
 }
 
 #[cfg(test)]
