@@ -39,6 +39,7 @@ const READS: &[(&str, &str)] = &[
     ("auth/role/list", auth::ROLE_LIST),
 ];
 const WRITES: &[(&str, &str)] = &[
+    ("kv/put", kv::PUT),
     ("kv/txn", kv::TXN),
     ("lease/grant", lease::LEASE_GRANT),
     ("lease/revoke", lease::LEASE_REVOKE),
@@ -153,7 +154,11 @@ mod tests {
         for (name, _) in READS {
             assert_eq!(find(name, Mode::Read), None);
         }
-        for name in ["kv/put", "maintenance/snapshot", "cluster/member/remove"] {
+        for name in [
+            "kv/compaction",
+            "maintenance/snapshot",
+            "cluster/member/remove",
+        ] {
             assert_eq!(find(name, Mode::Write), Some(ApiError::NotFound));
         }
     }

@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::doctor;
 use crate::failure::{Failure, describe_status};
 use crate::options::Globals;
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::clientspb::clients_methods;
@@ -63,15 +64,17 @@ impl Cluster {
             let chain = certificates::in_file(Path::new(globals.cert.as_ref()?));
             chain.into_iter().next()?.common_name
         };
+        let token_user = globals.auth_jwt_token.as_deref().and_then(user_in_jwt);
+        let login_user = globals.login()?.map(|(name, _)| name);
         Ok(Cluster {
-            user: globals.login()?.map(|(name, _)| name).or_else(common_name),
+            user: token_user.or(login_user).or_else(common_name),
             globals: Rc::new(globals.clone()),
             clients: Rc::default(),
             endpoints: Rc::default(),
         })
     }
 
-    /// The user name from `--user`.
+    /// The user name from `--auth-jwt-token`, `--user` or `--cert`.
     pub(super) fn user(&self) -> Option<&str> {
         self.user.as_deref()
     }
@@ -276,6 +279,13 @@ impl Backend for Caller {
         cluster_state.alarms = cluster_state.alarms_in_statuses();
         Ok(cluster_state)
     }
+}
+
+/// The page needs the name only to look up which keys to request. The cluster verifies the token.
+fn user_in_jwt(token: &str) -> Option<String> {
+    let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    let claims: Value = serde_json::from_slice(&claims).ok()?;
+    Some(claims.get("username")?.as_str()?.to_owned())
 }
 
 fn api_error(status: Status) -> ApiError {

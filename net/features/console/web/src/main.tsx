@@ -1,28 +1,33 @@
 import { render } from 'preact';
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import { generation, keepCheckingHealth, openSession, refresh, session } from './api/session';
-import { Code, hasCode, loggedInUser, loginRequired, redeemLink } from './api/transport';
+import { Code, hasCode, loggedInUser, loginRequired, redeemLink, signOuts } from './api/transport';
 import { language, t } from './i18n';
 import { Preferences, Shell } from './shell';
 import './styles/index.css';
+import { closeOverlays } from './ui/dialog';
 import { Empty, Failure, Loading } from './ui/states';
 import { useStore } from './ui/store';
 import { applyTheme } from './ui/theme';
+import { forgetActivity } from './views/activity';
 import { Login, LoginDialog } from './views/login';
 
 function App() {
-  const [state, setState] = useState<'loading' | 'ready' | Error>('loading');
+  const [state, setState] = useState<'loading' | 'anonymous' | 'ready' | Error>('loading');
   const needsLogin = useStore(loginRequired);
   const start = () => {
     setState('loading');
+    closeOverlays();
+    forgetActivity();
     redeemLink()
       .then(openSession)
-      .then(() => setState('ready'), setState);
+      .then((isOpen) => setState(isOpen ? 'ready' : 'anonymous'), setState);
   };
   document.documentElement.lang = useStore(language);
   useLayoutEffect(() => {
-    if (state !== 'ready') start();
+    if (state instanceof Error) start();
   }, [useStore(generation)]);
+  useLayoutEffect(start, [useStore(signOuts)]);
   useEffect(() => {
     // Pasting a new link from reevectl into this tab changes only the fragment.
     addEventListener('hashchange', () => location.hash.startsWith('#token=') && start());
@@ -37,7 +42,7 @@ function App() {
     return [<Shell />, needsLogin && <LoginDialog onDone={resume} />];
   }
   const content = () => {
-    if (needsLogin) return <Login onDone={start} />;
+    if (state === 'anonymous') return <Login onDone={start} />;
     if (!(state instanceof Error)) return <Loading />;
     if (!hasCode(state, Code.Denied)) return <Failure error={state} />;
     return (

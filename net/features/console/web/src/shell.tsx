@@ -2,7 +2,7 @@
 import type { ComponentType } from 'preact';
 import { useEffect, useLayoutEffect } from 'preact/hooks';
 import { health, refresh, session } from './api/session';
-import { logOut, loggedInUser, loginRequired } from './api/transport';
+import { loggedInUser, loginRequired, signOut } from './api/transport';
 import { type Text, language, t, toggleLanguage } from './i18n';
 import { Badge, Button } from './ui/controls';
 import { Dialog, Overlays, openDialog } from './ui/dialog';
@@ -89,10 +89,6 @@ function Connection() {
 function Account() {
   const { user } = session.value;
   if (user === undefined) return null;
-  const signOut = () => {
-    logOut();
-    location.reload();
-  };
   return (
     <div class="account">
       <Icon name="user" />
@@ -127,6 +123,9 @@ function Banner() {
 export function Shell() {
   const { view, params } = useStore(route);
   const current = VIEWS.find(({ name }) => name === view);
+  // A user who has lost access must not keep the data on the screen. An open dialog keeps its draft.
+  const isLocked = useStore(loginRequired);
+  useStore(session);
   useLayoutEffect(() => {
     addEventListener('keydown', onKeyDown);
     return () => removeEventListener('keydown', onKeyDown);
@@ -166,7 +165,7 @@ export function Shell() {
       </header>
       <main key={language.value}>
         <Banner />
-        {current ? <current.View params={params} /> : <Empty icon="search" title={t('Page not found')} />}
+        {!isLocked && (current ? <current.View params={params} /> : <Empty icon="search" title={t('Page not found')} />)}
       </main>
       <Overlays />
     </div>

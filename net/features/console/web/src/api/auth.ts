@@ -35,21 +35,26 @@ export async function getUser(name: string) {
   return { roles, permissions: (await Promise.all(roles.map(ofRole))).flat() };
 }
 
-export const addUser = (name: string, password: string) =>
-  call('v3/auth/user/add', { name, password, options: { no_password: !password } });
-export const deleteUser = (name: string) => call('v3/auth/user/delete', { name });
-export const changePassword = (name: string, password: string) => call('v3/auth/user/changepw', { name, password });
-export const grantRole = (user: string, role: string) => call('v3/auth/user/grant', { user, role });
-export const revokeRole = (name: string, role: string) => call('v3/auth/user/revoke', { name, role });
-export const addRole = (name: string) => call('v3/auth/role/add', { name });
-export const deleteRole = (role: string) => call('v3/auth/role/delete', { role });
+export const addUser = (name: string, password: string, signal: AbortSignal) =>
+  call('v3/auth/user/add', { name, password, options: { no_password: !password } }, signal);
+export const deleteUser = (name: string, signal: AbortSignal) => call('v3/auth/user/delete', { name }, signal);
+export const changePassword = (name: string, password: string, signal: AbortSignal) =>
+  call('v3/auth/user/changepw', { name, password }, signal);
+export const grantRole = (user: string, role: string, signal: AbortSignal) => call('v3/auth/user/grant', { user, role }, signal);
+export const revokeRole = (name: string, role: string, signal: AbortSignal) =>
+  call('v3/auth/user/revoke', { name, role }, signal);
+export const addRole = (name: string, signal: AbortSignal) => call('v3/auth/role/add', { name }, signal);
+export const deleteRole = (role: string, signal: AbortSignal) => call('v3/auth/role/delete', { role }, signal);
 
-export function grantPermission(name: string, permission: Permission) {
-  const permType = permission.read ? (permission.write ? 'READWRITE' : 'READ') : 'WRITE';
+/** Adds to what the role may do. The cluster replaces a grant of the same range, so the two are merged. */
+export async function grantPermission(name: string, permission: Permission, signal: AbortSignal) {
+  const held = (await getRole(name)).filter(({ start, end }) => start === permission.start && end === permission.end);
+  const has = (access: 'read' | 'write') => [permission, ...held].some((each) => each[access]);
+  const permType = has('read') ? (has('write') ? 'READWRITE' : 'READ') : 'WRITE';
   const isSingleKey = permission.end === keyRange(permission.start).end;
   const range = isSingleKey ? { key: btoa(permission.start) } : wireRange(permission);
-  return call('v3/auth/role/grant', { name, perm: { permType, ...range } });
+  return call('v3/auth/role/grant', { name, perm: { permType, ...range } }, signal);
 }
 
-export const revokePermission = (role: string, { wire }: Grant) =>
-  call('v3/auth/role/revoke', { role, key: wire.key, range_end: wire.range_end });
+export const revokePermission = (role: string, { wire }: Grant, signal: AbortSignal) =>
+  call('v3/auth/role/revoke', { role, key: wire.key, range_end: wire.range_end }, signal);

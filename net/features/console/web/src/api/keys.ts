@@ -1,9 +1,12 @@
 // Reading and writing keys. Reads are serializable, so they work without a quorum; every write is a compare-and-swap.
 import type { Bytes } from '../values/bytes';
-import { grantLease, revokeLease } from './leases';
 import { NO_END, type Range, clip, prefixRange, wireRange } from './ranges';
 import { readableRanges } from './session';
 import { Code, call, hasCode } from './transport';
+
+const PAGE_BYTES = 4_000_000;
+const PAGE_KEYS = 256;
+const PAGE_NAMES = 10_000;
 
 export interface WireKeyValue {
   key: string;
@@ -52,18 +55,39 @@ const toKeyValue = (wire: WireKeyValue): KeyValue => ({
   lease: wire.lease,
 });
 
-export async function readRange(request: object) {
+export async function readRange(request: object, signal?: AbortSignal) {
   const {
     header,
     kvs = [],
     more = false,
     count = '0',
-  } = await call<RangeResponse>('v3/kv/range', { ...request, serializable: true });
+  } = await call<RangeResponse>('v3/kv/range', { ...request, serializable: true }, signal);
   return { revision: Number(header.revision), kvs: kvs.map(toKeyValue), more, count: Number(count) };
 }
 
 export async function getKey(key: Bytes, options: { revision?: number; keys_only?: boolean } = {}) {
   return (await readRange({ key: btoa(key), ...options })).kvs[0];
+}
+
+/** The keys of some ranges at one revision, in pages whose length adapts to the size of the keys and values. */
+export async function* readPages(ranges: Range[], options: { revision?: number; keys_only?: boolean }, signal: AbortSignal) {
+  const maxKeys = options.keys_only ? PAGE_NAMES : PAGE_KEYS;
+  let [revision, limit] = [options.revision ?? 0, 8];
+  for (const { start, end } of ranges) {
+    for (let from: Bytes | undefined = start; from !== undefined;) {
+      try {
+        const page = await readRange({ ...wireRange({ start: from, end }), ...options, revision, limit }, signal);
+        revision ||= page.revision;
+        const largest = Math.max(1, ...page.kvs.map((kv) => kv.key.length + kv.value.length));
+        limit = Math.min(limit * 2, maxKeys, Math.ceil(PAGE_BYTES / largest));
+        from = page.more ? `${page.kvs.at(-1)?.key}\0` : undefined;
+        yield page.kvs;
+      } catch (error) {
+        if (!hasCode(error, Code.Exhausted) || limit === 1) throw error;
+        limit = 1;
+      }
+    }
+  }
 }
 
 /** Lists up to `limit` more children of a prefix. Only ranges that the user may read are requested. */
@@ -88,25 +112,6 @@ export async function listChildren(prefix: Bytes, limit: number, before?: Listin
     if (page.next) listing.next = atob(page.next);
   }
   return listing;
-}
-
-export interface History {
-  versions: KeyValue[];
-  end: 'created' | 'compacted' | 'more';
-}
-
-/** Up to `limit` versions of a key, newest first, without their values. */
-export async function getHistory(key: Bytes, limit: number): Promise<History> {
-  const newest = await getKey(key, { keys_only: true });
-  if (!newest) return { versions: [], end: 'created' };
-  const versions = [newest];
-  for (let last = newest; last.version > 1;) {
-    if (versions.length >= limit) return { versions, end: 'more' };
-    const previous = await getPrevious(last, true);
-    if (!previous) return { versions, end: 'compacted' };
-    versions.push((last = previous));
-  }
-  return { versions, end: 'created' };
 }
 
 /** The version before this one, unless there is none or it has been compacted. */
@@ -140,14 +145,8 @@ async function ifUnchanged(key: Bytes, revision: number, operation: object, sign
     : { succeeded: false, current: current && toKeyValue(current) };
 }
 
-/** Saves a key. It is attached to a new lease if `ttl` is given, and otherwise to `lease`, if any. */
-export async function saveKey(key: Bytes, revision: number, change: { value: Bytes; lease?: string; ttl?: number }) {
-  const granted = change.ttl ? await grantLease(change.ttl) : undefined;
-  const put = { key: btoa(key), value: btoa(change.value), lease: granted ?? change.lease };
-  const outcome = await ifUnchanged(key, revision, { request_put: put });
-  if (granted && !outcome.succeeded) await revokeLease(granted);
-  return outcome;
-}
+export const saveKey = (key: Bytes, revision: number, { value, lease }: { value: Bytes; lease?: string }, signal?: AbortSignal) =>
+  ifUnchanged(key, revision, { request_put: { key: btoa(key), value: btoa(value), lease } }, signal);
 
 export const deleteKey = ({ key, modified }: KeyValue, signal?: AbortSignal) =>
   ifUnchanged(key, modified, { request_delete_range: { key: btoa(key) } }, signal);

@@ -38,6 +38,6 @@ export async function getLease(id: string, withKeys = false): Promise<Lease> {
   return { id, granted: Number(grantedTTL), expires, keys: keys.map((key) => atob(key)).sort() };
 }
 
-export const grantLease = async (ttl: number, id = '0') =>
-  (await call<{ ID: string }>('v3/lease/grant', { TTL: ttl, ID: id })).ID;
-export const revokeLease = (id: string) => call('v3/lease/revoke', { ID: id });
+export const grantLease = async (ttl: number, id = '0', signal?: AbortSignal) =>
+  (await call<{ ID: string }>('v3/lease/grant', { TTL: ttl, ID: id }, signal)).ID;
+export const revokeLease = (id: string, signal?: AbortSignal) => call('v3/lease/revoke', { ID: id }, signal);

@@ -38,6 +38,8 @@ export const refresh = () => generation.set(generation.value + 1);
 
 export const mayWrite = (range: Range) => session.value.editable && session.value.writable.some((own) => contains(own, range));
 
+export const mayRead = (range: Range) => clip(session.value.readable, range).length > 0;
+
 /** The parts of a prefix that the user may read. If there are none, the whole prefix, so that the cluster reports the denial. */
 export function readableRanges(prefix: Bytes): Range[] {
   const ranges = clip(session.value.readable, prefixRange(prefix));
@@ -56,43 +58,97 @@ async function checkHealth() {
 export async function keepCheckingHealth() {
   for (;;) {
     await new Promise((resolve) => setTimeout(resolve, HEARTBEAT_MS));
+    if (loginRequired.value) continue;
     const before = health.value.state;
-    if (!loginRequired.value) await checkHealth();
-    // Permissions cannot be read without a leader, so they are read again once there is one.
-    if (before !== 'connected' && health.value.state === 'connected') await openSession().then(refresh, refresh);
+    await checkHealth();
+    if (health.value.state !== 'connected') continue;
+    // The cluster does not announce a change of permissions, and they cannot be read without a leader.
+    if (before !== 'connected') void syncSession().then(refresh);
+    else if (session.value.user !== undefined && !document.hidden) void syncSession();
   }
 }
 
+/** Resolves at the next heartbeat that finds a leader. */
+export function nextContact(signal: AbortSignal) {
+  return new Promise<void>((resolve, reject) => {
+    const check = () => {
+      if (!signal.aborted && health.value.state !== 'connected') return;
+      health.listeners.delete(check);
+      if (signal.aborted) reject(signal.reason as Error);
+      else resolve();
+    };
+    health.listeners.add(check);
+    signal.addEventListener('abort', check);
+  });
+}
+
+const EVERYTHING = { isAdmin: true, permissions: [FULL_ACCESS] };
+
 async function permissionsOf(user: string | undefined): Promise<{ isAdmin: boolean; permissions: Permission[] }> {
-  // The name behind `reevectl --auth-jwt-token` is unknown. The page then offers everything, and the cluster decides.
-  if (user === undefined) return { isAdmin: true, permissions: [FULL_ACCESS] };
+  if (user === undefined) return EVERYTHING;
   try {
-    const { roles, permissions } = await getUser(user);
+    // The first attempt fails if a role is revoked between its requests.
+    const { roles, permissions } = await getUser(user).catch(() => getUser(user));
     return { isAdmin: roles.includes('root'), permissions };
   } catch (error) {
-    if (hasCode(error, Code.Unavailable)) return permissionsOf(undefined);
+    if (!hasCode(error, Code.Denied) && !hasCode(error, Code.Precondition)) throw error;
     return { isAdmin: false, permissions: [] };
   }
 }
 
-export async function openSession() {
+const toAccess = (authEnabled: boolean, user: string | undefined, { isAdmin, permissions } = EVERYTHING) => ({
+  authEnabled,
+  user,
+  isAdmin,
+  readable: granted(permissions, 'read'),
+  writable: granted(permissions, 'write'),
+});
+
+/** The user that requests run as without a login: that of a client certificate, or of the flags of `reevectl console`. */
+let defaultUser: string | undefined;
+const userName = () => loggedInUser() ?? defaultUser;
+
+async function readAccess() {
+  const name = userName();
+  // Older releases of etcd let only root ask.
+  const { enabled = false } = await call<{ enabled?: boolean }>('v3/auth/status').catch((error: ApiError) => {
+    if (error.isDisconnected) throw error;
+    return { enabled: name !== undefined };
+  });
+  const user = enabled ? name : undefined;
+  return toAccess(enabled, user, await permissionsOf(user));
+}
+
+let syncing: Promise<void> | undefined;
+
+/** Reads the user's permissions again, and reloads the views if they have changed. */
+export function syncSession(): Promise<void> {
+  const before = session.value;
+  const adopt = (access: ReturnType<typeof toAccess>) => {
+    const after = { ...before, ...access };
+    if (session.value !== before || JSON.stringify(after) === JSON.stringify(before)) return;
+    session.set(after);
+    refresh();
+  };
+  // After a failure the permissions stay as they are, until the next heartbeat.
+  return (syncing ??= readAccess()
+    .then(adopt, () => undefined)
+    .finally(() => (syncing = undefined)));
+}
+
+/** Returns false if the user must sign in first. */
+export async function openSession(): Promise<boolean> {
   loginRequired.set(false);
   const [settings] = await Promise.all([call<{ mode: string; user: string | null; version: string }>('settings'), checkHealth()]);
-  if (loginRequired.value) return logOut();
-  const name = loggedInUser() ?? settings.user ?? undefined;
-  // AuthStatus needs a quorum, so without a leader the page assumes that authentication is on if it has a user.
-  const assumed = { enabled: name !== undefined };
-  const ask = () => call<{ enabled?: boolean }>('v3/auth/status').catch(() => assumed);
-  const { enabled = false } = health.value.state === 'connected' ? await ask() : assumed;
-  const user = enabled ? name : undefined;
-  const { isAdmin, permissions } = await permissionsOf(health.value.state === 'connected' ? user : undefined);
-  session.set({
-    editable: settings.mode === 'write',
-    version: settings.version,
-    authEnabled: enabled,
-    user,
-    isAdmin,
-    readable: granted(permissions, 'read'),
-    writable: granted(permissions, 'write'),
-  });
+  defaultUser = settings.user ?? undefined;
+
+  // Without a leader the page offers everything, and the cluster decides.
+  const assumed = toAccess(userName() !== undefined, userName());
+  const access = health.value.state === 'connected' && !loginRequired.value ? await readAccess().catch(() => assumed) : assumed;
+  if (loginRequired.value) {
+    logOut();
+    return false;
+  }
+  session.set({ editable: settings.mode === 'write', version: settings.version, ...access });
+  return true;
 }

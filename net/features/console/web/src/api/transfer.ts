@@ -1,19 +1,13 @@
-// Export and import in the JSON Lines format of `reevectl export`.
+// Writes and parses the JSON Lines format of `reevectl export`.
 import { t } from '../i18n';
 import { formatBytes } from '../i18n/format';
 import { type Bytes, fromText, toText } from '../values/bytes';
-import { type KeyValue, readRange } from './keys';
-import { type Lease, getLease, grantLease, leaseFromHex, leaseToHex } from './leases';
-import { wireRange } from './ranges';
+import { readPages } from './keys';
+import { type Lease, getLease, leaseFromHex, leaseToHex } from './leases';
 import { readableRanges } from './session';
-import { ApiError, Code, call, hasCode } from './transport';
 
 const MAX_EXPORT_BYTES = 256_000_000;
 const MAX_IMPORT_BYTES = 64_000_000;
-const PAGE_BYTES = 4_000_000;
-const PAGE_KEYS = 256;
-const BATCH_BYTES = 500_000;
-const BATCH_KEYS = 64;
 
 type Progress = (keys: number) => void;
 
@@ -29,31 +23,11 @@ function field(name: string, bytes: Bytes) {
   return text === undefined ? { [`${name}_base64`]: btoa(bytes) } : { [name]: text };
 }
 
-/** All readable keys of a prefix at one revision, in pages whose length adapts to the size of the values. */
-async function* pages(prefix: Bytes): AsyncGenerator<KeyValue[]> {
-  let [revision, limit] = [0, 8];
-  for (const { start, end } of readableRanges(prefix)) {
-    for (let from: Bytes | undefined = start; from !== undefined;) {
-      try {
-        const page = await readRange({ ...wireRange({ start: from, end }), revision, limit });
-        revision ||= page.revision;
-        const largest = Math.max(1, ...page.kvs.map((kv) => kv.value.length));
-        limit = Math.min(limit * 2, PAGE_KEYS, Math.ceil(PAGE_BYTES / largest));
-        from = page.more ? `${page.kvs.at(-1)?.key}\0` : undefined;
-        yield page.kvs;
-      } catch (error) {
-        if (!hasCode(error, Code.Exhausted) || limit === 1) throw error;
-        limit = 1;
-      }
-    }
-  }
-}
-
 export async function exportPrefix(prefix: Bytes, progress: Progress, signal: AbortSignal): Promise<Blob> {
   const parts: Blob[] = [];
   const leases = new Map<string, Lease>();
   let [keys, bytes] = [0, 0];
-  for await (const page of pages(prefix)) {
+  for await (const page of readPages(readableRanges(prefix), {}, signal)) {
     let text = '';
     for (const kv of page) {
       signal.throwIfAborted();
@@ -73,14 +47,25 @@ export async function exportPrefix(prefix: Bytes, progress: Progress, signal: Ab
   return new Blob(parts, { type: 'application/jsonl' });
 }
 
+/** Replaces the message of the browser's decoders, which is terse and always in English. */
+function orFail<T>(decode: () => T, message: string): T {
+  try {
+    return decode();
+  } catch (cause) {
+    throw new Error(message, { cause });
+  }
+}
+
 function readField(name: string, text: unknown, base64: unknown): Bytes {
   if (typeof text === 'string' && base64 === undefined) return fromText(text);
-  if (typeof base64 === 'string' && text === undefined) return atob(base64);
+  if (typeof base64 === 'string' && text === undefined)
+    return orFail(() => atob(base64), t('"{name}_base64" is not valid base64', { name }));
   throw new Error(t('expected a string in either "{name}" or "{name}_base64"', { name }));
 }
 
 function parseLine(text: string): ImportLine {
-  const { key, key_base64, value, value_base64, lease, ttl, ...rest } = (JSON.parse(text) ?? {}) as Record<string, unknown>;
+  const record = orFail(() => (JSON.parse(text) ?? {}) as Record<string, unknown>, t('expected one JSON object per line'));
+  const { key, key_base64, value, value_base64, lease, ttl, ...rest } = record;
   const line: ImportLine = { key: readField('key', key, key_base64), value: readField('value', value, value_base64) };
   if (typeof lease === 'string') line.lease = leaseFromHex(lease);
   if (typeof ttl === 'number' && Number.isSafeInteger(ttl) && ttl > 0) line.ttl = ttl;
@@ -102,58 +87,22 @@ export async function parseImport(file: File): Promise<ImportLine[]> {
   const content = new Uint8Array(await file.arrayBuffer());
   // Windows PowerShell writes UTF-16 with a byte order mark. The decoder removes the mark.
   const encoding = content[0] === 0xff ? 'utf-16le' : content[0] === 0xfe ? 'utf-16be' : 'utf-8';
+  const decoder = new TextDecoder(encoding, { fatal: true });
+  const whole = orFail(
+    () => decoder.decode(content),
+    t('The file is not UTF-8 or UTF-16 text. Choose a file that an export wrote.'),
+  );
   const lines = new Map<Bytes, ImportLine>();
-  for (const [index, text] of new TextDecoder(encoding, { fatal: true }).decode(content).split('\n').entries()) {
+  for (const [index, text] of whole.split('\n').entries()) {
     try {
       const line = text.trim() ? parseLine(text) : undefined;
       if (line) lines.set(line.key, line);
     } catch (error) {
-      throw new Error(t('Line {line}: {error}', { line: index + 1, error: (error as Error).message }), { cause: error });
+      throw new Error(
+        t('Line {line}: {error}. Correct the file, and choose it again.', { line: index + 1, error: (error as Error).message }),
+        { cause: error },
+      );
     }
   }
   return [...lines.values()];
-}
-
-/** Grants the lease of a line unless it exists, and returns its ID. */
-async function leaseFor({ lease, ttl }: ImportLine, granted: Map<string, string>) {
-  if (!ttl) return lease;
-  const name = lease ?? `ttl ${ttl}`;
-  const id =
-    granted.get(name) ??
-    (await grantLease(ttl, lease).catch((error: ApiError) => {
-      if (lease && /lease already exists/.test(error.message)) return lease;
-      throw error;
-    }));
-  granted.set(name, id);
-  return id;
-}
-
-/** Writes the lines in transactions and returns the number of keys written. */
-export async function importLines(lines: ImportLine[], overwrite: boolean, progress: Progress, signal: AbortSignal) {
-  type Response = { responses: { response_txn?: { succeeded?: boolean } }[] };
-  const granted = new Map<string, string>();
-  let [done, written, batchKeys] = [0, 0, BATCH_KEYS];
-  while (done < lines.length) {
-    signal.throwIfAborted();
-    const success = [];
-    let bytes = 0;
-    for (const line of lines.slice(done, done + batchKeys)) {
-      bytes += line.key.length + line.value.length;
-      if (success.length && bytes > BATCH_BYTES) break;
-      const key = btoa(line.key);
-      const put = { request_put: { key, value: btoa(line.value), lease: await leaseFor(line, granted) } };
-      const isNew = { key, target: 'CREATE', result: 'EQUAL', create_revision: 0 };
-      success.push(overwrite ? put : { request_txn: { compare: [isNew], success: [put] } });
-    }
-    try {
-      const { responses } = await call<Response>('v3/kv/txn', { success });
-      written += responses.filter((response) => overwrite || response.response_txn?.succeeded).length;
-      progress((done += success.length));
-    } catch (error) {
-      const isTooLarge = error instanceof ApiError && /too many operations|too large/.test(error.message);
-      if (!isTooLarge || success.length === 1) throw error;
-      batchKeys = Math.ceil(success.length / 2);
-    }
-  }
-  return written;
 }

@@ -7,6 +7,7 @@ export const Code = {
   Timeout: 4,
   Denied: 7,
   Exhausted: 8,
+  Precondition: 9,
   OutOfRange: 11,
   Unimplemented: 12,
   Unavailable: 14,
@@ -24,7 +25,10 @@ export class ApiError extends Error {
   }
 
   get needsLogin() {
-    return this.code === Code.Unauthenticated || /user name is empty|revision of auth store is old/.test(this.message);
+    return (
+      this.code === Code.Unauthenticated ||
+      /user name is empty|revision of auth store is old|invalid auth token/.test(this.message)
+    );
   }
 
   get isDisconnected() {
@@ -48,17 +52,51 @@ let renewal: Promise<void> | undefined;
 
 export const loggedInUser = () => sessionStorage.getItem('user') ?? undefined;
 
-export async function logIn(name: string, secret: string) {
+/**
+ * A duplicated or restored tab has a copy of the token. So a tab uses its token only while its login is also in the storage that
+ * all tabs share, from which signing out removes it.
+ */
+const loginKey = (name: string) => `login:${name}`;
+
+/** Increases when this tab's user signs out, here or in another tab. */
+export const signOuts = new Store(0);
+
+function followSignOut() {
+  const name = loggedInUser();
+  if (name === undefined || (localStorage.getItem(loginKey(name)) ?? '') === sessionStorage.getItem('login')) return;
+  logOut();
+  signOuts.set(signOuts.value + 1);
+}
+addEventListener('storage', followSignOut);
+
+export function signOut() {
+  localStorage.removeItem(loginKey(loggedInUser() ?? ''));
+  followSignOut();
+}
+
+async function authenticate(name: string, secret: string) {
   const response = await post('v3/auth/authenticate', JSON.stringify({ name, password: secret }), null);
-  const { token } = (await response.json()) as { token: string };
-  sessionStorage.setItem('token', token);
+  return ((await response.json()) as { token: string }).token;
+}
+
+async function renew(name: string, secret: string) {
+  const token = await authenticate(name, secret);
+  if (loggedInUser() === name) sessionStorage.setItem('token', token);
+}
+
+export async function logIn(name: string, secret: string) {
+  sessionStorage.setItem('token', await authenticate(name, secret));
   sessionStorage.setItem('user', name);
+  const login = localStorage.getItem(loginKey(name)) ?? crypto.getRandomValues(new Uint32Array(2)).join('-');
+  localStorage.setItem(loginKey(name), login);
+  sessionStorage.setItem('login', login);
   password = secret;
 }
 
 export function logOut() {
   sessionStorage.removeItem('token');
   sessionStorage.removeItem('user');
+  sessionStorage.removeItem('login');
   password = undefined;
 }
 
@@ -91,18 +129,23 @@ async function post(route: string, body: string, token: string | null, signal?: 
 
 /** Sends a request, and repeats it once with a new token if the old one has expired. */
 export async function send(route: string, body: string, signal?: AbortSignal, mayRenew = true): Promise<Response> {
+  followSignOut();
+  const token = sessionStorage.getItem('token');
   try {
-    return await post(route, body, sessionStorage.getItem('token'), signal);
+    return await post(route, body, token, signal);
   } catch (error) {
     if (!(error instanceof ApiError && error.needsLogin)) throw error;
+    // The user has signed in or out, or another request has renewed the token, while this one was on its way.
+    if (token !== sessionStorage.getItem('token')) return send(route, body, signal, mayRenew);
     const name = loggedInUser();
     if (!mayRenew || name === undefined || password === undefined) {
       loginRequired.set(true);
       throw error;
     }
-    renewal ??= logIn(name, password).finally(() => (renewal = undefined));
+    renewal ??= renew(name, password).finally(() => (renewal = undefined));
     await renewal.catch((failure: ApiError) => {
       if (failure.isDisconnected) throw failure;
+      password = undefined;
     });
     return send(route, body, signal, false);
   }

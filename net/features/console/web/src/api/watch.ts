@@ -1,84 +1,153 @@
-// Follows a prefix, and resumes after the last event whenever the connection is lost.
+// Watches: following a prefix across interruptions, and replaying the history of a key.
 import type { Bytes } from '../values/bytes';
 import type { WireKeyValue } from './keys';
-import { wireRange } from './ranges';
-import { readableRanges } from './session';
-import { ApiError, Code, call, send } from './transport';
+import { type Range, clip, contains, keyRange, wireRange } from './ranges';
+import { readableRanges, syncSession } from './session';
+import { holdsStream } from './streams';
+import { ApiError, Code, hasCode, send } from './transport';
 
 const RETRY_MS = 1000;
+
+/** etcd ignores a progress request while a watch is behind, so there only silence shows that a watch has caught up. */
+const TURN_SILENCE_MS = 500;
+const REPLAY_SILENCE_MS = 5000;
 
 export interface WireEvent {
   type?: 'DELETE';
   kv: WireKeyValue;
 }
 
-interface WatchLine {
-  error?: { code: number; message: string };
-  result?: {
-    header?: { revision?: string };
-    watch_id?: string;
-    created?: boolean;
-    canceled?: boolean;
-    cancel_reason?: string;
-    compact_revision?: string;
-    events?: WireEvent[];
-  };
+interface WatchResponse {
+  header?: { revision?: string };
+  watch_id?: string;
+  created?: boolean;
+  canceled?: boolean;
+  cancel_reason?: string;
+  compact_revision?: string;
+  events?: WireEvent[];
+}
+
+/** A watched range, with the first revision that it has not delivered. 0 stands for the present. */
+export interface Cursor extends Range {
+  next: number;
 }
 
 export interface Observer {
-  events(events: WireEvent[]): void;
+  /** The position in the history, which outlives a call of `watchPrefix`. */
+  cursors: Cursor[];
+  /** Events up to the revision `present` happened before the stream was opened. */
+  events(events: WireEvent[], present: number): void;
   connected(isConnected: boolean): void;
-  /** Events were compacted before they could be delivered. */
-  gap(): void;
+  /** These revisions were compacted before their events could be delivered. */
+  gap(first: number, last: number): void;
 }
 
-async function* lines(response: Response): AsyncGenerator<WatchLine> {
+/** The responses on a stream. It ends after `silenceMs` without data, if that is given. */
+async function* responses(requests: object[], signal: AbortSignal, silenceMs?: number): AsyncGenerator<WatchResponse> {
+  const response = await send('v3/watch', requests.map((request) => JSON.stringify(request)).join('\n'), signal);
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
-  let partial = '';
-  for (let chunk = await reader?.read(); chunk?.value !== undefined; chunk = await reader?.read()) {
-    const [first = '', ...rest] = chunk.value.split('\n');
-    partial += first;
-    for (const part of rest) {
-      yield JSON.parse(partial) as WatchLine;
-      partial = part;
+  const close = () => void reader?.cancel().catch(() => undefined);
+  let [partial, timer] = ['', 0];
+  try {
+    for (let chunk = await reader?.read(); chunk?.value !== undefined; chunk = await reader?.read()) {
+      clearTimeout(timer);
+      if (silenceMs) timer = setTimeout(close, silenceMs);
+      const [first = '', ...rest] = chunk.value.split('\n');
+      partial += first;
+      for (const part of rest) {
+        const { result, error } = JSON.parse(partial) as { result?: WatchResponse; error?: { code: number; message: string } };
+        if (!result) throw new ApiError(error?.code ?? Code.Unavailable, error?.message ?? '');
+        if (result.canceled && !result.compact_revision) throw refusal(result.cancel_reason ?? '');
+        yield result;
+        partial = part;
+      }
     }
+  } catch (error) {
+    throw error instanceof ApiError ? error : new ApiError(Code.Unavailable, (error as Error).message);
+  } finally {
+    clearTimeout(timer);
+    close();
   }
 }
 
-/** Runs until `signal` aborts. Rejects if the cluster refuses the watch. */
-export async function watchPrefix(prefix: Bytes, observer: Observer, signal: AbortSignal) {
-  const watches = readableRanges(prefix).map((range, index) => ({ ...wireRange(range), watch_id: index + 1, start_revision: 0 }));
+const refusal = (reason: string) => new ApiError(/permission denied/.test(reason) ? Code.Denied : Code.Invalid, reason);
 
-  async function follow(connection: AbortSignal) {
-    const body = watches.map((watch) => JSON.stringify({ create_request: watch })).join('\n');
-    for await (const { result, error } of lines(await send('v3/watch', body, connection))) {
-      if (!result) throw new ApiError(error?.code ?? Code.Unavailable, error?.message ?? '');
-      const watch = watches[Number(result.watch_id) - 1];
-      if (watch && result.compact_revision) {
-        watch.start_revision = Number(result.compact_revision);
-        return observer.gap();
-      }
-      if (result.canceled) throw new ApiError(Code.Denied, result.cancel_reason ?? '');
-      if (result.created) observer.connected(true);
-      const last = result.events?.at(-1)?.kv.mod_revision;
-      if (watch && (last || !watch.start_revision)) watch.start_revision = Number(last ?? result.header?.revision) + 1;
-      if (result.events) observer.events(result.events);
+const isProgress = ({ created, canceled, events }: WatchResponse) => !created && !canceled && !events;
+
+/** Reads one stream. A tab that may not hold a stream open leaves it as soon as it has caught up. */
+async function follow(prefix: Bytes, observer: Observer, signal: AbortSignal): Promise<boolean> {
+  // The readable ranges may have changed. Each continues from the earliest of the cursors that it overlaps.
+  const before = observer.cursors.filter((cursor) => cursor.next);
+  const cursors = readableRanges(prefix).map(({ start, end }) => {
+    const positions = before.filter((cursor) => clip([cursor], { start, end }).length).map((cursor) => cursor.next);
+    return { start, end, next: positions.length ? Math.min(...positions) : 0 };
+  });
+  const isNew = ({ kv }: WireEvent) =>
+    !before.some((cursor) => Number(kv.mod_revision) < cursor.next && contains(cursor, keyRange(atob(kv.key))));
+  const creates = cursors.map((cursor, index) => ({
+    create_request: { ...wireRange(cursor), watch_id: index + 1, start_revision: cursor.next, progress_notify: true },
+  }));
+  const isTurn = !holdsStream.value;
+  let [present, created] = [0, 0];
+
+  for await (const response of responses([...creates, { progress_request: {} }], signal, isTurn ? TURN_SILENCE_MS : 0)) {
+    const revision = Number(response.header?.revision);
+    const cursor = cursors[Number(response.watch_id) - 1];
+    if (cursor && response.compact_revision) {
+      observer.gap(cursor.next, Number(response.compact_revision) - 1);
+      cursor.next = Number(response.compact_revision);
+      observer.cursors = cursors;
+      return true;
     }
+    if (cursor && response.created) {
+      [present, cursor.next] = [revision, cursor.next || revision + 1];
+      if (++created === cursors.length) observer.connected(true);
+    }
+    if (cursor && response.events) {
+      cursor.next = Number(response.events.at(-1)?.kv.mod_revision) + 1;
+      observer.events(response.events.filter(isNew), present);
+    }
+    // The response to a progress request names no watch, and covers all of them.
+    const progressed = isProgress(response) ? (cursor ? [cursor] : cursors) : [];
+    for (const each of progressed) each.next = Math.max(each.next, revision + 1);
+    observer.cursors = cursors;
+    if (isTurn && created === cursors.length && cursors.every((each) => each.next > present)) return true;
   }
+  return isTurn;
+}
 
-  while (!signal.aborted) {
-    const connection = new AbortController();
+/** Runs until `signal` aborts. Rejects if the cluster refuses the watch although the session is up to date. */
+export async function watchPrefix(prefix: Bytes, observer: Observer, signal: AbortSignal) {
+  for (let wasRefused = false; !signal.aborted;) {
     try {
-      await follow(AbortSignal.any([signal, connection.signal]));
+      const isHealthy = await follow(prefix, observer, signal);
+      if (!isHealthy) observer.connected(false);
+      wasRefused = false;
     } catch (error) {
-      const hasExpired = error instanceof ApiError && (error.needsLogin || /invalid auth token/.test(error.message));
-      // Any unary call renews the token.
-      if (hasExpired) await call('v3/maintenance/status');
-      else if (error instanceof ApiError && !error.isDisconnected) throw error;
-    } finally {
-      connection.abort();
+      if (signal.aborted) return;
+      observer.connected(false);
+      const isRefused = hasCode(error, Code.Denied) || (hasCode(error, Code.Invalid) && !(error as ApiError).needsLogin);
+      if (isRefused && wasRefused) throw error;
+      wasRefused = isRefused;
+      // This renews an expired token, and reads the permissions that remain.
+      await syncSession();
+      if (isRefused) continue;
     }
-    observer.connected(false);
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
+}
+
+/** The uncompacted events of a key before the revision `until`, oldest first. Returns whether earlier ones may have been compacted. */
+export async function replayKey(key: Bytes, until: number, onEvent: (event: WireEvent) => void, signal: AbortSignal, from = 1) {
+  const requests = [{ create_request: { key: btoa(key), start_revision: from } }, { progress_request: {} }];
+  let next = from;
+  for await (const response of responses(requests, signal, REPLAY_SILENCE_MS)) {
+    if (response.compact_revision) next = Number(response.compact_revision);
+    const events = response.events ?? [];
+    const earlier = events.filter(({ kv }) => Number(kv.mod_revision) < until);
+    earlier.forEach(onEvent);
+    if (next > from || earlier.length < events.length || isProgress(response)) break;
+  }
+  if (next > from) await replayKey(key, until, onEvent, signal, next);
+  return next > from;
 }

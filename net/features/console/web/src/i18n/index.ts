@@ -13,7 +13,8 @@ export function toggleLanguage() {
   localStorage.setItem('language', language.value);
 }
 
-export function t(text: Text, values: Record<string, string | number> = {}): string {
-  const template = language.value === 'en' ? text : chinese[text];
-  return template.replace(/\{(\w+)\}/g, (_, name: string) => `${values[name]}`);
-}
+type Values = Record<string, string | number>;
+
+export const fill = (template: string, values: Values) => template.replace(/\{(\w+)\}/g, (_, name: string) => `${values[name]}`);
+
+export const t = (text: Text, values: Values = {}) => fill(language.value === 'en' ? text : chinese[text], values);

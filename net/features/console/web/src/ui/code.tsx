@@ -61,10 +61,13 @@ export function Code({ value, format }: { value: Bytes; format: Format }) {
 }
 
 /** The lines of a unified diff, or undefined if computing it takes too long. */
-function diffLines(before: Bytes, after: Bytes, schema: Schema): string[] | undefined {
+function diffLines(before: Bytes, after: Bytes, render: (value: Bytes) => string): string[] | undefined {
   const wrap = (line: string) => line.match(new RegExp(`.{1,${MAX_LINE}}`, 'gu'))?.join('\n') ?? '';
+  // A line feed at the end makes no line of its own, so it is shown if only one side has it.
+  const marksEnding = before && after && before.endsWith('\n') !== after.endsWith('\n');
   const prepare = (value: Bytes) => {
-    const lines = value ? diffText(value, schema).replace(/\n$/, '').split('\n') : [];
+    const lines = value ? render(value).replace(/\n$/, '').split('\n') : [];
+    if (marksEnding && value.endsWith('\n')) lines.push(`${lines.pop()}␊`);
     return lines.map((line) => `${line.length > MAX_LINE ? wrap(line) : line}\n`).join('');
   };
   const [old, current] = [prepare(before), prepare(after)];
@@ -84,7 +87,11 @@ const LINE_CLASSES: Record<string, string> = { '+': 'added', '-': 'removed', '@'
 
 function DiffLines({ before, after, schema }: { before: Bytes; after: Bytes; schema: Schema }) {
   const [limit, setLimit] = useState(PAGE_LINES / 4);
-  const lines = useMemo(() => diffLines(before, after, schema), [before, after]);
+  const lines = useMemo(() => {
+    const formatted = diffLines(before, after, (value) => diffText(value, schema));
+    // Formatting can hide a change of white space.
+    return formatted?.length === 0 ? diffLines(before, after, (value) => renderText(value, 'text')) : formatted;
+  }, [before, after]);
   if (!lines) return <Notice>{t('The values differ too much to compute a diff.')}</Notice>;
   if (!lines.length)
     return <Notice>{before === after ? t('The value did not change.') : t('Only the formatting changed.')}</Notice>;

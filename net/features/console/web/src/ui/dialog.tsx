@@ -241,7 +241,7 @@ export function Field({ label, hint, onValue, ...input }: FieldProps & InputHTML
   );
 }
 
-export function Select({ label, value, onValue, options }: FieldProps & { options: [value: string, text: string][] }) {
+export function Select({ label, hint, value, onValue, options }: FieldProps & { options: [value: string, text: string][] }) {
   const id = useId();
   return (
     <div class="field">
@@ -251,10 +251,11 @@ export function Select({ label, value, onValue, options }: FieldProps & { option
           <option value={option}>{text}</option>
         ))}
       </select>
+      {hint && <small>{hint}</small>}
     </div>
   );
 }
 
-export function TtlField(props: Omit<FieldProps, 'label'> & { required?: boolean }) {
+export function TtlField(props: Omit<FieldProps, 'label'> & { required?: boolean; readOnly?: boolean }) {
   return <Field label={t('TTL in seconds')} type="number" min={1} max={9_000_000_000} {...props} />;
 }

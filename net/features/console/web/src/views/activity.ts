@@ -1,8 +1,11 @@
 // Statistics and recent events of a watched prefix. Memory is bounded, and the page is updated on a timer, not for each event.
-import { useEffect, useMemo, useState } from 'preact/hooks';
-import { folderOf } from '../api/ranges';
-import { generation } from '../api/session';
-import { type Observer, type WireEvent, watchPrefix } from '../api/watch';
+import { useEffect, useLayoutEffect, useMemo, useState } from 'preact/hooks';
+import { folderOf, keyRange, prefixRange } from '../api/ranges';
+import { generation, mayRead } from '../api/session';
+import { claimStream, holdsStream } from '../api/streams';
+import { loginRequired } from '../api/transport';
+import { revisionTimes } from '../api/undo';
+import { type Cursor, type Observer, type WireEvent, watchPrefix } from '../api/watch';
 import { keyLabel } from '../ui/controls';
 import { useStore } from '../ui/store';
 import { type Bytes, base64Size, plainText, visible } from '../values/bytes';
@@ -20,7 +23,9 @@ const PREVIEW_CHARACTERS = 120;
 
 export interface Change {
   id: number;
-  time: number;
+  /** When it arrived, and when it happened. For a replayed event, only the member knows the latter. */
+  arrived: number;
+  time?: number;
   event: WireEvent;
   size: number;
 }
@@ -33,6 +38,8 @@ export function preview({ event: { kv } }: Change): string {
   return text === undefined ? keyLabel(value.slice(0, PREVIEW_CHARACTERS / 4)) : visible(text.slice(0, PREVIEW_CHARACTERS));
 }
 
+export const isReadable = ({ event }: Change) => mayRead(keyRange(atob(event.kv.key)));
+
 export class Activity implements Observer {
   readonly started = Date.now();
   /** Writes by folder. The empty name counts keys outside any folder, and all folders beyond the limit. */
@@ -42,13 +49,16 @@ export class Activity implements Observer {
   samples: { time: number; puts: number; deletes: number }[] = [];
   total = 0;
   isConnected = false;
-  hasGap = false;
+  /** The revisions whose events may be missing. */
+  missed?: { first: number; last: number };
+  cursors: Cursor[] = [];
   error?: Error;
+  private hasReplays = false;
   private current = { time: Date.now(), puts: 0, deletes: 0 };
 
   constructor(readonly prefix: Bytes) {}
 
-  events(events: WireEvent[]) {
+  events(events: WireEvent[], present: number) {
     for (const { type, kv } of events) {
       const folder = folderOf(atob(kv.key), this.prefix.length) ?? '';
       const group = this.groups.size < MAX_GROUPS || this.groups.has(folder) ? folder : '';
@@ -59,7 +69,9 @@ export class Activity implements Observer {
     const toChange = (event: WireEvent, age: number): Change => {
       const size = base64Size(event.kv.value ?? '');
       if (size > MAX_PREVIEW_BYTES) delete event.kv.value;
-      return { id: this.total - age, time: Date.now(), event, size };
+      const [arrived, isReplay] = [Date.now(), Number(event.kv.mod_revision) <= present];
+      this.hasReplays ||= isReplay;
+      return { id: this.total - age, arrived, time: isReplay ? undefined : arrived, event, size };
     };
     this.changes = [...events.slice(-MAX_EVENTS).reverse().map(toChange), ...this.changes].slice(0, MAX_EVENTS);
   }
@@ -68,36 +80,73 @@ export class Activity implements Observer {
     this.isConnected = isConnected;
   }
 
-  gap() {
-    this.hasGap = true;
+  gap(first: number, last: number) {
+    this.missed = { first: Math.min(first, this.missed?.first ?? first), last: Math.max(last, this.missed?.last ?? last) };
   }
 
+  /** Drops what the user may no longer read. */
+  forgetDenied() {
+    this.changes = this.changes.filter(isReadable);
+    for (const folder of this.groups.keys()) if (!mayRead(prefixRange(folder))) this.groups.delete(folder);
+  }
+
+  /** Asks for the times of the replayed events. */
+  async dateReplays() {
+    if (!this.hasReplays) return;
+    this.hasReplays = false;
+    const revision = ({ event }: Change) => Number(event.kv.mod_revision);
+    const undated = this.changes.filter((change) => !change.time);
+    // etcd does not record times.
+    const times = await revisionTimes([...new Set(undated.map(revision))]).catch(() => undefined);
+    for (const change of undated) change.time = times?.get(revision(change));
+  }
+
+  /** A sample spans an outage, so that the replayed events are not shown as a burst. */
   sample() {
     const [time, { time: since, puts, deletes }] = [Date.now(), this.current];
-    if (time - since < SAMPLE_MS) return;
+    if (time - since < SAMPLE_MS || !this.isConnected) return;
     const seconds = (time - since) / 1000;
     this.samples = [...this.samples.slice(1 - MAX_SAMPLES), { time, puts: puts / seconds, deletes: deletes / seconds }];
     this.current = { time, puts: 0, deletes: 0 };
   }
 }
 
+/** The views are closed while the user signs in again. Their activity waits here, and then resumes. */
+let suspended: Activity | undefined;
+
+export function forgetActivity() {
+  suspended = undefined;
+}
+
 export function useActivity(prefix: Bytes): Activity {
-  const activity = useMemo(() => new Activity(prefix), [prefix]);
+  const activity = useMemo(() => (suspended?.prefix === prefix ? suspended : new Activity(prefix)), [prefix]);
   const [, setTick] = useState(0);
-  const [attempt, setAttempt] = useState(0);
-  useEffect(() => setAttempt(attempt + Number(activity.error !== undefined)), [useStore(generation)]);
+  useLayoutEffect(() => {
+    forgetActivity();
+    claimStream();
+    addEventListener('focus', claimStream);
+    return () => {
+      removeEventListener('focus', claimStream);
+      activity.connected(false);
+      if (loginRequired.value) suspended = activity;
+    };
+  }, [activity]);
+
+  // The watch starts again from its cursors after each refresh, which includes a change of permissions.
   useEffect(() => {
     const stop = new AbortController();
     activity.error = undefined;
+    activity.forgetDenied();
     watchPrefix(prefix, activity, stop.signal).catch((error: Error) => (activity.error = error));
     const timer = setInterval(() => {
       activity.sample();
+      void activity.dateReplays();
       setTick((tick) => tick + 1);
     }, RENDER_MS);
     return () => {
       stop.abort();
       clearInterval(timer);
     };
-  }, [activity, attempt]);
+  }, [activity, useStore(generation), useStore(holdsStream)]);
   return activity;
 }

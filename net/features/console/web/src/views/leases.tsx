@@ -7,11 +7,12 @@ import { formatCount, formatDuration, formatKeys } from '../i18n/format';
 import { ShowMore } from '../ui/code';
 import { Button, Card, KeyText, PageHeader, Stat, Table } from '../ui/controls';
 import { Countdown } from '../ui/countdown';
-import { Dialog, TtlField, confirmDanger, openDialog } from '../ui/dialog';
+import { Dialog, TtlField, openDialog } from '../ui/dialog';
 import { Icon } from '../ui/icon';
+import { KeyList, usePreview } from '../ui/key-list';
 import { useLoad } from '../ui/load';
 import { type Params, link, navigate } from '../ui/router';
-import { Await, Empty } from '../ui/states';
+import { Await, Empty, Notice } from '../ui/states';
 
 const PAGE_LEASES = 25;
 const PAGE_KEYS = 100;
@@ -25,22 +26,41 @@ function GrantLease() {
     <Dialog
       title={t('Grant a lease')}
       action={t('Grant')}
-      onSubmit={async () => navigate(leaseLink(await grantLease(Number(ttl))))}
+      onSubmit={async (signal) => navigate(leaseLink(await grantLease(Number(ttl), undefined, signal)))}
     >
       <TtlField required value={ttl} onValue={setTtl} />
     </Dialog>
   );
 }
 
-function askToRevoke({ id, keys }: Lease) {
-  confirmDanger(
-    t('Revoke this lease?'),
-    t('Revoke'),
-    t('This also deletes {keys}.', { keys: formatKeys(keys.length) }),
-    async () => {
-      await revokeLease(id);
-      navigate(link('leases'));
-    },
+function RevokeLease({ id }: { id: string }) {
+  const { loaded, review, renew } = usePreview(async () => (await getLease(id, true)).keys);
+  const revoke = async (signal: AbortSignal) => {
+    // A revocation cannot be conditional, so the keys are compared just before it.
+    const shown = new Set(loaded.data);
+    if ((await getLease(id, true)).keys.some((key) => !shown.has(key))) {
+      renew();
+      return false;
+    }
+    await revokeLease(id, signal);
+    navigate(link('leases'));
+  };
+  return (
+    <Dialog title={t('Revoke this lease?')} action={t('Revoke')} danger disabled={!loaded.data} review={review} onSubmit={revoke}>
+      {review && <Notice tone="warn">{t('Keys were added after the preview. Nothing was deleted. Review the new list.')}</Notice>}
+      <Await loaded={loaded}>
+        {(keys) => (
+          <>
+            <p>
+              {keys.length
+                ? t('This also deletes {keys}, which Undo cannot restore.', { keys: formatKeys(keys.length) })
+                : t('No keys are attached to it.')}
+            </p>
+            <KeyList title={t('These keys will be deleted')} keys={keys} />
+          </>
+        )}
+      </Await>
+    </Dialog>
   );
 }
 
@@ -83,7 +103,7 @@ function LeaseDetail({ id }: { id: string }) {
       </nav>
       <PageHeader title={<KeyText bytes={leaseToHex(id)} />}>
         {session.value.editable && lease?.expires !== undefined && (
-          <Button icon="trash" kind="danger" label={t('Revoke')} onClick={() => askToRevoke(lease)} />
+          <Button icon="trash" kind="danger" label={t('Revoke')} onClick={() => openDialog(<RevokeLease id={id} />)} />
         )}
       </PageHeader>
       <Await loaded={loaded}>{(data) => <LeaseBody lease={data} />}</Await>

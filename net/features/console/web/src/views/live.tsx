@@ -1,5 +1,6 @@
 // The Live view: the changes below a prefix as they happen.
 import { useMemo, useRef, useState } from 'preact/hooks';
+import { health } from '../api/session';
 import { t } from '../i18n';
 import { formatBytes, formatClock, formatCount, formatRate } from '../i18n/format';
 import { Chart } from '../ui/chart';
@@ -7,14 +8,15 @@ import { Badge, Button, Card, KeyText, PageHeader, Table } from '../ui/controls'
 import { PrefixInput } from '../ui/prefix-input';
 import { type Params, link, navigate } from '../ui/router';
 import { Empty, Failure, Notice } from '../ui/states';
-import { type Activity, type Change, MAX_EVENTS, preview, useActivity } from './activity';
+import { useStore } from '../ui/store';
+import { type Activity, type Change, MAX_EVENTS, isReadable, preview, useActivity } from './activity';
 
 function EventRow({ change }: { change: Change }) {
   const { type, kv } = change.event;
   return useMemo(
     () => (
       <tr>
-        <td class="muted">{formatClock(change.time)}</td>
+        <td class="muted">{change.time ? formatClock(change.time) : `≤ ${formatClock(change.arrived)}`}</td>
         <td>
           <Badge tone={type ? 'bad' : kv.version === '1' ? 'good' : 'accent'}>
             {type ? t('Deleted') : kv.version === '1' ? t('Created') : t('Updated')}
@@ -30,12 +32,14 @@ function EventRow({ change }: { change: Change }) {
         <td class="number">{kv.mod_revision}</td>
       </tr>
     ),
-    [change],
+    [change, change.time],
   );
 }
 
 export function WatchBadge({ activity }: { activity: Activity }) {
-  return <Badge tone={activity.isConnected ? 'good' : 'warn'}>{activity.isConnected ? t('Watching') : t('Connecting…')}</Badge>;
+  // A member without a leader keeps the stream open, but misses the writes of the others.
+  if (useStore(health).state !== 'connected' || !activity.isConnected) return <Badge tone="warn">{t('Connecting…')}</Badge>;
+  return activity.missed ? <Badge tone="warn">{t('Watching, with a gap')}</Badge> : <Badge tone="good">{t('Watching')}</Badge>;
 }
 
 /** An event keeps its row. When all events are new, the rows are reused in place, because moving them is much slower. */
@@ -47,9 +51,12 @@ function useRowKeys(changes: Change[]) {
   return (change: Change) => (change.id - ids.skipped) % MAX_EVENTS;
 }
 
+/** The watches of several ranges replay their events independently. */
+const newestFirst = (a: Change, b: Change) => Number(b.event.kv.mod_revision) - Number(a.event.kv.mod_revision);
+
 function Feed({ activity }: { activity: Activity }) {
   const [frozen, setFrozen] = useState<Change[]>();
-  const changes = frozen ?? activity.changes;
+  const changes = frozen?.filter(isReadable) ?? activity.changes;
   const rowKey = useRowKeys(changes);
   const series = [
     { name: t('Puts'), values: activity.samples.map((sample) => sample.puts) },
@@ -68,13 +75,20 @@ function Feed({ activity }: { activity: Activity }) {
   );
   return (
     <>
-      {activity.hasGap && <Notice tone="warn">{t('Some events were compacted before they could be delivered.')}</Notice>}
+      {activity.missed && (
+        <Notice tone="warn">
+          {t(
+            'Events of revisions {first} to {last} may be missing, because they were compacted before they could be delivered. Keys shows the current values.',
+            activity.missed,
+          )}
+        </Notice>
+      )}
       <Chart title={t('Write rate')} times={activity.samples.map((sample) => sample.time)} series={series} format={formatRate} />
       <div class="events">
         <Card title={t('Last {count} events', { count: MAX_EVENTS })} actions={actions}>
           {changes.length ? (
             <Table headings={[t('Time'), t('Event'), t('Key'), t('Value'), `>${t('Size')}`, `>${t('Revision')}`]}>
-              {changes.map((change) => (
+              {changes.toSorted(newestFirst).map((change) => (
                 <EventRow key={rowKey(change)} change={change} />
               ))}
             </Table>

@@ -1,25 +1,28 @@
-import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { logIn, loginRequired } from '../api/transport';
+import { useState } from 'preact/hooks';
+import { explain } from '../api/errors';
+import { logIn, loggedInUser, loginRequired } from '../api/transport';
 import { t } from '../i18n';
-import { Field } from '../ui/dialog';
+import { Field, Modal } from '../ui/dialog';
 import { Notice } from '../ui/states';
 
 export function Login({ onDone }: { onDone: () => void }) {
-  const [name, setName] = useState('');
+  const [name, setName] = useState(loggedInUser() ?? '');
   const [password, setPassword] = useState('');
   const [state, setState] = useState<{ busy?: boolean; error?: string }>({});
   const submit = (event: Event) => {
     event.preventDefault();
     setState({ busy: true });
-    logIn(name, password).then(onDone, ({ message }: Error) => {
-      setState({ error: /invalid user ID or password/.test(message) ? t('Invalid user name or password.') : message });
-    });
+    logIn(name, password).then(onDone, (error) => setState({ error: explain(error) }));
   };
   return (
     <form class="card login" onSubmit={submit}>
       <img src="icon.svg" alt="" width={44} height={44} />
       <h1>{t('Sign in to Reeve')}</h1>
-      <p class="muted">{t('Use the name and password of a cluster user.')}</p>
+      <p class="muted">
+        {loggedInUser() === undefined
+          ? t('Use the name and password of a cluster user.')
+          : t('Your session has ended. Sign in to continue.')}
+      </p>
       <Field label={t('User name')} autocomplete="username" autofocus required value={name} onValue={setName} />
       <Field
         label={t('Password')}
@@ -37,13 +40,13 @@ export function Login({ onDone }: { onDone: () => void }) {
   );
 }
 
-/** A login above the current view, so that an expired token does not discard an unsaved edit. */
+/** A login that covers the page, so that an expired token does not discard an unsaved edit. */
 export function LoginDialog({ onDone }: { onDone: () => void }) {
-  const element = useRef<HTMLDialogElement>(null);
-  useLayoutEffect(() => element.current?.showModal(), []);
+  // A tab that had no login can go back to the user of its certificate, or to none.
+  const leave = () => loggedInUser() === undefined && loginRequired.set(false);
   return (
-    <dialog ref={element} class="reentry" aria-label={t('Sign in')} onClose={() => loginRequired.set(false)}>
+    <Modal class="entrance" aria-label={t('Sign in')} onEscape={leave}>
       <Login onDone={onDone} />
-    </dialog>
+    </Modal>
   );
 }

@@ -2,12 +2,12 @@
 import { useEffect, useState } from 'preact/hooks';
 import { readUsage } from '../api/keys';
 import type { Range } from '../api/ranges';
-import { generation, readableRanges } from '../api/session';
+import { generation, readableRanges, refresh } from '../api/session';
 import { t } from '../i18n';
 import { formatBytes, formatCount, formatKeys, formatRate } from '../i18n/format';
 import { Breadcrumbs, Button, Card, KeyText, Meter, PageHeader, Table } from '../ui/controls';
 import { Icon } from '../ui/icon';
-import { type Params, link } from '../ui/router';
+import { type Params, link, route } from '../ui/router';
 import { Await, Empty, Failure, Notice } from '../ui/states';
 import { useStore } from '../ui/store';
 import type { Bytes } from '../values/bytes';
@@ -27,7 +27,7 @@ interface Group {
 }
 
 interface Scan {
-  /** The largest groups so far. */
+  /** The groups with the most bytes so far, and those with the most keys. */
   groups: Group[];
   /** The last folder, which may continue on the next page. */
   open?: Group;
@@ -37,7 +37,10 @@ interface Scan {
   remaining: number;
 }
 
-const usageLink = (prefix: Bytes) => link('usage', { prefix });
+type Measure = 'bytes' | 'keys';
+
+const usageLink = (prefix: Bytes) => link('usage', { prefix, sort: route.value.params.sort });
+const ranked = (groups: Group[], measure: Measure) => groups.toSorted((a, b) => b[measure] - a[measure]);
 
 async function scanPage(prefix: Bytes, scan: Scan): Promise<Scan> {
   const [range, ...later] = scan.pending;
@@ -51,7 +54,9 @@ async function scanPage(prefix: Bytes, scan: Scan): Promise<Scan> {
     const before = next.open?.key === group.key ? next.open : { keys: 0, bytes: 0 };
     next.open = { key: group.key, keys: before.keys + group.keys, bytes: before.bytes + group.bytes };
     const groups = [...next.groups.filter(({ key }) => key !== group.key), next.open];
-    next.groups = groups.sort((a, b) => b.bytes - a.bytes).slice(0, SHOWN_GROUPS);
+    next.groups = [
+      ...new Set([...ranked(groups, 'bytes').slice(0, SHOWN_GROUPS), ...ranked(groups, 'keys').slice(0, SHOWN_GROUPS)]),
+    ];
   }
   return next;
 }
@@ -72,10 +77,12 @@ function GroupName({ prefix, folder }: { prefix: Bytes; folder: Bytes }) {
   );
 }
 
-function SpaceTable({ prefix, scan }: { prefix: Bytes; scan: Scan }) {
+function SpaceTable({ prefix, scan, measure }: { prefix: Bytes; scan: Scan; measure: Measure }) {
   if (!scan.keys) return <Empty icon="usage" title={t('No keys')} />;
-  const rest = (field: 'keys' | 'bytes') => scan.groups.reduce((left, group) => left - group[field], scan[field]);
-  const groups = [...scan.groups, { key: '', keys: rest('keys'), bytes: rest('bytes') }].filter((group) => group.keys);
+  const rest = (field: Measure) => scan.groups.reduce((left, group) => left - group[field], scan[field]);
+  const groups = [...ranked(scan.groups, measure), { key: '', keys: rest('keys'), bytes: rest('bytes') }].filter(
+    (group) => group.keys,
+  );
   return (
     <Table headings={[t('Prefix'), t('Share'), `>${t('Keys')}`, `>${t('Size')}`]}>
       {groups.map(({ key, keys, bytes }) => (
@@ -84,7 +91,7 @@ function SpaceTable({ prefix, scan }: { prefix: Bytes; scan: Scan }) {
             <GroupName prefix={prefix} folder={key} />
           </td>
           <td>
-            <Meter fraction={bytes / scan.bytes} />
+            <Meter fraction={{ keys, bytes }[measure] / scan[measure]} />
           </td>
           <td class="number">{formatCount(keys)}</td>
           <td class="number">{formatBytes(bytes)}</td>
@@ -94,7 +101,7 @@ function SpaceTable({ prefix, scan }: { prefix: Bytes; scan: Scan }) {
   );
 }
 
-function Space({ prefix }: { prefix: Bytes }) {
+function Space({ prefix, measure }: { prefix: Bytes; measure: Measure }) {
   const [scan, setScan] = useState<Scan>();
   const [error, setError] = useState<Error>();
   const [wantsAll, setWantsAll] = useState(false);
@@ -102,15 +109,24 @@ function Space({ prefix }: { prefix: Bytes }) {
   const isPaused = !isComplete && !wantsAll && scan !== undefined && (scan.keys > AUTOMATIC_KEYS || scan.bytes > AUTOMATIC_BYTES);
   useEffect(() => {
     if (isComplete || isPaused) return;
-    setError(undefined);
     scanPage(prefix, scan ?? { groups: [], keys: 0, bytes: 0, pending: readableRanges(prefix), remaining: 0 }).then(
       setScan,
       setError,
     );
-  }, [scan, isPaused, useStore(generation)]);
+  }, [scan, isPaused]);
   const summary = scan && <span class="muted">{`${formatKeys(scan.keys)} · ${formatBytes(scan.bytes)}`}</span>;
+  const order = (
+    <nav class="segments" aria-label={t('Sort by')}>
+      <a href={link('usage', { prefix })} aria-current={measure === 'bytes'}>
+        {t('By size')}
+      </a>
+      <a href={link('usage', { prefix, sort: 'keys' })} aria-current={measure === 'keys'}>
+        {t('By keys')}
+      </a>
+    </nav>
+  );
   return (
-    <Card title={t('Space')} actions={summary}>
+    <Card title={t('Space')} actions={[summary, order]}>
       {scan && !isComplete && (
         <Notice>
           {t('Partial result: {keys} not scanned yet.', { keys: formatKeys(scan.remaining) })}
@@ -119,7 +135,7 @@ function Space({ prefix }: { prefix: Bytes }) {
           )}
         </Notice>
       )}
-      <Await loaded={{ data: scan, error }}>{(data) => <SpaceTable prefix={prefix} scan={data} />}</Await>
+      <Await loaded={{ data: scan, error }}>{(data) => <SpaceTable prefix={prefix} scan={data} measure={measure} />}</Await>
     </Card>
   );
 }
@@ -156,7 +172,7 @@ function Writes({ prefix }: { prefix: Bytes }) {
   );
 }
 
-export function UsageView({ params: { prefix = '' } }: { params: Params }) {
+export function UsageView({ params: { prefix = '', sort } }: { params: Params }) {
   return (
     <div class="page">
       {prefix && <Breadcrumbs path={prefix} href={usageLink} />}
@@ -164,10 +180,11 @@ export function UsageView({ params: { prefix = '' } }: { params: Params }) {
         title={t('Usage')}
         subtitle={prefix ? <KeyText bytes={prefix} /> : t('Current keys and values by prefix, without history.')}
       >
+        <Button icon="refresh" label={t('Refresh')} onClick={refresh} />
         <Button icon="key" label={t('Browse keys')} href={link('keys', { prefix })} />
       </PageHeader>
       <div class="columns" key={prefix}>
-        <Space prefix={prefix} />
+        <Space key={useStore(generation)} prefix={prefix} measure={sort === 'keys' ? sort : 'bytes'} />
         <Writes prefix={prefix} />
       </div>
     </div>

@@ -18,7 +18,7 @@ function AddRole() {
     <Dialog
       title={t('New role')}
       action={t('Create')}
-      onSubmit={() => auth.addRole(name).then(() => navigate(nameLink('roles', name)))}
+      onSubmit={(signal) => auth.addRole(name, signal).then(() => navigate(nameLink('roles', name)))}
     >
       <Field label={t('Name')} required value={name} onValue={setName} />
     </Dialog>
@@ -30,10 +30,10 @@ function GrantPermission({ role }: { role: string }) {
   const [scope, setScope] = useState('prefix');
   const [key, setKey] = useState('');
   const [rangeEnd, setRangeEnd] = useState('');
-  const grant = () => {
+  const grant = (signal: AbortSignal) => {
     const [start, end] = [unescapeBytes(key), unescapeBytes(rangeEnd) || NO_END];
     const range = { prefix: prefixRange(start), key: keyRange(start), range: { start, end } }[scope] ?? ALL_KEYS;
-    return auth.grantPermission(role, { ...range, read: access !== 'write', write: access !== 'read' });
+    return auth.grantPermission(role, { ...range, read: access !== 'write', write: access !== 'read' }, signal);
   };
   const accesses: [string, string][] = [
     ['read', t('Read')],
@@ -68,12 +68,18 @@ function GrantPermission({ role }: { role: string }) {
   );
 }
 
+const GrantText = ({ grant }: { grant: auth.Grant }) => (
+  <p>
+    <RangeText range={grant} /> <AccessBadges {...grant} />
+  </p>
+);
+
 function Permissions({ role, grants }: { role: string; grants: auth.Grant[] }) {
   const isEditable = mayManage() && role !== 'root';
   const add = <Button icon="plus" label={t('Grant a permission')} onClick={() => openDialog(<GrantPermission role={role} />)} />;
   const revoke = (grant: auth.Grant) =>
-    confirmDanger(t('Revoke this permission?'), t('Revoke'), <RangeText range={grant} />, () =>
-      auth.revokePermission(role, grant),
+    confirmDanger(t('Revoke this permission?'), t('Revoke'), <GrantText grant={grant} />, (signal) =>
+      auth.revokePermission(role, grant, signal),
     );
   return (
     <Card title={t('Permissions')} actions={isEditable && add}>
@@ -102,7 +108,12 @@ function Permissions({ role, grants }: { role: string; grants: auth.Grant[] }) {
 
 function RoleDetail({ role }: { role: string }) {
   const loaded = useLoad(role, () => auth.getRole(role));
-  const remove = () => auth.deleteRole(role).then(() => navigate(link('roles')));
+  const remove = (signal: AbortSignal) => auth.deleteRole(role, signal).then(() => navigate(link('roles')));
+  const subject = [
+    <Name name={role} />,
+    <p>{t('Its users lose these permissions, which Undo cannot restore:')}</p>,
+    loaded.data?.map((grant) => <GrantText grant={grant} />),
+  ];
   return (
     <>
       <PageHeader title={<Name name={role} />} subtitle={t('Role')}>
@@ -111,7 +122,8 @@ function RoleDetail({ role }: { role: string }) {
             icon="trash"
             kind="danger"
             label={t('Delete')}
-            onClick={() => confirmDanger(t('Delete this role?'), t('Delete'), <Name name={role} />, remove)}
+            disabled={!loaded.data && !loaded.error}
+            onClick={() => confirmDanger(t('Delete this role?'), t('Delete'), subject, remove)}
           />
         )}
       </PageHeader>

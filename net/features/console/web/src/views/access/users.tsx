@@ -18,7 +18,7 @@ type User = Awaited<ReturnType<typeof auth.getUser>>;
 function AddUser() {
   const [name, setName] = useState('');
   const [password, setPassword] = useState('');
-  const add = () => auth.addUser(name, password).then(() => navigate(nameLink('users', name)));
+  const add = (signal: AbortSignal) => auth.addUser(name, password, signal).then(() => navigate(nameLink('users', name)));
   return (
     <Dialog title={t('New user')} action={t('Create')} onSubmit={add}>
       <Field label={t('Name')} required value={name} onValue={setName} />
@@ -40,7 +40,7 @@ function ChangePassword({ name }: { name: string }) {
     <Dialog
       title={t('Change password')}
       action={t('Save')}
-      onSubmit={() => auth.changePassword(name, password).then(() => toast(t('Saved')))}
+      onSubmit={(signal) => auth.changePassword(name, password, signal).then(() => toast(t('Saved')))}
     >
       <Field
         label={t('New password')}
@@ -60,7 +60,12 @@ function GrantRole({ name, held }: { name: string; held: string[] }) {
   );
   const [role, setRole] = useState('');
   return (
-    <Dialog title={t('Grant a role')} action={t('Grant')} disabled={!role} onSubmit={() => auth.grantRole(name, role)}>
+    <Dialog
+      title={t('Grant a role')}
+      action={t('Grant')}
+      disabled={!role}
+      onSubmit={(signal) => auth.grantRole(name, role, signal)}
+    >
       <Await loaded={loaded}>
         {(roles) => (
           <Select
@@ -80,7 +85,7 @@ function Roles({ name, roles }: { name: string; roles: string[] }) {
     <Button icon="plus" label={t('Grant a role')} onClick={() => openDialog(<GrantRole name={name} held={roles} />)} />
   );
   const revoke = (role: string) =>
-    confirmDanger(t('Revoke this role?'), t('Revoke'), <Name name={role} />, () => auth.revokeRole(name, role));
+    confirmDanger(t('Revoke this role?'), t('Revoke'), <Name name={role} />, (signal) => auth.revokeRole(name, role, signal));
   return (
     <Card title={t('Roles')} actions={mayManage() && grant}>
       <div class="chips">
@@ -136,7 +141,7 @@ function Access({ permissions }: User) {
 
 function UserDetail({ name }: { name: string }) {
   const loaded = useLoad(name, () => auth.getUser(name));
-  const remove = () => auth.deleteUser(name).then(() => navigate(link('users')));
+  const remove = (signal: AbortSignal) => auth.deleteUser(name, signal).then(() => navigate(link('users')));
   return (
     <>
       <PageHeader title={<Name name={name} />} subtitle={t('User')}>

@@ -78,13 +78,12 @@ function MemberClients({ name, sample, error = '' }: MemberSample) {
   );
 }
 
-/** Only a member itself can check that the user may see its clients, so the other members' clients are in their own consoles. */
-function MemberLinks({ members }: Pick<Report, 'members'>) {
+export function MemberLinks({ label, members }: { label: string } & Pick<Report, 'members'>) {
   const linked = members.filter(({ endpoint }) => /^https?:\/\//.test(endpoint));
   if (linked.length < 2) return null;
   return (
     <p class="more">
-      {t('Each member lists its own clients:')}
+      {label}
       {linked.map(({ name, endpoint }) => (
         <>
           {' '}
@@ -107,7 +106,8 @@ export function Clients({ members }: Report) {
       <Await loaded={loaded}>
         {(data) => ('members' in data ? data.members.map((member) => <MemberClients {...member} />) : <ClientTable {...data} />)}
       </Await>
-      {!all && <MemberLinks members={members} />}
+      {/* Only a member itself can check that the user may see its clients. */}
+      {!all && <MemberLinks label={t('Each member lists its own clients:')} members={members} />}
     </Card>
   );
 }

@@ -1,13 +1,17 @@
 // The Cluster view.
+import { health } from '../../api/session';
+import { ApiError } from '../../api/transport';
 import { t } from '../../i18n';
 import { formatBytes, formatCount, formatDate, formatLatency, formatRate } from '../../i18n/format';
 import { Chart } from '../../ui/chart';
-import { Badge, Card, Meter, PageHeader, Stat, Table, type Tone } from '../../ui/controls';
+import { Badge, Card, Meter, PageHeader, Stat, Table } from '../../ui/controls';
 import { Icon } from '../../ui/icon';
 import { useLoad } from '../../ui/load';
-import { Await, Notice } from '../../ui/states';
+import { Await, Empty, Notice } from '../../ui/states';
+import { useStore } from '../../ui/store';
 import { visible } from '../../values/bytes';
-import { Clients } from './clients';
+import { Clients, MemberLinks } from './clients';
+import { Findings } from './findings';
 import { type Member, type Report, type Sample, type Timeline, extendTimeline } from './report';
 
 const POLL_MS = 2000;
@@ -101,40 +105,6 @@ function Charts({ samples }: { samples: Sample[] }) {
   );
 }
 
-/** Renders the `commands` in a finding as code. */
-const withCode = (text: string) =>
-  visible(text)
-    .split('`')
-    .map((part, index) => (index % 2 ? <code>{part}</code> : part));
-
-function Findings({ findings }: Report) {
-  const tones: Record<string, Tone> = { problem: 'bad', warning: 'warn', note: 'accent' };
-  return (
-    <Card title={t('Findings')} actions={<code>reevectl doctor</code>}>
-      <ul class="findings">
-        {findings.map(({ severity, text, advice }) => (
-          <li class={tones[severity]} lang="en">
-            <Icon name={severity === 'note' ? 'info' : 'warning'} />
-            <div>
-              <b>{visible(text)}</b>
-              <p>{withCode(advice)}</p>
-            </div>
-          </li>
-        ))}
-        {!findings.length && (
-          <li class="good">
-            <Icon name="check" />
-            <div>
-              <b>{t('No problems found')}</b>
-              <p>{t('Checked: quorum, leader, alarms, lag, quota, disk latency, certificates, versions and clocks.')}</p>
-            </div>
-          </li>
-        )}
-      </ul>
-    </Card>
-  );
-}
-
 function Certificates({ members }: Report) {
   const rows = members.flatMap((member) => member.certificates.map((certificate) => ({ member, ...certificate })));
   return (
@@ -191,8 +161,27 @@ function Verdict({ findings }: Report) {
   return worst === 'warning' ? <Badge tone="warn">{t('Warnings')}</Badge> : <Badge tone="good">{t('Healthy')}</Badge>;
 }
 
+function Unknown({ members }: Pick<Report, 'members'>) {
+  return (
+    <div class="page">
+      <PageHeader title={[t('Cluster'), <Badge tone="bad">{t('Unknown')}</Badge>]} />
+      <div class="card">
+        <Empty
+          icon="offline"
+          title={t('The state of the cluster is unknown')}
+          text={t('The member that serves this page does not respond. Check that it is running, or run reevectl doctor.')}
+        />
+        <MemberLinks label={t('Each member has its own console:')} members={members} />
+      </div>
+    </div>
+  );
+}
+
 export function ClusterView() {
   const loaded = useLoad<Timeline>('cluster', extendTimeline, POLL_MS);
+  // An old report would call a cluster healthy whose member has just died.
+  const isLost = useStore(health).state === 'disconnected' || (loaded.error instanceof ApiError && loaded.error.isDisconnected);
+  if (isLost) return <Unknown members={loaded.data?.report.members ?? []} />;
   return (
     <div class="page">
       <PageHeader title={[t('Cluster'), loaded.data && !loaded.error && <Verdict {...loaded.data.report} />]} />
@@ -201,13 +190,11 @@ export function ClusterView() {
           <>
             <Alarms {...report} />
             <Summary {...report} />
+            <Findings {...report} />
             <Charts samples={samples} />
             <Members {...report} />
             <Clients {...report} />
-            <div class="columns">
-              <Findings {...report} />
-              <Certificates {...report} />
-            </div>
+            <Certificates {...report} />
           </>
         )}
       </Await>

@@ -38,10 +38,17 @@ export interface Member {
   certificates: { subject: string; expires: number }[];
 }
 
+/** An English text, with the identifier and the parameters from which a translation is made. */
+export interface Phrase {
+  id: string;
+  english: string;
+  parameters: Record<string, Phrase | string>;
+}
+
 export interface Report {
   members: Member[];
   alarms: { member: string; type: string }[];
-  findings: { severity: 'problem' | 'warning' | 'note'; text: string; advice: string }[];
+  findings: { severity: 'problem' | 'warning' | 'note'; text: Phrase; advice: Phrase }[];
 }
 
 interface Latency {

@@ -1,65 +1,17 @@
-// Operations on many keys: delete a prefix, export and import.
-import { useState } from 'preact/hooks';
-import { deletePrefix, readRange } from '../../api/keys';
-import { prefixRange, wireRange } from '../../api/ranges';
-import { type ImportLine, exportPrefix, importLines, parseImport } from '../../api/transfer';
+// Export and import.
+import { useMemo, useState } from 'preact/hooks';
+import { explain } from '../../api/errors';
+import { Importer } from '../../api/import';
+import { type ImportLine, exportPrefix, parseImport } from '../../api/transfer';
 import { t } from '../../i18n';
 import { formatCount, formatKeys } from '../../i18n/format';
-import { KeyText, Progress, download } from '../../ui/controls';
+import { Progress, download } from '../../ui/controls';
 import { Dialog, toast } from '../../ui/dialog';
-import { useLoad } from '../../ui/load';
-import { Await, Notice } from '../../ui/states';
+import { KeyList } from '../../ui/key-list';
+import { Notice } from '../../ui/states';
 import type { Bytes } from '../../values/bytes';
-import { announceDelete } from './deleted';
 
 export const PREVIEW_KEYS = 100;
-
-function Preview({ title, keys, total }: { title: string; keys: Bytes[]; total: number }) {
-  return (
-    <div class="card preview">
-      <h3>{title}</h3>
-      <ul>
-        {keys.map((key) => (
-          <li>
-            <KeyText bytes={key} />
-          </li>
-        ))}
-      </ul>
-      {total > keys.length && <p class="more">{t('and {count} more', { count: formatCount(total - keys.length) })}</p>}
-    </div>
-  );
-}
-
-export function DeletePrefix({ prefix }: { prefix: Bytes }) {
-  const loaded = useLoad(prefix, () => readRange({ ...wireRange(prefixRange(prefix)), keys_only: true, limit: PREVIEW_KEYS }));
-  const [outdated, setOutdated] = useState<number>();
-  const { revision = 0, count = 0 } = loaded.data ?? {};
-  const remove = async () => {
-    const deleted = await deletePrefix(prefix, revision);
-    if (deleted) announceDelete({ range: prefixRange(prefix), ...deleted });
-    else setOutdated(revision);
-    return Boolean(deleted);
-  };
-  return (
-    <Dialog
-      title={t('Delete this prefix?')}
-      action={t('Delete {keys}', { keys: formatKeys(count) })}
-      danger
-      disabled={!count || outdated === revision}
-      onSubmit={remove}
-    >
-      <p>
-        <KeyText bytes={prefix} />
-      </p>
-      {outdated !== undefined && (
-        <Notice tone="warn">{t('Keys were added after the preview. Nothing was deleted. Review the new list.')}</Notice>
-      )}
-      <Await loaded={loaded}>
-        {({ kvs }) => <Preview title={t('These keys will be deleted')} keys={kvs.map((kv) => kv.key)} total={count} />}
-      </Await>
-    </Dialog>
-  );
-}
 
 export function Export({ prefix, total }: { prefix: Bytes; total: number }) {
   const [done, setDone] = useState<number>();
@@ -76,42 +28,55 @@ export function Export({ prefix, total }: { prefix: Bytes; total: number }) {
   );
 }
 
+function importSummary({ done, written, leaseless }: Importer): string {
+  const counts = t('{written} written, {skipped} skipped', {
+    written: formatCount(written),
+    skipped: formatCount(done - written),
+  });
+  return leaseless ? t('{counts} ({count} whose lease has ended)', { counts, count: formatCount(leaseless) }) : counts;
+}
+
 export function Import() {
-  const [{ lines = [], error }, setParsed] = useState<{ lines?: ImportLine[]; error?: string }>({});
+  const [{ lines, error }, setParsed] = useState<{ lines?: ImportLine[]; error?: string }>({});
   const [overwrite, setOverwrite] = useState(false);
-  const [done, setDone] = useState<number>();
-  const choose = async (file?: File) => {
+  const importer = useMemo(() => new Importer(lines ?? [], overwrite), [lines, overwrite]);
+  const keys = useMemo(() => lines?.map((line) => line.key) ?? [], [lines]);
+  const [, setDone] = useState(0);
+  const choose = async (input: HTMLInputElement) => {
+    const [file] = input.files ?? [];
     try {
       setParsed({ lines: file && (await parseImport(file)) });
     } catch (failure) {
-      setParsed({ error: (failure as Error).message });
+      setParsed({ error: explain(failure) });
+      // Otherwise choosing the corrected file would not count as a change.
+      input.value = '';
     }
   };
   const run = async (signal: AbortSignal) => {
-    const written = await importLines(lines, overwrite, setDone, signal);
-    toast(
-      t('{written} written, {skipped} skipped', { written: formatCount(written), skipped: formatCount(lines.length - written) }),
-    );
+    await importer.run(setDone, signal).catch((failure: unknown) => {
+      const reason = failure === signal.reason ? t('Stopped.') : explain(failure);
+      throw new Error(t('{reason} So far: {counts}. Import continues from there.', { reason, counts: importSummary(importer) }));
+    });
+    toast(importSummary(importer));
   };
   return (
-    <Dialog title={t('Import keys')} action={t('Import')} disabled={!lines.length} onSubmit={run}>
+    <Dialog title={t('Import keys')} action={t('Import')} danger={overwrite} disabled={!keys.length} onSubmit={run}>
       <div class="field">
         <label for="file">{t('JSON Lines file, as written by an export')}</label>
-        <input id="file" type="file" onChange={(event) => void choose(event.currentTarget.files?.[0])} />
+        <input id="file" type="file" onChange={(event) => void choose(event.currentTarget)} />
       </div>
       <label class="checkbox">
         <input type="checkbox" checked={overwrite} onChange={() => setOverwrite(!overwrite)} />
         {t('Overwrite existing keys')}
       </label>
       {error && <Notice tone="bad">{error}</Notice>}
-      {lines.length > 0 && (
-        <Preview
-          title={formatKeys(lines.length)}
-          keys={lines.slice(0, PREVIEW_KEYS).map((line) => line.key)}
-          total={lines.length}
-        />
-      )}
-      <Progress done={done} total={lines.length} />
+      <KeyList
+        title={
+          overwrite ? t('These keys will be written, replacing their values') : t('These keys will be created, unless they exist')
+        }
+        keys={keys}
+      />
+      <Progress done={importer.done || undefined} total={keys.length} />
     </Dialog>
   );
 }

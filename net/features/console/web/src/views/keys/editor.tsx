@@ -1,55 +1,49 @@
 // Creating and editing a key, and setting its TTL.
-import { useState } from 'preact/hooks';
-import { type KeyValue, saveKey } from '../../api/keys';
+import { useMemo, useRef, useState } from 'preact/hooks';
+import type { KeyValue } from '../../api/keys';
+import { getLease } from '../../api/leases';
+import { type Base, type Change, type Conflict, Saver, UnconfirmedSave } from '../../api/saving';
+import { Code } from '../../api/transport';
 import { t } from '../../i18n';
 import { Diff } from '../../ui/code';
 import { KeyText } from '../../ui/controls';
 import { Dialog, Field, Select, TtlField, toast } from '../../ui/dialog';
+import { useLoad } from '../../ui/load';
 import { link, navigate } from '../../ui/router';
 import { Notice } from '../../ui/states';
-import { type Bytes, escapeBytes, fromText, plainText, unescapeBytes } from '../../values/bytes';
+import { type Bytes, escapeBytes, unescapeBytes } from '../../values/bytes';
+import { type Draft, type Encoding, fromDraft, invalidBase64, openDraft, toDraft } from '../../values/draft';
 import { isSecret } from '../../values/kubernetes';
 
-/** A text area turns every line ending into LF, so CRLF is an encoding of its own, and mixed endings need base64. */
-interface Draft {
-  encoding: string;
-  text: string;
+export function conflictText({ cause, current }: Omit<Conflict, 'key'>): string {
+  const revision = current?.modified ?? 0;
+  return {
+    exists: t('A key with this name already exists. Choose another name, or overwrite it.'),
+    written: t('Conflict: another client wrote this key in revision {revision}. Nothing was changed.', { revision }),
+    deleted: t('Conflict: this key has been deleted. Nothing was changed.'),
+    leaseEnded: t('The lease of this key has ended, which deleted the key. Nothing was changed.'),
+  }[cause];
 }
 
-function toDraft(value: Bytes): Draft {
-  const text = plainText(value);
-  if (text !== undefined && !text.includes('\r')) return { encoding: 'text', text };
-  if (text !== undefined && !/\r(?!\n)|(?<!\r)\n/.test(text)) return { encoding: 'crlf', text: text.replaceAll('\r', '') };
-  return { encoding: 'base64', text: btoa(value) };
+function useSave() {
+  const [saver] = useState(() => new Saver());
+  return (base: Base, change: Change, signal: AbortSignal) =>
+    saver.save(base, change, signal).catch((error: unknown) => {
+      if (!(error instanceof UnconfirmedSave)) throw error;
+      throw new Error(
+        error.reason.code === Code.Canceled
+          ? t('Stopped. The key does not show this save, but it may still take effect if it had already reached the cluster.')
+          : t('The cluster did not confirm this save. Your input is kept, and it is safe to save again.'),
+      );
+    });
 }
 
-function fromDraft({ encoding, text }: Draft): Bytes {
-  if (encoding !== 'base64') return fromText(encoding === 'crlf' ? text.replaceAll('\n', '\r\n') : text);
-  try {
-    return atob(text);
-  } catch {
-    throw new Error(t('The value is not valid base64.'));
-  }
-}
-
-export function conflictText(current?: KeyValue): string {
-  if (!current) return t('Conflict: another client deleted this key. Nothing was changed.');
-  return t('Conflict: another client wrote this key in revision {revision}. Nothing was changed.', {
-    revision: current.modified,
-  });
-}
-
-interface Conflict {
-  key: Bytes;
-  current?: KeyValue;
-  mine: Bytes;
-}
-
-function ConflictView({ conflict: { key, current, mine }, isRevealed }: { conflict: Conflict; isRevealed: boolean }) {
+function ConflictView({ conflict, mine, isRevealed }: { conflict: Conflict; mine?: Bytes; isRevealed: boolean }) {
+  const { key, current } = conflict;
   return (
     <>
-      <Notice tone="warn">{conflictText(current)}</Notice>
-      {current && (isRevealed || !isSecret(key, current.value)) && (
+      <Notice tone="warn">{conflictText(conflict)}</Notice>
+      {current && mine !== undefined && (isRevealed || !isSecret(key, current.value)) && (
         <div class="card preview">
           <h3>{t('Overwriting would make these changes')}</h3>
           <Diff before={current.value} after={mine} />
@@ -59,52 +53,99 @@ function ConflictView({ conflict: { key, current, mine }, isRevealed }: { confli
   );
 }
 
-/** Edits `kv`, or creates a key in `folder`. */
-export function Editor({ kv, folder = '' }: { kv?: KeyValue; folder?: Bytes }) {
-  const [name, setName] = useState(escapeBytes(folder));
-  const [draft, setDraft] = useState(() => toDraft(kv?.value ?? ''));
-  const [ttl, setTtl] = useState('');
-  const [lastConflict, setConflict] = useState<Conflict>();
-  const key = kv?.key ?? unescapeBytes(name);
-  const conflict = lastConflict?.key === key ? lastConflict : undefined;
-  const save = async () => {
-    // Overwriting is a compare-and-swap too, against the revision that the conflict showed.
-    const [base, value] = [conflict ? conflict.current : kv, fromDraft(draft)];
-    const outcome = await saveKey(key, base?.modified ?? 0, { value, lease: base?.lease, ttl: Number(ttl) });
-    if (outcome.succeeded) {
-      toast(t('Saved'));
-      if (!kv) navigate(link('keys', { key }));
-    } else {
-      setConflict({ key, current: outcome.current, mine: value });
-    }
-    return outcome.succeeded;
+function EncodingSelect({ draft, onDraft }: { draft: Draft; onDraft: (draft: Draft) => void }) {
+  const [note, setNote] = useState<{ about: Draft; text: string }>();
+  const convert = (encoding: string) => {
+    const value = fromDraft(draft);
+    if (value === undefined) return setNote({ about: draft, text: invalidBase64() });
+    const converted = toDraft(value, encoding as Encoding);
+    const text = t('This value has bytes or line ends that the chosen encoding would change, so it is shown with escapes.');
+    setNote(converted.encoding === encoding ? undefined : { about: converted, text });
+    onDraft(converted);
   };
-  const encodings: [string, string][] = [
+  const encodings: [Encoding, string][] = [
     ['text', t('Text')],
     ['crlf', t('Text with CRLF')],
+    ['escaped', t('Text with escapes')],
     ['base64', 'Base64'],
   ];
+  const escapes = draft.encoding === 'escaped' ? t('Type \\xNN for any byte and \\\\ for a backslash.') : undefined;
+  const hint = note?.about === draft ? `${note.text} ${escapes ?? ''}` : escapes;
+  return <Select label={t('Edit as')} value={draft.encoding} options={encodings} onValue={convert} hint={hint} />;
+}
+
+/** The stored version that the editor works on, with the input that it corresponds to. */
+interface Opened {
+  key?: Bytes;
+  base: Base;
+  value: Bytes;
+  isOwnSave?: boolean;
+}
+
+/** Edits `kv`, or creates a key in `folder`. */
+export function Editor({ kv, folder = '' }: { kv?: KeyValue; folder?: Bytes }) {
+  const [opened, setOpened] = useState<Opened>({ key: kv?.key, base: kv, value: kv?.value ?? '' });
+  const [name, setName] = useState(escapeBytes(folder));
+  const [draft, setDraft] = useState(() => openDraft(opened.value));
+  const [typedTtl, setTtl] = useState<string>();
+  const [lastConflict, setConflict] = useState<Conflict>();
+  const [isSaving, setSaving] = useState(false);
+  const saveChange = useSave();
+  const value = useMemo(() => fromDraft(draft), [draft]);
+  const latestValue = Object.assign(useRef(value), { current: value });
+
+  const key = opened.key ?? unescapeBytes(name);
+  const conflict = lastConflict?.key === key ? lastConflict : undefined;
+  // An ended lease no longer reports its TTL, so that is read in advance.
+  const { lease } = opened.base ?? {};
+  const formerTtl = useLoad<number>(lease, async (known) => known ?? (lease ? (await getLease(lease)).granted : 0)).data;
+  const needsTtl = conflict?.cause === 'leaseEnded';
+  const hasTtl = needsTtl || opened.key === undefined;
+  const ttl = hasTtl ? (typedTtl ?? `${formerTtl || ''}`) : '';
+
+  const save = async (signal: AbortSignal) => {
+    if (value === undefined) throw new Error(invalidBase64());
+    // Overwriting is a compare-and-swap too, against the revision that the conflict showed.
+    const base = conflict ? conflict.current : opened.base;
+    const change = { key, value, lease: (base ?? opened.base)?.lease, ttl: Number(ttl) };
+    setSaving(true);
+    const result = await saveChange(base, change, signal).finally(() => setSaving(false));
+    setConflict(result.conflict);
+    if (result.conflict) return false;
+
+    if (!kv) navigate(link('keys', { key }));
+    setOpened({ key, base: result.saved, value, isOwnSave: true });
+    if (latestValue.current !== value) return false;
+    toast(t('Saved'));
+  };
+
+  const overwrite = conflict?.current
+    ? { action: t('Overwrite'), label: t('Replace the stored value') }
+    : { action: t('Create again'), label: t('Bring the key back') };
   return (
     <Dialog
       wide
-      title={kv ? t('Edit key') : t('New key')}
-      action={conflict ? t('Overwrite') : t('Save')}
+      title={opened.key === undefined ? t('New key') : t('Edit key')}
+      action={conflict ? overwrite.action : t('Save')}
       danger={Boolean(conflict)}
+      review={conflict && { of: conflict, label: overwrite.label }}
+      hasDraft={value !== opened.value || (opened.key === undefined && (key !== folder || Boolean(ttl)))}
       onSubmit={save}
     >
-      {kv ? (
-        <p>
-          <KeyText bytes={key} />
-        </p>
-      ) : (
+      {opened.key === undefined ? (
         <Field
           label={t('Key')}
           class="key"
           required
+          readOnly={isSaving}
           value={name}
           onValue={setName}
           hint={t('Type \\xNN for any byte and \\\\ for a backslash.')}
         />
+      ) : (
+        <p>
+          <KeyText bytes={key} />
+        </p>
       )}
       <div class="field">
         <label for="value">{t('Value')}</label>
@@ -117,28 +158,28 @@ export function Editor({ kv, folder = '' }: { kv?: KeyValue; folder?: Bytes }) {
         />
       </div>
       <div class="field-row">
-        <Select
-          label={t('Interpret as')}
-          value={draft.encoding}
-          options={encodings}
-          onValue={(encoding) => setDraft({ ...draft, encoding })}
-        />
-        {!kv && <TtlField value={ttl} onValue={setTtl} />}
+        <EncodingSelect draft={draft} onDraft={setDraft} />
+        {hasTtl && <TtlField required={needsTtl} readOnly={isSaving} value={ttl} onValue={setTtl} />}
       </div>
-      {conflict && <ConflictView conflict={conflict} isRevealed={Boolean(kv && isSecret(key, kv.value))} />}
+      {conflict && <ConflictView conflict={conflict} mine={value} isRevealed={Boolean(kv && isSecret(key, kv.value))} />}
+      {!conflict && opened.isOwnSave && (
+        <Notice>{t('Saved, but without what you typed during the save. Save again to store it.')}</Notice>
+      )}
     </Dialog>
   );
 }
 
 export function SetTtl({ kv }: { kv: KeyValue }) {
   const [ttl, setTtl] = useState('');
-  const save = async () => {
-    const outcome = await saveKey(kv.key, kv.modified, { value: kv.value, ttl: Number(ttl) });
-    if (!outcome.succeeded) throw new Error(conflictText(outcome.current));
+  const saveChange = useSave();
+  const save = async (signal: AbortSignal) => {
+    const { conflict } = await saveChange(kv, { key: kv.key, value: kv.value, ttl: Number(ttl) }, signal);
+    if (conflict) throw new Error(`${conflictText(conflict)} ${t('Close this dialog to see the current state.')}`);
     toast(t('Saved'));
   };
+  const removes = Boolean(kv.lease && !ttl);
   return (
-    <Dialog title={t('Set TTL')} action={kv.lease && !ttl ? t('Remove TTL') : t('Save')} onSubmit={save}>
+    <Dialog title={t('Set TTL')} action={removes ? t('Remove TTL') : t('Save')} danger={removes} onSubmit={save}>
       <p>
         <KeyText bytes={kv.key} />
       </p>

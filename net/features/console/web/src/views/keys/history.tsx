@@ -1,6 +1,9 @@
 // The revisions of a key, each with its diff against the one before.
 import { useState } from 'preact/hooks';
-import { type History as Versions, type KeyValue, getHistory, getKey, getPrevious } from '../../api/keys';
+import { explain } from '../../api/errors';
+import { type History as Versions, getEarlierHistory, getHistory } from '../../api/history';
+import { getKey, getPrevious } from '../../api/keys';
+import { Code, hasCode } from '../../api/transport';
 import { revisionTimes } from '../../api/undo';
 import { t } from '../../i18n';
 import { formatClock, formatDate } from '../../i18n/format';
@@ -17,7 +20,12 @@ const PAGE_VERSIONS = 20;
 
 async function loadChange(key: Bytes, revision: number) {
   const after = await getKey(key, { revision });
-  const before = after && (await getPrevious(after));
+  const beforeDelete = () =>
+    getKey(key, { revision: revision - 1 }).catch((error: unknown) => {
+      if (!hasCode(error, Code.OutOfRange)) throw error;
+      return undefined;
+    });
+  const before = await (after ? getPrevious(after) : beforeDelete());
   return { before, after, secret: [before, after].some((kv) => kv && isSecret(key, kv.value)) };
 }
 
@@ -27,12 +35,13 @@ function Change({ name, revision, isRevealed }: { name: Bytes; revision: number;
     <Card title={t('Changes in revision {revision}', { revision })}>
       <Await loaded={loaded}>
         {({ before, after, secret }) => {
-          if (!after) return <Empty icon="search" title={t('Key not found')} />;
+          if (!after && !before) return <Empty icon="search" title={t('Key not found')} />;
           if (secret && !isRevealed) return <Masked />;
           return (
             <>
-              {!before && after.version > 1 && <Notice>{t('The previous version has been compacted.')}</Notice>}
-              <Diff before={before?.value ?? ''} after={after.value} />
+              {!after && <Notice>{t('This revision deleted the key.')}</Notice>}
+              {!before && after && after.version > 1 && <Notice>{t('The previous version has been compacted.')}</Notice>}
+              <Diff before={before?.value ?? ''} after={after?.value ?? ''} />
             </>
           );
         }}
@@ -47,36 +56,59 @@ function RevisionTime({ time }: { time?: number }) {
   ) : null;
 }
 
-export function History({ kv, params, isRevealed }: { kv: KeyValue; params: Params; isRevealed: boolean }) {
-  const [limit, setLimit] = useState(PAGE_VERSIONS);
+/** The versions since the key was last created, and then those before its deletes. */
+function useVersions(name: Bytes, limit: number) {
   // The list stays as it was opened, so that a busy key does not move it under the pointer. Refreshing updates it.
-  const loaded = useLoad<Versions>(limit, () => getHistory(kv.key, limit));
+  const recent = useLoad<Versions>(limit, () => getHistory(name, limit));
+  const created = recent.data?.end === 'created' ? (recent.data.versions.at(-1)?.modified ?? Infinity) : undefined;
+  const earlier = useLoad<Versions | null>(`${created} ${limit}`, async (known, signal) =>
+    created === undefined ? null : (created < Infinity && known) || getEarlierHistory(name, created, limit, signal),
+  );
+  const versions = [...(recent.data?.versions ?? []), ...(earlier.data?.versions ?? [])];
+  return { recent, versions, end: created === undefined ? recent.data?.end : earlier.data?.end, error: earlier.error };
+}
+
+interface HistoryProps {
+  name: Bytes;
+  /** The revision of the key's value, unless it has been deleted. */
+  current?: number;
+  params: Params;
+  isRevealed: boolean;
+}
+
+export function History({ name, current, params, isRevealed }: HistoryProps) {
+  const [limit, setLimit] = useState(PAGE_VERSIONS);
+  const { recent, versions, end, error } = useVersions(name, limit);
   // Times need a quorum and may be unknown, so the list does not wait for them.
-  const revisions = loaded.data?.versions.map((version) => version.modified) ?? [];
-  const times = useLoad(loaded.data, () => revisionTimes(revisions)).data;
+  const revisions = versions.map((version) => version.modified);
+  const times = useLoad(revisions.join(), () => revisionTimes(revisions)).data;
+  const revision = Number(params.revision) || revisions[0];
   return (
-    <Await loaded={loaded}>
-      {({ versions, end }) => {
-        const revision = Number(params.revision) || (versions[0] ?? kv).modified;
-        return (
-          <div class="history">
-            <nav class="card list" aria-label={t('History')}>
-              {versions.map(({ modified, version }) => (
-                <a href={link('keys', { ...params, revision: `${modified}` })} aria-current={modified === revision}>
-                  <span>
-                    {t('Revision {revision}', { revision: modified })}
-                    <RevisionTime time={times?.get(modified)} />
-                  </span>
-                  <Badge tone={modified === kv.modified ? 'accent' : undefined}>v{version}</Badge>
-                </a>
-              ))}
-              {end === 'more' && <ShowMore onClick={() => setLimit(limit * 2)} />}
-              {end === 'compacted' && <p class="more">{t('Older revisions have been compacted.')}</p>}
-            </nav>
-            <Change name={kv.key} revision={revision} isRevealed={isRevealed} />
-          </div>
-        );
-      }}
+    <Await loaded={recent}>
+      {() => (
+        <div class="history">
+          <nav class="card list" aria-label={t('History')}>
+            {versions.map(({ modified, version }) => (
+              <a href={link('keys', { ...params, revision: `${modified}` })} aria-current={modified === revision}>
+                <span>
+                  {t('Revision {revision}', { revision: modified })}
+                  <RevisionTime time={times?.get(modified)} />
+                </span>
+                {version ? (
+                  <Badge tone={modified === current ? 'accent' : undefined}>v{version}</Badge>
+                ) : (
+                  <Badge tone="bad">{t('Deleted')}</Badge>
+                )}
+              </a>
+            ))}
+            {!end && <p class="more">{error ? explain(error) : t('Looking for earlier versions…')}</p>}
+            {end === 'more' && <ShowMore onClick={() => setLimit(limit * 2)} />}
+            {end === 'compacted' && <p class="more">{t('Older revisions have been compacted.')}</p>}
+            {end === 'created' && !versions.length && <p class="more">{t('This key has never existed.')}</p>}
+          </nav>
+          {revision !== undefined && <Change name={name} revision={revision} isRevealed={isRevealed} />}
+        </div>
+      )}
     </Await>
   );
 }

@@ -1,6 +1,6 @@
 // One key: its metadata, value and history.
 import { useMemo, useState } from 'preact/hooks';
-import { type KeyValue, deleteKey, getKey } from '../../api/keys';
+import { type KeyValue, getKey } from '../../api/keys';
 import { getLease, leaseToHex } from '../../api/leases';
 import { keyRange } from '../../api/ranges';
 import { mayWrite } from '../../api/session';
@@ -8,14 +8,14 @@ import { t } from '../../i18n';
 import { formatBytes, formatCount } from '../../i18n/format';
 import { Breadcrumbs, Button, KeyText, PageHeader, Stat } from '../../ui/controls';
 import { Countdown } from '../../ui/countdown';
-import { confirmDanger, openDialog } from '../../ui/dialog';
+import { openDialog } from '../../ui/dialog';
 import { useLoad } from '../../ui/load';
-import { type Params, link, navigate } from '../../ui/router';
+import { type Params, link } from '../../ui/router';
 import { Await, Empty, Notice } from '../../ui/states';
 import type { Bytes } from '../../values/bytes';
 import { isSecret } from '../../values/kubernetes';
-import { announceDelete } from './deleted';
-import { Editor, SetTtl, conflictText } from './editor';
+import { DeleteKey } from './delete';
+import { Editor, SetTtl } from './editor';
 import { History } from './history';
 import { prefixLink } from './prefix';
 import { Undo } from './undo';
@@ -32,15 +32,6 @@ async function loadKey(key: Bytes, previous?: KeyValue | null): Promise<KeyValue
 function LeaseStat({ id }: { id: string }) {
   const { data, error } = useLoad(id, () => getLease(id), POLL_MS);
   return <a href={link('leases', { id: leaseToHex(id) })}>{data && !error ? <Countdown lease={data} /> : leaseToHex(id)}</a>;
-}
-
-function askToDelete(kv: KeyValue) {
-  confirmDanger(t('Delete this key?'), t('Delete'), <KeyText bytes={kv.key} />, async () => {
-    const outcome = await deleteKey(kv);
-    if (!outcome.succeeded) throw new Error(conflictText(outcome.current));
-    announceDelete({ range: keyRange(kv.key), revision: outcome.revision, count: 1 });
-    navigate(prefixLink(kv.key.slice(0, kv.key.lastIndexOf('/') + 1)));
-  });
 }
 
 function KeyBody({ kv, params, isRevealed }: { kv: KeyValue; params: Params; isRevealed: boolean }) {
@@ -64,7 +55,7 @@ function KeyBody({ kv, params, isRevealed }: { kv: KeyValue; params: Params; isR
         {tab('history', t('History'))}
       </nav>
       {showsHistory ? (
-        <History kv={kv} params={params} isRevealed={isRevealed} />
+        <History name={kv.key} current={kv.modified} params={params} isRevealed={isRevealed} />
       ) : (
         <Value kv={kv} params={params} isRevealed={isRevealed} />
       )}
@@ -76,7 +67,7 @@ export function KeyDetail({ name, params }: { name: Bytes; params: Params }) {
   const loaded = useLoad<KeyValue | null>(name, (previous) => loadKey(name, previous), POLL_MS);
   const [isRevealed, setRevealed] = useState(false);
   const kv = loaded.data;
-  const secret = useMemo(() => Boolean(kv && isSecret(name, kv.value)), [kv]);
+  const secret = useMemo(() => isSecret(name, kv?.value ?? ''), [kv]);
   // Undoing the change that the History tab shows goes back to the revision before it.
   const shownChange = params.tab === 'history' ? Number(params.revision) || kv?.modified : undefined;
   return (
@@ -94,7 +85,7 @@ export function KeyDetail({ name, params }: { name: Bytes; params: Params }) {
         {kv && mayWrite(keyRange(name)) && (
           <>
             <Button icon="clock" label={t('Set TTL')} onClick={() => openDialog(<SetTtl kv={kv} />)} />
-            <Button icon="trash" kind="danger" label={t('Delete')} onClick={() => askToDelete(kv)} />
+            <Button icon="trash" kind="danger" label={t('Delete')} onClick={() => openDialog(<DeleteKey kv={kv} />)} />
             <Button
               icon="edit"
               kind="primary"
@@ -115,12 +106,12 @@ export function KeyDetail({ name, params }: { name: Bytes; params: Params }) {
         {(found) =>
           found ? (
             <KeyBody kv={found} params={params} isRevealed={isRevealed} />
+          ) : params.tab === 'history' ? (
+            <History name={name} params={params} isRevealed={isRevealed} />
           ) : (
-            <Empty
-              icon="search"
-              title={t('Key not found')}
-              text={t('It may have been deleted, or its lease may have expired.')}
-            />
+            <Empty icon="search" title={t('Key not found')} text={t('It may have been deleted, or its lease may have expired.')}>
+              <Button icon="clock" label={t('History')} href={link('keys', { ...params, tab: 'history' })} />
+            </Empty>
           )
         }
       </Await>

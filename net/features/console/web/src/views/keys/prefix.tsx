@@ -11,7 +11,8 @@ import { useLoad } from '../../ui/load';
 import { link } from '../../ui/router';
 import { Await, Empty } from '../../ui/states';
 import type { Bytes } from '../../values/bytes';
-import { DeletePrefix, Export, Import } from './bulk';
+import { Export, Import } from './bulk';
+import { DeletePrefix } from './delete';
 import { Editor } from './editor';
 import { Undo } from './undo';
 

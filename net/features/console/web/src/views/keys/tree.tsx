@@ -1,5 +1,6 @@
 // The key tree. Only the rows on screen are in the DOM, and a page is loaded when its placeholder scrolls into view.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { explain } from '../../api/errors';
 import type { Entry } from '../../api/keys';
 import { t } from '../../i18n';
 import { formatCount } from '../../i18n/format';
@@ -20,8 +21,10 @@ interface TreeProps {
 
 const isFolder = (entry: Entry) => entry.count !== undefined;
 
-function RowContent({ row: { entry, parent, depth }, tree }: { row: Row; tree: TreeState }) {
-  if (!entry) return <span class="muted">{tree.folders.get(parent)?.error?.message ?? t('Loading…')}</span>;
+function RowContent({ row: { entry, parent, depth, isSkipped }, tree }: { row: Row; tree: TreeState }) {
+  const error = tree.folders.get(parent)?.error;
+  if (isSkipped) return <span class="muted">{t('Show earlier keys')}</span>;
+  if (!entry) return <span class="muted">{error ? explain(error) : t('Loading…')}</span>;
   const name = entry.key.slice(depth ? parent.length : parent.slice(0, -1).lastIndexOf('/') + 1);
   return (
     <>
@@ -62,10 +65,15 @@ export function Tree({ root, selected, onSelect }: TreeProps) {
   const moveTo = (index: number) => {
     setCursor(index);
     const [list, top] = [element.current, index * ROW_HEIGHT];
-    if (list) list.scrollTop = Math.min(top, Math.max(list.scrollTop, top + 2 * ROW_HEIGHT - list.clientHeight));
+    if (list)
+      list.scrollTop = Math.min(
+        Math.max(0, top - ROW_HEIGHT),
+        Math.max(list.scrollTop, top + 2 * ROW_HEIGHT - list.clientHeight),
+      );
   };
   const activate = (index: number) => {
-    const entry = rows[index]?.entry;
+    const { entry, parent = '', isSkipped } = rows[index] ?? {};
+    if (isSkipped) tree.showSkipped(parent);
     if (!entry) return;
     if (isFolder(entry)) tree.setExpanded(entry.key, !tree.expanded.has(entry.key) || index !== selectedIndex);
     onSelect(entry);
@@ -82,7 +90,7 @@ export function Tree({ root, selected, onSelect }: TreeProps) {
     else activate(index);
     setCursor(index);
   };
-  useLayoutEffect(() => shown.forEach((row) => row.entry ?? tree.loadMore(row.parent)));
+  useLayoutEffect(() => shown.forEach((row) => row.entry ?? row.isSkipped ?? tree.loadMore(row.parent)));
   useLayoutEffect(() => selected && tree.reveal(selected.key), [tree, selected?.key]);
   useLayoutEffect(() => moveTo(Math.max(selectedIndex, 0)), [tree, selected?.key, selectedIndex >= 0]);
 
