@@ -40,6 +40,7 @@ test('a user signs in and can do only what their roles allow', async (t) => {
   await ui.attempt('Save', { Key: '/private/new' });
   await ui.sees('permission denied', 'dialog');
   await ui.click('Cancel');
+  await ui.click('Discard changes');
   await ui.go('#/live');
   await ui.sees('Watching');
   for (const key of ['/private/plan', '/app/config', '/shared/b']) member.ctl(ROOT, 'put', key, 'changed');

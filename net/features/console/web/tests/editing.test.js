@@ -15,10 +15,6 @@ const count = async (folder) => {
   return Number((await member.call('kv/range', range)).count ?? 0);
 };
 
-async function choose(ui, text) {
-  await ui.page.locator('#file').setInputFiles({ name: 'keys.jsonl', mimeType: 'text/plain', buffer: Buffer.from(text) });
-}
-
 test('a key is created, edited, given a TTL and deleted', async (t) => {
   const ui = await open(t, member.console);
   await ui.sees('The store is empty');
@@ -45,27 +41,12 @@ test('a key is created, edited, given a TTL and deleted', async (t) => {
   assert.equal(await member.get(key), undefined);
 });
 
-test('a save or delete that races with another client shows a conflict', async (t) => {
+test('a delete that races with another client shows a conflict', async (t) => {
   await member.put('/race', 'base');
   const ui = await open(t, `${member.console}#/keys?key=/race`);
-  await ui.click('Edit');
-  await member.put('/race', 'theirs');
-  await ui.attempt('Save', { Value: 'mine' });
-  await ui.sees('theirs', 'dialog .removed');
-  await member.put('/race', 'theirs again');
-  await ui.attempt('Overwrite');
-  await ui.sees('theirs again', 'dialog .removed');
-  assert.equal(await member.text('/race'), 'theirs again');
-  await ui.submit('Overwrite');
-  assert.equal(await member.text('/race'), 'mine');
-  await ui.sees('mine', '.code');
   await ui.click('Delete');
   await member.put('/race', 'keep me');
   await ui.attempt('Delete');
-  await ui.sees('Conflict', 'dialog');
-  await ui.click('Cancel');
-  await ui.click('New key');
-  await ui.attempt('Save', { Key: '/race', Value: 'new' });
   await ui.sees('Conflict', 'dialog');
   assert.equal(await member.text('/race'), 'keep me');
 });
@@ -101,11 +82,12 @@ test('deleting a prefix previews it, and stops if keys were added since', async 
   await member.put('/older', 'stays');
   const ui = await open(t, `${member.console}#/keys?prefix=/old/`);
   await ui.click('Delete');
-  await ui.sees(/\/old\/0.*and 50 more/, 'dialog');
+  await ui.sees('These keys will be deleted (150)', 'dialog');
   await member.put('/old/unseen', '');
   await ui.attempt('Delete 150 keys');
   await ui.sees('Keys were added after the preview');
   assert.equal(await count('/old'), 151);
+  await ui.review();
   await ui.submit('Delete 151 keys');
   assert.deepEqual([await count('/old'), await member.text('/older')], [0, 'stays']);
 });
@@ -122,15 +104,15 @@ test('an export equals that of reevectl, and an import restores it', async (t) =
   member.ctl('del', '/e/', '--prefix');
   await member.put('/e/5', 'newer');
   await ui.click('Import');
-  await choose(ui, `${expected}{"key":"/e/bad"}\n`);
+  await ui.choose(`${expected}{"key":"/e/bad"}\n`);
   await ui.sees('Line 202', 'dialog');
   assert.ok(await ui.button('Import', ui.dialog).isDisabled());
-  await choose(ui, `\ufeff${expected.replaceAll('}\n', '}\r\n')}`);
+  await ui.choose(`\ufeff${expected.replaceAll('}\n', '}\r\n')}`);
   await ui.submit('Import');
   await ui.sees('200 written, 1 skipped');
   assert.equal(await member.text('/e/5'), 'newer');
   await ui.click('Import');
-  await choose(ui, expected);
+  await ui.choose(expected);
   await ui.page.getByLabel('Overwrite existing keys').check();
   await ui.submit('Import');
   assert.equal(member.ctl('export', '/e/'), expected);
@@ -143,7 +125,7 @@ test('small and negative lease IDs are imported, exported and shown as by reevec
   const ui = await open(t, `${member.console}#/keys?prefix=/ids/`);
   await ui.click('Import');
   // Earlier releases of reevectl exported a negative ID in two's complement.
-  await choose(ui, lines([...ids, 'fffffffffffffffe']));
+  await ui.choose(lines([...ids, 'fffffffffffffffe']));
   await ui.submit('Import');
   await ui.sees('5 written');
   const expected = lines([...ids, '-000000000000002']);

@@ -24,7 +24,7 @@ async function checkGuards(root, secret) {
   }
   assert.equal((await post(`${root}api/cluster`)).status, 403);
   assert.equal((await (await post(`${root}api/v3/kv/txn`, secret, PUT)).json()).message, 'the console is read-only');
-  assert.equal((await post(`${root}api/v3/kv/put`, secret)).status, 404);
+  assert.equal((await post(`${root}api/v3/kv/compaction`, secret)).status, 404);
   for (const body of ['{"key":', '{"key":"YQ==","range_end":"AA==","limit":1001}']) {
     assert.equal((await post(`${root}api/children/0`, secret, body)).status, 400, body);
   }
