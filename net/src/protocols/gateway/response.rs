@@ -4,6 +4,7 @@ use super::call::{ResponseEvent, ResponseReceiver, piece_bytes};
 use super::json::{JsonWriter, to_json, write_text};
 use crate::protocols::grpc::{Code, Status};
 use crate::protocols::http::{BodyAborted, Response};
+use crate::runtime::budget::{Charge, budget};
 use futures_lite::Stream;
 use reeve_api::schema::Message;
 use std::future::poll_fn;
@@ -100,6 +101,7 @@ struct Messages {
     lines: bool,
     has_ended: bool,
     text: Vec<u8>,
+    text_charge: Charge,
 }
 
 impl Messages {
@@ -116,10 +118,24 @@ impl Messages {
             lines,
             has_ended: false,
             text: Vec::new(),
+            text_charge: budget().responses.charge(),
         };
         // `Begin` cannot fail.
         let _ = messages.handle_event(ResponseEvent::Begin(length));
         messages
+    }
+
+    /// etcd sends each line as one HTTP chunk, and some clients parse each chunk as one message. A chunk starts with its length, so
+    /// it must be in memory as a whole. A line is therefore split if it takes half of the budget for responses, or that is used up.
+    fn keeps_lines_whole(&self) -> bool {
+        let pool = &budget().responses;
+        self.lines && self.text.len() < pool.limit() / 2 && !pool.is_exhausted()
+    }
+
+    /// Whether the text must be sent before more is converted.
+    fn has_chunk(&self) -> bool {
+        let ends_line = self.lines && self.current.is_none() && !self.text.is_empty();
+        ends_line || (self.text.len() >= piece_bytes() && !self.keeps_lines_whole())
     }
 
     fn begin(&mut self, length: usize) {
@@ -164,9 +180,15 @@ impl Stream for Messages {
     type Item = Result<Vec<u8>, BodyAborted>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        while !self.has_ended && self.text.len() < piece_bytes() {
+        let pause_at = self.text.len() + piece_bytes();
+        while !self.has_ended && !self.has_chunk() {
+            if self.text.len() >= pause_at {
+                // Other tasks run between the pieces of a long message.
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             let Poll::Ready(event) = self.receiver.poll_next(cx) else {
-                if self.text.is_empty() {
+                if self.text.is_empty() || self.lines {
                     return Poll::Pending;
                 }
                 break;
@@ -175,7 +197,11 @@ impl Stream for Messages {
                 self.has_ended = true;
                 return Poll::Ready(Some(Err(error)));
             }
+            let length = self.text.len();
+            self.text_charge.set(length);
         }
+
+        self.text_charge.set(0);
         let text = std::mem::take(&mut self.text);
         Poll::Ready((!text.is_empty()).then_some(Ok(text)))
     }

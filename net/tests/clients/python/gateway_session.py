@@ -5,12 +5,15 @@ Each step checks what comes back; a failure raises.
 """
 
 import base64
+import concurrent.futures
 import json
+import queue
 import sys
 import threading
 
 import etcd3gw
 import urllib3
+from etcd3gw.watch import Watcher
 
 TIMEOUT_SECONDS = 20
 
@@ -65,6 +68,17 @@ def watches(client):
     assert second["type"] == "DELETE", second
 
 
+def busy_watch(client: etcd3gw.Etcd3Client) -> None:
+    """etcd3gw parses each HTTP chunk as one message, so no chunk may hold two messages or part of one."""
+    received: queue.Queue[bytes] = queue.Queue()
+    watcher = Watcher(client, "gw/busy", lambda event: received.put(event["kv"]["value"]))
+    values = [str(number) for number in range(200)] + ["a" * 100_000, "b" * 1_500_000]
+    with concurrent.futures.ThreadPoolExecutor(4) as writers:
+        assert all(writers.map(lambda value: client.put("gw/busy", value), values))
+    assert {received.get(timeout=TIMEOUT_SECONDS).decode() for _ in values} == set(values)
+    watcher.stop()
+
+
 def as_patroni(port):
     """One connection pool, answers in chunks, and a watch that is read line by line."""
     pool = urllib3.PoolManager(maxsize=10, block=True, timeout=TIMEOUT_SECONDS)
@@ -111,6 +125,7 @@ def main():
     ranges(client)
     leases_and_locks(client)
     watches(client)
+    busy_watch(client)
     as_patroni(port)
     print("ok")
 
