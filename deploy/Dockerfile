@@ -16,10 +16,12 @@ COPY --from=root / /
 LABEL org.opencontainers.image.title=Reeve org.opencontainers.image.licenses="Apache-2.0 AND CDDL-1.0"
 ENV PATH=/usr/local/bin:/usr/bin
 # The user and working directory are those of etcd's image. kubeadm's manifest names no user and mounts a directory that only root
-# can read, and `etcd` without --data-dir keeps its data in the working directory.
+# can read, and `etcd` without --data-dir keeps its data in the working directory, if a volume is mounted there.
 WORKDIR /var/lib/etcd
 # etcd's older images work in /, where their users mount a relative data directory.
 ENV REEVE_FALLBACK_WORKDIR=/
+# Data that would be lost with the container goes to the volume, whatever the command is.
+ENV REEVE_IMAGE_ROOT=/
 VOLUME /var/lib/reeve
 EXPOSE 2379 2380
 CMD ["reeve-start"]

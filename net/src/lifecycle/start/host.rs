@@ -1,5 +1,6 @@
 //! The defaults of the `reeve` program that depend on its host. An embedded member has none of them.
 
+use super::image;
 use crate::config::Config;
 use crate::runtime::default_route::default_host;
 use std::io;
@@ -8,10 +9,13 @@ use std::path::PathBuf;
 /// The container image sets this variable to `/`, the working directory of etcd's older images.
 const FALLBACK_WORKDIR: &str = "REEVE_FALLBACK_WORKDIR";
 
-/// Completes the advertised URLs, and enters the directory that holds a relative data directory.
+/// The container image sets this variable to `/`.
+const IMAGE_ROOT: &str = "REEVE_IMAGE_ROOT";
+
+/// Completes the advertised URLs, and finds the data directory in a container.
 ///
 /// # Errors
-/// That directory cannot be entered.
+/// The working directory cannot be entered, or the member would serve an empty store next to existing data.
 #[doc(hidden)]
 pub fn adapt_to_host(config: &mut Config) -> io::Result<()> {
     let detect = || {
@@ -36,5 +40,8 @@ pub fn adapt_to_host(config: &mut Config) -> io::Result<()> {
             "path" => fallback.display().to_string(),
         );
     }
-    Ok(())
+    match std::env::var_os(IMAGE_ROOT).filter(|root| !root.is_empty()) {
+        Some(root) => image::place_data(config, root.as_ref()),
+        None => Ok(()),
+    }
 }

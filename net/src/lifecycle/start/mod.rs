@@ -3,6 +3,7 @@
 mod announce;
 mod control;
 mod host;
+mod image;
 mod launch;
 mod member;
 mod memory;

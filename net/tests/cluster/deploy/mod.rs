@@ -11,6 +11,7 @@ mod default_host;
 mod hard_links;
 mod host;
 mod image;
+mod image_data;
 mod machine;
 mod procfile;
 mod profile;
