@@ -52,7 +52,8 @@ fn flag_table_defaults_match_config_default() {
     let mut names = Vec::new();
     for flag in SECTIONS.iter().flat_map(|(_, flags)| *flags) {
         names.push(flag.name);
-        if flag.name != "data-dir"
+        // No value stands for the defaults of these three.
+        if !["data-dir", "cors", "host-whitelist"].contains(&flag.name)
             && !matches!(
                 flag.kind,
                 Kind::Special | Kind::Ignored | Kind::Renamed(_) | Kind::Gate(_)
@@ -627,6 +628,7 @@ fn passwords_do_not_reach_the_log() {
         ("ETCD_ROOT_PASSWORD", "secret"),
         ("REEVE_ROOT_PASSWORD", "secret"),
         ("ETCD_EXTRA_AUTH_FLAGS", "--user=root:secret"),
+        ("ETCD_CLIENT_KEY", "secret"),
     ];
     let Ok(Outcome::Run(loaded)) = load_with(&[], &environment) else {
         panic!()

@@ -157,15 +157,17 @@ pub struct Config {
     pub peer_transport_security: TransportSecurity,
     /// In years.
     pub self_signed_cert_validity: u64,
+    /// The file with the secret that peers must know; empty for none.
+    pub peer_secret_file: PathBuf,
     /// Go's cipher suite names; empty for all secure suites.
     pub cipher_suites: Vec<String>,
     /// `TLS1.2` or `TLS1.3`; see [`Config::tls_versions`].
     pub tls_min_version: String,
     /// Like `tls_min_version`, or empty for the newest version.
     pub tls_max_version: String,
-    /// The allowed CORS origins; `*` for all.
+    /// The other origins whose web pages may send requests; `*` for all.
     pub cors: BTreeSet<String>,
-    /// The allowed `Host` names for plaintext HTTP; `*` for all.
+    /// The `Host` names that plaintext HTTP accepts besides the member's own; `*` for all.
     pub host_whitelist: BTreeSet<String>,
     pub enable_grpc_gateway: bool,
     pub enable_v2: bool,
@@ -283,8 +285,9 @@ impl Default for Config {
             cipher_suites: Vec::new(),
             tls_min_version: "TLS1.2".to_owned(),
             tls_max_version: String::new(),
-            cors: BTreeSet::from(["*".to_owned()]),
-            host_whitelist: BTreeSet::from(["*".to_owned()]),
+            peer_secret_file: PathBuf::new(),
+            cors: BTreeSet::new(),
+            host_whitelist: BTreeSet::new(),
             enable_grpc_gateway: true,
             enable_v2: false,
             #[cfg(feature = "full")]
@@ -326,6 +329,11 @@ impl Config {
         } else {
             self.data_dir.clone()
         }
+    }
+
+    /// Whether `--host-whitelist` refuses clients that are not browsers.
+    pub(crate) fn restricts_hosts(&self) -> bool {
+        !self.host_whitelist.is_empty() && !self.host_whitelist.contains("*")
     }
 
     /// The source address for connections to peers, with the SetMemberLocalAddr feature gate: the first advertised peer IP that is

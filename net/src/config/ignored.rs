@@ -80,6 +80,7 @@ const GUARDED: &[(&str, [&str; 2])] = &[
     ("crlfile", ["client-crl-file", "peer-crl-file"]),
     ("allowedcn", ["client-transport-security.allowed-cn", "peer-cert-allowed-cn"]),
     ("allowedhostname", ["client-cert-allowed-hostname", "peer-cert-allowed-hostname"]),
+    ("peersecretfile", ["peer-secret-file"; 2]),
     ("hostwhitelist", ["host-whitelist"; 2]),
     ("cors", ["cors"; 2]),
     ("ciphersuites", ["cipher-suites"; 2]),

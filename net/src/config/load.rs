@@ -264,12 +264,9 @@ pub(super) fn variable_name(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 
-/// The warning for a variable that belongs to no flag. Its value is logged unless the name suggests a secret.
-fn unrecognized(name: &str, value: &str) -> Notice {
-    let secret_words = ["PASS", "SECRET", "TOKEN", "USER", "AUTH"];
-    let may_be_secret = secret_words.iter().any(|word| name.contains(word));
-    let value = if may_be_secret { "***" } else { value };
-    let mut fields = vec![("environment-variable", format!("{name}={value}"))];
+/// The warning for a variable that belongs to no flag. Its value is not logged, because it may be another program's secret.
+fn unrecognized(name: &str) -> Notice {
+    let mut fields = vec![("environment-variable", name.to_owned())];
     if let Some(flag) = suggestion::similar_flag(name.trim_start_matches("ETCD_"))
         && variable_name(flag) != name
     {
@@ -294,7 +291,7 @@ fn apply_environment(
         .filter(|(name, _)| name.starts_with("ETCD_"))
     {
         let Some(flag) = by_variable.get(name).filter(|flag| flag.name != "version") else {
-            notices.push(unrecognized(name, value));
+            notices.push(unrecognized(name));
             continue;
         };
         if line.iter().any(|given| given.flag.name == flag.name) {

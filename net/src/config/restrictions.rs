@@ -1,12 +1,10 @@
-//! Refuses certificate checks that a TLS port would not apply. etcd starts with them, and accepts everyone.
+//! Refuses certificate checks that a port would not apply. etcd starts with them, and accepts everyone.
 
 use super::defaults::Config;
-use super::load::{Notice, notice};
-use super::security::TransportSecurity;
+use super::security::{TransportSecurity, is_unset};
 use super::url::Url;
-use reeve_log::Level;
 
-/// A port's certificate checks would have no effect. Each variant has the prefix of the port's flags.
+/// A port's certificate checks would have no effect. Each variant begins with the prefix of the port's flags.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unenforced {
     #[error(
@@ -18,14 +16,26 @@ pub(crate) enum Unenforced {
         "the CRL and the allowed names would be ignored, because no certificate is required. Set {0}trusted-ca-file, or remove them"
     )]
     NoCertificate(&'static str),
+    #[error(
+        "{0}client-cert-auth would accept the certificates of every public CA. Set {0}trusted-ca-file to the CAs that may issue them"
+    )]
+    NoCa(&'static str),
+    #[error(
+        "{0}client-cert-auth, {0}trusted-ca-file, the CRL and the allowed names would be ignored on {2}, which accepts connections \
+         without a certificate. Change it to https in --listen-{1}-urls, remove those settings, or accept this with {0}allow-plaintext"
+    )]
+    Plaintext(&'static str, &'static str, String),
 }
 
 impl Config {
     /// The listen URLs to which the client port's TLS settings apply.
     pub(super) fn urls_with_client_settings(&self) -> impl Iterator<Item = &Url> {
+        self.client_listen_urls().chain(&self.listen_metrics_urls)
+    }
+
+    fn client_listen_urls(&self) -> impl Iterator<Item = &Url> {
         let urls = self.listen_client_urls.iter();
         urls.chain(&self.listen_client_http_urls)
-            .chain(&self.listen_metrics_urls)
     }
 
     pub(super) fn has_client_tls(&self) -> bool {
@@ -37,39 +47,41 @@ impl Config {
         self.listen_peer_urls.iter().any(Url::is_secure) || self.initial_cluster.contains("=https:")
     }
 
-    /// Checks that each port that uses TLS applies its certificate checks.
-    pub(crate) fn check_restrictions(&self) -> Result<(), Unenforced> {
-        if self.has_client_tls() {
-            check_certificates(&self.client_transport_security, "--")?;
-        }
-        if self.has_peer_tls() {
-            check_certificates(&self.peer_transport_security, "--peer-")?;
-        }
-        Ok(())
+    /// A client URL that other hosts can reach without TLS.
+    pub(super) fn open_client_url(&self) -> Option<&Url> {
+        self.client_listen_urls().find(|url| is_open(url))
     }
 
-    /// A plaintext URL is the operator's choice, and setting the TLS flags is the step before changing it.
-    pub(super) fn warn_about_plaintext_ports(&self, notices: &mut Vec<Notice>) {
-        for (port, security, urls) in [
-            (
-                "client",
-                &self.client_transport_security,
-                &self.listen_client_urls,
-            ),
-            (
-                "peer",
-                &self.peer_transport_security,
-                &self.listen_peer_urls,
-            ),
-        ] {
-            if security.verifies_certificates() && !urls.iter().any(Url::is_secure) {
-                let message = format!(
-                    "no URL in --listen-{port}-urls uses TLS, so {port}s can connect without a certificate"
-                );
-                notices.push(notice(Level::Warn, message, vec![]));
-            }
-        }
+    /// A peer URL that other hosts can reach without TLS.
+    pub(super) fn open_peer_url(&self) -> Option<&Url> {
+        self.listen_peer_urls.iter().find(|url| is_open(url))
     }
+
+    /// Checks that each port applies its certificate checks. Local processes may bypass them: installers add a loopback URL next to
+    /// the TLS one, and a single member keeps the default peer URL.
+    pub(crate) fn check_restrictions(&self) -> Result<(), Unenforced> {
+        let clients = &self.client_transport_security;
+        let bypass = if self.has_client_tls() {
+            check_certificates(clients, "--")?;
+            self.open_client_url()
+        } else {
+            self.open_client_url().or(self.listen_client_urls.first())
+        };
+        check_bypass(clients, "--", "client", bypass)?;
+
+        let peers = &self.peer_transport_security;
+        if self.has_peer_tls() {
+            check_certificates(peers, "--peer-")?;
+        }
+        check_bypass(peers, "--peer-", "peer", self.open_peer_url())
+    }
+}
+
+fn is_open(url: &Url) -> bool {
+    let is_loopback = url
+        .bind_address()
+        .is_some_and(|address| address.is_loopback());
+    !url.is_secure() && !url.is_unix() && !is_loopback
 }
 
 fn check_certificates(port: &TransportSecurity, prefix: &'static str) -> Result<(), Unenforced> {
@@ -77,7 +89,23 @@ fn check_certificates(port: &TransportSecurity, prefix: &'static str) -> Result<
         Err(Unenforced::AutoTls(prefix))
     } else if port.verifies_certificates() && !port.asks_for_certificates() {
         Err(Unenforced::NoCertificate(prefix))
+    } else if port.client_cert_auth && is_unset(&port.trusted_ca_file) {
+        Err(Unenforced::NoCa(prefix))
     } else {
         Ok(())
+    }
+}
+
+fn check_bypass(
+    port: &TransportSecurity,
+    prefix: &'static str,
+    name: &'static str,
+    plaintext: Option<&Url>,
+) -> Result<(), Unenforced> {
+    match plaintext {
+        Some(url) if port.verifies_certificates() && !port.allow_plaintext => {
+            Err(Unenforced::Plaintext(prefix, name, url.to_string()))
+        }
+        _ => Ok(()),
     }
 }

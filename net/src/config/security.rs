@@ -29,6 +29,8 @@ pub struct TransportSecurity {
     pub skip_client_address_check: bool,
     /// The certificate revocation list (CRL).
     pub revocation_list_file: PathBuf,
+    /// Whether the member starts although a plaintext URL bypasses the certificate checks.
+    pub allow_plaintext: bool,
 }
 
 impl TransportSecurity {

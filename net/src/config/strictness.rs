@@ -24,6 +24,9 @@ pub(super) fn is_stricter(wanted: &Config, used: &Config) -> bool {
     let protocol = !needs_tls13(used) && (needs_tls13(wanted) || has_fewer_suites(wanted, used));
     (wanted.has_client_tls() && (clients || protocol))
         || (wanted.has_peer_tls() && (peers || protocol))
+        || (clients && used.open_client_url().is_some())
+        || (peers && used.open_peer_url().is_some())
+        || (is_unset(&used.peer_secret_file) && !is_unset(&wanted.peer_secret_file))
         || serves_less_http(wanted, used)
         || listens_less(wanted, used)
 }
@@ -123,13 +126,6 @@ fn checks_more(wanted: &TransportSecurity, used: &TransportSecurity) -> bool {
 }
 
 fn serves_less_http(wanted: &Config, used: &Config) -> bool {
-    let list = |names: &BTreeSet<String>| -> Vec<String> {
-        if names.contains("*") {
-            Vec::new()
-        } else {
-            names.iter().cloned().collect()
-        }
-    };
     #[cfg(feature = "full")]
     if used.enable_grpc_gateway
         && wanted.console == reeve_console::Mode::Off
@@ -138,10 +134,16 @@ fn serves_less_http(wanted: &Config, used: &Config) -> bool {
         return true;
     }
     let checks_hosts = !used.urls_with_client_settings().all(Url::is_secure);
+    let has_fewer_hosts = omits_one_of(&wanted.host_whitelist, &used.host_whitelist)
+        || (wanted.restricts_hosts() && !used.restricts_hosts());
     (used.enable_grpc_gateway && !wanted.enable_grpc_gateway)
-        || allows_fewer(&list(&wanted.cors), &list(&used.cors))
-        || (checks_hosts
-            && allows_fewer(&list(&wanted.host_whitelist), &list(&used.host_whitelist)))
+        || omits_one_of(&wanted.cors, &used.cors)
+        || (checks_hosts && has_fewer_hosts)
+}
+
+/// Compares lists that add to what is allowed by default.
+fn omits_one_of(wanted: &BTreeSet<String>, used: &BTreeSet<String>) -> bool {
+    !wanted.contains("*") && !wanted.is_superset(used)
 }
 
 /// An empty list allows everything.

@@ -180,7 +180,6 @@ pub(super) fn check(config: &Config, notices: &mut Vec<Notice>) -> Result<(), St
         let message = "UNSAFE: --unsafe-no-fsync is set; a power failure or kernel crash can lose acknowledged writes and corrupt the data directory";
         notices.push(notice(Level::Warn, message, vec![]));
     }
-    config.warn_about_plaintext_ports(notices);
     without_effect::warn(config, notices);
     Ok(())
 }

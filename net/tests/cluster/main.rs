@@ -52,6 +52,7 @@ mod origin;
 #[cfg(test)]
 mod peer_http;
 #[cfg(test)]
+mod peer_secret;
 mod peer_tls;
 #[cfg(test)]
 mod power_loss;

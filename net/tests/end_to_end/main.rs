@@ -12,6 +12,7 @@ mod authorization;
 #[cfg(test)]
 mod bad_input;
 #[cfg(test)]
+mod browsers;
 mod client_tls;
 #[cfg(test)]
 mod clients;

@@ -18,6 +18,7 @@ use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use reeve_api::clientspb::clients_methods;
 use reeve_api::schema::Message;
+use reeve_browser::Caller;
 use reeve_console::{API, ApiError, GUARD_HEADER, HEADERS, Mode, ROOT, Route};
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -123,8 +124,11 @@ impl Server {
 
     async fn call(&self, request: Request<Incoming>) -> Result<Body, ApiError> {
         let (head, body) = request.into_parts();
+        // The session secret defeats DNS rebinding, so any `Host` is accepted.
+        let header = |name: &str| head.headers.get(name)?.to_str().ok();
+        let is_foreign = Caller::new(head.method.as_str(), header).is_foreign(false);
         let secret = head.headers.get(GUARD_HEADER);
-        let secret = secret.filter(|_| head.method == Method::POST);
+        let secret = secret.filter(|_| head.method == Method::POST && !is_foreign);
         let secret = secret.ok_or(ApiError::CrossSite)?.as_bytes();
         let name = head.uri.path().strip_prefix(API);
         if name == Some("session") {

@@ -155,6 +155,12 @@ pub(crate) struct GrpcProxy {
     /// Client certificate revocation list (CRL)
     #[arg(long, default_value = "")]
     pub(crate) client_crl_file: String,
+    /// Comma-separated other origins whose web pages may send requests; * allows all
+    #[arg(long, value_delimiter = ',', value_parser = reeve_cli::list_item)]
+    pub(crate) cors: Vec<String>,
+    /// Comma-separated host names by which browsers may reach a plaintext listener, besides the proxy's own; * allows all
+    #[arg(long, value_delimiter = ',', value_parser = reeve_cli::list_item)]
+    pub(crate) host_whitelist: Vec<String>,
     /// Validity of a generated certificate, in years
     #[arg(long, default_value_t = 1)]
     pub(crate) self_signed_cert_validity: u32,

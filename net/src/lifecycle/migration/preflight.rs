@@ -53,7 +53,7 @@ pub(super) fn check_data(
     let has_users = switch.has_authentication() || v2.has_authentication;
     // A bridged client would lose the user in its certificate, and etcd does not apply the host whitelist to TLS connections.
     let has_certificate_users = has_users && config.client_transport_security.client_cert_auth;
-    standby.allow_bridge(!has_certificate_users && config.host_whitelist.contains("*"));
+    standby.allow_bridge(!has_certificate_users && !config.restricts_hosts());
     Ok(v2)
 }
 
@@ -86,7 +86,7 @@ pub(super) fn check_restore(config: &Config, switch: &Switch) -> Result<(), Fail
 fn v2_clients(config: &Config) -> V2Clients {
     if !config.enable_v2 {
         V2Clients::None
-    } else if config.listen_client_http_urls.is_empty() && config.host_whitelist.contains("*") {
+    } else if config.listen_client_http_urls.is_empty() && !config.restricts_hosts() {
         V2Clients::All
     } else {
         V2Clients::Restricted

@@ -20,6 +20,7 @@ use crate::protocols::grpc::{Router, Status};
 use crate::protocols::http::{self, BodyStream, Handler, HandlerFuture, Request, Response};
 use crate::protocols::http2::Limits;
 use crate::replica::peer::http::STANDBY;
+use crate::replica::peer::refuse_http;
 use crate::runtime::reactor::{
     self, Capacity, MailboxSender, NameResolver, Priority, Reactors, Task, mailbox,
 };
@@ -448,6 +449,7 @@ async fn serve_peer(
     };
     let requests = PeerRequests {
         shared: &setup.shared,
+        credentials: &setup.peer_credentials,
         origin,
         names: &names,
     };
@@ -479,6 +481,7 @@ async fn read_probe(stream: &TransportStream) -> Vec<u8> {
 /// Handles the requests of one connection to the peer port.
 struct PeerRequests<'a> {
     shared: &'a Shared,
+    credentials: &'a Arc<Credentials>,
     /// The peer's certificate and address, if they must match.
     origin: Option<(Vec<u8>, IpAddr)>,
     names: &'a NameResolver,
@@ -531,7 +534,9 @@ impl Handler for PeerRequests<'_> {
                         .with(STANDBY, RESPONDS_TO_PROBES),
                 )
             }
-            path if path.starts_with(log_transfer::PATH) => None,
+            path if path.starts_with(log_transfer::PATH) => {
+                return Box::pin(refuse_http(self.credentials, request));
+            }
             _ => Some(Response::error(503, REASON)),
         };
         Box::pin(ready(response))

@@ -191,7 +191,8 @@ impl Member {
         let peer_source = Rc::default();
         let mut sequencer = None;
         if setup.index == SEQUENCER {
-            match self.start_sequencer(&setup, handler(Rc::clone(&peer_source))) {
+            let http = handler(Rc::clone(&peer_source), Arc::clone(&self.credentials));
+            match self.start_sequencer(&setup, http) {
                 Ok(task) => sequencer = Some(task),
                 // This ends the wait below on every reactor, with the same error.
                 Err(error) => self.published.fail(error),

@@ -75,8 +75,7 @@ impl Handler for Requests {
                 }
                 _ => self.gateway.respond(request, body).await,
             };
-            let access = &self.server.endpoints.options.access;
-            access.add_cors_headers(request, response)
+            self.server.endpoints.add_cors_headers(request, response)
         })
     }
 }

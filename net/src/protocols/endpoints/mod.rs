@@ -10,7 +10,6 @@ mod unavailable;
 
 #[allow(deprecated, reason = "kept for programs that use it")]
 pub use crate::deprecated::Later;
-pub use access::BrowserAccess;
 pub(crate) use profiles::is_cpu_profile;
 
 use crate::config::Config;
@@ -21,6 +20,7 @@ use crate::protocols::http::{Request, Response};
 use crate::protocols::v2::V2Api;
 use crate::runtime::log::Level;
 use crate::runtime::reactor;
+use reeve_browser::BrowserAccess;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -103,7 +103,7 @@ pub trait Source {
 pub struct HttpOptions {
     /// Whether the JSON gateway is enabled.
     pub gateway: bool,
-    /// Whether only metrics and health checks are served. If so, the `Host` header is not checked and no CORS headers are added.
+    /// Whether only metrics and health checks are served. If so, no CORS headers are added.
     pub only_observes: bool,
     /// Whether `/debug/pprof` is enabled.
     pub profiles: bool,
@@ -115,15 +115,15 @@ impl HttpOptions {
     /// Takes the options from a configuration.
     #[must_use]
     pub fn new(config: &Config) -> Self {
+        let advertised = config.advertise_client_urls.iter();
+        let advertised = advertised.chain(&config.initial_advertise_peer_urls);
+        let names = advertised.map(|url| url.host.as_str());
         HttpOptions {
             gateway: config.enable_grpc_gateway,
             only_observes: false,
             // As in etcd, debug logging also enables profiles.
             profiles: config.enable_pprof || config.log_level == Level::Debug,
-            access: BrowserAccess {
-                origins: config.cors.clone(),
-                hosts: config.host_whitelist.clone(),
-            },
+            access: BrowserAccess::new(&config.cors, &config.host_whitelist, names),
         }
     }
 }
@@ -181,7 +181,7 @@ impl Endpoints {
                 gateway: false,
                 only_observes: true,
                 profiles: false,
-                access: BrowserAccess::default(),
+                access: self.options.access.clone(),
             },
         }
     }
@@ -192,18 +192,16 @@ impl Endpoints {
         request: &Request,
         client_info: ClientInfo<'_>,
     ) -> Option<Response> {
+        if let Err(refusal) = self.admit(request, client_info.is_encrypted) {
+            return Some(Response::error(refusal.status(), &refusal.to_string()));
+        }
+
         let options = &self.options;
         if options.only_observes {
             return Some(match redirect::find(request, false) {
                 Some(redirect) => redirect,
                 None => self.route(request).await,
             });
-        }
-        // A DNS rebinding attack fails TLS certificate verification, so only plaintext connections need the `Host` check.
-        if !client_info.is_encrypted
-            && let Some(refusal) = options.access.refusal(request)
-        {
-            return Some(refusal);
         }
         if let Some(console) = self.console_for(request) {
             return console.respond(request, client_info.certificate_name);
@@ -226,7 +224,7 @@ impl Endpoints {
         } else {
             self.route(request).await
         };
-        Some(options.access.add_cors_headers(request, response))
+        Some(self.add_cors_headers(request, response))
     }
 
     /// The console, if it is enabled and the request is for it.
@@ -254,7 +252,7 @@ impl Endpoints {
             },
             "/version" => self.version(request),
             // Other clients get etcd's 404, which some probes expect.
-            "/" if self.console.is_some() && is_from_browser(request) => {
+            "/" if self.console.is_some() && accepts_html(request) => {
                 Response::empty(302).with("Location", "console/")
             }
             "/debug/vars" => debug::vars(&*self.source, request).await,
@@ -326,7 +324,7 @@ fn accepts_gzip(accepted: &str) -> bool {
     })
 }
 
-fn is_from_browser(request: &Request) -> bool {
+fn accepts_html(request: &Request) -> bool {
     request
         .header("accept")
         .is_some_and(|accepted| accepted.contains("text/html"))

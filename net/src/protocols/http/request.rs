@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures_lite::{Stream, StreamExt as _};
 use percent_encoding::percent_decode_str;
+use reeve_browser::Caller;
 use reeve_http2::RequestHead;
 use std::io;
 use std::pin::Pin;
@@ -197,6 +198,11 @@ impl Request {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers().find(|(known, _)| *known == name);
         found.and_then(|(_, value)| std::str::from_utf8(value).ok())
+    }
+
+    /// Where the request comes from.
+    pub(crate) fn caller(&self) -> Caller<'_> {
+        Caller::new(&self.method, |name| self.header(name))
     }
 
     /// The values of a query parameter.

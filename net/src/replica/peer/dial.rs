@@ -2,6 +2,7 @@
 
 use super::links::{LinkOptions, Links};
 use super::origin::{self, OriginMismatch, StatedOrigin};
+use super::proof;
 use crate::config::Url;
 use crate::runtime::reactor::{self, Requester};
 use crate::runtime::transport::{Socket, Stream, TlsStream, TransportStream};
@@ -234,6 +235,24 @@ async fn exchange_hello(
         &mut output,
     );
     stream.write_all(&output.to_vec()).await?;
+
+    let stream = Rc::new(stream);
+    let response = read_response(&stream, hello, direction, links).await;
+    if let Err(DialError::Refused(refusal)) = &response
+        && let Some(proof) = proof::answer(&links.options.credentials, refusal).await
+    {
+        stream.write_all(proof.as_bytes()).await?;
+        return read_response(&stream, hello, direction, links).await;
+    }
+    response
+}
+
+async fn read_response(
+    stream: &Rc<TransportStream>,
+    hello: &Hello,
+    direction: Direction,
+    links: &Links,
+) -> Result<Connected, DialError> {
     let mut reader = FrameReader::new(HANDSHAKE_BYTES);
     let mut received = Vec::new();
     let mut buffer = [0; 512];
@@ -253,7 +272,7 @@ async fn exchange_hello(
                     links.origin.check(hello.to, origin)?;
                     Ok(Connected {
                         origin,
-                        stream: Rc::new(stream),
+                        stream: Rc::clone(stream),
                         welcome: Welcome::read(&frame.content, hello)?,
                         rest: rest.to_vec(),
                     })

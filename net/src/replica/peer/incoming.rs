@@ -5,6 +5,7 @@ use super::inbox::PeerEvent;
 use super::links::Links;
 use super::origin::{self, StatedOrigin};
 use super::outgoing::READ_TIMEOUT;
+use super::proof;
 use crate::metrics::{self, PeerCounts};
 use crate::runtime::reactor;
 use crate::runtime::transport::TransportStream;
@@ -174,6 +175,9 @@ async fn handshake(
     });
     // An error means that the peer timed out without completing its hello.
     let received = hello.await.ok()?;
+    // Nothing about the cluster is revealed or changed before the proof.
+    let proven = proof::demand(&links.options.credentials, stream).await;
+    let received = proven.and(received);
     // The origin comes before the membership, or a foreign member could convince the dialer that it has been removed.
     if let Ok(ReceivedHello { hello, origin, .. }) = &received
         && hello.from.cluster == links.local.cluster

@@ -23,6 +23,7 @@ mod origin;
 mod outgoing;
 mod pending;
 mod port;
+mod proof;
 mod reverse;
 
 pub(crate) use activity::Activity;
@@ -30,6 +31,7 @@ pub(crate) use inbox::PeerEvent;
 pub(crate) use links::{LinkOptions, Links, PeerAddress};
 pub(crate) use origin::ForeignPeers;
 pub(crate) use port::{HttpHandler, PeerPort};
+pub(crate) use proof::refuse_http;
 
 #[cfg(test)]
 mod dial_test;

@@ -1,5 +1,6 @@
 //! The member's certificate and trusted CAs, for the peer port or the client port.
 
+use super::secret::PeerSecret;
 use crate::config::{Config, TlsVersion, TransportSecurity, Url, is_unset};
 use reeve_tls::{
     FileError, Loader, Peer, Protocol, Reason, SelfSigned, Settings, Tls, Verification, Version,
@@ -50,6 +51,12 @@ impl Side {
         }
     }
 
+    fn secret(self, config: &Config) -> Result<Option<PeerSecret>, String> {
+        let path = if_set(&config.peer_secret_file).filter(|_| self == Side::Peers);
+        let secret = path.map(|path| PeerSecret::load(&path)).transpose();
+        secret.map_err(|error| error.to_string())
+    }
+
     /// A client that offers both protocols gets HTTP/2, as with etcd.
     fn alpn(self) -> &'static [&'static str] {
         match self {
@@ -85,6 +92,7 @@ pub struct Credentials {
     requires_certificates: bool,
     /// The name that dialed peers' certificates must be valid for, instead of their host names.
     discovery_domain: Option<String>,
+    peer_secret: Option<PeerSecret>,
     /// The address to dial from, if one is configured. A peer checks this address against the SANs of the certificate.
     pub(crate) source_address: Option<IpAddr>,
 }
@@ -172,6 +180,7 @@ impl Credentials {
         });
         let credentials = Credentials {
             side,
+            peer_secret: side.secret(config)?,
             requires_certificates: security.asks_for_certificates()
                 && side.urls(config).all(Url::is_secure),
             security,
@@ -270,6 +279,22 @@ impl Credentials {
     /// Whether this port accepts no connection without a client certificate.
     pub(crate) fn requires_certificates(&self) -> bool {
         self.requires_certificates
+    }
+
+    /// Whether `--peer-secret-file` is set.
+    pub(crate) fn has_peer_secret(&self) -> bool {
+        self.peer_secret.is_some()
+    }
+
+    /// The proof of the peer secret for `challenge`, if there is a secret. Blocks on file I/O.
+    pub(crate) fn prove_peer_secret(&self, challenge: &str) -> Option<String> {
+        Some(self.peer_secret.as_ref()?.prove(challenge))
+    }
+
+    /// Whether `proof` answers `challenge` with the peer secret. Blocks on file I/O.
+    pub(crate) fn is_proof_of_peer_secret(&self, challenge: &str, proof: &[u8]) -> bool {
+        let secret = self.peer_secret.as_ref();
+        secret.is_some_and(|secret| secret.is_proof(challenge, proof))
     }
 
     /// Whether a connecting peer's address must match its certificate.

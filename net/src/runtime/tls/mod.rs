@@ -12,6 +12,7 @@
 mod credentials;
 mod expiry;
 mod origin;
+mod secret;
 
 pub use credentials::Credentials;
 pub(crate) use credentials::{ClientSession, ServerSession};

@@ -160,13 +160,17 @@ fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
         let mut outputs = vec![("the log", auth.server.stderr.lines_so_far().concat())];
         let mut http = Http::connect(&auth.server.endpoint());
         for (page, response) in [
-            ("/debug/vars", "--discovery-user=other"),
-            ("/debug/pprof/cmdline", "--discovery-user=other"),
+            ("/debug/vars", "cmdline"),
+            ("/debug/pprof/cmdline", ""),
             ("/debug/pprof/goroutine?debug=1", ""),
             ("/metrics", "grpc_code=\"InvalidArgument\""),
         ] {
             let body = http.request("GET", page, &[], "").body;
             assert!(body.contains(response), "{page}: {body}");
+            assert!(
+                !body.contains("--discovery"),
+                "{page} shows arguments: {body}"
+            );
             outputs.push((page, body));
         }
         // Errors must not echo the invalid credentials.

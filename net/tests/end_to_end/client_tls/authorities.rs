@@ -179,20 +179,14 @@ fn only_cas_can_sign_client_certificates() {
     let auth_flag = "--client-cert-auth".to_owned();
     for (server_name, program) in servers(&oracle) {
         let arguments = [auth_flag.clone(), flag("trusted-ca-file", &trusted)];
-        let with_ca_file = launch(program.clone(), &fixture.server, &arguments);
-        // Without `--trusted-ca-file`, the system's CAs are trusted.
-        let system_cas = launch(program, &fixture.server, &arguments[..1])
-            .environment("SSL_CERT_FILE", &trusted.display().to_string());
-        for (ca_source, launch) in [("named", with_ca_file), ("system", system_cas)] {
-            let server = launch.start();
-            for (client_name, files, should_accept) in &table.test_clients {
-                assert_eq!(
-                    is_accepted(&server.endpoint(), &trusted_ca, files, &TLS13),
-                    *should_accept,
-                    "{server_name}, {ca_source} CAs: {client_name}\n{}",
-                    server.stderr.lines_so_far().concat()
-                );
-            }
+        let server = launch(program, &fixture.server, &arguments).start();
+        for (client_name, files, should_accept) in &table.test_clients {
+            assert_eq!(
+                is_accepted(&server.endpoint(), &trusted_ca, files, &TLS13),
+                *should_accept,
+                "{server_name}: {client_name}\n{}",
+                server.stderr.lines_so_far().concat()
+            );
         }
     }
 }

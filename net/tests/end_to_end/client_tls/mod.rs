@@ -10,6 +10,7 @@ mod leniency;
 mod names;
 mod openssl;
 mod peer_port;
+mod plaintext;
 mod revocation;
 mod versions;
 

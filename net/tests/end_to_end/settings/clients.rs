@@ -61,7 +61,7 @@ fn cors_host_whitelist_and_gateway_flags_restrict_access() {
             "http://a.example:80",
         ),
     ];
-    let [etcd, actual] = fetch_from_both(&oracle, &arguments, |endpoint| {
+    let [etcd, mut actual] = fetch_from_both(&oracle, &arguments, |endpoint| {
         requests.map(|(method, path, host, origin)| {
             let origin = format!("Origin: {origin}");
             let response = Http::connect(endpoint).request(method, path, &[host, &origin], "");
@@ -71,12 +71,14 @@ fn cors_host_whitelist_and_gateway_flags_restrict_access() {
             (response.status, allowed.map(str::to_owned), body)
         })
     });
-    assert_eq!(actual, etcd);
-    assert_eq!(
-        actual.each_ref().map(|(status, ..)| *status),
-        [200, 200, 421, 404]
-    );
     assert!(actual[0].1.is_some() && actual[1].1.is_none(), "{actual:?}");
+    // etcd serves a foreign origin, and only omits the CORS headers.
+    if reeve_testing::programs::under_test_is_reeve() {
+        assert_eq!(actual[1].0, 403);
+        actual[1] = etcd[1].clone();
+    }
+    assert_eq!(actual, etcd);
+    assert_eq!(actual.map(|(status, ..)| status), [200, 200, 421, 404]);
 }
 
 #[test]

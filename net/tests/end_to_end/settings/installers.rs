@@ -146,7 +146,6 @@ impl Installation {
     }
 }
 
-/// Each installation also runs with `http` URLs, which is the step before a move to TLS.
 #[test]
 fn what_starts_etcd_starts_reeve_and_admits_the_same_clients() {
     let _permit = scheduler::shared();
@@ -155,12 +154,9 @@ fn what_starts_etcd_starts_reeve_and_admits_the_same_clients() {
         return;
     };
     let check = |name: &str| {
-        for scheme in ["https", "http"] {
-            for program in [oracle.etcd(), under_test()] {
-                let installation = Installation::new(name, &[("https", scheme)]);
-                let open = installation.open_ports(&program, scheme);
-                assert_eq!(open, [scheme == "http"; 2], "{name}: {program:?}");
-            }
+        for program in [oracle.etcd(), under_test()] {
+            let open = Installation::new(name, &[]).open_ports(&program, "https");
+            assert_eq!(open, [false; 2], "{name}: {program:?}");
         }
     };
     std::thread::scope(|scope| {
@@ -174,15 +170,6 @@ fn what_starts_etcd_starts_reeve_and_admits_the_same_clients() {
             scope.spawn(move || check(name));
         }
     });
-    let plaintext = Installation::new("hard-way.service", &[("https", "http")]);
-    let warnings = warnings(&load(&plaintext.arguments, &[]).expect("refused")).concat();
-    assert_eq!(
-        warnings
-            .matches("can connect without a certificate")
-            .count(),
-        2,
-        "{warnings}"
-    );
 }
 
 #[test]

@@ -52,6 +52,9 @@ fn an_ignored_restriction_is_refused() {
         ("name: a", "ETCD_CLIENT_CERT_AUTH=true", "client-cert-auth"),
         ("name: a", "--peer-trusted-ca-file=ca", "peer-trusted-ca-file"),
         ("name: a", "--console=off", "console"),
+        ("name: a", "ETCD_PEER_SECRET_FILE=secret", "peer-secret-file"),
+        ("name: a", "--host-whitelist=a", "host-whitelist"),
+        ("cors: '*'", "--cors=http://a:1", "cors"),
         ("name: a", "ETCD_TLS_MIN_VERSION=TLS1.3", "tls-min-version"),
         ("host-whitelist: a", "ETCD_HOST_WHITELIST=b", "host-whitelist"),
         ("name: a", "ETCD_CLIENT_CERT_AUTH=yes", "client-cert-auth"),
@@ -71,7 +74,7 @@ fn an_ignored_restriction_is_refused() {
         ("client-cert-auth: true\nclient-transport-security: {client-cert-auth: false}", "", "client-cert-auth"),
         ("peer-transport-security: {trusted-ca-file: ca}\npeer-transport-security: {cert-file: c}", "", "peer-trusted-ca-file"),
         ("Client-Cert-Auth: true\nclient-cert-auth: false", "", "client-cert-auth"),
-        ("name: a\n---\nname: b\n---\ncors: http://a:1", "", "cors"),
+        ("cors: '*'\n---\nname: b\n---\ncors: http://a:1", "", "cors"),
         ("", "ETCD_PEER_CERT_AUTH=true", "peer-client-cert-auth"),
         ("", "ETCD_TRUSTED_CA_FLE=ca", "trusted-ca-file"),
         ("", "ETCD_CFG_CLIENT_CERT_AUTH=true", "client-cert-auth"),
@@ -121,6 +124,20 @@ fn ignored_tls_settings_are_accepted_on_a_port_that_is_meant_to_be_plaintext() {
                 "{flags}"
             );
         }
+    }
+}
+
+#[test]
+fn ignored_certificate_checks_are_refused_on_a_plaintext_port_that_other_hosts_reach() {
+    for (port, flag) in [
+        ("client", "--client-cert-auth"),
+        ("peer", "--peer-trusted-ca-file=ca"),
+    ] {
+        let error = refusal(&format!("listen-{port}-urls: http://0.0.0.0:1"), flag);
+        assert!(
+            error.is_some_and(|error| error.contains("restricts access")),
+            "{flag}"
+        );
     }
 }
 
@@ -289,6 +306,8 @@ fn certificate_checks_that_no_listener_applies_are_refused() {
     let cases = [
         ("--auto-tls --trusted-ca-file=ca", "--auto-tls accepts any"),
         ("--peer-auto-tls --peer-client-cert-auth", "--peer-auto-tls accepts any"),
+        ("--client-cert-auth", "every public CA. Set --trusted-ca-file"),
+        ("--peer-client-cert-auth", "every public CA. Set --peer-trusted-ca-file"),
         ("--client-crl-file=crl", "Set --trusted-ca-file"),
         ("--peer-cert-allowed-hostname=a", "Set --peer-trusted-ca-file"),
     ];

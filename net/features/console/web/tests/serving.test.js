@@ -14,7 +14,7 @@ const post = (url, secret, body = '{}') =>
 
 /** Checks the headers and guards of a read-only console. */
 async function checkGuards(root, secret) {
-  const preflight = await fetch(`${root}api/v3/kv/range`, { method: 'OPTIONS', headers: { origin: 'http://other.example' } });
+  const preflight = await fetch(`${root}api/v3/kv/range`, { method: 'OPTIONS' });
   const [page, cluster] = [await fetch(root), await post(`${root}api/cluster`, secret)];
   assert.deepEqual([preflight.status, page.status, cluster.status], [403, 200, 200]);
   for (const { headers } of [preflight, page, cluster]) {
@@ -37,7 +37,7 @@ test('the server logs the address, is read-only by default, and leaves other rou
   await checkGuards(member.console, '1');
   assert.equal((await fetch(`${member.url}/`)).status, 404);
   const gateway = await post(`${member.url}/v3/kv/txn`, undefined, PUT);
-  assert.deepEqual([gateway.status, gateway.headers.get('access-control-allow-origin')], [200, '*']);
+  assert.deepEqual([gateway.status, gateway.headers.get('access-control-allow-origin')], [200, null]);
 });
 
 test('--console=off and --enable-grpc-gateway=false remove the console', async () => {

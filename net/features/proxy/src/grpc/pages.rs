@@ -3,13 +3,14 @@
 use super::Proxy;
 use crate::upstream::{Call, Message};
 use http::request::Parts;
-use http::{Method, Response, StatusCode, header};
+use http::{Method, Request, Response, StatusCode, Version, header};
 use http_body_util::Full;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{
     RangeRequest, WatchCreateRequest, WatchRequest, kv_methods, watch_methods,
     watch_request::RequestUnion,
 };
+use reeve_browser::{BrowserAccess, Caller};
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
@@ -24,11 +25,40 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
+const HEALTH_PATHS: [&str; 2] = ["/health", "/proxy/health"];
+
+/// The response to a request of a foreign web page. A page can make gRPC calls here, because they are also served over HTTP/1.1.
+pub(super) fn refuse_browser<T>(
+    access: &BrowserAccess,
+    request: &Request<T>,
+    is_encrypted: bool,
+) -> Option<Response<Body>> {
+    // Browsers use HTTP/2 only with TLS, so this is a gRPC client, or a gRPC-Web proxy with rules of its own.
+    if request.version() == Version::HTTP_2 && !is_encrypted {
+        return None;
+    }
+    let caller = Caller::new(request.method().as_str(), |name| {
+        match request.uri().authority() {
+            Some(authority) if name == "host" => Some(authority.as_str()),
+            _ => request.headers().get(name)?.to_str().ok(),
+        }
+    });
+
+    let mut checked = access.check_origin(&caller, is_encrypted);
+    // Some monitoring services pose as browsers.
+    let is_health_check = HEALTH_PATHS.contains(&request.uri().path());
+    if caller.is_browser() && !is_encrypted && !is_health_check {
+        checked = access.check_host(&caller).and(checked);
+    }
+    let refusal = checked.err()?;
+    let status = StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::FORBIDDEN);
+    Some(page(status, TEXT, format!("{refusal}\n")))
+}
+
 /// Handles a request that is not gRPC.
 pub(super) async fn handle(proxy: &Proxy, request: &Parts) -> Response<Body> {
     let path = request.uri.path();
-    let is_health = ["/health", "/proxy/health"].contains(&path);
-    if is_health && request.method != Method::GET {
+    if HEALTH_PATHS.contains(&path) && request.method != Method::GET {
         return page(
             StatusCode::METHOD_NOT_ALLOWED,
             TEXT,

@@ -1,6 +1,6 @@
 //! Client connections. One port serves gRPC over HTTP/2, and the HTTP endpoints over HTTP/1.1 and HTTP/2.
 
-use super::{Proxy, router};
+use super::{Proxy, pages, router};
 use crate::memory::{CONNECTION_BACKLOG_WINDOWS, ConnectionMemory};
 use crate::options::GrpcProxy;
 use crate::process::ACCEPT_RETRY_DELAY;
@@ -8,6 +8,7 @@ use crate::tls::ServerTls;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use reeve_browser::BrowserAccess;
 use reeve_log as log;
 use socket2::{SockRef, TcpKeepalive};
 use std::convert::Infallible;
@@ -42,6 +43,7 @@ const MAX_HEADER_BYTES: u32 = 64 << 10;
 pub(super) struct Server {
     builder: Arc<Builder<TokioExecutor>>,
     proxy: Arc<Proxy>,
+    browsers: Arc<BrowserAccess>,
     /// Whether gRPC is disabled, as on the metrics listener.
     is_http_only: bool,
 }
@@ -68,8 +70,11 @@ impl Server {
             .initial_connection_window_size(CONNECTION_WINDOWS * proxy.memory.request_window)
             .keep_alive_interval((!interval.is_zero()).then_some(interval.max(MIN_KEEPALIVE)))
             .keep_alive_timeout(options.grpc_keepalive_timeout.0.max(MIN_KEEPALIVE));
+        let advertised = options.advertise_client_url.rsplit("://").next();
+        let browsers = BrowserAccess::new(&options.cors, &options.host_whitelist, advertised);
         Server {
             builder: Arc::new(builder),
+            browsers: Arc::new(browsers),
             proxy,
             is_http_only: false,
         }
@@ -110,11 +115,11 @@ impl Server {
                     // Close connections that never send anything.
                     None => {
                         if server.await_handshake(stream.readable()).await.is_some() {
-                            server.serve(stream).await;
+                            server.serve(stream, false).await;
                         }
                     }
                     Some(tls) => match server.await_handshake(tls.accept(stream)).await {
-                        Some(Ok(stream)) => server.serve(stream).await,
+                        Some(Ok(stream)) => server.serve(stream, true).await,
                         Some(Err(error)) => {
                             log::warn!("rejected connection on client endpoint", "error" => error);
                         }
@@ -137,14 +142,22 @@ impl Server {
         }
     }
 
-    async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
+    async fn serve(
+        self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        is_encrypted: bool,
+    ) {
         let (proxy, is_http_only) = (self.proxy, self.is_http_only);
         let mut shutdown = proxy.shutdown.clone();
         let memory = ConnectionMemory::new(&proxy.memory);
         let shared_memory = Arc::clone(&memory);
         let service = service_fn(move |request| {
             let (proxy, memory) = (Arc::clone(&proxy), Arc::clone(&shared_memory));
+            let refusal = pages::refuse_browser(&self.browsers, &request, is_encrypted);
             async move {
+                if let Some(refusal) = refusal {
+                    return Ok(refusal);
+                }
                 Ok::<_, Infallible>(router::handle(proxy, memory, request, is_http_only).await)
             }
         });

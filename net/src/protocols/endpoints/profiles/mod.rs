@@ -6,7 +6,6 @@ mod sampler;
 mod thread_timers;
 mod threads;
 
-use crate::config::without_secrets;
 use crate::protocols::http::{Request, Response};
 use cpu::CpuError;
 use std::time::Duration;
@@ -32,11 +31,7 @@ pub(super) async fn respond(request: &Request) -> Option<Response> {
         "" | "/" => Response::new(200, "text/html; charset=utf-8", index()),
         "/profile" => profile(request).await,
         "/goroutine" | "/threadcreate" => threads(request),
-        "/cmdline" => {
-            let arguments: Vec<String> = std::env::args().collect();
-            let line = without_secrets(&arguments).join("\0");
-            Response::new(200, "text/plain; charset=utf-8", line)
-        }
+        "/cmdline" => Response::new(200, "text/plain; charset=utf-8", super::debug::program()),
         // The profiles are already symbolized, so this endpoint is only a stub.
         "/symbol" => Response::new(200, "text/plain; charset=utf-8", "num_symbols: 1\n"),
         name if UNSUPPORTED_PROFILES
@@ -60,7 +55,7 @@ fn index() -> String {
             "CPU profile, sampled for 30 seconds or ?seconds=N",
         ),
         ("goroutine", "the threads of the process; ?debug=1 for text"),
-        ("cmdline", "the command line"),
+        ("cmdline", "the name of the program"),
     ];
     let list: String = lines.into_iter().map(line).collect();
     format!(

@@ -1,6 +1,7 @@
 //! A blocking HTTP client for the peer port, used at startup and on blocking threads.
 
 use crate::config::Url;
+use crate::replica::peer::proof;
 use crate::runtime::tls::Credentials;
 use bytes::Bytes;
 use reeve_client::{BlockingHttp, HttpError, HttpSocket};
@@ -116,6 +117,9 @@ impl PeerClient {
             .chain(headers)
         {
             request = request.header(*name, *value);
+        }
+        if let Some((name, proof)) = proof::http_header(&self.credentials) {
+            request = request.header(name, proof);
         }
         let request = request.body(Bytes::copy_from_slice(body.as_bytes()));
         let request = request.map_err(|error| unusable(error.to_string()))?;

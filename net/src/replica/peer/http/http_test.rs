@@ -92,7 +92,10 @@ fn against_server(connections: usize, request: impl FnOnce(SocketAddr)) {
     let server = std::thread::spawn(move || {
         run_here(async move {
             let source: Rc<dyn PeerSource> = Rc::new(Source);
-            let serve = handler(Rc::new(OnceCell::from(source)));
+            let serve = handler(
+                Rc::new(OnceCell::from(source)),
+                Credentials::for_peers(&Config::default()).unwrap(),
+            );
             for _ in 0..connections {
                 // Blocking is fine, because nothing else runs on this reactor.
                 let (stream, _) = listener.accept().unwrap();

@@ -15,11 +15,14 @@ function locate(program, variable) {
   return path;
 }
 
+export const launchChromium = (...flags) =>
+  chromium.launch({ executablePath: locate('chromium', 'CHROMIUM'), args: ['--disable-gpu', '--disable-quic', ...flags] });
+
 function launch() {
   // This channel drives an unmodified Firefox, over WebDriver BiDi.
   if (process.env.CONSOLE_BROWSER === 'firefox')
     return firefox.launch({ channel: 'moz-firefox', executablePath: locate('firefox-esr', 'FIREFOX') });
-  return chromium.launch({ executablePath: locate('chromium', 'CHROMIUM'), args: ['--disable-gpu', '--disable-quic'] });
+  return launchChromium();
 }
 
 export async function shutDown() {

@@ -1,0 +1,155 @@
+//! Requests with the headers of a web browser, on every listener. The console's tests repeat the main cases in Chromium.
+
+use std::process::Command;
+
+use reeve_testing::command::Running;
+use reeve_testing::http1::Http;
+use reeve_testing::programs::{only_for_reeve, under_test};
+use reeve_testing::server::Launch;
+use reeve_testing::{ports, scheduler};
+
+const FOREIGN: &str = "Origin: https://page.example";
+const REBOUND: &str = "Host: page.example:1|Origin: http://page.example:1";
+const REBOUND_GET: &str = "Host: page.example:1|User-Agent: Mozilla/5.0";
+const WEBSOCKET: &str = "Connection: Upgrade|Upgrade: websocket|Sec-WebSocket-Version: 13|Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
+
+/// `request` is a method and a path, and `headers` are separated by bars.
+#[track_caller]
+fn assert_status(endpoint: &str, request: &str, headers: &str, status: u16) -> String {
+    let (method, path) = request.split_once(' ').expect("no path");
+    let headers: Vec<&str> = headers.split_terminator('|').collect();
+    let body = if method == "POST" {
+        r#"{"key":"YQ=="}"#
+    } else {
+        ""
+    };
+    let response = Http::connect(endpoint).request(method, path, &headers, body);
+    assert_eq!(
+        response.status, status,
+        "{request} {headers:?}: {response:?}"
+    );
+    response.body
+}
+
+#[test]
+fn a_member_refuses_foreign_pages_and_serves_other_clients() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("a_member_refuses_foreign_pages_and_serves_other_clients") {
+        return;
+    }
+    let metrics = format!("127.0.0.1:{}", ports::free());
+    let server = Launch::under_test()
+        .arguments(&[
+            "--enable-v2",
+            "--advertise-client-urls=http://db.example:2379",
+        ])
+        .argument(format!("--listen-metrics-urls=http://{metrics}"))
+        .start();
+    let (client, peer) = (
+        server.endpoint(),
+        format!("127.0.0.1:{}", server.peer_port()),
+    );
+
+    for request in [
+        "POST /v3/kv/put",
+        "OPTIONS /v3/kv/put",
+        "PUT /v2/keys/a",
+        "GET /v2/keys/",
+    ] {
+        assert!(assert_status(&client, request, FOREIGN, 403).contains("--cors"));
+        assert!(assert_status(&client, request, REBOUND, 421).contains("--host-whitelist"));
+    }
+    assert_status(
+        &client,
+        "GET /v3/watch",
+        &format!("{WEBSOCKET}|{FOREIGN}"),
+        403,
+    );
+    assert_status(&client, "GET /v2/keys/", "Sec-Fetch-Site: cross-site", 403);
+    assert_status(&client, "GET /v2/keys/", REBOUND_GET, 421);
+    assert_status(&client, "GET /console/", REBOUND_GET, 421);
+    assert_status(&metrics, "GET /metrics", FOREIGN, 403);
+    assert_status(&metrics, "GET /metrics", REBOUND_GET, 421);
+    assert_status(&peer, "POST /members/promote/1", FOREIGN, 401);
+    assert_status(&peer, "GET /members", REBOUND_GET, 401);
+    let stored = assert_status(&client, "POST /v3/kv/range", "", 200);
+    assert!(!stored.contains("kvs"), "{stored}");
+
+    for headers in [
+        "Host: any.example",
+        "Origin: http://localhost",
+        "Host: 192.0.2.1:8|Origin: http://192.0.2.1:8",
+        "Host: db.example:1|Origin: http://db.example:1",
+        "Host: backend|Origin: https://proxy.example|Sec-Fetch-Site: same-origin",
+    ] {
+        assert_status(&client, "POST /v3/kv/put", headers, 200);
+    }
+    assert_status(
+        &client,
+        "GET /console/",
+        "Host: proxy.example|Sec-Fetch-Site: none",
+        200,
+    );
+    assert_status(&client, "GET /health", REBOUND_GET, 200);
+    assert_status(&metrics, "GET /metrics", "Host: any.example", 200);
+    assert_status(&peer, "GET /members", "Host: any.example", 200);
+}
+
+#[test]
+fn flags_and_authentication_allow_more() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("flags_and_authentication_allow_more") {
+        return;
+    }
+    for flags in [
+        [
+            "--cors=https://page.example:443",
+            "--host-whitelist=page.example",
+        ],
+        ["--cors=*", "--host-whitelist=*"],
+    ] {
+        let server = Launch::under_test().arguments(&flags).start();
+        for headers in [FOREIGN, REBOUND, ""] {
+            assert_status(&server.endpoint(), "POST /v3/kv/put", headers, 200);
+        }
+    }
+
+    let launch = Launch::under_test().environment("REEVE_ROOT_PASSWORD", "secret");
+    let server = launch.argument("--bcrypt-cost=4").start();
+    assert_status(&server.endpoint(), "GET /console/", REBOUND_GET, 200);
+    assert_status(
+        &server.endpoint(),
+        "POST /v3/auth/authenticate",
+        FOREIGN,
+        403,
+    );
+}
+
+#[test]
+fn the_grpc_proxy_refuses_foreign_pages() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("the_grpc_proxy_refuses_foreign_pages") {
+        return;
+    }
+    let (server, address) = (
+        Launch::under_test().start(),
+        format!("127.0.0.1:{}", ports::free()),
+    );
+    let mut command = Command::new(under_test());
+    command.args(["grpc-proxy", "start", "--host-whitelist=listed.example"]);
+    command.args(["--listen-addr", &address, "--endpoints", &server.endpoint()]);
+    let proxy = Running::start(&mut command);
+    proxy.wait_for_log("started gRPC proxy");
+
+    for (headers, status) in [(FOREIGN, 403), (REBOUND, 421)] {
+        let headers = format!("{headers}|Content-Type: application/grpc");
+        assert_status(&address, "POST /etcdserverpb.KV/Put", &headers, status);
+    }
+    assert_status(&address, "GET /proxy/metrics", REBOUND_GET, 421);
+    for headers in [
+        "Host: any.example",
+        "Host: listed.example|User-Agent: Mozilla/5.0",
+    ] {
+        assert_status(&address, "GET /proxy/metrics", headers, 200);
+    }
+}
