@@ -60,6 +60,8 @@ class Cluster:
         self.hosts = root / "hosts"
         self.make_network()
         self.make_certificate()
+        (root / "peer-secret").mkdir()
+        (root / "peer-secret/password").write_text(PASSWORD)
 
     def make_network(self):
         assert [name for _, name in socket.if_nameindex()] == ["lo"], "run it under unshare"
@@ -89,6 +91,7 @@ class Cluster:
             " -addext extendedKeyUsage=serverAuth,clientAuth",
             cwd=self.root / "tls",
         )
+        run(f"{request} -subj /CN=app -keyout app.key -out app.crt -CA ca.crt -CAkey ca.key", cwd=self.root / "tls")
 
     def container(self, template, pod="", uid=""):
         """The command and environment of a pod's container, with its volumes below the root."""
@@ -103,7 +106,7 @@ class Cluster:
             if reference := variable.get("valueFrom", {}).get("configMapKeyRef"):
                 env[variable["name"]] = self.objects["ConfigMap"]["data"][reference["key"]]
         command = [re.sub(r"\$\$", "$", word) for word in container["command"]]
-        for mount in container["volumeMounts"]:
+        for mount in container["volumeMounts"] or []:
             volume = self.root / (pod if mount["name"] == "data" else mount["name"])
             volume.mkdir(exist_ok=True)
             env = {name: text.replace(mount["mountPath"], str(volume)) for name, text in env.items()}
@@ -209,11 +212,23 @@ def replace_volume_next_to_learner(cluster: Cluster, learner: str) -> None:
     assert b"\0ETCD_LEADER_RANK=7\0" in b"\0" + Path(f"/proc/{cluster.pods[1].pid}/environ").read_bytes()
 
 
+def check_peer_port(cluster: Cluster) -> None:
+    """A client's certificate opens only the client port, and the members' certificate does not replace the password."""
+
+    def status(identity: str, port: int) -> str:
+        files = f"--cacert ca.crt --cert {identity}.crt --key {identity}.key"
+        command = f"ip netns exec pod3 curl -so /dev/null --noproxy * -w %{{http_code}} {files} https://db-0.{DOMAIN}:{port}/version"
+        return subprocess.run(command.split(), cwd=cluster.root / "tls", check=False, capture_output=True, text=True).stdout
+
+    assert [status("app", 2379), status("app", 2380), status("tls", 2380)] == ["200", "000", "401"]
+
+
 def live_through(cluster):
     for pod in range(3):
         cluster.start(pod)
     wait_until("three members have bootstrapped", lambda: len(cluster.voters()) == 3)
     assert cluster.ctl("get key", login=False) is None and cluster.ctl("put key precious")
+    check_peer_port(cluster)
 
     # The upgrade hook leaves a member that is not one of the pods alone.
     wait_until("a foreign learner is added", lambda: cluster.ctl("member add x --learner --peer-urls=http://10.9.0.7:2380"))
@@ -458,6 +473,10 @@ def check_values() -> None:
     for values, amount in (("=null,leaderRanks=null", "1000000000"), ("=0", "0"), ("=30000000000", "30000000000")):
         objects = render(3, upgrade=True, values=f",forceNewCluster=db-1,forceNewClusterBumpAmount{values}")
         assert objects["ConfigMap"]["data"]["FORCE_BUMP_AMOUNT"] == amount
+    values = ",tls.enabled=false,tls.issuerRef=null,env.ETCD_SELF_REPAIR=false"
+    variables = render(3, upgrade=True, values=values)["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]["env"]
+    assert [variable["value"] for variable in variables if variable["name"] == "ETCD_SELF_REPAIR"] == ["false"]
+    assert any(variable["name"] == "ETCD_PEER_SECRET_FILE" for variable in variables)
     affinity = objects["StatefulSet"]["spec"]["template"]["spec"]["affinity"]
     assert "topology.kubernetes.io/zone" in str(affinity) and "required" not in str(affinity)
     assert "topology.kubernetes.io" not in str(render(3, upgrade=True, values=",affinity.nodeAffinity.x=y")["StatefulSet"])

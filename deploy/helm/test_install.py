@@ -140,6 +140,19 @@ def check_release(root: Path, release: str, values: str) -> None:
     run("helm", "upgrade", release, CHART, *flags, "--reuse-values", "--set", "replicas=5")
     print(f"ok: {release} is installed and upgraded, with {', '.join(sorted(kinds))}", flush=True)
     check_retry_of_failed_upgrade(release, flags)
+    check_server_side_apply(release, flags)
+
+
+def check_server_side_apply(release: str, flags: list[str]) -> None:
+    """Helm 4 applies on the server side, which refuses duplicate variables and keeps defaulted fields."""
+    for values in (
+        "env.ETCD_SELF_REPAIR=false",
+        "continuousBackup.enabled=true,continuousBackup.destination=s3://bucket/prefix",
+        "continuousBackup.destination=,continuousBackup.existingClaim=archive",
+        "continuousBackup.destination=s3://bucket/prefix,continuousBackup.existingClaim=",
+    ):
+        run("helm", "upgrade", release, CHART, *flags, "--reuse-values", "--set", values)
+    print(f"ok: {release} overrides a variable and moves its archive", flush=True)
 
 
 def check_retry_of_failed_upgrade(release: str, flags: list[str]) -> None:

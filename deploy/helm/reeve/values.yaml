@@ -44,20 +44,21 @@ serviceAccountName: ""
 
 clusterDomain: cluster.local
 
-# Further server settings, such as ETCD_QUOTA_BACKEND_BYTES: "8589934592".
+# Further server settings, such as ETCD_QUOTA_BACKEND_BYTES: "8589934592". They replace the chart's own variables.
 env: {}
 
 tls:
   # Encrypts client and peer traffic and requires client certificates. It cannot be changed after the install.
   enabled: false
   # A Secret with tls.crt, tls.key and ca.crt. The certificate needs server and client usage, and the names
-  # *.RELEASE-headless.NAMESPACE.svc.CLUSTER_DOMAIN and RELEASE.NAMESPACE.svc.CLUSTER_DOMAIN.
+  # *.RELEASE-headless.NAMESPACE.svc.CLUSTER_DOMAIN and RELEASE.NAMESPACE.svc.CLUSTER_DOMAIN. The first name admits it to the peer port,
+  # so give clients certificates of their own, without that name.
   existingSecret: ""
   # Or a cert-manager issuer that signs such a certificate, such as {name: my-ca, kind: ClusterIssuer}.
   issuerRef: {}
 
 auth:
-  # A Secret whose key `password` is the root user's password. Setting it enables authentication.
+  # A Secret whose key `password` is the root user's password. Setting it enables authentication, also on the peer port.
   existingSecret: ""
 
 persistence:

@@ -9,8 +9,8 @@ metadata:
 spec:
   replicas: 1
   {{- if $backup.existingClaim }}
-  # The volume may not be attachable to two nodes.
-  strategy: { type: Recreate }
+  # The volume may not be attachable to two nodes. A server-side apply cannot change an existing Deployment to Recreate.
+  strategy: { type: RollingUpdate, rollingUpdate: { maxSurge: 0, maxUnavailable: 1 } }
   {{- end }}
   selector:
     matchLabels: {{ toJson $labels }}

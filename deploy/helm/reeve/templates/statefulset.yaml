@@ -72,7 +72,6 @@ spec:
 {{- define "reeve.memberPod" }}
     {{- $restore := .Values.restore | default dict }}
     {{- $minReady := include "reeve.minReadySeconds" . }}
-    {{- $scheme := include "reeve.scheme" . }}
     metadata:
       labels: {{- include "reeve.selector" . | nindent 8 }}
     spec:
@@ -100,41 +99,11 @@ spec:
           envFrom:
             - configMapRef: { name: {{ include "reeve.name" . }}-cluster }
           env:
-            {{- include "reeve.clientEnv" . | nindent 12 }}
-            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-            - { name: POD_UID, valueFrom: { fieldRef: { fieldPath: metadata.uid } } }
-            - { name: SCHEME, value: {{ $scheme }} }
-            - { name: TMPDIR, value: /var/tmp/reeve }
-            - { name: ETCD_DATA_DIR, value: /var/lib/reeve/data }
-            - { name: ETCD_INITIAL_CLUSTER_TOKEN, value: {{ include "reeve.domain" . | quote }} }
-            - { name: ETCD_LISTEN_CLIENT_URLS, value: "{{ $scheme }}://0.0.0.0:2379" }
-            - { name: ETCD_LISTEN_PEER_URLS, value: "{{ $scheme }}://0.0.0.0:2380" }
-            - { name: ETCD_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381" }
-            {{- if .Values.selfRepair }}
-            - { name: ETCD_SELF_REPAIR, value: "true" }
+            {{- /* A server-side apply refuses two entries with the same name. */}}
+            {{- range include "reeve.memberEnv" . | fromYamlArray }}
+            {{- if not (hasKey ($.Values.env | default dict) .name) }}
+            - {{ toJson . }}
             {{- end }}
-            {{- with .Values.leaderRanks }}
-            - { name: LEADER_RANKS, value: {{ toJson . | trimAll "[]" | quote }} }
-            {{- end }}
-            {{- if .Values.tls.enabled }}
-            {{- range list "ETCD" "ETCD_PEER" }}
-            - { name: {{ . }}_CERT_FILE, value: /etc/reeve/tls/tls.crt }
-            - { name: {{ . }}_KEY_FILE, value: /etc/reeve/tls/tls.key }
-            - { name: {{ . }}_TRUSTED_CA_FILE, value: /etc/reeve/tls/ca.crt }
-            - { name: {{ . }}_CLIENT_CERT_AUTH, value: "true" }
-            {{- end }}
-            {{- end }}
-            {{- with .Values.auth.existingSecret }}
-            - name: ETCD_ROOT_PASSWORD
-              valueFrom: { secretKeyRef: { name: {{ quote . }}, key: password } }
-            {{- end }}
-            {{- with $restore.file }}
-            - { name: ETCD_START_FROM_SNAPSHOT, value: "yes" }
-            - { name: ETCD_INIT_SNAPSHOTS_DIR, value: /init-snapshot }
-            - { name: ETCD_INIT_SNAPSHOT_FILENAME, value: {{ quote . }} }
-            {{- end }}
-            {{- if (.Values.restoreContinuous | default dict).enabled }}
-            - { name: RESTORE_CONTINUOUS, value: "true" }
             {{- end }}
             {{- range $name, $value := .Values.env }}
             {{- /* A number from a values file would otherwise be printed with an exponent. */}}
@@ -162,13 +131,66 @@ spec:
             - { name: data, mountPath: /var/lib/reeve }
             - { name: temporary, mountPath: /var/tmp/reeve }
             {{- include "reeve.tlsMount" . | nindent 12 }}
+            {{- if .Values.auth.existingSecret }}
+            - { name: peer-secret, mountPath: /etc/reeve/peer-secret, readOnly: true }
+            {{- end }}
             {{- if $restore.file }}
             - { name: backups, mountPath: /init-snapshot, readOnly: true }
             {{- end }}
       volumes: {{- include "reeve.tlsVolume" . | nindent 8 }}
         - { name: temporary, emptyDir: {} }
+        {{- with .Values.auth.existingSecret }}
+        - { name: peer-secret, secret: { secretName: {{ quote . }}, items: [{ key: password, path: password }] } }
+        {{- end }}
         {{- if $restore.file }}
         - { name: backups, persistentVolumeClaim: { claimName: {{ required "restore.file needs restore.existingClaim" $restore.existingClaim | quote }} } }
         {{- end }}
         {{- include "reeve.restoreContinuousVolumes" . | nindent 8 }}
+{{- end }}
+
+{{- define "reeve.memberEnv" }}
+            {{- $restore := .Values.restore | default dict }}
+            {{- $scheme := include "reeve.scheme" . }}
+            {{- include "reeve.clientEnv" . | nindent 12 }}
+            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: POD_UID, valueFrom: { fieldRef: { fieldPath: metadata.uid } } }
+            - { name: SCHEME, value: {{ $scheme }} }
+            - { name: TMPDIR, value: /var/tmp/reeve }
+            - { name: ETCD_DATA_DIR, value: /var/lib/reeve/data }
+            - { name: ETCD_INITIAL_CLUSTER_TOKEN, value: {{ include "reeve.domain" . | quote }} }
+            - { name: ETCD_LISTEN_CLIENT_URLS, value: "{{ $scheme }}://0.0.0.0:2379" }
+            - { name: ETCD_LISTEN_PEER_URLS, value: "{{ $scheme }}://0.0.0.0:2380" }
+            - { name: ETCD_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381" }
+            {{- if .Values.selfRepair }}
+            - { name: ETCD_SELF_REPAIR, value: "true" }
+            {{- end }}
+            {{- with .Values.leaderRanks }}
+            - { name: LEADER_RANKS, value: {{ toJson . | trimAll "[]" | quote }} }
+            {{- end }}
+            {{- if .Values.tls.enabled }}
+            {{- range list "ETCD" "ETCD_PEER" }}
+            - { name: {{ . }}_CERT_FILE, value: /etc/reeve/tls/tls.crt }
+            - { name: {{ . }}_KEY_FILE, value: /etc/reeve/tls/tls.key }
+            - { name: {{ . }}_TRUSTED_CA_FILE, value: /etc/reeve/tls/ca.crt }
+            - { name: {{ . }}_CLIENT_CERT_AUTH, value: "true" }
+            {{- end }}
+            {{- /* The CA also signs the clients' certificates. The server accepts only one kind of allowed names. */}}
+            {{- if not (.Values.env | default dict).ETCD_PEER_CERT_ALLOWED_CN }}
+            - { name: ETCD_PEER_CERT_ALLOWED_HOSTNAME, value: {{ printf "%s-0.%s" (include "reeve.name" .) (include "reeve.domain" .) | quote }} }
+            {{- end }}
+            {{- end }}
+            {{- with .Values.auth.existingSecret }}
+            - name: ETCD_ROOT_PASSWORD
+              valueFrom: { secretKeyRef: { name: {{ quote . }}, key: password } }
+            {{- /* Unlike a variable, the file follows a change of the Secret in all pods. */}}
+            - { name: ETCD_PEER_SECRET_FILE, value: /etc/reeve/peer-secret/password }
+            {{- end }}
+            {{- with $restore.file }}
+            - { name: ETCD_START_FROM_SNAPSHOT, value: "yes" }
+            - { name: ETCD_INIT_SNAPSHOTS_DIR, value: /init-snapshot }
+            - { name: ETCD_INIT_SNAPSHOT_FILENAME, value: {{ quote . }} }
+            {{- end }}
+            {{- if (.Values.restoreContinuous | default dict).enabled }}
+            - { name: RESTORE_CONTINUOUS, value: "true" }
+            {{- end }}
 {{- end }}
