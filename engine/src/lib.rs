@@ -39,6 +39,7 @@ mod checksum;
 pub mod command;
 mod deprecated;
 pub mod disk;
+pub mod jump;
 pub mod lease;
 #[doc(hidden)]
 pub mod lineage;

@@ -81,6 +81,12 @@ impl LogOrigin {
         self.index != 0 && (self.contents, self.start, self.identity) == (0, 0, 0)
     }
 
+    /// Whether the log's first leader has committed the cluster version. Release 0.3.0 records only the identity.
+    #[must_use]
+    pub fn has_started(self) -> bool {
+        self.start != 0 || self.identity != 0
+    }
+
     /// The encoding between members.
     #[must_use]
     pub fn to_bytes(self) -> Vec<u8> {

@@ -86,6 +86,7 @@ fn bodies() -> Vec<Body<'static>> {
         Body::ClusterVersion(ClusterVersion {
             version: b"3.7.0",
             format: 1,
+            jump_floor: 3_000_000_000_000,
         }),
         Body::Alarm(AlarmChange {
             alarm: Alarm {

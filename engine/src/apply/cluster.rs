@@ -4,15 +4,13 @@ use bytes::Bytes;
 
 use super::{Applied, Applier, Context};
 use crate::command::{AlarmChange, Body, Command, IDENTITY_FORMAT, TimeMark};
+use crate::jump::{Jump, JumpState};
 use crate::lineage::Lineage;
 use crate::members;
 use crate::mvcc::{Revision, save_bump};
 use crate::origin::{START_HEADER, save_start};
 use crate::pages::Outcome;
 use crate::rows::{Refusal, Step, Writer};
-
-/// The highest revision that a bump reaches. Snapshots with a higher one are refused.
-const HIGHEST_BUMPED_REVISION: i64 = i64::MAX / 2;
 
 impl Applier {
     /// Stores the cluster's identity, unless it is 0. Through the digest, it tells two restores of one snapshot apart. An identity
@@ -30,27 +28,23 @@ impl Applier {
         Ok(())
     }
 
-    /// Raises the revision by `amount` and marks all earlier ones as compacted, as `snapshot restore --bump-revision` does. A
-    /// cluster that has an identity gets `identity` instead. This is not a command, so no other member may share this Raft log.
+    /// As the effect of the next entry, raises the revision and marks all earlier ones as compacted. Unless `identity` is 0, it
+    /// replaces an existing cluster identity.
     ///
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError). The call can be retried.
-    #[doc(hidden)]
-    pub fn bump_revision(
-        &mut self,
-        store: &mut impl Writer,
-        amount: u64,
-        identity: u64,
-    ) -> Outcome<()> {
-        let raised = self.state.revision.saturating_add_unsigned(amount);
-        let raised = raised.min(HIGHEST_BUMPED_REVISION).max(self.state.revision);
+    pub fn jump(&mut self, store: &mut impl Writer, jump: Jump, identity: u64) -> Outcome<()> {
+        let raised = jump.target(self.state.revision);
+        let jump_state = JumpState::AppliedAt(self.state.applied_index + 1);
         save_bump(store, Revision::new(raised, 0))?;
+        jump_state.save(store)?;
 
-        // The lineage gets the revision before the bump, because later ones in the old cluster's backups are not this cluster's.
+        // The lineage gets the revision before the jump, because later ones in the old cluster's backups are not this cluster's.
         if self.identity != 0 {
             self.set_identity(store, identity)?;
         }
         (self.state.revision, self.state.compacted) = (raised, raised);
+        self.jump_state = Some(jump_state);
         Ok(())
     }
 }
@@ -75,6 +69,12 @@ impl<W: Writer> Context<'_, W> {
                 if version.format >= IDENTITY_FORMAT {
                     let identity = TimeMark::of(command).unwrap_or_default().identity;
                     self.applier.set_identity(self.store, identity)?;
+                }
+                // This comes last, because it must not be repeated.
+                if version.jump_floor != 0 {
+                    let jump = Jump::ToFloor(version.jump_floor);
+                    self.applier.jump(self.store, jump, 0)?;
+                    self.events.mark_gap();
                 }
                 Ok(Applied::ClusterVersion(agreed))
             }

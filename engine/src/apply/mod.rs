@@ -23,6 +23,7 @@ use crate::command::{
     AlarmChange, Body, Command, CommandError, Compact, Interval, LeaseCheckpoint, LeaseGrant,
     LeaseRevoke, Put, RequestId, TimeMark, has_packed_values,
 };
+use crate::jump::JumpState;
 use crate::lease::{self, LeaseRow};
 use crate::mvcc::{
     BatchedDelete, Change, Events, KeyValues, Mixer, NewValue, ReadPoint, ResponseBudget,
@@ -53,6 +54,7 @@ pub struct Applier {
     identity: u64,
     /// The contents and the start of the [`LogOrigin`].
     origin: (u64, u64),
+    jump_state: Option<JumpState>,
     /// The cached permissions of users who write.
     permission_cache: PermissionCache,
     /// Bytes of keys and values put since the last call of `take_put_bytes`.
@@ -72,6 +74,7 @@ impl Applier {
             auth: AuthState::load(view)?,
             identity: crate::members::load_identity(view)?,
             origin: origin::load(view)?,
+            jump_state: JumpState::load(view)?,
             permission_cache: PermissionCache::default(),
             put_bytes: 0,
         })
@@ -99,6 +102,12 @@ impl Applier {
     #[must_use]
     pub fn identity(&self) -> u64 {
         self.identity
+    }
+
+    /// Whether a revision jump is due, or which entry made the last one.
+    #[must_use]
+    pub fn jump_state(&self) -> Option<JumpState> {
+        self.jump_state
     }
 
     /// The origin of the log whose entries are applied.

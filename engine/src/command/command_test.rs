@@ -113,6 +113,7 @@ fn bodies() -> Vec<Body<'static>> {
         Body::ClusterVersion(ClusterVersion {
             version: b"3.7.0",
             format: 1,
+            jump_floor: 3_000_000_000_000,
         }),
         Body::Alarm(AlarmChange::default()),
         Body::Alarm(AlarmChange {

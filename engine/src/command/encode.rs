@@ -99,6 +99,10 @@ impl Encoder {
             ValueEncoding::Packed => body.find_put(&is_large).map(|_| 0),
             ValueEncoding::Compressed => body.find_put(&is_large).map(|_| MAX_COMPRESSED_BYTES),
         };
+        let must_understand = match body {
+            Body::ClusterVersion(version) if version.jump_floor != 0 => command::JUMP,
+            _ => self.allowance.map_or(0, |_| command::PACKED_VALUES),
+        };
         let (member, body) = match self.write_body(body) {
             Ok(written) => written,
             Err(error) => {
@@ -106,7 +110,7 @@ impl Encoder {
                 return Err(error);
             }
         };
-        Ok(self.finish(header, member, body))
+        Ok(self.finish(header, must_understand, member, body))
     }
 
     /// Encodes lease checkpoints in a command that restates the cluster version. Requires cluster support for
@@ -119,14 +123,19 @@ impl Encoder {
     ) -> Bytes {
         self.allowance = None;
         let body = self.write_cluster_version(version, checkpoints);
-        self.finish(&Header::default(), command::CLUSTER_VERSION, body)
+        self.finish(&Header::default(), 0, command::CLUSTER_VERSION, body)
     }
 
-    fn finish(&mut self, header: &Header<'_>, member: u8, body: Table) -> Bytes {
+    fn finish(
+        &mut self,
+        header: &Header<'_>,
+        must_understand: u64,
+        member: u8,
+        body: Table,
+    ) -> Bytes {
         let builder = &mut self.builder;
         let user = (!header.user.is_empty()).then(|| builder.create_byte_string(header.user));
         let start = builder.start_table();
-        let must_understand = self.allowance.map_or(0, |_| command::PACKED_VALUES);
         builder.push_slot(command::MUST_UNDERSTAND, must_understand, 0);
         builder.push_slot(command::MEMBER, header.request.member, 0);
         builder.push_slot(command::SEQUENCE, header.request.sequence, 0);
@@ -414,6 +423,7 @@ impl Encoder {
         let builder = &mut self.builder;
         let start = builder.start_table();
         builder.push_slot(cluster_version::FORMAT, body.format, 0);
+        builder.push_slot(cluster_version::JUMP_FLOOR, body.jump_floor, 0);
         if let Some(version) = version {
             builder.push_slot_always(cluster_version::VERSION, version);
         }

@@ -15,7 +15,7 @@ use super::{
 };
 
 /// The must-understand bits that this release knows. A reader must reject a command with any other bit set.
-const UNDERSTOOD_BITS: u64 = command::PACKED_VALUES;
+const UNDERSTOOD_BITS: u64 = command::PACKED_VALUES | command::JUMP;
 
 /// Why the bytes are not a command that this release can apply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -139,6 +139,7 @@ fn read_body(root: Node<'_>) -> Result<Body<'_>, CommandError> {
         command::CLUSTER_VERSION => Body::ClusterVersion(ClusterVersion {
             version: body()?.bytes(cluster_version::VERSION),
             format: body()?.unsigned(cluster_version::FORMAT),
+            jump_floor: body()?.unsigned(cluster_version::JUMP_FLOOR),
         }),
         command::ALARM => Body::Alarm(read_alarm(body()?)?),
         command::AUTH => Body::Auth(auth::read(body()?)?),

@@ -139,6 +139,7 @@ pub(super) mod cluster_version {
     pub(in super::super) const VERSION: VOffsetT = slot(0);
     pub(in super::super) const FORMAT: VOffsetT = slot(1);
     pub(in super::super) const LEASE_CHECKPOINTS: VOffsetT = slot(2);
+    pub(in super::super) const JUMP_FLOOR: VOffsetT = slot(3);
 }
 
 /// Fields of `Alarm`.
@@ -188,6 +189,7 @@ pub(super) mod command {
     use super::{VOffsetT, slot};
     pub(in super::super) const MUST_UNDERSTAND: VOffsetT = slot(0);
     pub(in super::super) const PACKED_VALUES: u64 = 1;
+    pub(in super::super) const JUMP: u64 = 2;
     pub(in super::super) const MEMBER: VOffsetT = slot(1);
     pub(in super::super) const SEQUENCE: VOffsetT = slot(2);
     pub(in super::super) const USER: VOffsetT = slot(3);
@@ -366,6 +368,7 @@ impl Verifiable for ClusterVersionTable {
         v.visit_table(pos)?
             .visit_field::<Bytes<'_>>("version", cluster_version::VERSION, false)?
             .visit_field::<u64>("format", cluster_version::FORMAT, false)?
+            .visit_field::<u64>("jump_floor", cluster_version::JUMP_FLOOR, false)?
             .visit_field::<Bytes<'_>>(
                 "lease_checkpoints",
                 cluster_version::LEASE_CHECKPOINTS,

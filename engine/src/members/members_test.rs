@@ -78,7 +78,11 @@ fn publishing_attributes_leaves_other_fields_unchanged() {
 fn the_cluster_version_is_never_lowered() {
     let mut store = store();
     let mut set = |format, version| {
-        let version = ClusterVersion { version, format };
+        let version = ClusterVersion {
+            version,
+            format,
+            jump_floor: 0,
+        };
         set_version(&mut store, &version).unwrap().format
     };
     assert_eq!(set(1, b"3.7.0"), 1);

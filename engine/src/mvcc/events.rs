@@ -312,7 +312,12 @@ impl Events {
         self.is_disabled = !is_enabled;
     }
 
-    /// Whether an event was skipped while recording was off, which makes the batch incomplete.
+    /// Records that the batch does not lead from one revision to the next.
+    pub(crate) fn mark_gap(&mut self) {
+        self.has_gap = true;
+    }
+
+    /// Whether the batch is incomplete, because an event was skipped while recording was off or the revision has jumped.
     #[must_use]
     pub fn has_gap(&self) -> bool {
         self.has_gap

@@ -17,8 +17,8 @@ pub(crate) struct Settings {
     pub(crate) follower_commit: FollowerCommitPolicy,
     /// `--leader-rank`: a leader hands over to a fit voter of a lower rank.
     pub(crate) leader_rank: u32,
-    /// `--force-new-cluster-bump-amount`: the revisions that a forced cluster skips.
-    pub(crate) bump_amount: u64,
+    /// `--force-new-cluster-bump-amount`: the revisions that a forced cluster skips, instead of the default jump.
+    pub(crate) bump_amount: Option<u64>,
     /// `--self-repair`: a corrupt or diverged member rebuilds itself from its peers.
     pub(crate) self_repair: bool,
     /// `--watch-progress-on-read`: a read of a watched prefix causes a progress notification.
@@ -39,7 +39,7 @@ impl Default for Settings {
             detect_iops_limit: true,
             follower_commit: FollowerCommitPolicy::default(),
             leader_rank: 0,
-            bump_amount: 0,
+            bump_amount: None,
             self_repair: false,
             watch_progress_on_read: true,
             accepted_access: BTreeSet::new(),

@@ -115,8 +115,9 @@ fn parse_max_streams(value: &str) -> Result<u32, String> {
 const MAX_BUMP_AMOUNT: u64 = 10_u64.pow(15);
 
 fn parse_bump_amount(config: &mut Config, value: &str) -> Result<(), String> {
-    let amount = parse_number(value)?;
-    if amount > MAX_BUMP_AMOUNT {
+    let is_set = !value.is_empty();
+    let amount = is_set.then(|| parse_number(value)).transpose()?;
+    if amount > Some(MAX_BUMP_AMOUNT) {
         return Err(format!("must be at most {MAX_BUMP_AMOUNT}"));
     }
     config.settings_mut().bump_amount = amount;
@@ -321,7 +322,7 @@ const REEVE: &[Flag] = &[
     Flag::new("io", "auto", text!(io, str::parse), "Disk I/O backend: 'uring' (io_uring), 'threads' (a thread pool; 'epoll' is an alias), or 'auto' (io_uring if available, otherwise the thread pool)."),
     Flag::new("leader-rank", "0", number!(feature_gates.settings.leader_rank), "Preference for leadership; lower is preferred. A leader hands over to a voter of a lower rank that is up to date and has been healthy for 10 s. Set it on members that should lead only if no other can, such as a distant one."),
     Flag::new("self-repair", "false", Kind::Bool(|config, value| config.settings_mut().self_repair = value), "If this member's data is corrupt or diverged, rebuild it from the other members, as 'reeve rebuild' does. The old files are kept. A member repairs itself at most once an hour."),
-    Flag::new("force-new-cluster-bump-amount", "0", Kind::Number(parse_bump_amount), "When --force-new-cluster takes effect, raise the revision by this amount and mark all earlier revisions as compacted, so that none is reused. Use 1000000000; the maximum is 10^15."),
+    Flag::new("force-new-cluster-bump-amount", "", Kind::Number(parse_bump_amount), "When --force-new-cluster takes effect, raise the revision by exactly this amount, at most 10^15. 0 keeps the revision and the history. By default, the revision jumps past all that clients can have seen if other voters are removed."),
     Flag::new("import-etcd", "true", switch!(import_etcd), "If the data directory contains etcd's data, import it. If false, refuse to start on such a directory."),
     Flag::new("accept-wider-access", "", text!(feature_gates.settings.accepted_access, reeve_import::access::WiderAccess::parse_list), "Comma-separated cases in which to import etcd's data although Reeve then accepts requests that etcd refused: 'v2-auth', 'v2-keys', 'enable-v2', 'peer-san', 'pprof', 'tls-keys', 'grpc-gateway', 'http-urls' or 'allowed-names'."),
     Flag::new("trace-puts", "false", switch!(trace_puts), "Log the median and p99 latency of each stage of a put, every 500 puts or 10 s. Only puts that overlap with no other put are measured, so use a single client."),

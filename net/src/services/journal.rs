@@ -47,6 +47,7 @@ async fn current_header(handle: &SequencerHandle) -> Result<ResponseHeader, Stat
         let body = Body::ClusterVersion(ClusterVersion {
             version: CLUSTER_VERSION.as_bytes(),
             format: handle.published.agreed_format(),
+            jump_floor: 0,
         });
         let _ = handle
             .propose(Proposer::Member, &body, Priority::System)

@@ -179,7 +179,14 @@ fn a_restored_or_rewritten_store_is_about_as_large_as_the_original() {
         };
         let saved = etcdctl.request(&["snapshot".to_owned(), "save".to_owned(), file.clone()]);
         assert_eq!(saved.code, Some(0));
-        reeveutl(&["snapshot", "restore", &file, "--data-dir", &copy]);
+        reeveutl(&[
+            "snapshot",
+            "restore",
+            &file,
+            "--data-dir",
+            &copy,
+            "--bump-revision=0",
+        ]);
         let restored = Launch::under_test().data_dir(&copy).start();
         let restored = measure(restored.endpoint());
         // This builds the file in the same way as a member that receives a snapshot.

@@ -11,6 +11,7 @@ mod initial_cluster;
 mod interruption;
 mod member_flags;
 mod migrate;
+mod new_revision;
 mod options;
 mod output;
 mod point_in_time;

@@ -219,9 +219,10 @@ pub(crate) struct Restore {
     /// Ignored; accepted for compatibility with etcdutl.
     #[arg(long, default_value_t = 0)]
     pub(crate) initial_memory_map_size: u64,
-    /// Increase the revision by this amount, so that clients never see it decrease.
-    #[arg(long, default_value_t = 0)]
-    pub(crate) bump_revision: u64,
+    /// Increase the revision by exactly this amount; 0 keeps the revision and the history [default: jump past all revisions that
+    /// clients can have seen].
+    #[arg(long)]
+    pub(crate) bump_revision: Option<u64>,
     /// Mark all revisions up to the new one as compacted (required with --bump-revision).
     #[arg(long)]
     pub(crate) mark_compacted: bool,

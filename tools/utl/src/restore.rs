@@ -5,12 +5,14 @@ use crate::failure::Failure;
 use crate::initial_cluster::InitialCluster;
 use crate::interruption::RemovedOnSignal;
 use crate::member_files::disk;
+use crate::new_revision::NewRevision;
 use crate::new_store::NewStore;
 use crate::options::{Restore, single_argument};
 use crate::point_in_time;
 use crate::snapshot_file::SnapshotFile;
 use reeve_datadir::NewDirectory;
 use reeve_datadir::names::RESTORING;
+use reeve_engine::jump::JumpState;
 use reeve_import::contents::import_database;
 use reeve_import::etcd::EtcdMember;
 use reeve_import::{layout, lineage, restored_term};
@@ -32,20 +34,17 @@ struct Filled {
 /// The step that runs after the file's history has been imported.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PostImport<'a> {
-    /// Raises the revision by `bump`, and continues the file's lineage. After a bump, all earlier revisions count as compacted.
-    Restore { bump: i64, is_drill: bool },
+    /// Sets the revision, and continues the file's lineage.
+    Restore {
+        revision: NewRevision,
+        is_drill: bool,
+    },
     /// Replays the entries in this etcd member's WAL that are not yet in its database.
     ReplayWal(&'a EtcdMember),
 }
 
 pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
-    if (options.bump_revision > 0) != options.mark_compacted {
-        let what =
-            "--mark-compacted required if --bump-revision > 0; the two flags must be used together";
-        return Err(Failure::Arguments(what.to_owned()));
-    }
-    let bump = i64::try_from(options.bump_revision);
-    let bump = bump.map_err(|_| Failure::Arguments("--bump-revision is too large".to_owned()))?;
+    let revision = NewRevision::from_flags(options)?;
     let mut membership = options.membership.clone();
     if options.backup.drill {
         // A member that was restored without the flag then has another cluster ID, and cannot join the drill.
@@ -56,7 +55,7 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
     let data = options.data_dir.clone();
     let data = data.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", options.membership.name)));
     let (is_drill, wal) = (options.backup.drill, options.wal_dir.as_deref());
-    let post_import = PostImport::Restore { bump, is_drill };
+    let post_import = PostImport::Restore { revision, is_drill };
     let needs_conversion = point_in_time::needs_conversion(path, &options.backup)?;
     if let Some(output) = &options.backup.output_snapshot {
         return point_in_time::write_snapshot(path, &options.backup, output);
@@ -199,7 +198,7 @@ fn fill(
     let mut disk = disk()?;
     let mut store = NewStore::create(&mut disk, &directory.pages(), identity)?;
     let (bump, min_term) = match post_import {
-        PostImport::Restore { bump, .. } => (bump, restored_term()),
+        PostImport::Restore { revision, .. } => (revision.bump(), restored_term()),
         PostImport::ReplayWal(_) => (0, 0),
     };
     let mut imported = import_database(
@@ -209,7 +208,12 @@ fn fill(
         bump,
         &mut |_| {},
     )?;
-    if let PostImport::Restore { is_drill, .. } = post_import {
+    let mut outlook = "";
+    if let PostImport::Restore { revision, is_drill } = post_import {
+        if revision == NewRevision::Jumped {
+            store.change(|store| JumpState::Due.save(store))?;
+        }
+        outlook = revision.describe();
         let mut source = lineage::read(file)?;
         if source.is_drill && !is_drill {
             warn("the backup is of a drill, but without --drill the restored cluster is not one");
@@ -241,7 +245,7 @@ fn fill(
     let changes = reeve_cli::counted(imported.changes, "change");
     let contents = format!("revision {} with {changes}{replayed}", imported.revision);
     let report = format!(
-        "{added}restored {contents} to {}: member {:x} of cluster {:x}
+        "{added}{outlook}restored {contents} to {}: member {:x} of cluster {:x}
 ",
         directory.member().display(),
         identity.member_id,

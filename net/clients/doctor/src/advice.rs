@@ -123,7 +123,7 @@ impl Findings {
             );
             let advice = phrase!(
                 "restore-quorum",
-                "Restart members until there is a quorum. If they are lost permanently, see --force-new-cluster and --force-new-cluster-bump-amount."
+                "Restart members until there is a quorum. If they are lost permanently, see --force-new-cluster."
             );
             self.add(Severity::Problem, text, advice);
         } else if reachable < all && reachable == needed {

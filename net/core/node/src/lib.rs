@@ -65,7 +65,7 @@ pub use applied_entries::AppliedEntry;
 #[doc(hidden)]
 pub use apply_wait::ApplyWait;
 #[doc(hidden)]
-pub use node::{force_with_bump, reset_copied_checkpoints};
+pub use node::{force_with_jump, has_other_voters, reset_copied_checkpoints};
 
 /// Settings of a node. They should be the same on all members, except for the ID, seed and nonce.
 #[derive(Clone, Debug)]

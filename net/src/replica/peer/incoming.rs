@@ -183,7 +183,9 @@ async fn handshake(
         && hello.from.cluster == links.local.cluster
         && let Err(mismatch) = links.origin.check(hello.from.member, *origin)
     {
-        links.note_foreign(hello.from.member);
+        if mismatch.is_permanent() {
+            links.note_foreign(hello.from.member);
+        }
         links.log_rejection(mismatch.to_string());
         // The dialer finds the same conflict in this response.
         let (protocol, from) = (PROTOCOL_NEWEST, links.local.clone());

@@ -4,7 +4,7 @@ use super::activity::Activity;
 use super::inbox::{Inbox, PeerEvent};
 use super::incoming::Inbound;
 use super::no_inbound::NoInboundWarning;
-use super::origin::{ForeignPeers, OwnOrigin};
+use super::origin::{ForeignPeers, JUMP_PENDING, OwnOrigin, SENDER_NEVER_RAN};
 use super::outgoing::Outgoing;
 use crate::config::Url;
 use crate::runtime::reactor::{self, NameResolver, Requester, Signal};
@@ -222,9 +222,10 @@ impl Links {
         let started = members.filter(|member| !member.client_urls.is_empty());
         // Otherwise this member would make a restored one exit as removed.
         let removed = table.removed.iter().copied();
+        let flag = |flag, is_set| if is_set { flag } else { 0 };
         self.set_origin(
             node.origin(),
-            never_ran,
+            flag(SENDER_NEVER_RAN, never_ran) | flag(JUMP_PENDING, node.is_jump_pending()),
             started.map(|member| member.id).chain(removed),
         );
     }
@@ -232,10 +233,10 @@ impl Links {
     pub(super) fn set_origin(
         &self,
         origin: Option<LogOrigin>,
-        never_ran: bool,
+        flags: u64,
         started: impl Iterator<Item = MemberId> + Clone,
     ) {
-        if !self.origin.update(origin, never_ran, started) {
+        if !self.origin.update(origin, flags, started) {
             return;
         }
         let (peers, remotes) = (self.peers.borrow(), self.remotes.borrow());

@@ -23,10 +23,12 @@ pub(super) struct StatedOrigin {
 }
 
 /// The sender was restored, and has no entry beyond the restored data.
-const SENDER_NEVER_RAN: u64 = 1;
+pub(super) const SENDER_NEVER_RAN: u64 = 1;
 
 /// The recipient's member ID has started in the sender's log.
 const RECIPIENT_HAS_STARTED: u64 = 2;
+/// The sender's revision jump is pending, so it may send an entry that releases up to 0.7.0 cannot apply.
+pub(super) const JUMP_PENDING: u64 = 4;
 
 impl StatedOrigin {
     pub(super) fn to_bytes(self) -> Vec<u8> {
@@ -44,6 +46,14 @@ impl StatedOrigin {
     fn is_restored_after(self, other: Self) -> bool {
         self.flags & SENDER_NEVER_RAN != 0 && other.flags & RECIPIENT_HAS_STARTED != 0
     }
+
+    /// A peer that expects no jump could win the first election and omit it, or get an entry that it cannot apply. If its cluster
+    /// has started, the decision is made.
+    fn jumps_without(self, other: Self) -> bool {
+        self.flags & JUMP_PENDING != 0
+            && other.flags & JUMP_PENDING == 0
+            && !other.log.has_started()
+    }
 }
 
 /// What this member knows about its own log.
@@ -60,10 +70,9 @@ impl OwnOrigin {
     pub(super) fn update(
         &self,
         log: Option<LogOrigin>,
-        never_ran: bool,
+        flags: u64,
         started: impl Iterator<Item = MemberId> + Clone,
     ) -> bool {
-        let flags = if never_ran { SENDER_NEVER_RAN } else { 0 };
         let common = log.map(|log| StatedOrigin { log, flags });
         let mut known = self.started.borrow_mut();
         let has_changed =
@@ -118,6 +127,18 @@ pub(super) enum OriginMismatch {
         "origin mismatch: this member waits for the data that was migrated from etcd, and the peer was restored from a snapshot"
     )]
     NotMigrated,
+    #[error(
+        "only one of this member and the peer was restored with a revision jump and runs a release that supports it. They replicate \
+         once a majority of either kind has started. If there is none, use the same release and the same restore command on all members"
+    )]
+    JumpUndecided,
+}
+
+impl OriginMismatch {
+    /// Whether the peer is foreign, and not just early.
+    pub(super) fn is_permanent(&self) -> bool {
+        !matches!(self, OriginMismatch::JumpUndecided)
+    }
 }
 
 /// Fails if both origins are known and conflict.
@@ -134,6 +155,8 @@ fn check(own: Option<StatedOrigin>, peer: Option<StatedOrigin>) -> Result<(), Or
         Err(OriginMismatch::RestoredAgain("this member"))
     } else if peer.is_restored_after(own) {
         Err(OriginMismatch::RestoredAgain("the peer"))
+    } else if own.jumps_without(peer) || peer.jumps_without(own) {
+        Err(OriginMismatch::JumpUndecided)
     } else {
         Ok(())
     }
@@ -222,8 +245,9 @@ mod tests {
         let log = LogOrigin::from_bytes(&[1; 40]);
         let stated = |never_ran, started: &[MemberId], peer| {
             let own = OwnOrigin::default();
-            assert!(own.update(log, never_ran, started.iter().copied()));
-            assert!(!own.update(log, never_ran, started.iter().copied()));
+            let flags = if never_ran { SENDER_NEVER_RAN } else { 0 };
+            assert!(own.update(log, flags, started.iter().copied()));
+            assert!(!own.update(log, flags, started.iter().copied()));
             let bytes = encode(own.stated_to(peer));
             assert_eq!(LogOrigin::from_bytes(&bytes), log, "as 0.4.0 reads it");
             StatedOrigin::from_bytes(&bytes)
@@ -239,6 +263,30 @@ mod tests {
             assert_eq!(check(second, first).is_err(), is_foreign);
         }
         assert_eq!(StatedOrigin::from_bytes(&[1; 40]), stated(false, &[], 1));
+    }
+
+    #[test]
+    fn a_member_that_expects_no_jump_is_refused_until_either_side_has_started() {
+        let stated = |flags, start: u64| {
+            let words = [3, 7, start, 0, 0, flags].map(u64::to_le_bytes);
+            StatedOrigin::from_bytes(&words.concat())
+        };
+        for (one, other, is_refused) in [
+            (stated(JUMP_PENDING, 0), stated(0, 0), true),
+            (stated(JUMP_PENDING, 5), stated(0, 0), true),
+            (stated(JUMP_PENDING, 0), stated(JUMP_PENDING, 0), false),
+            (stated(JUMP_PENDING, 0), stated(0, 5), false),
+            (stated(0, 5), stated(0, 0), false),
+        ] {
+            for checked in [check(one, other), check(other, one)] {
+                let is_permanent = checked.err().map(|mismatch| mismatch.is_permanent());
+                assert_eq!(
+                    is_permanent,
+                    is_refused.then_some(false),
+                    "{one:?} {other:?}"
+                );
+            }
+        }
     }
 
     #[test]

@@ -435,7 +435,11 @@ impl Outgoing {
                 .put(self.lane, PeerEvent::Removed { by: self.peer });
             links.inbox.wake_sequencer();
         }
-        if let DialError::Foreign(_) | DialError::Refused(Refusal::WrongCluster { .. }) = error {
+        let is_foreign = match error {
+            DialError::Foreign(mismatch) => mismatch.is_permanent(),
+            error => matches!(error, DialError::Refused(Refusal::WrongCluster { .. })),
+        };
+        if is_foreign {
             links.note_foreign(self.peer);
         }
         let text = error.to_string();

@@ -260,14 +260,14 @@ fn no_message_passes_once_either_origin_conflicts() {
             let [one, two] = &members;
             members[1 - learner]
                 .links
-                .set_origin(origin(1), false, [].into_iter());
+                .set_origin(origin(1), 0, [].into_iter());
             one.links.set_peers(vec![two.address.clone()]);
             two.links.set_peers(vec![one.address.clone()]);
             let is_connected = || one.activity.active_since(2).is_some();
             until(is_connected).await;
             members[learner]
                 .links
-                .set_origin(origin(2), false, [].into_iter());
+                .set_origin(origin(2), 0, [].into_iter());
             send(one, heartbeat(1, 2));
             until(|| one.links.options.foreign.contains(2)).await;
             two.links.take_events(100, |event| {
@@ -275,7 +275,7 @@ fn no_message_passes_once_either_origin_conflicts() {
             });
             members[learner]
                 .links
-                .set_origin(origin(1), false, [].into_iter());
+                .set_origin(origin(1), 0, [].into_iter());
             until(is_connected).await;
             assert!(!one.links.options.foreign.contains(2));
             send(one, heartbeat(1, 2));

@@ -51,6 +51,7 @@ mod write_watch;
 pub(crate) use consensus::{ConsensusQuery, MemberProgress};
 pub(crate) use event_ring::{EventBatch, EventRing};
 pub(crate) use handle::{RequestSettings, SequencerHandle, ServerIdentity};
+pub(crate) use journal::system_time_ms;
 pub(crate) use member_log::report_own_removal;
 pub(crate) use oneshot::oneshot;
 pub(crate) use pager::{Lane, Pager};

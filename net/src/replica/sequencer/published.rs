@@ -61,6 +61,8 @@ pub(crate) struct Published {
     learner: AtomicBool,
     /// The cluster version is committed.
     version_settled: AtomicBool,
+    /// The revision jump after a restore is not complete, or the node has not run yet.
+    jump_pending: AtomicBool,
     /// The highest command format that every member can read.
     agreed_format: AtomicU64,
     /// The auth revision shifted left by one. The low bit is set if authentication is enabled.
@@ -101,6 +103,7 @@ pub(crate) struct NodeStatus {
     pub(crate) defragmenting: bool,
     pub(crate) learner: bool,
     pub(crate) version_settled: bool,
+    pub(crate) jump_pending: bool,
     pub(crate) agreed_format: u64,
     pub(crate) auth: AuthState,
     pub(crate) auth_outdated: bool,
@@ -125,6 +128,7 @@ impl NodeStatus {
             defragmenting: node.is_defragmenting(),
             learner: status.learner,
             version_settled: status.version_settled,
+            jump_pending: node.is_jump_pending(),
             agreed_format: node.agreed_format(),
             auth: status.auth,
             auth_outdated: node.is_auth_state_outdated(),
@@ -162,6 +166,7 @@ impl Published {
             defragmenting: AtomicBool::default(),
             learner: AtomicBool::default(),
             version_settled: AtomicBool::default(),
+            jump_pending: AtomicBool::new(true),
             agreed_format: AtomicU64::default(),
             auth: AtomicU64::default(),
             auth_outdated: AtomicBool::default(),
@@ -172,6 +177,10 @@ impl Published {
             journal: Journal::default(),
             failed: Mutex::default(),
         }
+    }
+
+    pub(crate) fn is_jump_pending(&self) -> bool {
+        self.jump_pending.load(Ordering::Acquire)
     }
 
     pub(crate) fn expects_new_leader(&self) -> bool {
@@ -209,6 +218,8 @@ impl Published {
         self.learner.store(status.learner, Ordering::Relaxed);
         self.version_settled
             .store(status.version_settled, Ordering::Relaxed);
+        self.jump_pending
+            .store(status.jump_pending, Ordering::Release);
         self.agreed_format
             .store(status.agreed_format, Ordering::Relaxed);
         let auth = status.auth.revision << 1 | u64::from(status.auth.enabled);

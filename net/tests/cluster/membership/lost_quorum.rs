@@ -30,7 +30,9 @@ fn a_lost_quorum_is_recovered() {
     let mut survivor = cluster.members.swap_remove(survivor);
     let lost = std::mem::take(&mut cluster.members);
     let launch = survivor.launch();
-    survivor = launch.clone().argument("--force-new-cluster").start();
+    // The check below reads the whole history.
+    let forced = launch.clone().argument("--force-new-cluster-bump-amount=0");
+    survivor = forced.argument("--force-new-cluster").start();
     assert_eq!(list(&survivor.endpoint()).len(), 1);
     survivor.terminate();
     // `--force-new-cluster` is meant for a single start, so restart without it.

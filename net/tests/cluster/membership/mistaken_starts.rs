@@ -226,33 +226,25 @@ fn the_revision_is_bumped_only_when_the_flag_takes_effect() {
     let revision_after = |launch: Launch| {
         let server = launch.start();
         let found = run(async { Client::connect(&server.endpoint()).await.get(b"key").await });
-        let revision = found
-            .expect("get failed")
-            .header
-            .expect("no header")
-            .revision;
-        (revision, server.stderr.clone())
+        let header = found.expect("get failed").header;
+        header.expect("no header").revision
     };
     let mut cluster = Plan::new(3).without_proxies().start();
     cluster.kill(0);
     assert_exits(forced(&cluster, 0).argument(BUMP), 1, "still have a quorum");
     let plain = cluster.members[0].launch();
-    assert_eq!(revision_after(plain.clone().argument(BUMP)).0, 1);
+    assert_eq!(revision_after(plain.clone().argument(BUMP)), 1);
 
     (1..3).for_each(|member| cluster.kill(member));
-    let (revision, log) = revision_after(forced(&cluster, 0));
-    let warns = |lines: &[String]| lines.concat().contains("reuses the revisions");
-    assert!(revision == 1 && log.wait(CHANGE_TIMEOUT, warns));
-    assert_eq!(
-        revision_after(forced(&cluster, 0).argument(BUMP)).0,
-        1,
-        "spent"
-    );
+    let unchanged = forced(&cluster, 0).argument("--force-new-cluster-bump-amount=0");
+    assert_eq!(revision_after(unchanged), 1);
+    let spent = forced(&cluster, 0).argument(BUMP);
+    assert_eq!(revision_after(spent), 1);
 
     // The member is alone by now.
     revision_after(plain.clone());
     for _ in 0..2 {
-        assert_eq!(revision_after(forced(&cluster, 0).argument(BUMP)).0, 1001);
+        assert_eq!(revision_after(forced(&cluster, 0).argument(BUMP)), 1001);
     }
     let too_large = "--force-new-cluster-bump-amount=1000000000000001";
     assert_exits(plain.argument(too_large), 2, "must be at most");

@@ -1,5 +1,6 @@
 //! Members replicate only with members whose data has the same origin.
 
+mod jump;
 mod random;
 mod runbooks;
 mod upgrade;
@@ -115,7 +116,7 @@ fn put(server: &Server, key: &str) {
     wait::until_ok(TIMEOUT, put);
 }
 
-/// The revision, keys, users and leases that a linearizable client sees.
+/// The keys with their revisions, the users and the leases that a linearizable client sees.
 fn contents(server: &Server) -> String {
     let read = || {
         run(async {
@@ -132,8 +133,7 @@ fn contents(server: &Server) -> String {
                 client.call(lease_methods::LEASE_LEASES, &leases).await?;
             let mut leases = Vec::from_iter(leases.leases.iter().map(|lease| lease.id));
             leases.sort_unstable();
-            let revision = keys.header.map(|header| header.revision);
-            Ok::<_, tonic::Status>(format!("{:?}", (revision, keys.kvs, users.users, leases)))
+            Ok::<_, tonic::Status>(format!("{:?}", (keys.kvs, users.users, leases)))
         })
     };
     wait::until_ok(TIMEOUT, read)

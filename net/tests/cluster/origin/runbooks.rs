@@ -283,7 +283,9 @@ fn wider_access_needs_consent_only_if_etcd_saved_the_snapshot() {
     let exit = reeve.clone().run_until_exit();
     assert!(exit.stderr.contains(consent), "{exit:?}");
     server = reeve.clone().argument(consent).start();
-    let saved = back_up(&operator, &server);
+    put(&server, "key");
+    operator.ctl(&server, "snapshot save backup");
+    let saved = contents(&server);
     operator.restore_with(&etcdutl, &mut server, "backup", SAME_TOKEN);
     assert_eq!(contents(&reeve.start()), saved);
 }

@@ -42,7 +42,9 @@ fn upgrade_and_roll_back(operator: &Operator, old: PathBuf) {
     // Next to 0.3.0, only the first member records the start of the restored log.
     replace(&mut cluster, 0, &new);
     await_ready(&mut cluster, &[0]);
-    operator.restore_all(&mut cluster, &[0, 1, 2], "backup", SAME_TOKEN);
+    // Release 0.3.0 states no origin, so it would get the entry of a revision jump, and stop.
+    let backup = "backup --bump-revision=0";
+    operator.restore_all(&mut cluster, &[0, 1, 2], backup, SAME_TOKEN);
     let upgrade = [(1, &new), (0, &old), (0, &new), (2, &new)];
     let rollback = [(1, &old), (2, &old), (0, &old)];
     for (member, program) in upgrade.into_iter().chain(rollback) {

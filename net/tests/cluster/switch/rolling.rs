@@ -493,10 +493,11 @@ fn the_last_member_of_a_lost_cluster_continues_with_force_new_cluster() {
 
     super::assert_exits(forced.clone(), "refused at an earlier start");
     std::fs::remove_file(forced.folder().join("member/reeve.forced")).expect("no marker");
-    let reeve = forced
-        .argument("--force-new-cluster-bump-amount=1000")
-        .start();
-    assert_eq!(ctl(&oracle, &reeve, "get a --rev=1002"), "a\n1\n");
+    let reeve = forced.start();
+    let found: serde_json::Value =
+        serde_json::from_str(&ctl(&oracle, &reeve, "get a -w json")).expect("no JSON");
+    assert_eq!(found["kvs"][0]["mod_revision"], 2);
+    assert!(found["header"]["revision"].as_i64() > Some(1_000_000_000));
     assert_eq!(ctl(&oracle, &reeve, "member list").lines().count(), 1);
 }
 

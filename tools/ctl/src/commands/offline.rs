@@ -38,9 +38,10 @@ pub(super) fn restore(options: &Restore) -> Failure {
     }
     command.args([
         format!("--skip-hash-check={}", options.skip_hash_check),
-        format!("--bump-revision={}", options.bump_revision),
         format!("--mark-compacted={}", options.mark_compacted),
     ]);
+    let amount = options.bump_revision;
+    command.args(amount.map(|amount| format!("--bump-revision={amount}")));
     command.args(options.drill.then_some("--drill"));
     run_quietly(command.arg("--").args(&options.files))
 }

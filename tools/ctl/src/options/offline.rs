@@ -26,9 +26,10 @@ pub(crate) struct Restore {
     /// Accept a file without an integrity hash, such as member/snap/db
     #[arg(long)]
     pub(crate) skip_hash_check: bool,
-    /// Increase the revision by this amount, so that clients never see it decrease
-    #[arg(long, default_value_t = 0)]
-    pub(crate) bump_revision: u64,
+    /// Increase the revision by exactly this amount; 0 keeps the revision and the history [default: jump past all revisions that
+    /// clients can have seen]
+    #[arg(long)]
+    pub(crate) bump_revision: Option<u64>,
     /// Mark all revisions up to the new one as compacted (required with --bump-revision)
     #[arg(long)]
     pub(crate) mark_compacted: bool,

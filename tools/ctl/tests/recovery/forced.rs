@@ -1,9 +1,9 @@
-//! The tools after `--force-new-cluster-bump-amount`, which leaves a gap of a billion revisions.
+//! The tools after a recovery that leaves a gap in the revisions.
 
 use crate::archive::archived_server;
-use crate::cluster::Store;
+use crate::cluster::{Store, launch};
 use crate::tools::{
-    Archive, assert_contains, directory, fails, has_programs, now, reevectl, succeeds,
+    Archive, Archiver, assert_contains, directory, fails, has_programs, now, reevectl, succeeds,
 };
 
 const AMOUNT: i64 = 1_000_000_000;
@@ -61,4 +61,50 @@ fn backups_history_and_undo_work_on_both_sides_of_a_bump() {
         history,
     ]));
     assert_eq!(store.contents(), ["app/key=good"]);
+}
+
+#[test]
+fn an_archive_restores_both_sides_of_the_jump_after_a_restore() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (server, store, archiver) = archived_server(&archive, &[]);
+    let (good, good_time) = (store.put("key", "good"), now());
+    let mut seen = store.put("key", "bad");
+    archive.wait_for(seen);
+    archiver.stop();
+    drop(server);
+
+    // The second recovery starts from the archive of the first.
+    let mut points = vec![(good, good_time, "key=good".to_owned())];
+    for round in ["first", "second"] {
+        let target = format!("--to-revision={}", points[points.len() - 1].0);
+        let launch = launch();
+        succeeds(archive.recovery_command(&launch, &[&target]));
+        let server = launch.start();
+        let archiver = Archiver::start([&server], &archive, &[]);
+        archiver.wait_for_output("Snapshot stored");
+
+        let store = Store::new(&server);
+        let revision = store.put("key", round);
+        assert!(revision > seen + 1, "{revision} after {seen}");
+        points.push((revision, now(), format!("key={round}")));
+        seen = store.put("key", "bad");
+        archive.wait_for(seen);
+        archiver.stop();
+    }
+
+    succeeds(archive.ctl(&["backup", "verify"], &[]));
+    for (revision, time, contents) in points {
+        for target in [
+            format!("--to-revision={revision}"),
+            format!("--to-time={time}"),
+        ] {
+            let (restored, _) = archive.restore(&[&target]);
+            assert_eq!(Store::new(&restored).contents(), [&*contents], "{target}");
+        }
+    }
+    archive.refusal(&[&format!("--to-revision={AMOUNT}")]);
 }

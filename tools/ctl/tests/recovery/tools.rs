@@ -172,7 +172,13 @@ impl Archive {
         paths
     }
 
+    /// A restore that keeps the revision and the history, so that they can be compared with the original's.
     pub fn restore_command(&self, launch: &Launch, args: &[&str]) -> Command {
+        self.recovery_command(launch, &[&["--bump-revision=0"], args].concat())
+    }
+
+    /// A restore with the defaults.
+    pub fn recovery_command(&self, launch: &Launch, args: &[&str]) -> Command {
         let membership = launch.cluster_config();
         let mut command = reeveutl(&["snapshot", "restore", &self.place]);
         command

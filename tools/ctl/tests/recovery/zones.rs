@@ -6,8 +6,6 @@ use crate::tools::{Archive, Archiver, assert_contains, has_programs, wait_until}
 const GUIDE: &str = include_str!("../../../../docs/operating/zones.md");
 const AUTHENTICATION: &str = include_str!("../../../../docs/operating/authentication.md");
 
-const BUMP: i64 = 1_000_000_000;
-
 impl Hosts {
     /// Runs `reevectl` against the member on a host.
     #[track_caller]
@@ -79,7 +77,7 @@ impl Hosts {
     fn assert_no_revision_is_reused(&mut self, survivor: usize, seen: i64) {
         assert_eq!(self.members(survivor), format!("m{survivor}"));
         let revision = self.put(survivor, "new");
-        assert!((BUMP..2 * BUMP).contains(&revision), "{revision}");
+        assert!(revision > seen + 1_000_000_000, "{revision}");
 
         let watch = format!("watch '' --prefix --rev={} 2>&1 || true", seen + 1);
         assert_contains(&self.ctl(survivor, &watch), &["has been compacted"]);

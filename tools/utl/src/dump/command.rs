@@ -71,6 +71,9 @@ pub(super) fn describe(line: Line, data: &[u8]) -> Line {
             .with("member", Field::Id(member.member.cast_signed()))
             .bytes("name", member.name),
         Body::ClusterVersion(version) => match LeaseCheckpoint::all_in(data).count() {
+            0 if version.jump_floor != 0 => {
+                word(line, "revision_jump").number("floor", version.jump_floor)
+            }
             0 => word(line, "cluster_version").bytes("version", version.version),
             leases => word(line, "lease_checkpoint").number("leases", leases),
         },

@@ -86,11 +86,11 @@ fn members_restore_from_one_snapshot_and_another_joins() {
     joined.wait();
     members.push(joined);
     let hashes = members.iter().map(|member| {
-        let hash = member.ctl("endpoint hashkv --rev=3001 -w json");
-        let hash = hash.split("\"hash\":").nth(1).unwrap().to_owned();
         let count = member.ctl("get key/ --prefix --count-only -w fields");
         assert!(count.ends_with("\"Count\" : 3000\n"), "{count}");
-        hash
+        // After that linearizable read, the member has the last write.
+        let hash = member.ctl("endpoint hashkv -w json");
+        hash.split("\"hash\":").nth(1).unwrap().to_owned()
     });
     let hashes: Vec<String> = hashes.collect();
     assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");

@@ -150,7 +150,7 @@ fn restore_and_migrate_preserve_etcds_state() {
         arguments.extend(more);
         reeveutl(&arguments)
     };
-    let restored = restore("restored", &[]);
+    let restored = restore("restored", &["--bump-revision=0"]);
     assert_eq!(restored.code, Some(0), "{}", restored.stderr);
     let rerun = restore("restored", &[]);
     assert!(rerun.stderr.contains("not empty"), "{}", rerun.stderr);

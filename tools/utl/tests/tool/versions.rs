@@ -63,6 +63,7 @@ fn files_of_earlier_etcds_are_read() {
             "restore",
             &text("snapshot"),
             &restored,
+            "--bump-revision=0",
         ]));
         let from = format!("--from={}", text("etcd"));
         let migrated = format!("--data-dir={}", text("migrated"));

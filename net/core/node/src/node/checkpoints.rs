@@ -218,10 +218,13 @@ impl Checkpoints {
 
     /// Starts the checkpoint of a clean shutdown, so that the next startup has nothing to replay. Returns whether it has started.
     pub(super) fn start_final(&mut self, storage: &mut Storage, now_ms: u64) -> bool {
+        storage.entries_since_checkpoint() > 0 && self.start_now(storage, now_ms)
+    }
+
+    /// Starts a checkpoint that the policy has not asked for. Returns whether it has started.
+    pub(super) fn start_now(&mut self, storage: &mut Storage, now_ms: u64) -> bool {
         self.is_timed = false;
-        !self.file.has_job()
-            && storage.entries_since_checkpoint() > 0
-            && self.start_checkpoint(storage, now_ms)
+        !self.file.has_job() && self.start_checkpoint(storage, now_ms)
     }
 
     /// Starts a checkpoint if the state is consistent. If it is not, as in the middle of a very large entry, spills the dirty pages

@@ -3,9 +3,9 @@
 //! The lost tail may have reset lease checkpoints, so all of them are reset. The resets are ordinary entries, which are written
 //! together with the removals of the other members. They are therefore durable before the flag is spent, and later members apply them.
 
+use super::forced_jump::{self, ForcedJump};
 use super::internal_commands::InternalCommands;
 use super::recovery::{load_leases, recover_log};
-use super::revision_bump::{self, Bump};
 use super::version::CLUSTER_VERSION;
 use crate::prefetch::with_pages;
 use crate::{NodeError, membership};
@@ -13,21 +13,22 @@ use bytes::Bytes;
 use reeve_engine::btree::Store;
 use reeve_engine::command::{LeaseCheckpoint, MAX_LEASE_CHECKPOINTS};
 use reeve_engine::disk::Disk;
+use reeve_engine::jump::Jump;
 use reeve_engine::lease::LessorOptions;
 use reeve_engine::members::MemberTable;
+use reeve_engine::mvcc::State;
 use reeve_engine::wal::{Entry as LogEntry, HardState, Record, Replay, Wal};
 use reeve_raft::{Entry, EntryKind, Recovered};
 use std::collections::BTreeSet;
 
 /// Durably removes all other members, like [`NodeOptions::force_new_cluster`](crate::NodeOptions::force_new_cluster), and makes
-/// [`Node::start`](super::Node::start) raise the revision by `amount`. Changes nothing if an interrupted start has done this
+/// [`Node::start`](super::Node::start) raise the revision. Changes nothing if an interrupted start has done this
 /// already, or if the log is empty. Blocks.
 ///
 /// # Errors
 /// [`NodeError`].
-#[doc(hidden)]
-pub fn force_with_bump(
-    amount: u64,
+pub fn force_with_jump(
+    jump: Jump,
     wal: &mut Wal,
     store: &Store,
     disk: &mut impl Disk,
@@ -39,7 +40,26 @@ pub fn force_with_bump(
     // These records form one group commit, so a crash leaves all of them or none. If the resets overflow it, the flag is still
     // unspent after a crash, and the next start appends the rest.
     force_new_cluster(&mut recovered, wal, store, disk)?;
-    revision_bump::record(amount, recovered.hard_state.term + 1, wal, disk)
+    forced_jump::record(jump, recovered.hard_state.term + 1, wal, disk)
+}
+
+/// Whether a forced cluster would remove other voters, which may have committed writes that this member lacks. Blocks.
+///
+/// # Errors
+/// [`NodeError`].
+pub fn has_other_voters(
+    wal: &mut Wal,
+    store: &Store,
+    disk: &mut impl Disk,
+) -> Result<bool, NodeError> {
+    let state = with_pages(store.space(), || State::load(store))?;
+    let table = with_pages(store.space(), || MemberTable::load(store))?;
+    let own_id = wal.identity().member_id;
+    let others = membership::last_known_others(own_id, table, state.applied_index, wal, disk)?;
+
+    // A store that was just imported from etcd lists the other voters as learners.
+    let is_new_import = wal.last_index() == state.digest.since;
+    Ok(others.iter().any(|member| !member.learner || is_new_import))
 }
 
 /// Durably resets the lease checkpoints of a member whose files may be a copy, unless it has peers. Blocks.
@@ -62,19 +82,19 @@ pub fn reset_copied_checkpoints(
     let last_index = wal.last_index();
     force_new_cluster(&mut recovered, wal, store, disk)?;
     if wal.last_index() > last_index {
-        revision_bump::flush(wal, disk)?;
+        forced_jump::flush(wal, disk)?;
     }
     Ok(())
 }
 
-/// The recovered log, unless it is empty or ends with a bump entry, which must stay the last one.
+/// The recovered log, unless it is empty or ends with a jump entry, which must stay the last one.
 fn extensible_log(
     wal: &mut Wal,
     store: &Store,
     disk: &mut impl Disk,
 ) -> Result<Option<Recovered>, NodeError> {
     let recovered = recover_log(wal, disk, store, 0)?;
-    let is_extensible = wal.last_index() > 0 && Bump::pending(wal, &recovered).is_none();
+    let is_extensible = wal.last_index() > 0 && ForcedJump::pending(wal, &recovered).is_none();
     Ok(is_extensible.then_some(recovered))
 }
 

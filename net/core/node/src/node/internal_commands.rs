@@ -24,6 +24,7 @@ impl InternalCommands {
         let version = ClusterVersion {
             version: version.as_bytes(),
             format: LEASE_CHECKPOINT_FORMAT,
+            jump_floor: 0,
         };
         self.encoder.encode_lease_checkpoints(&version, checkpoints)
     }

@@ -9,12 +9,16 @@ mod checkpoint_options;
 mod checkpoints;
 mod corruption_check;
 mod entry_size;
+mod forced_jump;
+#[cfg(test)]
+mod forced_jump_test;
 mod forcing;
 mod full_disk;
 mod held_appends;
 mod internal_commands;
 mod invariants;
 mod iops_limit;
+mod jump;
 mod leases;
 mod log_io;
 mod members;
@@ -24,9 +28,6 @@ mod reading;
 mod recovery;
 mod replication;
 mod retention;
-mod revision_bump;
-#[cfg(test)]
-mod revision_bump_test;
 mod settings;
 mod snapshots;
 mod status;
@@ -42,7 +43,7 @@ pub use auto_compaction::AutoCompaction;
 pub use checkpoint_options::CheckpointOptions;
 pub use entry_size::ProposalRefusal;
 #[doc(hidden)]
-pub use forcing::{force_with_bump, reset_copied_checkpoints};
+pub use forcing::{force_with_jump, has_other_voters, reset_copied_checkpoints};
 pub use leases::{LeaseRequest, LeaseResponse, TooManyLeaseRequests};
 #[doc(hidden)]
 pub use progress::{HandoverWait, Obstacle, Stall};
@@ -105,6 +106,8 @@ pub struct Node<D> {
     admission: Admission,
     time_marks: TimeMarks,
     version_proposals: VersionProposals,
+    /// The index of the last revision jump that a leader has sent.
+    received_jump: Option<u64>,
     auto_compaction: Option<CompactionSchedule>,
 
     // The state machine and its readers.
@@ -262,6 +265,7 @@ impl<D: Disk> Node<D> {
     /// `write_out` follows the tasks that rewrite the store, because it must see the pages that they have dirtied and the
     /// truncation that defragmentation has scheduled.
     fn run_background_work(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
+        self.complete_jump(now_ms, turn)?;
         self.checkpoint_leases(now_ms, turn);
         let (raft, marks, storage) = (&mut self.raft, &mut self.time_marks, &mut self.storage);
         turn.work_left |= self.leases.can_expire_more(raft.applied_index(), now_ms);

@@ -1,8 +1,8 @@
 //! Starts a node from its WAL and page file.
 
+use super::forced_jump::ForcedJump;
 use super::forcing::force_new_cluster;
 use super::log_io::consensus_entry;
-use super::revision_bump::Bump;
 use super::{
     Admission, Applying, Background, Checkpoints, CompactionSchedule, CorruptionChecks, DedupTable,
     Forwarding, Incoming, IopsLimit, Leases, LogIo, Node, Outgoing, PageFiles, Progress, Reads,
@@ -57,8 +57,8 @@ impl<D: Disk> Node<D> {
         } = opened;
         let kept_bytes = options.recovered_bytes;
         let mut recovered = recover_log(&mut wal, &mut disk, &store, kept_bytes)?;
-        if let Some(bump) = Bump::pending(&wal, &recovered) {
-            bump.complete(&options, &mut wal, &mut store, file, &mut disk)?;
+        if let Some(jump) = ForcedJump::pending(&wal, &recovered) {
+            jump.complete(&options, &mut wal, &mut store, file, &mut disk)?;
             recovered = recover_log(&mut wal, &mut disk, &store, kept_bytes)?;
         }
         let applier = with_pages(store.space(), || Applier::open(&store))?;
@@ -98,6 +98,7 @@ impl<D: Disk> Node<D> {
             admission: Admission::default(),
             time_marks: TimeMarks::new(storage.wal.largest_entry()),
             version_proposals: VersionProposals::new(has_left_cluster),
+            received_jump: None,
             auto_compaction: options.auto_compaction.map(CompactionSchedule::new),
             applying: Applying::new(state.revision),
             reads: Reads::default(),

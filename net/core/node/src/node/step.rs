@@ -97,6 +97,7 @@ impl<D: Disk> Node<D> {
         check_entry_sizes(&self.storage.wal, &message.body)
             .map_err(|source| StepRefusal::Size { from, source })?;
         self.progress.delivery.note_message(&self.raft, &message);
+        self.defer_entries_after_jump(&mut message);
         match &mut message.body {
             Body::Snapshot { .. } => return Err(StepRefusal::Snapshot { from }),
             Body::Propose { id, kind, data } => {

@@ -33,6 +33,11 @@ impl TimeMarks {
         }
     }
 
+    /// The wall clock, in milliseconds since the Unix epoch; 0 if the host has none.
+    pub(super) fn time_ms(&self) -> i64 {
+        self.next.time_ms
+    }
+
     pub(super) fn has_clock(&self) -> bool {
         self.next.time_ms != 0
     }

@@ -1,11 +1,14 @@
 //! The cluster version, which includes the command format that all members support. The leader raises the format once every member
-//! supports a higher one. The same command gives the cluster its identity, and carries a time mark if no other command does.
+//! supports a higher one. The same command gives the cluster its identity, makes the revision jump after a restore, and carries a
+//! time mark if no other command does.
 
 use super::internal_commands::InternalCommands;
+use super::jump;
 use super::time_marks::TimeMarks;
 use crate::NodeOptions;
 use crate::apply::Pipeline;
 use reeve_engine::command::{Body, ClusterVersion, IDENTITY_FORMAT};
+use reeve_engine::jump::floor_at;
 use reeve_engine::members::MemberTable;
 use reeve_engine::origin::START_HEADER;
 use reeve_raft::Raft;
@@ -58,22 +61,31 @@ impl VersionProposals {
             return;
         }
         let (term, applier) = (raft.term(), pipeline.applier());
+        // An earlier leader's jump or identity may be in the log until an entry of this term has been applied.
+        let is_current = marks.has_clock() && applier.state().applied_term == term;
+        let jumps = jump::is_due(pipeline);
+        if jumps && (!is_current || self.term == term) {
+            return;
+        }
+
         let raised = format_to_propose(pipeline.members(), options.format);
         let format = raised.unwrap_or_else(|| pipeline.agreed_format());
         let is_raised = raised.is_some() && (self.term != term || self.format < format);
         // The nonce is a random number that the host draws at every start.
         let (current, own) = (applier.identity(), options.request_nonce.max(1));
-        // An earlier leader's identity may be in the log until an entry of this term has been applied.
         let needs_identity = (current == 0 || (self.has_left_cluster && current != own))
             && format >= IDENTITY_FORMAT
             && self.identity_term != term
-            && marks.has_clock()
-            && applier.state().applied_term == term;
+            && is_current;
         if !(is_raised || needs_identity || marks.has_step()) {
             return;
         }
-        let version = CLUSTER_VERSION.as_bytes();
-        let body = Body::ClusterVersion(ClusterVersion { version, format });
+
+        let body = Body::ClusterVersion(ClusterVersion {
+            version: CLUSTER_VERSION.as_bytes(),
+            format,
+            jump_floor: if jumps { floor_at(marks.time_ms()) } else { 0 },
+        });
         let command = InternalCommands::default().encode_with(&START_HEADER, &body);
         let identity = if needs_identity { own } else { 0 };
         let proposed = marks.propose_with_identity(raft, command, identity);

@@ -2,7 +2,8 @@
 
 use super::Cluster;
 use reeve_engine::command::{Body, LEASE_CHECKPOINT_FORMAT, LeaseGrant, LeaseRevoke};
-use reeve_node::{LeaseRequest, LeaseResponse, force_with_bump, reset_copied_checkpoints};
+use reeve_engine::jump::Jump;
+use reeve_node::{LeaseRequest, LeaseResponse, force_with_jump, reset_copied_checkpoints};
 use reeve_raft::MemberId;
 
 const LEASE: i64 = 9;
@@ -255,7 +256,8 @@ fn a_forced_survivor_that_missed_a_reset_gives_the_full_ttl_however_early_it_cra
 fn a_bump_resets_the_checkpoints_even_if_the_next_start_has_no_flag() {
     for is_in_page_file in [false, true] {
         let mut cluster = cluster_with_lagging_survivor(is_in_page_file);
-        cluster.before_start = |wal, store, disk| force_with_bump(1000, wal, store, disk).unwrap();
+        cluster.before_start =
+            |wal, store, disk| force_with_jump(Jump::By(1000), wal, store, disk).unwrap();
         cluster.restart(3);
 
         // Later members get this store in a snapshot.

@@ -5,9 +5,13 @@ use super::{Switch, threaded_disk};
 use crate::contents::import_database;
 use crate::election::{Imported, Stage};
 use crate::failure::Failure;
+use crate::history::{Compactions, current_revision};
 use crate::member_files::PAGES;
 use crate::new_store::NewStore;
+use crate::snapshot_file::SnapshotFile;
 use crate::{files, lineage};
+use reeve_bbolt::schema::{self, RevisionKey};
+use reeve_engine::jump::JumpState;
 
 impl Switch {
     /// Whether etcd's files were restored from a snapshot, and no leader has added to them. False once the directory is fenced.
@@ -45,9 +49,30 @@ impl Switch {
         let mut inherited = lineage::read(&source.file)?;
         inherited.is_drill = false;
         lineage::inherit_from(&mut store, &source.file, inherited)?;
+        if !was_bumped_by_restore(&source.file)? {
+            store.change(|store| JumpState::Due.save(store))?;
+        }
         store.finish(members.applied())?;
         self.set_imported(Imported::Complete)?;
         self.advance(Stage::Seed)?;
         Ok(summary.revision)
     }
+}
+
+/// Whether `etcdutl` had `--bump-revision`. It then appends an empty record and schedules a compaction there, which no server has
+/// finished yet. A snapshot that Reeve took right after a jump can look the same, but records that revision.
+fn was_bumped_by_restore(file: &SnapshotFile) -> Result<bool, Failure> {
+    let (compactions, revision) = (Compactions::read(file)?, current_revision(file)?);
+    let saved_revision = file.meta_number(lineage::SNAPSHOT_REVISION)?.cast_signed();
+    if compactions.scheduled != revision || compactions.finished.max(saved_revision) >= revision {
+        return Ok(false);
+    }
+
+    let key = RevisionKey {
+        main: revision,
+        sub: 0,
+        is_tombstone: false,
+    };
+    let last_record = file.value(schema::KEY, &key.encode())?;
+    Ok(last_record.is_some_and(|record| record.is_empty()))
 }

@@ -7,10 +7,16 @@ use crate::lifecycle::bootstrap::force_new_cluster::{self, ForceError};
 use crate::lifecycle::bootstrap::initial_check::{self, CheckError};
 use crate::metrics::TimedDisk;
 use crate::replica::peer::http::PeerClient;
+use crate::replica::sequencer::system_time_ms;
 use crate::replica::storage::Storage;
-use reeve_engine::btree::OpenedStore;
+use reeve_engine::btree::{OpenedStore, Store};
+use reeve_engine::jump::{Jump, floor_at};
 use reeve_engine::mvcc::KvHash;
-use reeve_node::{MemberRecord, MemberTable, Node, force_with_bump, last_known_others};
+use reeve_engine::wal::Wal;
+use reeve_node::{
+    MemberRecord, MemberTable, Node, NodeError, force_with_jump, has_other_voters,
+    last_known_others,
+};
 use reeve_raft::LogPoint;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,32 +58,37 @@ impl Member {
         };
         let flag_is_set = self.config.force_new_cluster;
         let is_due = force_new_cluster::should_apply(flag_is_set, self.directory(), survey)?;
-        self.prepare_bump(is_due, storage)?;
+
+        if is_due && self.record_jump(&mut log.wal, &store.store, disk)? {
+            // Until the jump is complete, its entry keeps the next start from adding another. Afterwards, only this does.
+            markers::spend_flag(self.directory())?;
+        }
+        if !is_due && self.config.settings().bump_amount.is_some() {
+            crate::info!(
+                "--force-new-cluster-bump-amount is ignored, because this start does not force a new cluster"
+            );
+        }
         Ok(is_due)
     }
 
-    /// If the revision is to be raised, records the forcing and the bump in the WAL. The start of the node applies them.
-    fn prepare_bump(&self, is_forced: bool, storage: &mut Storage) -> Result<(), ForceError> {
-        let Storage { disk, log, store } = storage;
-        match (is_forced, self.config.settings().bump_amount) {
-            (false, 0) => {}
-            (false, _) => crate::info!(
-                "--force-new-cluster-bump-amount is ignored, because this start does not force a new cluster"
-            ),
-            (true, 0) => crate::warn!(
-                "--force-new-cluster without --force-new-cluster-bump-amount reuses the revisions of all writes that this member \
-                 has not received. Watchers can then miss events, Kubernetes can list objects that no longer exist, and fencing \
-                 tokens can repeat. To prevent that, start this member once without the flag, and then with both flags, before \
-                 you add members"
-            ),
-            (true, amount) => {
-                crate::info!("raising the revision, and marking all earlier ones as compacted", "bump-amount" => amount);
-                force_with_bump(amount, &mut log.wal, &store.store, disk)?;
-                // Until the bump is complete, its entry keeps the next start from adding another. Afterwards, only this does.
-                markers::spend_flag(self.directory())?;
+    /// If the revision of the forced cluster is to jump, records the forcing and the jump in the WAL, and returns true. The start of
+    /// the node applies them.
+    pub(super) fn record_jump(
+        &self,
+        wal: &mut Wal,
+        store: &Store,
+        disk: &mut TimedDisk,
+    ) -> Result<bool, NodeError> {
+        let jump = match self.config.settings().bump_amount {
+            None if has_other_voters(wal, store, disk)? => {
+                Jump::ToFloor(floor_at(system_time_ms()))
             }
-        }
-        Ok(())
+            None | Some(0) => return Ok(false),
+            Some(amount) => Jump::By(amount),
+        };
+        crate::info!("raising the revision, and marking all earlier ones as compacted");
+        force_with_jump(jump, wal, store, disk)?;
+        Ok(true)
     }
 
     /// The hash of the stored data, if the initial corruption check is enabled and this member has data.

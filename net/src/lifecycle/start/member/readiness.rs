@@ -106,13 +106,15 @@ impl Member {
     }
 
     /// Waits until a linearizable read succeeds, which means that this member has joined and there is a leader. Also returns if the
-    /// disk is too full to apply further entries; the member then serves the data that it has.
+    /// disk is too full to apply further entries; the member then serves the data that it has. In both cases, the revision of a
+    /// restored cluster must have jumped.
     async fn until_serving(&self, handle: &SequencerHandle) -> Result<(), SetupError> {
-        while handle.linearizable().await.is_err() {
+        loop {
+            let can_serve = handle.linearizable().await.is_ok() || self.published.waits_for_space();
             if let Some(error) = self.published.fatal_error() {
                 return Err(error.into());
             }
-            if self.published.waits_for_space() {
+            if can_serve && !self.published.is_jump_pending() {
                 break;
             }
             reactor::sleep(STOP_INTERVAL).await;

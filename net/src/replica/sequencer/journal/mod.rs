@@ -9,6 +9,7 @@ mod timeline;
 mod wall_clock;
 
 pub(super) use wall_clock::WallClock;
+pub(crate) use wall_clock::system_time_ms;
 
 use crate::metrics::TimedDisk;
 use entries::Entries;

@@ -7,7 +7,7 @@ use reeve_node::Node;
 use std::time::{Instant, SystemTime};
 
 /// The system clock, in milliseconds since the Unix epoch.
-pub(super) fn system_time_ms() -> i64 {
+pub(crate) fn system_time_ms() -> i64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     i64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
 }

@@ -2,7 +2,7 @@
 
 use super::storage::testing;
 use crate::{
-    MemberRecord, Node, NodeError, NodeOptions, SimulatedPageFiles, Turn, force_with_bump,
+    MemberRecord, Node, NodeError, NodeOptions, SimulatedPageFiles, Turn, force_with_jump,
     usable_checkpoints,
 };
 use bytes::Bytes;
@@ -10,13 +10,15 @@ use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::command::{Body, COMMAND_FORMAT, Encoder, Header, MemberAttributes, Put};
 use reeve_engine::disk::simulated::{FailNth, Fault};
 use reeve_engine::disk::{Disk as _, SimulatedDevice, SimulatedDisk};
+use reeve_engine::jump::Jump;
 use reeve_engine::lineage::Lineage;
 use reeve_engine::pages::{SimulatedSource, create_page_file};
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_raft::{ChangeKind, ConfigurationChange};
 use std::path::Path;
 
-const AMOUNT: i64 = 1_000_000_000;
+const FLOOR: i64 = 3_000_000_000_000;
+const JUMP: Jump = Jump::ToFloor(FLOOR as u64);
 const PUTS: u8 = 24;
 
 /// The revision after all puts.
@@ -72,7 +74,7 @@ impl Start {
             self.fault = Some((number, fault));
         }
         if self.forces {
-            force_with_bump(AMOUNT as u64, &mut log.wal, &opened.store, &mut disk)?;
+            force_with_jump(JUMP, &mut log.wal, &opened.store, &mut disk)?;
             self.forces = (self.fault).is_some_and(|(number, _)| number == device.operations());
         }
 
@@ -152,7 +154,7 @@ fn survivor(has_peer: bool) -> (SimulatedDevice, u64) {
 }
 
 fn assert_bumped_once(node: &Node<SimulatedDisk>, old_identity: u64, case: &str) {
-    let (state, bumped) = (node.state(), REVISION + AMOUNT);
+    let (state, bumped) = (node.state(), FLOOR);
     assert_eq!([state.revision, state.compacted], [bumped; 2], "{case}");
     assert_eq!(node.members().voters(), [1], "{case}");
     // Otherwise a new member would replay the log, and miss the bump.

@@ -1,14 +1,14 @@
-//! `--force-new-cluster-bump-amount`: a forced cluster skips the revisions that the lost members may have issued.
+//! The [revision jump](reeve_engine::jump) of a forced cluster.
 //!
-//! The bump is not a command, because members of earlier releases could not apply it. The forced member applies it alone, before
-//! Raft starts, and later members get the result in a snapshot. Each step is durable before the next one starts:
+//! The forced member needs no agreement, so it jumps before Raft starts. As after a restore, later members get the result in a
+//! snapshot. Each step is durable before the next one starts:
 //!
-//! 1. Append the *bump entry* to the WAL, together with the removals of the other members. It is a committed empty entry whose
-//!    data are the member ID and the amount (8 bytes little-endian each).
-//! 2. Apply all entries, and write a checkpoint at the bump entry. A store has been bumped exactly if it has applied that entry.
-//! 3. Discard the log, so that no member can replay it without the bump.
+//! 1. Append the *jump entry* to the WAL, together with the removals of the other members. It is a committed empty entry whose
+//!    data are the member ID and the amount, or the member ID, 0 and the floor (8 bytes little-endian each).
+//! 2. Apply all entries, and write a checkpoint at the jump entry. A store has jumped exactly if it has applied that entry.
+//! 3. Discard the log, so that no member can replay it without the jump.
 //!
-//! Every start whose log ends with a bump entry continues with step 2, whatever its flags.
+//! Every start whose log ends with a jump entry continues with step 2, whatever its flags.
 
 use super::log_io::consensus_entry;
 use super::members;
@@ -18,6 +18,7 @@ use bytes::Bytes;
 use reeve_engine::apply::{Applied, Applier, ApplyTask};
 use reeve_engine::btree::Store;
 use reeve_engine::disk::{Disk, DiskError, FileHandle, Operation};
+use reeve_engine::jump::Jump;
 use reeve_engine::members::MemberTable;
 use reeve_engine::mvcc::{Budget, Events, ResponseMode, Step};
 use reeve_engine::pages::{Outcome, PageAccessError, WritePlan, blocking};
@@ -27,19 +28,23 @@ use reeve_raft::{ConfigurationChange, ConfigurationState, Entry, EntryKind, LogP
 /// Records that are applied between two checks of the dirty-page limit.
 const RECORDS_PER_STEP: u32 = 4096;
 
-/// Appends the bump entry in `term`, and waits until the WAL is durable.
+/// Appends the jump entry in `term`, and waits until the WAL is durable.
 pub(super) fn record(
-    amount: u64,
+    jump: Jump,
     term: u64,
     wal: &mut Wal,
     disk: &mut impl Disk,
 ) -> Result<(), NodeError> {
     let (own_id, index) = (wal.identity().member_id, wal.last_index() + 1);
+    let words = match jump {
+        Jump::By(amount) => vec![own_id, amount],
+        Jump::ToFloor(floor) => vec![own_id, 0, floor],
+    };
     wal.append(Record::Entry(LogEntry {
         index,
         term,
         kind: EntryKind::Empty.to_byte(),
-        data: [own_id, amount].map(u64::to_le_bytes).concat().into(),
+        data: words.into_iter().flat_map(u64::to_le_bytes).collect(),
     }))?;
     wal.append(Record::HardState(HardState {
         term,
@@ -66,26 +71,28 @@ pub(super) fn flush(wal: &mut Wal, disk: &mut impl Disk) -> Result<(), NodeError
     Ok(())
 }
 
-/// A bump whose entry is still in the log.
+/// A jump whose entry is still in the log.
 #[derive(Debug)]
-pub(super) struct Bump {
+pub(super) struct ForcedJump {
     point: LogPoint,
-    amount: u64,
+    jump: Jump,
     /// The configuration at the store's applied index.
     configuration: ConfigurationState,
 }
 
-impl Bump {
-    /// The bump with which this member's log ends, if any.
+impl ForcedJump {
+    /// The jump with which this member's log ends, if any.
     pub(super) fn pending(wal: &Wal, recovered: &Recovered) -> Option<Self> {
         let last = recovered.entries.last()?;
-        let ([member, amount], []) = last.data.as_chunks::<8>() else {
-            return None;
+        let (member, jump) = match last.data.as_chunks::<8>() {
+            ([member, amount], []) => (member, Jump::By(u64::from_le_bytes(*amount))),
+            ([member, _, floor], []) => (member, Jump::ToFloor(u64::from_le_bytes(*floor))),
+            _ => return None,
         };
         let is_own = u64::from_le_bytes(*member) == wal.identity().member_id;
-        (last.kind == EntryKind::Empty && is_own).then(|| Bump {
+        (last.kind == EntryKind::Empty && is_own).then(|| ForcedJump {
             point: last.point(),
-            amount: u64::from_le_bytes(*amount),
+            jump,
             configuration: recovered.configuration.clone(),
         })
     }
@@ -109,7 +116,7 @@ impl Bump {
         let point = self.point;
         self.apply_log(wal, &mut offline)?;
 
-        // Both meta pages must have the bump, because the older one needs the log.
+        // Both meta pages must have the jump, because the older one needs the log.
         for _ in 0..2 {
             offline.write_out(Some(point))?;
         }
@@ -144,7 +151,7 @@ impl Bump {
                     }
                     EntryKind::Empty if entry.index == self.point.index => {
                         let identity = offline.options.request_nonce.max(1);
-                        offline.run(|store| applier.bump_revision(store, self.amount, identity))?;
+                        offline.run(|store| applier.jump(store, self.jump, identity))?;
                     }
                     EntryKind::Empty => {}
                 }

@@ -1,0 +1,247 @@
+//! No revision that a client has seen is issued again, after a restore or `--force-new-cluster`.
+
+use std::path::Path;
+
+use super::{Operator, SAME_TOKEN, TIMEOUT, await_ready, contents, put};
+use crate::bad_input::assert_logs;
+use crate::members::{Cluster, Plan};
+use reeve_testing::grpc::Client;
+use reeve_testing::programs::{self, Oracle};
+use reeve_testing::server::{Launch, Server};
+use reeve_testing::{run, scheduler, wait};
+
+/// Release 0.7.0, which cannot apply a jump.
+const RELEASED: &str = "released/cf40ecef/reeve";
+
+fn revision(server: &Server) -> i64 {
+    let get = || run(async { Client::connect(&server.endpoint()).await.get(b"key").await });
+    let header = wait::until_ok(TIMEOUT, get).header;
+    header.expect("no header").revision
+}
+
+/// Writes a key, and returns the revision that a client has then seen.
+fn write(server: &Server, key: &str) -> i64 {
+    put(server, key);
+    revision(server)
+}
+
+/// Asserts that the member is past `seen`, and tells a watcher that has seen it to read its keys again.
+fn assert_jumped(operator: &Operator, server: &Server, seen: i64) {
+    let current = revision(server);
+    assert!(
+        (seen + 1..10_i64.pow(14)).contains(&current),
+        "{seen}, {current}"
+    );
+    let watched = operator.try_ctl(server, &format!("watch lost --rev={}", seen + 1));
+    assert!(watched.stderr.contains("has been compacted"), "{watched:?}");
+}
+
+/// Asserts that a write through each member gives all of them the same revision, contents and hash.
+fn assert_agree(operator: &Operator, cluster: &Cluster) {
+    for server in &cluster.members {
+        put(server, "agreed");
+    }
+    let state = |server| {
+        let (revision, hash) = (revision(server), operator.ctl(server, "endpoint hashkv"));
+        let hash = hash.split_once(", ").expect("no hash").1.to_owned();
+        (revision, contents(server), hash)
+    };
+    for server in &cluster.members[1..] {
+        assert_eq!(state(server), state(&cluster.members[0]));
+    }
+    assert_eq!(operator.ctl(&cluster.members[0], "alarm list"), "");
+}
+
+fn spawn_as(cluster: &mut Cluster, member: usize, program: &Path) {
+    let server = &mut cluster.members[member];
+    server.kill();
+    *server = server.launch().with_program(program).spawn();
+}
+
+/// A cluster whose members are restored but not started, and a revision that it has lost.
+fn restored_cluster(operator: &Operator) -> (Cluster, i64) {
+    let plan = Plan::new(3).without_proxies();
+    let mut cluster = plan.start_with(|_, launch| launch.argument("--corrupt-check-time=100ms"));
+    put(&cluster.members[0], "kept");
+    operator.ctl(&cluster.members[0], "snapshot save backup");
+    let seen = write(&cluster.members[0], "lost");
+    for server in &mut cluster.members {
+        operator.restore(server, "backup", SAME_TOKEN);
+    }
+    (cluster, seen)
+}
+
+#[test]
+fn every_restore_passes_the_revisions_of_all_earlier_ones() {
+    let _permit = scheduler::shared();
+    let (Some(operator), Some(oracle)) =
+        (Operator::new("jump::again"), Oracle::find("jump::again"))
+    else {
+        return;
+    };
+    let mut server = Launch::under_test().start();
+    put(&server, "kept");
+    operator.ctl(&server, "snapshot save old");
+    let saved = contents(&server);
+
+    let (reeveutl, etcdutl) = (&operator.reeveutl, &oracle.etcdutl());
+    for (tool, snapshot) in [
+        (reeveutl, "old"),
+        (reeveutl, "old"),
+        (reeveutl, "jumped"),
+        (etcdutl, "jumped"),
+        (etcdutl, "old"),
+        (&operator.reevectl, "old"),
+    ] {
+        let seen = write(&server, "lost");
+        operator.restore_with(tool, &mut server, snapshot, SAME_TOKEN);
+        server.restart();
+        assert_jumped(&operator, &server, seen);
+        assert_eq!(contents(&server), saved);
+        operator.ctl(&server, "snapshot save jumped");
+    }
+
+    let jumped = revision(&server);
+    server.kill();
+    server.restart();
+    assert_eq!(revision(&server), jumped);
+}
+
+#[test]
+fn an_explicit_amount_is_exact_and_a_drill_keeps_its_history() {
+    let _permit = scheduler::shared();
+    let (Some(operator), Some(oracle)) =
+        (Operator::new("jump::exact"), Oracle::find("jump::exact"))
+    else {
+        return;
+    };
+    let mut server = Launch::under_test().start();
+    operator.ctl(&server, "put key old");
+    operator.ctl(&server, "put key new");
+    operator.ctl(&server, "snapshot save backup");
+
+    for tool in [&operator.reeveutl, &oracle.etcdutl()] {
+        let flags = "backup --bump-revision=1000 --mark-compacted";
+        operator.restore_with(tool, &mut server, flags, SAME_TOKEN);
+        server.restart();
+        assert_eq!(revision(&server), 1003);
+    }
+    for flags in ["backup --bump-revision=0", "backup --drill"] {
+        operator.restore_with(&operator.reevectl, &mut server, flags, SAME_TOKEN);
+        server.restart();
+        assert_eq!(revision(&server), 3);
+        assert_eq!(operator.ctl(&server, "get key --rev=2"), "key\nold\n");
+    }
+
+    let restore = |flags| operator.run(&operator.reeveutl, flags).stdout;
+    let printed = restore("snapshot restore backup --data-dir=default");
+    assert!(printed.contains("use --bump-revision=0"), "{printed}");
+    let printed = restore("snapshot restore backup --data-dir=kept --bump-revision=0");
+    assert!(printed.contains("does not jump"), "{printed}");
+}
+
+#[test]
+fn two_restored_members_jump_and_the_third_follows() {
+    let _permit = scheduler::shared();
+    let Some(operator) = Operator::new("jump::late") else {
+        return;
+    };
+    let (mut cluster, seen) = restored_cluster(&operator);
+    (0..2).for_each(|member| cluster.respawn(member));
+    await_ready(&mut cluster, &[0, 1]);
+    assert_jumped(&operator, &cluster.members[1], seen);
+
+    cluster.restart(2);
+    assert_jumped(&operator, &cluster.members[2], seen);
+    assert_agree(&operator, &cluster);
+}
+
+#[test]
+fn a_member_of_the_previous_release_cannot_prevent_the_jump() {
+    let _permit = scheduler::shared();
+    let (Some(operator), Some(old)) = (Operator::new("jump::mixed"), programs::fetched(RELEASED))
+    else {
+        return;
+    };
+    let (mut cluster, seen) = restored_cluster(&operator);
+    spawn_as(&mut cluster, 0, &old);
+    cluster.respawn(1);
+    assert_logs(&cluster.members[1], &["restored with a revision jump"]);
+
+    cluster.respawn(2);
+    await_ready(&mut cluster, &[0, 1, 2]);
+    assert_jumped(&operator, &cluster.members[0], seen);
+    assert_agree(&operator, &cluster);
+}
+
+#[test]
+fn a_majority_of_the_previous_release_starts_without_a_jump() {
+    let _permit = scheduler::shared();
+    let (Some(operator), Some(old)) = (Operator::new("jump::old"), programs::fetched(RELEASED))
+    else {
+        return;
+    };
+    let (mut cluster, _) = restored_cluster(&operator);
+    cluster.respawn(0);
+    (1..3).for_each(|member| spawn_as(&mut cluster, member, &old));
+    await_ready(&mut cluster, &[0, 1, 2]);
+
+    cluster.make_leader(0);
+    assert_agree(&operator, &cluster);
+    assert!(revision(&cluster.members[0]) < 100);
+}
+
+#[test]
+fn the_previous_release_continues_after_a_jump_and_a_crash() {
+    let _permit = scheduler::shared();
+    let (Some(operator), Some(old)) = (Operator::new("jump::back"), programs::fetched(RELEASED))
+    else {
+        return;
+    };
+    let (mut cluster, seen) = restored_cluster(&operator);
+    (0..2).for_each(|member| cluster.respawn(member));
+    await_ready(&mut cluster, &[0, 1]);
+
+    (0..2).for_each(|member| cluster.kill(member));
+    (0..3).for_each(|member| spawn_as(&mut cluster, member, &old));
+    await_ready(&mut cluster, &[0, 1, 2]);
+    assert_jumped(&operator, &cluster.members[2], seen);
+    assert_agree(&operator, &cluster);
+}
+
+#[test]
+fn every_forced_survivor_passes_the_lost_revisions_and_a_single_member_keeps_its_own() {
+    let _permit = scheduler::shared();
+    let Some(operator) = Operator::new("jump::forced") else {
+        return;
+    };
+    let mut cluster = Plan::new(3).without_proxies().start();
+    put(&cluster.members[0], "kept");
+    let saved = contents(&cluster.members[0]);
+    cluster.await_caught_up();
+    cluster.kill(0);
+    let mut seen = write(&cluster.members[1], "lost");
+    (1..3).for_each(|member| cluster.kill(member));
+    let launches = Vec::from_iter(cluster.members.iter().map(Server::launch));
+    let force = |member: usize| launches[member].clone().argument("--force-new-cluster");
+
+    // Each survivor has missed the jump of the one before.
+    for member in 0..2 {
+        let mut survivor = force(member).start();
+        assert_jumped(&operator, &survivor, seen);
+        assert_eq!(contents(&survivor) == saved, member == 0);
+        seen = write(&survivor, "lost");
+        survivor.kill();
+    }
+
+    // k3s resets a single member with this flag. A start without it makes the flag effective again.
+    launches[1].clone().start().kill();
+    let mut single = force(1).start();
+    assert_logs(&single, &["removing all other members"]);
+    assert_eq!(revision(&single), seen);
+    operator.ctl(&single, &format!("get lost --rev={}", seen - 1));
+    single.kill();
+
+    let kept = force(2).argument("--force-new-cluster-bump-amount=0");
+    assert_eq!(operator.ctl(&kept.start(), "get kept --rev=2"), "kept\nv\n");
+}
