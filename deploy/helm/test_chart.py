@@ -394,7 +394,7 @@ def recover(cluster: Cluster) -> None:
     cluster.uids.clear()
     force_with_late_survivor(cluster)
     wait_until("the old members have rejoined", lambda: len(cluster.voters()) == 3)
-    assert json.loads(cluster.ctl("get key --write-out=json"))["header"]["revision"] // 10**9 == 1, "the revision is bumped once"
+    assert json.loads(cluster.ctl("get key --write-out=json"))["header"]["revision"] > 10**12, "the revision has not jumped"
     assert all((cluster.root / f"db-{pod}/data/member.removed").is_dir() for pod in (0, 2))
     for what, objects in (("while the value is set", cluster.objects), ("without the value", render(3, upgrade=True))):
         lose_volumes(cluster, [])
@@ -423,13 +423,14 @@ def recover(cluster: Cluster) -> None:
     [backup] = (cluster.root / "backups").glob("backup-*.db")
     restore = f",bootstrap=true,restore.existingClaim=backups,restore.file={backup.name}"
     cluster.objects = render(1, upgrade=True, values=restore)
-    cluster_ids = set()
+    headers = []
     for _ in range(2):
         lose_volumes(cluster, [0])
         cluster.start(0)
         wait_until("the backup is restored", lambda: cluster.ctl("get key --print-value-only") == "precious\n")
-        cluster_ids.add(json.loads(cluster.ctl("get key --write-out=json"))["header"]["cluster_id"])
-    assert len(cluster_ids) == 2, "two restores have the same cluster ID"
+        headers.append(json.loads(cluster.ctl("get key --write-out=json"))["header"])
+    assert headers[0]["cluster_id"] != headers[1]["cluster_id"], "two restores have the same cluster ID"
+    assert 10**12 < headers[0]["revision"] < headers[1]["revision"], "a restore reuses revisions"
     cluster.scale(2)
 
 
@@ -470,7 +471,7 @@ def check_values() -> None:
     # null removes the default, as --reuse-values does in an upgrade from a chart without the value.
     for values in ("", ",minReadySeconds=null"):
         assert render(3, upgrade=True, values=values)["StatefulSet"]["spec"]["minReadySeconds"] > 30
-    for values, amount in (("=null,leaderRanks=null", "1000000000"), ("=0", "0"), ("=30000000000", "30000000000")):
+    for values, amount in (("=null,leaderRanks=null", ""), ("=1000000000", ""), ("=0", "0"), ("=30000000000", "30000000000")):
         objects = render(3, upgrade=True, values=f",forceNewCluster=db-1,forceNewClusterBumpAmount{values}")
         assert objects["ConfigMap"]["data"]["FORCE_BUMP_AMOUNT"] == amount
     values = ",tls.enabled=false,tls.issuerRef=null,env.ETCD_SELF_REPAIR=false"

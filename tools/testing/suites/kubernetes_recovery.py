@@ -1,23 +1,26 @@
 #!/usr/bin/env python3
-"""Recover from a lost quorum under a running kube-apiserver, from a survivor that lagged.
+"""Lose writes under a running kube-apiserver, and recover with the plain commands of the manual.
 
-The survivor misses 50 ConfigMaps. After the procedure of docs/operating/recovery.md, 10 others are
-created. The test fails unless kube-apiserver then lists exactly the objects that exist, also from
-its cache, and tells a watcher that resumes from before the loss to list again. It fails with
---bump-amount=0, which shows the harm of a recovery without a bump.
+The cluster is restored twice from one snapshot, and then forced from a survivor that lagged. Each
+recovery loses 50 ConfigMaps, and 10 others are created afterwards. The test fails unless
+kube-apiserver then lists exactly the objects that exist, also from its cache, and tells a watcher
+that resumes from before the loss to list again. It fails with --no-jump, which shows the harm of
+revisions that are issued again.
 
 Needs ip, openssl, unshare and kube-apiserver:
 
     micromamba create -y -p target/kubernetes -c conda-forge kubernetes-server=1.34.3
 
 REEVE_BIN (default: target/release/reeve) and KUBERNETES_BIN_DIR (target/kubernetes/bin) override
-the locations. Data goes to TMPDIR, logs to target/suites.
+the locations; reevectl and reeveutl must be next to the server. Data goes to TMPDIR, logs
+to target/suites.
 """
 
 import argparse
 import contextlib
 import functools
 import json
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -41,25 +44,41 @@ class Cluster:
         self.directory = directory
         self.cleanup = cleanup
         self.members: dict[int, subprocess.Popen[bytes]] = {}
+        self.starts = 0
+
+    def membership(self, member: int) -> list[str]:
+        """The flags that the server and a restore share."""
+        return [
+            f"--name=m{member}",
+            f"--data-dir={self.directory}/m{member}",
+            f"--initial-advertise-peer-urls={url(member, 2380)}",
+            "--initial-cluster=" + ",".join(f"m{each}={url(each, 2380)}" for each in MEMBERS),
+        ]
 
     def start(self, member: int, *flags: str) -> None:
         command = [
             str(REEVE),
-            f"--name=m{member}",
-            f"--data-dir={self.directory}/m{member}",
+            *self.membership(member),
             f"--listen-client-urls={url(member, 2379)}",
             f"--advertise-client-urls={url(member, 2379)}",
             f"--listen-peer-urls={url(member, 2380)}",
-            f"--initial-advertise-peer-urls={url(member, 2380)}",
-            "--initial-cluster=" + ",".join(f"m{each}={url(each, 2380)}" for each in MEMBERS),
             *flags,
         ]
-        log = f"recovery-m{member}{'-forced' if flags else ''}.log"
+        self.starts += 1
+        log = f"recovery-{self.starts}-m{member}.log"
         self.members[member] = self.cleanup.enter_context(process(command, log))
 
     def kill(self, member: int) -> None:
         self.members[member].kill()
         self.members[member].wait()
+
+    def restore(self, snapshot: Path, flags: list[str]) -> None:
+        for member in MEMBERS:
+            self.kill(member)
+        for member in MEMBERS:
+            shutil.rmtree(self.directory / f"m{member}")
+            run(REEVE.with_name("reeveutl"), "snapshot", "restore", snapshot, *self.membership(member), *flags)
+            self.start(member)
 
     def wait_until_current(self, member: int) -> None:
         """The probe is a linearizable read."""
@@ -85,37 +104,57 @@ def check_lists(kubernetes: ControlPlane, expected: set[str]) -> None:
         require(listed == expected, f"list{query}: {len(listed - expected)} lost objects, {len(expected - listed)} missing")
 
 
-def test(amount: int, cluster: Cluster) -> None:
+def lose(kubernetes: ControlPlane, recovery: str, existing: set[str]) -> str:
+    """Create the objects that a recovery will lose. Return the revision that a client has seen."""
+    check_lists(kubernetes, existing | create(kubernetes, f"lost-{recovery}", 50))
+    return str(kubernetes.request("GET", CONFIG_MAPS)["metadata"]["resourceVersion"])
+
+
+def check_recovery(kubernetes: ControlPlane, recovery: str, kept: set[str], seen: str) -> set[str]:
+    """Return the objects that exist afterwards."""
+    expected = kept | create(kubernetes, f"new-{recovery}", 10)
+    retry(lambda: check_lists(kubernetes, expected))
+
+    _, events = kubernetes.send("GET", f"{CONFIG_MAPS}?watch=true&resourceVersion={seen}&timeoutSeconds=10")
+    first = json.loads(events.splitlines()[0]) if events else {}
+    require(first.get("object", {}).get("code") == 410, f"{recovery}: a resuming watcher got {events[:300]!r}")
+    print(f"{recovery}: no lost object is listed", flush=True)
+    return expected
+
+
+def test(jumps: bool, cluster: Cluster) -> None:
     for member in MEMBERS:
         cluster.start(member)
     # The flag adds to the endpoint of member 1.
     servers = [f"--etcd-servers={url(2, 2379)},{url(3, 2379)}"]
     kubernetes = ControlPlane(cluster.directory, cluster.cleanup, servers)
-    kept = create(kubernetes, "kept", 5)
+    existing = kept = create(kubernetes, "kept", 5)
+
+    snapshot = cluster.directory / "backup.db"
+    cluster.wait_until_current(1)
+    run(REEVE.with_name("reevectl"), f"--endpoints={url(1, 2379)}", "snapshot", "save", snapshot)
+    for recovery in ("first-restore", "second-restore"):
+        seen = lose(kubernetes, recovery, existing)
+        cluster.restore(snapshot, [] if jumps else ["--bump-revision=0"])
+        existing = check_recovery(kubernetes, recovery, kept, seen)
 
     cluster.wait_until_current(SURVIVOR)
     cluster.kill(SURVIVOR)
-    check_lists(kubernetes, kept | create(kubernetes, "lost", 50))
-    seen = kubernetes.request("GET", CONFIG_MAPS)["metadata"]["resourceVersion"]
+    seen = lose(kubernetes, "forced", existing)
     cluster.kill(1)
     cluster.kill(2)
 
-    cluster.start(SURVIVOR, "--force-new-cluster", f"--force-new-cluster-bump-amount={amount}")
+    cluster.start(SURVIVOR, "--force-new-cluster", *([] if jumps else ["--force-new-cluster-bump-amount=0"]))
     cluster.wait_until_current(SURVIVOR)
     cluster.members[SURVIVOR].terminate()
     cluster.members[SURVIVOR].wait()
     cluster.start(SURVIVOR)
-
-    expected = kept | create(kubernetes, "new", 10)
-    retry(lambda: check_lists(kubernetes, expected))
-    _, events = kubernetes.send("GET", f"{CONFIG_MAPS}?watch=true&resourceVersion={seen}&timeoutSeconds=10")
-    first = json.loads(events.splitlines()[0]) if events else {}
-    require(first.get("object", {}).get("code") == 410, f"a resuming watcher got {events[:300]!r}")
+    check_recovery(kubernetes, "forced", existing, seen)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--bump-amount", type=int, default=1_000_000_000, help="the amount of the recovery (default: 1000000000)")
+    parser.add_argument("--no-jump", action="store_true", help="turn the revision jump off")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     for program in (REEVE, KUBERNETES / "kube-apiserver"):
@@ -128,7 +167,7 @@ def main() -> None:
     try:
         run("ip", "link", "set", "lo", "up")
         with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as cleanup:
-            test(options.bump_amount, Cluster(Path(directory), cleanup))
+            test(not options.no_jump, Cluster(Path(directory), cleanup))
     except Failure as failure:
         sys.exit(f"FAIL: {failure}\nlogs are in {LOGS.relative_to(ROOT)}")
     print("PASS")

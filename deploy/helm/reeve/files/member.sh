@@ -85,7 +85,8 @@ all_founders_resolve() {
 is_recovering || rm -f "$recovery_file" || true
 # On an empty volume, this spends the flag.
 if [ "${FORCE_NEW_CLUSTER:-}" = "$POD_NAME" ]; then
-    export ETCD_FORCE_NEW_CLUSTER=true ETCD_FORCE_NEW_CLUSTER_BUMP_AMOUNT="${FORCE_BUMP_AMOUNT:-1000000000}"
+    export ETCD_FORCE_NEW_CLUSTER=true
+    [ -z "${FORCE_BUMP_AMOUNT:-}" ] || export ETCD_FORCE_NEW_CLUSTER_BUMP_AMOUNT="$FORCE_BUMP_AMOUNT"
 fi
 rank=$(echo "${LEADER_RANKS:-}" | awk -F , -v ordinal="${POD_NAME##*-}" '{ print $(ordinal + 1) }')
 [ -z "$rank" ] || export ETCD_LEADER_RANK="$rank"

@@ -67,7 +67,11 @@ spec:
 {{- /* With --reuse-values, an upgrade does not get the defaults of new values. */}}
 {{- define "reeve.minReadySeconds" }}{{ hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 35 | int }}{{ end }}
 
-{{- define "reeve.bumpAmount" }}{{ hasKey .Values "forceNewClusterBumpAmount" | ternary .Values.forceNewClusterBumpAmount 1000000000 | int64 }}{{ end }}
+{{- /* Empty for the server's own jump. One billion was the default of earlier charts, which --reuse-values keeps. */}}
+{{- define "reeve.bumpAmount" }}
+{{- $amount := .Values.forceNewClusterBumpAmount }}
+{{- if and (not (kindIs "invalid" $amount)) (ne (int64 $amount) 1000000000) }}{{ int64 $amount }}{{ end }}
+{{- end }}
 
 {{- define "reeve.memberPod" }}
     {{- $restore := .Values.restore | default dict }}
