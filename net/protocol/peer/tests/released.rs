@@ -20,7 +20,7 @@ use reeve_raft::{
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-const RELEASES: [(&str, &str); 8] = [
+const RELEASES: [(&str, &str); 9] = [
     ("694e89e", include_str!("released/694e89e")),
     ("c491ea5", include_str!("released/c491ea5")),
     ("5540004e", include_str!("released/5540004e")),
@@ -30,6 +30,7 @@ const RELEASES: [(&str, &str); 8] = [
     ("04166ff7", include_str!("released/dc5831dd")),
     ("402ec8fb", include_str!("released/dc5831dd")),
     ("f75a381d", include_str!("released/dc5831dd")),
+    ("cf40ecef", include_str!("released/dc5831dd")),
 ];
 
 /// Any item that members exchange.

@@ -28,6 +28,7 @@ fn a_restored_cluster_is_upgraded_and_rolled_back() {
         programs::fetched("released/04166ff7/reeve"),
         programs::fetched("released/402ec8fb/reeve"),
         programs::fetched("released/f75a381d/reeve"),
+        programs::fetched("released/cf40ecef/reeve"),
     ];
     for old in releases.into_iter().flatten() {
         upgrade_and_roll_back(&operator, old);

@@ -26,7 +26,7 @@ use reeve_testing::server::{Launch, Membership};
 use reeve_testing::{programs, run, scheduler};
 
 /// Each release with its fixtures. The first release had no separate layout for large stores, and only the second changed it.
-const RELEASES: [(&str, &[(&str, usize)]); 8] = [
+const RELEASES: [(&str, &[(&str, usize)]); 9] = [
     ("694e89e", FIXTURES.split_at(3).0),
     ("c491ea5", &FIXTURES),
     (OLD_LAYOUT, FIXTURES.split_at(3).0),
@@ -34,6 +34,7 @@ const RELEASES: [(&str, &[(&str, usize)]); 8] = [
     ("ccc0ad4e", FIXTURES.split_at(3).0),
     ("04166ff7", FIXTURES.split_at(3).0),
     ("402ec8fb", FIXTURES.split_at(3).0),
+    ("f75a381d", FIXTURES.split_at(3).0),
     (PREVIOUS, FIXTURES.split_at(3).0),
 ];
 
@@ -41,11 +42,11 @@ const RELEASES: [(&str, &[(&str, usize)]); 8] = [
 const OLD_LAYOUT: &str = "5540004e";
 
 /// The latest release.
-const PREVIOUS: &str = "f75a381d";
+const PREVIOUS: &str = "cf40ecef";
 
 /// The releases with packed values, v2 keys and in-place migration from etcd.
-const RECENT: [&str; 6] = [
-    OLD_LAYOUT, "dc5831dd", "ccc0ad4e", "04166ff7", "402ec8fb", PREVIOUS,
+const RECENT: [&str; 7] = [
+    OLD_LAYOUT, "dc5831dd", "ccc0ad4e", "04166ff7", "402ec8fb", "f75a381d", PREVIOUS,
 ];
 
 /// Each fixture and its number of members:

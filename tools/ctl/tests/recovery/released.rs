@@ -1,4 +1,4 @@
-//! Archives, archivers and members of releases 0.2.0 to 0.6.0.
+//! Archives, archivers and members of releases 0.2.0 to 0.7.0.
 
 use crate::cluster::{Store, launch, three_members_from};
 use crate::identity::archive_once;
@@ -19,6 +19,7 @@ const RELEASE_0_3: &str = "ccc0ad4e";
 const RELEASE_0_4: &str = "04166ff7";
 const RELEASE_0_5: &str = "402ec8fb";
 const RELEASE_0_6: &str = "f75a381d";
+const RELEASE_0_7: &str = "cf40ecef";
 
 /// `reeve` and `reevectl` of a release.
 fn released(commit: &str) -> Option<(PathBuf, PathBuf)> {
@@ -41,6 +42,11 @@ fn assert_restores(archive: &Archive, flags: &[&str], revision: i64) {
     let args = ["snapshot", "restore", &archive.place, "--dry-run"];
     let output = succeeds(reeveutl(&[&args, flags].concat()));
     assert_contains(&output, &[&format!("would restore revision {revision} ")]);
+}
+
+#[test]
+fn an_archive_of_0_7_0_restores() {
+    assert_adopted_archive_restores(RELEASE_0_7, "2027-01-05T20:37:14.673Z");
 }
 
 #[test]
@@ -208,6 +214,11 @@ fn a_rolling_upgrade_from_0_5_0_under_load_loses_no_write_in_the_members_or_the_
 #[test]
 fn a_rolling_upgrade_from_0_6_0_under_load_loses_no_write_in_the_members_or_the_archive() {
     upgrade_under_load(RELEASE_0_6);
+}
+
+#[test]
+fn a_rolling_upgrade_from_0_7_0_under_load_loses_no_write_in_the_members_or_the_archive() {
+    upgrade_under_load(RELEASE_0_7);
 }
 
 fn upgrade_under_load(commit: &str) {
