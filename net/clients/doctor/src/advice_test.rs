@@ -16,6 +16,7 @@ fn member(id: u64) -> Member {
         ..pb::StatusResponse::default()
     };
     Member {
+        endpoint: format!("http://m{id}:2379"),
         status: Ok(status),
         http_responses: vec![("metrics", Ok("reeve_version 1".to_owned()))],
         clock_offset_seconds: Some(0.2),

@@ -8,6 +8,7 @@ mod finding;
 mod history;
 mod learners;
 pub mod metrics;
+mod never_joined;
 mod origin;
 mod paging;
 mod phrase;
