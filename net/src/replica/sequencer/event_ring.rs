@@ -38,7 +38,7 @@ pub(crate) struct EventBatch {
 }
 
 impl EventBatch {
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let bytes = |events: &Events| events.encoded_bytes() + events.len() * EVENT_OVERHEAD;
         BATCH_OVERHEAD + self.events.as_ref().map_or(0, bytes)
     }

@@ -4,6 +4,7 @@ use super::deliveries::{Deliveries, LOW_MEMORY_BYTES};
 use super::hub::{CatchUp, Hub, ScanResult, ScanWatcher, Scratch};
 use super::index::WatcherNumber;
 use super::previous::read_previous;
+use super::retained::{RetainedScan, Scanned};
 use super::wait_budget::WaitBudget;
 use crate::replica::sequencer::Failure;
 use crate::runtime::budget::budget;
@@ -124,6 +125,8 @@ struct Scan {
     catch_up: CatchUp,
     read: Rc<PinnedRead>,
     changes: WatchScan<'static>,
+    /// Replaces `changes` if the events are no longer in the store.
+    retained: Option<RetainedScan>,
     deliveries: Deliveries,
     /// The compacted revision when the scan began.
     compacted: Option<i64>,
@@ -135,6 +138,7 @@ impl Scan {
         Scan {
             read: Rc::new(PinnedRead::new(hub.handle())),
             changes: WatchScan::new(Interval::From(&[]), catch_up.from, catch_up.to, usize::MAX),
+            retained: hub.retained_scan(&catch_up),
             deliveries: hub.deliveries(),
             compacted: None,
             load: None,
@@ -175,17 +179,14 @@ impl Scan {
                 previous: Vec::new(),
                 cost: 0,
             };
-            let budget = &mut Budget::new(CHANGES_PER_SLICE);
-            self.changes.step_for(view, budget, &mut gatherer)
+            match &mut self.retained {
+                Some(retained) => gatherer.read_retained(retained),
+                None => gatherer.read_store(&mut self.changes),
+            }
         });
 
         match step {
-            Ok(Step::Yield) => Progress::Continues,
-            Ok(Step::Done(summary)) => Progress::Ended(End::Before(summary.next)),
-            Ok(Step::Refused(Refusal::Compacted { compacted })) => {
-                Progress::Ended(End::Compacted(compacted))
-            }
-            Ok(Step::Refused(refusal)) => Progress::Ended(End::Failed(refusal.into())),
+            Ok(progress) => progress,
             Err(error) => {
                 let store = Rc::clone(self.read.store());
                 let history = Waiting::UpTo(self.changes.position());
@@ -247,6 +248,33 @@ struct Gatherer<'a, 'v> {
     matched: Vec<&'a ScanWatcher>,
     previous: Vec<u8>,
     cost: usize,
+}
+
+impl Gatherer<'_, '_> {
+    fn read_store(&mut self, changes: &mut WatchScan<'_>) -> Result<Progress, PageAccessError> {
+        let (view, budget) = (self.view, &mut Budget::new(CHANGES_PER_SLICE));
+        Ok(match changes.step_for(view, budget, self)? {
+            Step::Yield => Progress::Continues,
+            Step::Done(summary) => Progress::Ended(End::Before(summary.next)),
+            Step::Refused(Refusal::Compacted { compacted }) => {
+                Progress::Ended(End::Compacted(compacted))
+            }
+            Step::Refused(refusal) => Progress::Ended(End::Failed(refusal.into())),
+        })
+    }
+
+    fn read_retained(&mut self, events: &mut RetainedScan) -> Result<Progress, PageAccessError> {
+        Ok(match events.step(self)? {
+            Scanned::Partly => Progress::Continues,
+            Scanned::Before(next) if !self.deliveries.has_overflowed() => {
+                Progress::Ended(End::Before(next))
+            }
+            // Events that do not fit in memory would have to be read from the store again.
+            Scanned::Before(_) | Scanned::Unreadable => {
+                Progress::Ended(End::Compacted(self.state.compacted))
+            }
+        })
+    }
 }
 
 impl Observer for Gatherer<'_, '_> {

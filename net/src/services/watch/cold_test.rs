@@ -14,7 +14,7 @@ use prost::Message as _;
 use reeve_api::etcdserverpb::WatchResponse;
 use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{Store, StoreOptions};
-use reeve_engine::command::{Body, DeleteRange, Encoder, Header, Put};
+use reeve_engine::command::{Body, Compact, DeleteRange, Encoder, Header, Put};
 use reeve_engine::disk::FileDisk;
 use reeve_engine::mvcc::{Budget, Events, ResponseMode};
 use reeve_engine::pages::{MappedSource, WritePlan, blocking};
@@ -238,5 +238,58 @@ fn a_watcher_that_stays_behind_reports_progress_unless_its_stream_has_had_newer_
         assert_eq!(with_quiet.next_progress().await, newest);
         assert_eq!(with_busy.next_progress().await, newest);
         assert_eq!(with_quiet.inbox.bytes() + with_busy.inbox.bytes(), 0);
+    });
+}
+
+#[test]
+fn a_compaction_does_not_cancel_a_watcher_that_waits_for_its_previous_values() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut disk = FileDisk::for_this_host().unwrap();
+    let mut store = store_with_cold_keys(&mut disk, &folder.path().join("pages"));
+    apply(&mut store, &put("warm/key"));
+
+    reactor::run_here(async move {
+        let hub = Hub::new(Rc::new(test_handle(&store)), Duration::from_secs(600), true);
+        let mut write = |body: &Body<'_>| {
+            let batch = apply(&mut store, body);
+            let revision = batch.revision;
+            hub.handle().events.publish(batch, &mut Default::default());
+            hub.wakeup().raise();
+            revision
+        };
+        let cold = Stream::open(&hub, "cold", true, 0).await;
+
+        Pager::stall_loads(true);
+        let deleted = write(&Body::DeleteRange(DeleteRange {
+            key: b"cold/",
+            range_end: b"cold0",
+            prev_kv: false,
+        }));
+        hub.deliver_live(&mut Scratch::default()).await;
+        assert!(hub.has_lagging());
+
+        write(&put("cold/new"));
+        write(&put("warm/key"));
+        let revision = write(&put("cold/last"));
+        write(&Body::Compact(Compact {
+            revision,
+            physical: false,
+        }));
+        Pager::stall_loads(false);
+        let from_history = Stream::open(&hub, "cold", true, deleted).await;
+        let _delivery = reactor::spawn(super::run(Rc::clone(&hub)));
+
+        let mut keys = Vec::new();
+        while keys.len() < COLD_KEYS + 2 {
+            let more = cold.next_keys().await;
+            assert!(!more.is_empty(), "cancelled after {} events", keys.len());
+            keys.extend(more);
+        }
+        assert_eq!(keys[COLD_KEYS..], ["cold/new", "cold/last"]);
+        assert_eq!(from_history.next().await.compact_revision, revision);
+
+        write(&put("cold/last"));
+        let live = cold.next().await;
+        assert_eq!(live.events[0].prev_kv.as_ref().unwrap().value, VALUE[..]);
     });
 }

@@ -26,6 +26,7 @@ use super::index::{WatchedKeys, WatcherIndex, WatcherNumber};
 use super::lagging::LaggingWatchers;
 use super::numbered::IdMap;
 use super::outbox::Sink;
+use super::retained::RetainedEvents;
 use super::watcher::{WatchOptions, Watcher};
 use crate::metrics::{DurationHistogram, Gauge, adjust_gauge, observe};
 use crate::replica::sequencer::{SequencerHandle, Subscriptions};
@@ -101,6 +102,7 @@ struct HubState {
     lagging: LaggingWatchers,
     /// The number of scans that are set aside.
     scans_aside: usize,
+    retained: RetainedEvents,
     next_stream: u64,
     next_watcher: WatcherNumber,
     /// Live watchers have received all events up to this revision.
@@ -331,6 +333,7 @@ impl Hub {
             adjust_gauge(Gauge::Watchers, -1);
             state.index.remove(&watcher.group, number);
             state.progress_watchers.remove(&number);
+            state.retained.remove_watcher(number);
             state.read_progress.remove(number, &watcher);
             state
                 .lagging

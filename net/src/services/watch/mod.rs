@@ -12,6 +12,7 @@ mod numbered;
 mod outbox;
 mod previous;
 mod response;
+mod retained;
 mod send_timer;
 mod streamed;
 mod wait_budget;

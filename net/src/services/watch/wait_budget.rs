@@ -4,8 +4,7 @@ use crate::runtime::reactor;
 use futures_lite::future;
 use std::time::{Duration, Instant};
 
-/// The delivery task serves all watchers of a reactor. It waits this long for a few quick loads, because no compaction can
-/// cancel a watcher that stays live.
+/// The delivery task serves all watchers of a reactor. It waits this long for a few quick loads, which cost less than a scan.
 const DELIVERY_WAIT_BUDGET: Duration = Duration::from_millis(10);
 
 /// The time that is left for page loads.

@@ -9,6 +9,7 @@ use crate::services::watch::index::{WatcherIndex, WatcherNumber};
 use crate::services::watch::lagging::WATCHERS_PER_SCAN;
 use crate::services::watch::outbox::Sink;
 use crate::services::watch::response::Head;
+use crate::services::watch::retained::RetainedScan;
 use crate::services::watch::send_timer::SendTimer;
 use crate::services::watch::streamed::StreamedEvents;
 use crate::services::watch::watcher::WatchOptions;
@@ -39,6 +40,8 @@ pub(in super::super) struct CatchUp {
     pub(in super::super) is_for_clients: bool,
     pub(in super::super) from: i64,
     pub(in super::super) to: i64,
+    /// The watchers' events are compacted, and come from the retained batches.
+    is_retained: bool,
     /// The scan runs in a task of its own, and is no longer a part of the sweep.
     is_aside: bool,
 }
@@ -73,8 +76,8 @@ impl Hub {
 
         let mut members = Vec::new();
         let mut index = WatcherIndex::default();
-        // The first watcher that joins decides whether the scan is for clients or for internal watchers.
-        let mut is_for_clients = None;
+        // The first watcher that joins decides whether the scan is for clients or for internal watchers, and where its events come from.
+        let (mut is_for_clients, mut is_retained) = (None, None);
         for (&stream, positions) in state.lagging.streams_from(first_stream) {
             let Some(open) = ready(stream) else {
                 continue;
@@ -89,9 +92,11 @@ impl Hub {
             for &(next_revision, number) in
                 scanned.chain(ahead).take(WATCHERS_PER_SCAN - members.len())
             {
+                let is_served = state.retained.serves(number, next_revision);
                 // A watcher that starts after the hub's revision and before its creation waits for the hub to advance.
                 if let Some(watcher) = state.watchers.get(&number)
                     && (next_revision <= current || watcher.has_caught_up(current))
+                    && *is_retained.get_or_insert(is_served) == is_served
                 {
                     is_for_clients = Some(is_client);
                     index.add(&watcher.group.watched, members.len());
@@ -110,8 +115,15 @@ impl Hub {
             members,
             index,
             is_for_clients: is_for_clients?,
+            is_retained: is_retained?,
             is_aside: false,
         })
+    }
+
+    /// The events of a scan that was just planned, unless they come from the store.
+    pub(in super::super) fn retained_scan(&self, catch_up: &CatchUp) -> Option<RetainedScan> {
+        let retained = &self.state.borrow().retained;
+        (catch_up.is_retained).then(|| retained.scan(catch_up.from..=catch_up.to))
     }
 
     /// Lets other scans run while this one waits for pages. Its watchers that do not need those pages leave it, and start again.
@@ -184,9 +196,12 @@ impl Hub {
             send_timer.end();
             yield_if_needed().await;
         }
+
+        let state = &mut *self.state.borrow_mut();
+        (state.retained).trim(|number| Some(state.watchers.get(number)?.next_revision));
     }
 
-    /// Cancels the watchers of a scan whose next revision has been compacted.
+    /// Cancels the watchers of a scan whose next revision has been compacted, unless another scan can use retained events.
     pub(in super::super) fn end_compacted(&self, catch_up: &CatchUp, compacted: i64) {
         let response = pb::WatchResponse {
             // As in etcd, the header has no revision.
@@ -196,11 +211,17 @@ impl Hub {
             ..pb::WatchResponse::default()
         };
         self.abandon_scan(catch_up, compacted.min(catch_up.to + 1));
-        let members = catch_up.members.iter();
-        self.end(
-            members.filter(|member| member.next_revision < compacted),
-            response,
-        );
+
+        let mut state = self.state.borrow_mut();
+        state.retained.note_compaction(compacted);
+        let is_lost = |member: &&ScanWatcher| {
+            member.next_revision < compacted
+                && (catch_up.is_retained
+                    || !state.retained.serves(member.number, member.next_revision))
+        };
+        let lost = Vec::from_iter(catch_up.members.iter().filter(is_lost));
+        drop(state);
+        self.end(lost.into_iter(), response);
     }
 
     /// Cancels all watchers of a scan because their events cannot be read.
@@ -287,7 +308,9 @@ impl HubState {
             .remove(watcher.stream, (watcher.next_revision, number));
         watcher.next_revision = watcher.next_revision.max(scanned.next);
         watcher.live = watcher.has_caught_up(live_after);
-        if !watcher.live {
+        if watcher.live {
+            self.retained.remove_watcher(number);
+        } else {
             self.lagging
                 .insert(watcher.stream, (watcher.next_revision, number));
             if sink.is_full() {

@@ -87,6 +87,7 @@ impl Hub {
         for batch in unread.batches {
             self.deliver_batch(&batch, scratch).await;
             let state = &mut *self.state.borrow_mut();
+            state.retained.push(&batch, state.revision);
             // The revision may already be further ahead, if the last watcher was removed and a new one was created meanwhile.
             state.revision = state.revision.max(batch.revision);
             self.respond_to_progress_requests(state);
@@ -224,6 +225,7 @@ impl Hub {
             state.mark_lagging(number, event.revision.main);
             if let Some(watcher) = state.watchers.get_mut(&number) {
                 watcher.lags_for_pages = true;
+                state.retained.add_watcher(number);
             }
         }
         Ok(())
