@@ -8,6 +8,7 @@ use super::{
 };
 use crate::runtime::scope::MemberLocal;
 use std::{
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -114,19 +115,34 @@ pub(super) fn count_applied_cell(at: usize, amount: u64) {
     let _ = THREAD_CELLS.try_with(|own| add(own, APPLIED + at, amount));
 }
 
+/// The value of one counter.
+pub(super) fn counter(metric: Count) -> u64 {
+    let at = metric as usize;
+    sum_cells(at..at + 1).iter().sum()
+}
+
+/// The counts of one histogram's buckets.
+pub(super) fn buckets(metric: DurationHistogram) -> Vec<u64> {
+    let index = metric as usize;
+    sum_cells(histogram_start(index)..histogram_start(index + 1) - 1)
+}
+
+fn sum_cells(range: Range<usize>) -> Vec<u64> {
+    let mut sums = vec![0_u64; range.len()];
+    for cells in ALL_THREAD_CELLS.get() {
+        for (sum, cell) in sums.iter_mut().zip(cells.iter().skip(range.start)) {
+            *sum = sum.wrapping_add(cell.load(Ordering::Relaxed));
+        }
+    }
+    sums
+}
+
 /// The sums over all threads.
 pub(super) struct Sums(Vec<u64>);
 
 impl Sums {
     pub(super) fn take() -> Self {
-        let all = ALL_THREAD_CELLS.get();
-        let mut sums = vec![0_u64; CELLS];
-        for cells in all {
-            for (sum, cell) in sums.iter_mut().zip(cells.iter()) {
-                *sum = sum.wrapping_add(cell.load(Ordering::Relaxed));
-            }
-        }
-        Sums(sums)
+        Sums(sum_cells(0..CELLS))
     }
 
     /// The counters, in the order of their table.

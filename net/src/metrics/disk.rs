@@ -1,5 +1,6 @@
 //! Wraps the disk to measure fsync latency, and to warn about a slow disk, because the engine has no clock and no logger.
 
+use super::waits::record_slow_wal_fsync;
 use super::{DurationHistogram, Gauge, PutTracePoint, adjust_gauge, observe, record_trace_point};
 use reeve_engine::disk::{Completion, Disk, Operation, Outcome};
 use std::{
@@ -11,6 +12,9 @@ use std::{
 
 /// etcd logs a WAL fsync that takes longer than this.
 const SLOW_FSYNC: Duration = Duration::from_secs(1);
+
+/// Two shorter fsyncs cannot explain a slow request, so a healthy disk records nothing.
+const NOTABLE_FSYNC: Duration = Duration::from_millis(10);
 
 #[cfg(not(feature = "simulation"))]
 type Inner = reeve_engine::disk::OptionalFsync<reeve_engine::disk::FileDisk>;
@@ -43,6 +47,15 @@ impl TimedDisk {
         Arc::clone(&self.wal_writes)
     }
 
+    /// Records a WAL fsync that is slow and still in flight, because a write may time out before it ends.
+    pub(crate) fn record_pending_fsync(&self, now: Instant) {
+        for &(_, histogram, started_at) in &self.fsyncs {
+            if histogram == DurationHistogram::WalFsync && now >= started_at + NOTABLE_FSYNC {
+                record_slow_wal_fsync(started_at..now);
+            }
+        }
+    }
+
     fn record(&mut self, completions: &[Completion]) {
         for completion in completions {
             if matches!(completion.result, Ok(Outcome::Zeroed)) && !self.has_warned_of_zeroing {
@@ -62,6 +75,9 @@ impl TimedDisk {
                 if histogram == DurationHistogram::WalFsync {
                     observe(DurationHistogram::WalWrite, took);
                     record_trace_point(PutTracePoint::Durable);
+                    if took >= NOTABLE_FSYNC {
+                        record_slow_wal_fsync(started_at..started_at + took);
+                    }
                     if took > SLOW_FSYNC {
                         crate::warn!("slow fdatasync", "took" => took, "expected-duration" => SLOW_FSYNC);
                     }

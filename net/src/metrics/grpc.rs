@@ -105,15 +105,27 @@ impl MethodCounts {
 impl CallCounts {
     /// Records the end of the RPC.
     pub(crate) fn end(self, code: Code) {
-        let start = self.method.start;
-        count_grpc(start + HANDLED + code as usize, 1);
+        count_grpc(self.method.start + HANDLED + code as usize, 1);
+        self.record_duration();
+    }
+
+    /// Records the time since the RPC began.
+    #[inline]
+    pub(crate) fn record_duration(self) {
         if let Some(started_at) = self.started_at {
+            let start = self.method.start;
             let took = started_at.elapsed();
             let seconds = took.as_secs_f64();
             let bucket = BUCKETS.iter().position(|bound| seconds <= *bound);
             count_grpc(start + LATENCY + bucket.unwrap_or(BUCKETS.len()), 1);
             count_grpc(start + LATENCY_SUM, took.as_nanos() as u64);
         }
+    }
+
+    /// Records the start of a large response. As in etcd, the RPC now counts as handled. Its duration is recorded later.
+    pub(crate) fn begin_message(self, bytes: usize) {
+        self.method.sent(bytes);
+        count_grpc(self.method.start + HANDLED + Code::Ok as usize, 1);
     }
 
     /// Records a successful end with one response message.

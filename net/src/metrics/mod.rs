@@ -24,6 +24,7 @@ pub(crate) mod process;
 mod promotions;
 mod puts;
 mod ranks;
+mod recent;
 mod requests;
 mod snapshots;
 mod streams;
@@ -45,12 +46,13 @@ pub(crate) use puts::{
     PutTracePoint, begin_put, end_put, record_put_sent, record_trace_point, trace_puts,
 };
 pub(crate) use ranks::record_ranks;
+pub(crate) use recent::RecentSampler;
 pub(crate) use snapshots::{begin_transfer, end_transfer, record_catch_ups};
 pub(crate) use streams::count_failed_stream;
 pub(crate) use text::{Exposition, Kind};
 pub(crate) use waits::{
     add_own_page_waits, apply_waits_within, is_warming_up, record_apply_wait, record_page_wait,
-    record_warm_up,
+    record_warm_up, wal_wait_within,
 };
 
 use cells::Sums;
@@ -83,6 +85,7 @@ pub(crate) fn expose(readings: String) -> String {
     streams::write(&mut readings);
     checkpoints::write(&mut readings);
     waits::write(&mut readings);
+    recent::write(&mut readings);
     checks::write(&mut readings);
     features::write(&mut readings);
     process::write(&mut readings);

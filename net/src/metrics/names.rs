@@ -94,6 +94,7 @@ table! {
         WatchStreams => ("etcd_debugging_mvcc_watch_stream_total", "Open watch streams."),
         Watchers => ("etcd_debugging_mvcc_watcher_total", "Active watchers."),
         SlowWatchers => ("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are behind the current revision."),
+        LaggingWatchStreams => (reeve_doctor::reported::LAGGING_STREAMS, "Watch streams that have fallen behind because their clients read too slowly, or not at all."),
         PendingEvents => ("etcd_debugging_mvcc_pending_events_total", "Watch responses that wait to be read from the store, or are queued behind one that does."),
         WalBytes => ("etcd_disk_wal_write_bytes_total", "Bytes written to the WAL."),
         Defragmentations => ("etcd_disk_defrag_inflight", "Defragmentation requests in progress."),

@@ -2,16 +2,18 @@
 
 use super::{
     names::Bounds,
+    recent::Window,
     text::{Exposition, Kind},
 };
 use crate::runtime::scope::MemberLocal;
+use reeve_doctor::reported::{RECENT_DISCONNECTIONS, RECENT_ROUND_TRIP};
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// When the table has this many peers, which is more than any real cluster, the entries of disconnected peers are dropped.
@@ -35,6 +37,24 @@ pub(crate) struct PeerCounts {
     /// One per bucket, plus `+Inf`.
     round_trips: [AtomicU64; ROUND_TRIP.count + 1],
     round_trip_nanoseconds: AtomicU64,
+    recent: Mutex<RecentEvents>,
+}
+
+#[derive(Debug, Default)]
+struct RecentEvents {
+    round_trips: Window<Duration>,
+    losses: Window<()>,
+}
+
+impl RecentEvents {
+    /// `None` for so few pings that one slow response could decide it.
+    fn median_round_trip(&self, now: Instant) -> Option<Duration> {
+        const MIN_PINGS: usize = 5;
+        let mut times: Vec<Duration> = self.round_trips.values(now).copied().collect();
+        times.sort_unstable();
+        let median = times.get(times.len() / 2).copied();
+        median.filter(|_| times.len() >= MIN_PINGS)
+    }
 }
 
 static PEERS: MemberLocal<BTreeMap<u64, Arc<PeerCounts>>> = MemberLocal::new();
@@ -84,7 +104,17 @@ impl PeerCounts {
         self.disconnections.load(Ordering::Relaxed)
     }
 
+    fn recent(&self) -> MutexGuard<'_, RecentEvents> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that the peer has become unreachable.
+    pub(crate) fn became_inactive(&self) {
+        self.recent().losses.add(Instant::now(), ());
+    }
+
     pub(crate) fn record_round_trip(&self, took: Duration) {
+        self.recent().round_trips.add(Instant::now(), took);
         if let Some(bucket) = self.round_trips.get(ROUND_TRIP.bucket(took)) {
             add(bucket, 1);
             add(&self.round_trip_nanoseconds, took.as_nanos() as u64);
@@ -144,5 +174,24 @@ pub(super) fn write(to: &mut Exposition) {
             .map(|bucket| bucket.load(Ordering::Relaxed));
         let sum = counts.round_trip_nanoseconds.load(Ordering::Relaxed) as f64 / 1e9;
         to.histogram(name, &[("To", id.as_str())], &bounds, &buckets, sum);
+    }
+    write_recent(&peers, to);
+}
+
+fn write_recent(peers: &[(String, Arc<PeerCounts>)], to: &mut Exposition) {
+    let now = Instant::now();
+    let help = "Median round-trip time to a peer within the last minute.";
+    to.family(Kind::Gauge, RECENT_ROUND_TRIP, help);
+    for (id, counts) in peers {
+        if let Some(median) = counts.recent().median_round_trip(now) {
+            to.sample(RECENT_ROUND_TRIP, &[("To", id)], median.as_secs_f64());
+        }
+    }
+
+    let help = "How often a peer has become unreachable within the last minute.";
+    to.family(Kind::Gauge, RECENT_DISCONNECTIONS, help);
+    for (id, counts) in peers {
+        let losses = counts.recent().losses.values(now).count();
+        to.sample(RECENT_DISCONNECTIONS, &[("To", id)], losses as f64);
     }
 }

@@ -72,7 +72,7 @@ fn add(start: usize, bounds: &Bounds, took: Duration) {
 pub(super) fn write(sums: &Sums, to: &mut Exposition) {
     let (all, ranges) = sums.requests().split_at(RANGES);
     let name = "etcd_server_request_duration_seconds";
-    let help = "Request latency, from arrival to response.";
+    let help = "Request latency, from arrival to the last byte of the response.";
     to.family(Kind::Histogram, name, help);
     for (index, cells) in all.chunks_exact(STRIDE).enumerate() {
         let kind = labelled_methods().nth(index / 2);
@@ -80,7 +80,7 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
         histogram(name, &[("type", kind)], index % 2, &BOUNDS, cells, to);
     }
     let name = "etcd_server_range_duration_seconds";
-    let help = "Range latency, from arrival to response.";
+    let help = "Range latency, from arrival to the last byte of the response.";
     to.family(Kind::Histogram, name, help);
     for (outcome, cells) in ranges.chunks_exact(RANGE_STRIDE).enumerate() {
         histogram(name, &[], outcome, &RANGE_BOUNDS, cells, to);

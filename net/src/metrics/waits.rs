@@ -2,6 +2,7 @@
 
 use super::cells::observe;
 use super::names::DurationHistogram;
+use super::recent::RECENT;
 use super::text::{Exposition, Kind};
 use crate::runtime::scope::MemberLocal;
 use reeve_node::ApplyWait;
@@ -13,14 +14,12 @@ use std::time::{Duration, Instant};
 /// The number of separate periods that are remembered for each kind of wait.
 const MAX_PERIODS: usize = 4096;
 
-/// The gauges of recent waits cover this time.
-const RECENT: Duration = Duration::from_secs(60);
-
 #[derive(Default)]
 struct Waits {
     /// Indexed by [`ApplyWait`].
     applying: [History; ApplyWait::ALL.len()],
     page_reads: Recent,
+    slow_wal_fsyncs: Fsyncs,
     warm_up_bytes: u64,
 }
 
@@ -57,13 +56,45 @@ impl Periods {
     }
 
     fn total_within(&self, span: &Range<Instant>) -> Duration {
-        let recent = self.0.iter().rev();
-        let recent = recent.take_while(|period| period.end > span.start);
-        let overlap = |period: &Range<Instant>| {
-            (period.end.min(span.end)).saturating_duration_since(period.start.max(span.start))
-        };
-        recent.map(overlap).sum()
+        overlaps(&self.0, span).sum()
     }
+}
+
+/// The most recent slow fsyncs, oldest first.
+#[derive(Default)]
+struct Fsyncs(VecDeque<Range<Instant>>);
+
+impl Fsyncs {
+    fn add(&mut self, fsync: Range<Instant>) {
+        if self.0.back().is_some_and(|last| last.start == fsync.start) {
+            self.0.pop_back();
+        } else if self.0.len() == MAX_PERIODS {
+            self.0.pop_front();
+        }
+        self.0.push_back(fsync);
+    }
+
+    /// A write waits for at most two fsyncs: the one in flight, and its own. A WAL that is busy with later writes does not delay it.
+    fn longest_two_within(&self, span: &Range<Instant>) -> Duration {
+        let mut longest = [Duration::ZERO; 2];
+        for overlap in overlaps(&self.0, span) {
+            longest[0] = longest[0].max(overlap);
+            longest.sort_unstable();
+        }
+        longest.iter().sum()
+    }
+}
+
+/// How much of each of the ordered `periods` is within `span`.
+fn overlaps(
+    periods: &VecDeque<Range<Instant>>,
+    span: &Range<Instant>,
+) -> impl Iterator<Item = Duration> {
+    let recent = periods.iter().rev();
+    let recent = recent.take_while(|period| period.end > span.start);
+    recent.map(|period| {
+        (period.end.min(span.end)).saturating_duration_since(period.start.max(span.start))
+    })
 }
 
 /// The waits of the last [`RECENT`], summed by the second in which they ended.
@@ -117,6 +148,16 @@ pub(crate) fn add_own_page_waits<T>(total: &Cell<Duration>, poll: impl FnOnce() 
 pub(crate) fn apply_waits_within(span: &Range<Instant>) -> [Duration; ApplyWait::ALL.len()] {
     WAITS
         .with(|waits| (waits.applying.each_ref()).map(|history| history.periods.total_within(span)))
+}
+
+/// Records a slow fsync of the WAL. One that is still in flight is recorded again with a later end.
+pub(super) fn record_slow_wal_fsync(fsync: Range<Instant>) {
+    WAITS.with(|waits| waits.slow_wal_fsyncs.add(fsync));
+}
+
+/// For how long a write that was pending during `span` can have waited for this member's WAL.
+pub(crate) fn wal_wait_within(span: &Range<Instant>) -> Duration {
+    WAITS.with(|waits| waits.slow_wal_fsyncs.longest_two_within(span))
 }
 
 /// Records how much the warm-up has left to read.
@@ -206,6 +247,23 @@ mod tests {
         let spans = spans.map(|span| start + seconds(span.start)..start + seconds(span.end));
         let totals = spans.map(|span| periods.total_within(&span));
         assert_eq!(totals, [6, 5, 2, 0, 2].map(seconds));
+    }
+
+    #[test]
+    fn a_write_waits_for_two_fsyncs_however_busy_the_wal_is() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut fsyncs = Fsyncs::default();
+        for begin in (0..2000).step_by(10) {
+            fsyncs.add(at(begin)..at(begin + 10));
+        }
+        for end in [2100, 2200, 2400] {
+            fsyncs.add(at(2000)..at(end));
+        }
+
+        let waits = [0..2000, 0..3000, 2300..3000, 2400..3000]
+            .map(|span| fsyncs.longest_two_within(&(at(span.start)..at(span.end))));
+        assert_eq!(waits, [20, 410, 100, 0].map(Duration::from_millis));
     }
 
     #[test]

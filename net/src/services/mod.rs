@@ -65,7 +65,7 @@ pub(crate) fn serve(
     guard(&mut router, handle);
     let shutdown_handle = Rc::clone(handle);
     router.on_shutdown = Some(Box::new(move || shutdown_handle.begin_shutdown()));
-    router.report_slow_calls(slow::calls(&handle.settings));
+    router.report_slow_calls(slow::calls(handle));
     kv::register(&mut router, handle);
     watch::register(&mut router, hub);
     let lease_ids = Rc::new(lease_ids);

@@ -17,7 +17,7 @@ use super::pinned_read::PinnedRead;
 use super::require_leader::check_leader;
 use super::{convert, encode, errors, slow, watch};
 use crate::metrics::{Count, count};
-use crate::protocols::grpc::{RequestContext, Responder, Router, Status, decode};
+use crate::protocols::grpc::{RequestContext, Responder, Router, Stage, Status, decode};
 use crate::replica::sequencer::{Lane, SequencerHandle};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, yield_to_requests};
@@ -33,9 +33,6 @@ use remaining::RemainingKeys;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Instant;
-
-/// The name of a read's last stage in the slow request log.
-const READ_STAGE: &str = "read the keys";
 
 /// A read is first tried on the current root without a pin, for this many records. A longer read starts again.
 const UNPINNED_RECORDS: u32 = 128;
@@ -173,7 +170,7 @@ async fn range_in_task(
     context: &RequestContext,
     request: &pb::RangeRequest,
     short_path: ShortPath,
-    mut responder: Responder,
+    responder: Responder,
 ) {
     // The read index comes before the read of a root, because an earlier root may lack writes that were already acknowledged.
     if !request.serializable
@@ -222,7 +219,7 @@ async fn range_in_task(
     let segments = responder.with_page_waits(pin!(segments)).await;
 
     let took = begun.elapsed();
-    responder.record_stage(READ_STAGE, took);
+    responder.record_stage(Stage::Read, took);
     slow::log_slow_range(
         &handle.settings,
         took,

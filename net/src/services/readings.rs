@@ -129,6 +129,7 @@ fn member(published: &Published, own: u64, to: &mut Exposition) {
         ("etcd_server_quota_backend_bytes", "Storage quota, in bytes.", published.reported_quota() as f64),
         ("reeve_backup_archived_timestamp_seconds", "Time up to which a continuous backup has stored all changes, as reported to this member; 0 if none has reported.", published.journal.archived_time_ms() as f64 / 1000.0),
         ("reeve_server_stalled", "Whether this member has work but makes no progress.", gauge_of(published.stall.is_stalled())),
+        (reeve_doctor::reported::OUT_OF_SPACE, "Whether this member has raised NOSPACE because its quota or disk is full. That alarm clears by itself.", gauge_of(published.is_space_alarm_raised())),
         ("etcd_mvcc_db_open_read_transactions", "Snapshots and hashes in progress; the pages they pin cannot be reused.", f64::from(long_reads)),
         ("etcd_mvcc_db_total_size_in_bytes", "Used and freed bytes of the page file. As in etcd, preallocated space is not counted.", published.file_bytes() as f64),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of the page file that are in use.", published.used_bytes() as f64),

@@ -13,27 +13,63 @@ pub(crate) use entries::log_slow_entry;
 use crate::metrics::{self, Count};
 use crate::protocols::grpc::{CallOutcome, SlowCall, SlowCalls, decode};
 use crate::protocols::traces::Tracer;
-use crate::replica::sequencer::RequestSettings;
+use crate::replica::sequencer::{Published, RequestSettings, SequencerHandle};
 use crate::runtime::log::TimeValue;
 use bytes::Bytes;
 use cause::log_with_cause;
 use prost::Message;
 use reeve_api::etcdserverpb as pb;
-use reeve_api::etcdserverpb::kv_methods;
 use reeve_api::etcdserverpb::request_op::Request;
+use reeve_api::etcdserverpb::{kv_methods, maintenance_methods};
+use reeve_api::v3electionpb::election_methods;
+use reeve_api::v3lockpb::lock_methods;
+use stages::{Role, Steps};
 use std::fmt::Write as _;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 /// Descriptions of requests are truncated to this many bytes.
 const CONTENT_BYTES: usize = 4 * 1024;
 
 /// The hooks that log requests slower than `--warning-unary-request-duration`, and the stages of slow key-value requests.
-pub(super) fn calls(settings: &RequestSettings) -> SlowCalls {
-    let limit = settings.slow_request;
+pub(super) fn calls(handle: &SequencerHandle) -> SlowCalls {
+    let limit = handle.settings.slow_request;
+    let (published, own) = (Arc::clone(&handle.published), handle.identity.member);
     SlowCalls {
         limit: limit.min(stages::TRACE_THRESHOLD),
-        report: Box::new(move |call: &SlowCall<'_>| report(call, limit)),
+        report: Box::new(move |call: &SlowCall<'_>| {
+            if !is_long_by_design(call) {
+                report(call, role(&published, own, call.took), limit);
+            }
+        }),
         trace: Tracer::hook(),
+    }
+}
+
+/// Whether the caller has asked to wait: for a sampling interval, a lock's holder, or a pass over the whole store.
+fn is_long_by_design(call: &SlowCall<'_>) -> bool {
+    match call.context.path() {
+        lock_methods::LOCK
+        | election_methods::CAMPAIGN
+        | maintenance_methods::DEFRAGMENT
+        | maintenance_methods::HASH
+        | maintenance_methods::HASH_KV => true,
+        kv_methods::COMPACT => (call.request.cloned())
+            .and_then(|request| decode::<pb::CompactionRequest>(request).ok())
+            .is_some_and(|request| request.physical),
+        path => path.starts_with("/clientspb."),
+    }
+}
+
+/// This member's role during a call that has just ended.
+fn role(published: &Published, own: u64, took: Duration) -> Role {
+    let was_elected_late = (published.elected_at()).is_some_and(|at| at.elapsed() < took / 2);
+    match published.leader() {
+        0 => Role::Leaderless,
+        _ if was_elected_late => Role::Leaderless,
+        _ if published.reads_are_linearizable() => Role::OnlyVoter,
+        leader if leader == own => Role::Leader,
+        _ => Role::Follower,
     }
 }
 
@@ -48,11 +84,12 @@ struct Stats {
     content: String,
 }
 
-fn report(call: &SlowCall<'_>, limit: Duration) {
+fn report(call: &SlowCall<'_>, role: Role, limit: Duration) {
     let stats = Stats::of(call);
-    let cause = cause::of_call(call);
+    let steps = Steps::of(call, role);
+    let cause = steps.cause();
     if call.took > stages::TRACE_THRESHOLD {
-        stages::log_trace(call, &stats, cause);
+        stages::log_trace(call, &stats, &steps);
     }
     if call.took <= limit {
         return;

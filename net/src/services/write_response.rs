@@ -13,7 +13,9 @@ use super::pinned_read::PinnedRead;
 use super::range::choose_branches;
 use super::write_message::WriteMessage;
 use super::{convert, errors};
-use crate::protocols::grpc::{MessageWriter, RequestContext, Responder, ResponseSlot, Status};
+use crate::protocols::grpc::{
+    MessageWriter, RequestContext, Responder, ResponseSlot, Stage, Status,
+};
 use crate::replica::sequencer::{Lane, SequencerHandle};
 use crate::runtime::budget::{Charge, Reservation, UNRESERVED_BYTES, budget};
 use crate::runtime::reactor;
@@ -22,9 +24,6 @@ use reeve_engine::command::{Body, DeleteRange, Operation, Put, RangeRequest, Txn
 use reeve_engine::mvcc::FlatOperation;
 use std::pin::pin;
 use std::rc::Rc;
-
-/// The name of the apply stage in the slow request log.
-const APPLY_STAGE: &str = "apply the request";
 
 /// A decoded request that changes keys.
 pub(super) trait WriteRequest: Clone + 'static {
@@ -287,11 +286,11 @@ impl WriteResponder {
     /// Sends the response. A large response keeps its reservation until the client has read it.
     #[inline]
     pub(super) fn finish(self, handle: &SequencerHandle, outcome: Result<WriteMessage, Status>) {
-        let WriteResponder {
-            mut responder,
-            permit,
-        } = self;
-        responder.record_stage(APPLY_STAGE, handle.apply_duration());
+        let WriteResponder { responder, permit } = self;
+        if let Some(took) = handle.queue_time() {
+            responder.record_stage(Stage::Queue, took);
+        }
+        responder.record_stage(Stage::Apply, handle.apply_duration());
         match outcome.map(WriteMessage::into_small) {
             Ok(Ok(small)) => responder.finish(Ok(small)),
             Ok(Err(large)) => finish_large(responder, permit, large),

@@ -82,7 +82,8 @@ fn slow_requests_are_logged_as_in_etcd() {
         assert_eq!(content(actual), content(expected));
         let fields = |line: &Value| {
             let fields = line.as_object().expect("not a JSON object");
-            fields.keys().cloned().collect::<Vec<_>>()
+            let is_etcds = |name: &&String| !["likely-cause", "remedy"].contains(&name.as_str());
+            fields.keys().filter(is_etcds).cloned().collect::<Vec<_>>()
         };
         assert_eq!(fields(actual), fields(expected));
     }

@@ -30,9 +30,9 @@ pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Fai
 
     let client = Client::before_login(&context.globals, &context.globals.endpoints)?;
     let (cluster_state, identity) = match client.inner().log_in().await {
-        Ok(()) => inspect(context, &client).await?,
+        Ok(()) => inspect(context, &client, doctor).await?,
         Err(status) if status.code() == Code::DeadlineExceeded || is_unavailable(&status) => {
-            inspect_without_login(context, login_failure(status)).await?
+            inspect_without_login(context, doctor, login_failure(status)).await?
         }
         Err(status) => return Err(login_failure(status)),
     };
@@ -71,16 +71,28 @@ pub(crate) async fn doctor(context: &Context, doctor: &Doctor) -> Result<(), Fai
 async fn inspect(
     context: &Context,
     client: &Client,
+    doctor: &Doctor,
 ) -> Result<(ClusterState, Option<u64>), Failure> {
-    // Without a quorum, both wait for a timeout.
-    let (cluster_state, identity) =
-        tokio::join!(survey::survey(context, client), client.cluster_identity());
-    Ok((cluster_state?, identity))
+    // Only the archive needs `/health`, whose failures a member logs.
+    let pages: &[&str] = match doctor.bundle {
+        Some(_) => &["version", "health", "metrics"],
+        None => &["version", "metrics"],
+    };
+    let cluster_state = survey::survey(context, client, pages).await?;
+
+    // Without a leader, the request would only time out.
+    let identity = if cluster_state.has_leader() {
+        client.cluster_identity().await
+    } else {
+        None
+    };
+    Ok((cluster_state, identity))
 }
 
 /// A login needs a quorum, and a diagnosis is needed most without one. A client certificate may be enough for it.
 async fn inspect_without_login(
     context: &Context,
+    doctor: &Doctor,
     login: Failure,
 ) -> Result<(ClusterState, Option<u64>), Failure> {
     let mut globals = context.globals.clone();
@@ -88,7 +100,7 @@ async fn inspect_without_login(
     let context = Context { globals };
 
     let (client, _) = context.connect().await?;
-    inspect(&context, &client).await.map_err(|_| Failure {
+    inspect(&context, &client, doctor).await.map_err(|_| Failure {
         text: format!(
             "cannot log in ({}): a login needs a quorum. Check that the members run and reach each other. To diagnose them without a quorum, \
              pass the client certificate of a user, or read /health of each",

@@ -3,10 +3,10 @@
 use super::certificates::Certificate;
 use super::finding::{Finding, Severity};
 use super::state::{ClusterState, Member};
-use super::{history, metrics};
+use super::{availability, history, latency, links, metrics, space, watchers};
 use crate::phrase::{Phrase, phrase};
-use reeve_api::etcdserverpb::{self as pb, AlarmType};
-use reeve_client::{escape_controls, human_bytes};
+use reeve_api::etcdserverpb as pb;
+use reeve_client::escape_controls;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -15,15 +15,6 @@ const MAX_LAG_ENTRIES: u64 = 5_000;
 
 /// The clock skew, in seconds, that triggers a warning. Measurements are accurate to half a second.
 const MAX_CLOCK_SKEW: f64 = 2.0;
-
-/// A p99 WAL fsync latency above `HEALTHY_FSYNC_SECONDS` produces a note, and one above `SLOW_FSYNC_SECONDS` a warning. The
-/// check needs at least `MIN_FSYNC_SAMPLES` samples.
-const HEALTHY_FSYNC_SECONDS: f64 = 0.032;
-const SLOW_FSYNC_SECONDS: f64 = 0.256;
-const MIN_FSYNC_SAMPLES: f64 = 100.0;
-
-/// The member ID of the NOSPACE alarm that `reeveutl rollback --from` raises (`reeve_import::rollback::FREEZE_MEMBER_ID`).
-const FREEZE_MEMBER_ID: u64 = u64::MAX;
 
 const DAY: i64 = 86_400;
 
@@ -39,19 +30,16 @@ pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
     });
     let mut found = Findings(Vec::new());
     found.0.extend(super::origin::findings(cluster));
-    found.check_quorum(cluster);
-    found.check_leader(cluster);
+    found.0.extend(availability::findings(cluster));
+    found.0.extend(links::findings(cluster));
     found.0.extend(super::ranks::findings(cluster));
-    cluster
-        .alarms
-        .iter()
-        .for_each(|alarm| found.check_alarm(alarm));
+    found.0.extend(space::alarms(cluster));
     for member in &cluster.members {
         found.check_member(cluster, member);
         let owner = member.display_name();
         found.check_certificates(&owner, &member.certificates, now);
         found.check_certificates(&owner, &certificates_in_metrics(cluster, member), now);
-        found.check_history(member, now);
+        found.check_history(cluster, member, now);
     }
     found.check_certificates("--cert or --cacert", &cluster.own_certificates, now);
     found.0.extend(super::learners::full_limit(cluster));
@@ -93,164 +81,6 @@ impl Findings {
         });
     }
 
-    fn check_quorum(&mut self, cluster: &ClusterState) {
-        let voters = || cluster.members.iter().filter(|member| !member.is_learner);
-        let all = voters().count();
-        let reachable = voters()
-            .filter(|voter| voter.status.is_ok() || voter.lacks_report)
-            .count();
-        let needed = all / 2 + 1;
-        let has_leader = |voter: &Member| matches!(&voter.status, Ok(status) if status.leader != 0);
-        if reachable < needed && voters().any(has_leader) {
-            // A leader steps down soon after it loses its quorum. Forcing a new cluster next to a working one would split it.
-            let text = phrase!(
-                "voters-unreachable-from-here",
-                "{reachable} of {all} voters are reachable from here, but the cluster has a leader",
-                reachable = reachable,
-                all = all
-            );
-            let advice = phrase!(
-                "check-advertised-urls",
-                "The other members are probably running. Check that this host can reach their advertised URLs."
-            );
-            self.add(Severity::Problem, text, advice);
-        } else if reachable < needed {
-            let text = phrase!(
-                "quorum-lost",
-                "{reachable} of {all} voters are reachable: writes need a quorum of {needed}",
-                reachable = reachable,
-                all = all,
-                needed = needed
-            );
-            let advice = phrase!(
-                "restore-quorum",
-                "Restart members until there is a quorum. If they are lost permanently, see --force-new-cluster."
-            );
-            self.add(Severity::Problem, text, advice);
-        } else if reachable < all && reachable == needed {
-            let text = phrase!(
-                "quorum-at-risk",
-                "{reachable} of {all} voters are reachable: one more failure loses the quorum",
-                reachable = reachable,
-                all = all
-            );
-            self.add(
-                Severity::Problem,
-                text,
-                phrase!(
-                    "bring-member-back",
-                    "Bring the missing member back, or remove it and then add a new one."
-                ),
-            );
-        } else {
-            self.check_voter_count(all);
-        }
-    }
-
-    fn check_voter_count(&mut self, all: usize) {
-        if all == 1 {
-            let text = phrase!(
-                "single-voter",
-                "there is one voter: the cluster is unavailable whenever it is down"
-            );
-            self.add(
-                Severity::Note,
-                text,
-                phrase!(
-                    "use-three-members",
-                    "A cluster of three members tolerates one failure."
-                ),
-            );
-        } else if all.is_multiple_of(2) {
-            let text = phrase!(
-                "even-voters",
-                "{all} voters have the same fault tolerance as a cluster of {fewer}",
-                all = all,
-                fewer = all - 1
-            );
-            self.add(
-                Severity::Note,
-                text,
-                phrase!("use-odd-voters", "Use an odd number of voters."),
-            );
-        }
-    }
-
-    fn check_leader(&mut self, cluster: &ClusterState) {
-        let statuses = cluster
-            .members
-            .iter()
-            .filter_map(|member| member.status.as_ref().ok());
-        let leaders: BTreeSet<u64> = statuses.map(|status| status.leader).collect();
-        if leaders.contains(&0) {
-            let text = phrase!("no-leader", "a member has no leader");
-            let advice = phrase!(
-                "check-peer-ports-both-ways",
-                "Check that the peer ports are reachable in both directions. An election takes about a second."
-            );
-            self.add(Severity::Problem, text, advice);
-        } else if leaders.len() > 1 {
-            let text = phrase!("different-leaders", "members report different leaders");
-            let advice = phrase!(
-                "check-for-partition",
-                "Check again in a few seconds. If this persists, the network is partitioned."
-            );
-            self.add(Severity::Warning, text, advice);
-        }
-    }
-
-    fn check_alarm(&mut self, alarm: &pb::AlarmMember) {
-        let member = match alarm.member_id {
-            0 => phrase!("the-cluster", "the cluster"),
-            id => phrase!("member-id", "member {id}", id = format!("{id:x}")),
-        };
-        let (text, advice) = match AlarmType::try_from(alarm.alarm) {
-            Ok(AlarmType::Nospace) if alarm.member_id == FREEZE_MEMBER_ID => (
-                phrase!(
-                    "frozen",
-                    "`reeveutl rollback --from` has frozen the cluster with a NOSPACE alarm: writes are refused"
-                ),
-                phrase!(
-                    "finish-rollback",
-                    "Finish going back to etcd. Run `reevectl alarm disarm` only to stay on Reeve: \
-                 the saved snapshot will lack all later writes."
-                ),
-            ),
-            Ok(AlarmType::Nospace) => (
-                phrase!(
-                    "nospace-alarm",
-                    "{member} has a NOSPACE alarm: writes are refused",
-                    member = member
-                ),
-                phrase!(
-                    "free-space-and-disarm",
-                    "Delete keys (`reevectl du` shows usage by prefix) and compact (on etcd, also defragment), \
-                 then run `reevectl alarm disarm`."
-                ),
-            ),
-            Ok(AlarmType::Corrupt) => (
-                phrase!(
-                    "corrupt-alarm",
-                    "{member} has a CORRUPT alarm: its data differs from the other members'",
-                    member = member
-                ),
-                phrase!(
-                    "rebuild-and-disarm",
-                    "Rebuild the member (`reeve rebuild`), or remove it and add a new one, then run `reevectl alarm disarm`."
-                ),
-            ),
-            _ => (
-                phrase!(
-                    "other-alarm",
-                    "{member} has raised an alarm",
-                    member = member
-                ),
-                phrase!("see-log", "See its log."),
-            ),
-        };
-        self.add(Severity::Problem, text, advice);
-    }
-
     fn check_member(&mut self, cluster: &ClusterState, member: &Member) {
         let name = member.display_name();
         let catch_up = super::catch_up::finding(cluster, member);
@@ -258,7 +88,10 @@ impl Findings {
         self.0.extend(catch_up);
         let status = match &member.status {
             Ok(status) => status,
-            Err(error) => return self.check_unreachable(member, error, is_catching_up),
+            Err(error) => {
+                let finding = availability::unreachable(cluster, member, error, is_catching_up);
+                return self.0.push(finding);
+            }
         };
 
         self.check_stall(member, status);
@@ -278,10 +111,11 @@ impl Findings {
         if member.is_learner && !is_catching_up {
             self.0.push(super::learners::role(cluster, member));
         }
-        self.check_space(member, status);
-        self.check_disk(member);
+        self.0.extend(space::usage(cluster, member, status));
+        self.0.extend(latency::slow_disk(member));
         self.0.extend(super::paging::findings(member));
-        self.check_elections(member);
+        self.0.extend(latency::elections(member));
+        self.0.extend(watchers::finding(member));
         if let Some((_, Err(error))) = member
             .http_responses
             .iter()
@@ -296,49 +130,10 @@ impl Findings {
             self.add(
                 Severity::Note,
                 text,
-                phrase!("rely-on-alerts", "All checks that need them were skipped, including those of stalls, continuous backups, disk latency, history growth \
-                 and peer certificates. Rely on the alerts for these."),
+                phrase!("rely-on-alerts", "All checks that need them were skipped, including those of stalls, continuous backups, disk latency, links, watchers, \
+                 history growth and peer certificates. Rely on the alerts for these."),
             );
         }
-    }
-
-    fn check_unreachable(&mut self, member: &Member, error: &str, is_catching_up: bool) {
-        let name = member.display_name();
-        if member.lacks_report {
-            let text = phrase!(
-                "older-release",
-                "{name} runs an older release that does not report its status to peers",
-                name = name
-            );
-            return self.add(
-                Severity::Note,
-                text,
-                phrase!(
-                    "upgrade-or-use-reevectl",
-                    "Upgrade it, or use `reevectl console`."
-                ),
-            );
-        }
-
-        let text = phrase!(
-            "unreachable",
-            "member {id} {name} is unreachable: {error}",
-            id = format!("{:x}", member.id),
-            name = name,
-            error = error
-        );
-        let advice = if is_catching_up {
-            phrase!(
-                "wait-for-new-member",
-                "A new member serves clients only once it has caught up."
-            )
-        } else {
-            phrase!(
-                "restart-or-replace",
-                "Restart it. If it is lost, run `reevectl member remove` first, and then add a new member with `reevectl member add --learner`."
-            )
-        };
-        self.add(Severity::Problem, text, advice);
     }
 
     fn check_stall(&mut self, member: &Member, status: &pb::StatusResponse) {
@@ -362,62 +157,7 @@ impl Findings {
         }
     }
 
-    fn check_space(&mut self, member: &Member, status: &pb::StatusResponse) {
-        let name = member.display_name();
-        let quota_usage = member.quota_usage(status);
-        let [percent, file_percent] = [quota_usage, status.db_size]
-            .map(|bytes| bytes.saturating_mul(100) / status.db_size_quota.max(1));
-        if status.db_size_quota > 0 && member.metrics().is_none() && file_percent >= 80 {
-            let text = phrase!(
-                "file-near-quota",
-                "if {name} runs etcd, its file uses {file_percent} % of its quota",
-                name = name,
-                file_percent = file_percent
-            );
-            let advice = phrase!(
-                "compact-and-defragment",
-                "On etcd, compact and run `reevectl defrag`. Reeve counts only the pages in use."
-            );
-            self.add(Severity::Note, text, advice);
-        }
-        if status.db_size_quota > 0 && percent >= 80 {
-            let quota = human_bytes(status.db_size_quota.unsigned_abs());
-            let text = phrase!(
-                "near-quota",
-                "{name} uses {percent} % of its quota of {quota}",
-                name = name,
-                percent = percent,
-                quota = quota
-            );
-            let advice = phrase!(
-                "free-space-or-raise-quota",
-                "`reevectl du` shows usage by prefix. Delete keys, compact, or raise --quota-backend-bytes."
-            );
-            let severity = if percent >= 95 {
-                Severity::Problem
-            } else {
-                Severity::Warning
-            };
-            self.add(severity, text, advice);
-        }
-        let free = status.db_size - status.db_size_in_use;
-        if member.is_etcd() && free > 100_000_000 && free > status.db_size / 2 {
-            let free = human_bytes(free.unsigned_abs());
-            let text = phrase!(
-                "fragmented",
-                "the database file of {name} has {free} of free space",
-                name = name,
-                free = free
-            );
-            let advice = phrase!(
-                "defragment",
-                "`reevectl defrag` reclaims the space. It blocks an etcd member, so defragment one member at a time."
-            );
-            self.add(Severity::Note, text, advice);
-        }
-    }
-
-    fn check_history(&mut self, member: &Member, now: i64) {
+    fn check_history(&mut self, cluster: &ClusterState, member: &Member, now: i64) {
         let (Ok(status), Some(text)) = (&member.status, member.metrics()) else {
             return;
         };
@@ -450,68 +190,7 @@ impl Findings {
             "compact-regularly",
             "Set --auto-compaction-retention=1h on all members, or run `reevectl compaction` regularly."
         );
-        self.add(severity, text, advice);
-    }
-
-    fn check_disk(&mut self, member: &Member) {
-        let Some(latency) = member.wal_fsync_latency() else {
-            return;
-        };
-        if latency.count < MIN_FSYNC_SAMPLES || latency.p99 <= HEALTHY_FSYNC_SECONDS {
-            return;
-        }
-        let text = if latency.p99.is_finite() {
-            phrase!(
-                "up-to-milliseconds",
-                "up to {milliseconds} ms",
-                milliseconds = format!("{:.0}", latency.p99 * 1000.0)
-            )
-        } else {
-            phrase!("above-histogram", "above the largest histogram bucket")
-        };
-        let text = phrase!(
-            "slow-fsync",
-            "the p99 WAL fsync latency of {name} is {latency}",
-            name = member.display_name(),
-            latency = text
-        );
-        let severity = if latency.p99 > SLOW_FSYNC_SECONDS {
-            Severity::Warning
-        } else {
-            Severity::Note
-        };
-        let advice = phrase!(
-            "move-wal",
-            "Every write waits for an fsync. Move the WAL to a dedicated or faster disk."
-        );
-        self.add(severity, text, advice);
-    }
-
-    fn check_elections(&mut self, member: &Member) {
-        let value = |name| member.metrics().and_then(|text| metrics::value(text, name));
-        let (Some(changes), Some(started)) = (
-            value("etcd_server_leader_changes_seen_total"),
-            value("process_start_time_seconds"),
-        ) else {
-            return;
-        };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let hours = (now.map_or(0.0, |elapsed| elapsed.as_secs_f64()) - started).max(0.0) / 3600.0;
-        if changes >= 5.0 && changes > hours {
-            let name = member.display_name();
-            let text = phrase!(
-                "frequent-elections",
-                "{name} has seen {changes} leader changes in {hours} hours",
-                name = name,
-                changes = format!("{changes:.0}"),
-                hours = format!("{hours:.1}")
-            );
-            let advice = phrase!(
-                "causes-of-elections",
-                "Slow disks, a slow network or CPU starvation cause election timeouts."
-            );
-            self.add(Severity::Warning, text, advice);
-        }
+        self.add(severity, text, availability::after_quorum(cluster, advice));
     }
 
     fn check_certificates(&mut self, owner: &str, certificates: &[Certificate], now: i64) {
@@ -575,6 +254,7 @@ impl Findings {
                 "A migration does not import etcd's v2 users and roles. If they protected these keys, create v3 users \
                           with permissions below /_etcd/v2/, and run `reevectl auth enable`."
             );
+            let advice = availability::after_quorum(cluster, advice);
             self.add(Severity::Note, text, advice);
         }
     }

@@ -1,4 +1,6 @@
 use super::*;
+use crate::reported::needed_metrics;
+use crate::state::LaggingClient;
 
 fn member(id: u64) -> Member {
     let status = pb::StatusResponse {
@@ -75,20 +77,215 @@ fn a_member_without_metrics_is_not_assumed_to_run_etcd() {
     }
 }
 
+/// The report for three members with these further metrics, as the console receives them.
+fn report(lines: [&str; 3], change: impl FnOnce(&mut ClusterState)) -> String {
+    let mut cluster = ClusterState {
+        members: (1..=3).map(member).collect(),
+        ..ClusterState::default()
+    };
+    for (member, lines) in cluster.members.iter_mut().zip(lines) {
+        let text = needed_metrics(&format!("reeve_version 1\n{lines}\n"));
+        member.http_responses = vec![("metrics", Ok(text))];
+    }
+    change(&mut cluster);
+    let describe =
+        |Finding {
+             severity,
+             text,
+             advice,
+         }| { format!("{severity:?}: {}\n{}\n", text.english, advice.english) };
+    findings(&cluster).into_iter().map(describe).collect()
+}
+
+#[track_caller]
+fn assert_says(report: &str, present: &[&str], absent: &[&str]) {
+    let has = |text: &&str| report.contains(text);
+    assert!(
+        present.iter().all(has) && !absent.iter().any(has),
+        "{report}"
+    );
+}
+
+fn status(cluster: &mut ClusterState, index: usize) -> &mut pb::StatusResponse {
+    cluster.members[index].status.as_mut().unwrap()
+}
+
+fn lose(cluster: &mut ClusterState, index: usize) {
+    cluster.members[index] = Member::new(index as u64 + 1, &format!("m{}", index + 1), false);
+}
+
 #[test]
-fn the_freeze_of_a_rollback_is_not_reported_as_lack_of_space() {
-    for (member_id, advice) in [(u64::MAX, "Finish going back"), (1, "Delete keys")] {
-        let mut found = Findings(Vec::new());
-        found.check_alarm(&pb::AlarmMember {
-            member_id,
-            alarm: AlarmType::Nospace.into(),
+fn the_advice_for_nospace_depends_on_what_takes_the_space() {
+    let nospace = |member_id, percent: i64, lines: &str| {
+        report([lines, "", ""], |cluster| {
+            status(cluster, 0).db_size_in_use = percent * 10;
+            let alarm = pb::AlarmType::Nospace.into();
+            cluster.alarms.push(pb::AlarmMember { member_id, alarm });
+        })
+    };
+    let store = |keys: u64| {
+        format!(
+            "reeve_server_out_of_space 1\netcd_debugging_mvcc_current_revision 2000\n\
+             etcd_debugging_mvcc_compact_revision -1\netcd_debugging_mvcc_keys_total {keys}"
+        )
+    };
+
+    let present = [
+        "are history (revisions: 2000, keys: 1)",
+        "--physical 2000`",
+        "clears by itself",
+    ];
+    assert_says(&nospace(1, 100, &store(1)), &present, &["elete", "disarm"]);
+    let present = ["--physical 2000`", "delete keys and compact"];
+    assert_says(
+        &nospace(1, 100, &store(1999)),
+        &present,
+        &["are history", "disarm"],
+    );
+    assert_says(
+        &nospace(1, 10, &store(1)),
+        &["Its disk is full"],
+        &["compact", "disarm"],
+    );
+    assert_says(
+        &nospace(1, 10, ""),
+        &["then run `reevectl alarm disarm`"],
+        &["compact"],
+    );
+    assert_says(
+        &nospace(u64::MAX, 10, ""),
+        &["Finish going back"],
+        &["compact"],
+    );
+}
+
+/// The metrics of a member with these numbers of fsyncs above 0, 32, 64 and 256 ms in the last minute, and a bad past.
+fn fsyncs(counts: [u64; 4]) -> String {
+    let bounds = ["0", "0.032", "0.064", "0.256"].iter().zip(counts);
+    let lines = bounds
+        .map(|(bound, count)| format!("reeve_recent_wal_fsyncs{{above=\"{bound}\"}} {count}\n"));
+    String::from_iter(lines)
+        + "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.512\"} 500\n\
+           etcd_disk_wal_fsync_duration_seconds_count 500"
+}
+
+#[test]
+fn a_disk_is_judged_by_its_last_minute() {
+    let judge = |counts| report(["", &fsyncs(counts), ""], |_| ());
+    let slow = "Warning: the disk of m2 is slow: 3 WAL fsyncs took more than 256 ms";
+    assert_says(&judge([500_000, 3, 3, 3]), &[slow], &[]);
+    assert_says(
+        &judge([40, 40, 40, 0]),
+        &["Warning", "40 WAL fsyncs took more than 64 ms"],
+        &[],
+    );
+    assert_says(
+        &judge([200, 200, 0, 0]),
+        &["Note", "up to 64 ms in the last minute"],
+        &[],
+    );
+    for healthy in [[0; 4], [5000, 0, 0, 0], [5000, 20, 10, 2], [5, 1, 1, 1]] {
+        assert_eq!(judge(healthy), "");
+    }
+}
+
+#[test]
+fn elections_are_judged_by_the_last_minute() {
+    let total = format!(
+        "etcd_server_leader_changes_seen_total 50\nprocess_start_time_seconds {}",
+        now() - 600
+    );
+    let judge = |recent: &str| report([&format!("{total}\n{recent}"), "", ""], |_| ());
+    assert_eq!(judge("reeve_recent_leader_changes 2"), "");
+    assert_says(
+        &judge("reeve_recent_leader_changes 4"),
+        &["4 leader changes in the last minute"],
+        &[],
+    );
+    assert_says(&judge(""), &["50 leader changes since its start"], &[]);
+}
+
+/// The metrics of a member that reaches, or does not reach, each of these peers.
+fn peers(active: [(u64, u8); 2]) -> String {
+    let line =
+        |(peer, active)| format!("etcd_network_active_peers{{Remote=\"{peer}\"}} {active}\n");
+    active.map(line).concat()
+}
+
+#[test]
+fn a_broken_link_is_named_unless_one_of_its_members_is_down() {
+    let [m1, m2, m3] = [[(2, 1), (3, 0)], [(1, 1), (3, 1)], [(1, 0), (2, 1)]].map(peers);
+    let found = report([&m1, &m2, &m3], |cluster| status(cluster, 2).leader = 0);
+    assert_says(
+        &found,
+        &["the link between m1 and m3 is broken", "no leader on m3\n"],
+        &["m2"],
+    );
+
+    // The console of m1 cannot ask m3.
+    let found = report([&m1, &m2, ""], |cluster| lose(cluster, 2));
+    assert_says(
+        &found,
+        &["the link from m1 to m3 is broken", "still reach it"],
+        &["remove"],
+    );
+
+    let without_m3 = peers([(1, 1), (3, 0)]);
+    let found = report([&m1, &without_m3, ""], |cluster| lose(cluster, 2));
+    assert_says(&found, &["member remove"], &["link"]);
+
+    let losses = |count| format!("{m2}reeve_recent_peer_disconnections{{To=\"3\"}} {count}");
+    assert_eq!(report(["", &losses(2), ""], |_| ()), "");
+    assert_says(
+        &report(["", &losses(3), ""], |_| ()),
+        &["m2 and m3 has broken 3 times"],
+        &[],
+    );
+}
+
+#[test]
+fn no_advice_needs_a_quorum_that_is_lost() {
+    // The leader may not have stepped down yet.
+    for leader in [0, 1] {
+        let found = report([&peers([(2, 0), (3, 0)]), "", ""], |cluster| {
+            (1..3).for_each(|index| lose(cluster, index));
+            status(cluster, 0).leader = leader;
+            status(cluster, 0).db_size_in_use = 900;
         });
-        assert!(
-            found.0[0].advice.english.starts_with(advice),
-            "{:?}",
-            found.0
+        let present = [
+            "writes need a quorum",
+            "First restore the quorum. `reevectl du`",
+        ];
+        assert_says(
+            &found,
+            &present,
+            &["remove", "probably running", "peer ports"],
         );
     }
+}
+
+#[test]
+fn a_lagging_watcher_is_reported_with_its_client_as_text() {
+    let lines = [
+        "",
+        "reeve_lagging_watch_streams 1",
+        "reeve_lagging_watch_streams 0",
+    ];
+    assert_says(&report(lines, |_| ()), &["watchers on m2 lag"], &["m3"]);
+
+    let found = report(lines, |cluster| {
+        cluster.members[1].most_lagging_client = Some(LaggingClient {
+            address: "10.0.0.7:5000".to_owned(),
+            names: vec!["app\u{1b}[2J".to_owned()],
+            revisions: 30,
+        });
+    });
+    let present = [
+        "of 10.0.0.7:5000 (app",
+        "by 30 revisions",
+        "--address 10.0.0.7:5000`",
+    ];
+    assert_says(&found, &present, &["\u{1b}"]);
 }
 
 #[test]

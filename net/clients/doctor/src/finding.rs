@@ -23,3 +23,13 @@ pub struct Finding {
     /// What to do about it.
     pub advice: Phrase,
 }
+
+impl Finding {
+    pub(crate) fn new(severity: Severity, text: Phrase, advice: Phrase) -> Self {
+        Finding {
+            severity,
+            text,
+            advice,
+        }
+    }
+}

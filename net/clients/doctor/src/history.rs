@@ -28,6 +28,31 @@ pub const HISTORY_METRICS: [&str; 6] = [
     START_TIME,
 ];
 
+/// The numbers of keys and revisions in a store.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Contents {
+    pub(crate) revision: f64,
+    /// The revisions since the last compaction.
+    pub(crate) revisions: f64,
+    pub(crate) keys: f64,
+}
+
+impl Contents {
+    pub(crate) fn of(text: &str) -> Option<Self> {
+        let value = |name| metrics::value(text, name);
+        let revision = value(REVISION)?;
+        Some(Contents {
+            revision,
+            revisions: revision - value(COMPACTED_REVISION)?.max(0.0),
+            keys: value(KEYS)?,
+        })
+    }
+
+    pub(crate) fn is_mostly_history(&self) -> bool {
+        self.revisions >= 2.0 * self.keys.max(1.0)
+    }
+}
+
 /// History that only grows.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Growth {
@@ -39,14 +64,15 @@ pub(crate) struct Growth {
 /// The growth of a store with `used_bytes`, if most of it is history and nothing compacts it. `now` is the member's Unix time.
 pub(crate) fn growth(text: &str, used_bytes: f64, now: f64) -> Option<Growth> {
     let value = |name| metrics::value(text, name);
-    let (compacted, keys) = (value(COMPACTED_REVISION)?.max(0.0), value(KEYS)?);
-    let revisions = value(REVISION)? - compacted;
+    let contents = Contents::of(text)?;
+    let (revisions, keys) = (contents.revisions, contents.keys);
+    let compacted = contents.revision - revisions;
     let started = value(START_TIME)?;
     // A member does not know the time of a compaction that preceded its start.
     let last_compaction = value(LAST_COMPACTION)?.max(started);
     let is_compacted = compacted > 0.0 && now - last_compaction < MAX_COMPACTION_INTERVAL_SECONDS;
     let is_small = revisions < MIN_REVISIONS && used_bytes < MIN_BYTES;
-    if is_compacted || is_small || revisions < 2.0 * keys.max(1.0) {
+    if is_compacted || is_small || !contents.is_mostly_history() {
         return None;
     }
     let is_write = |labels: &str| {

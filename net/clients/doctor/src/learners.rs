@@ -1,5 +1,6 @@
 //! Findings about learners, which are either on their way to a vote or permanent standbys.
 
+use crate::availability::after_quorum;
 use crate::phrase::phrase;
 use crate::{ClusterState, Finding, Member, Severity, metrics};
 
@@ -16,10 +17,11 @@ fn lacks_voter(cluster: &ClusterState) -> bool {
 /// The note about a learner that has caught up.
 pub(crate) fn role(cluster: &ClusterState, learner: &Member) -> Finding {
     let advice = if lacks_voter(cluster) {
-        phrase!(
+        let advice = phrase!(
             "promote-learner",
             "Promote it with `reevectl member promote`."
-        )
+        );
+        after_quorum(cluster, advice)
     } else {
         phrase!(
             "keep-standby",

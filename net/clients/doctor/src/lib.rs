@@ -1,12 +1,15 @@
 //! Cluster diagnostics. The caller collects a [`ClusterState`], and [`findings`] reports its problems.
 
 mod advice;
+mod availability;
 mod backup;
 mod catch_up;
 pub mod certificates;
 mod finding;
 mod history;
+mod latency;
 mod learners;
+mod links;
 pub mod metrics;
 mod never_joined;
 mod origin;
@@ -15,7 +18,9 @@ mod phrase;
 mod ranks;
 #[doc(hidden)]
 pub mod reported;
+mod space;
 mod state;
+mod watchers;
 
 pub use advice::findings;
 #[doc(hidden)]
@@ -30,4 +35,5 @@ pub use origin::ORIGIN_METRIC;
 pub use phrase::{Parameter, Phrase};
 #[doc(hidden)]
 pub use ranks::{HANDOVER_WAIT_METRIC, RANK_METRIC};
-pub use state::{ClusterState, Member};
+pub use state::{ClusterState, LaggingClient, Member};
+pub use watchers::lagging_streams;

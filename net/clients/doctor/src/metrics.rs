@@ -41,6 +41,27 @@ pub fn value(text: &str, name: &str) -> Option<f64> {
     lines(text, name).next().map(|(_, value)| value)
 }
 
+/// The sample of a metric whose label `peer_label` is the ID `peer`.
+pub(crate) fn of_peer(text: &str, name: &str, peer_label: &str, peer: u64) -> Option<f64> {
+    let peer = format!("{peer:x}");
+    let found = lines(text, name).find(|(labels, _)| label(labels, peer_label) == Some(&peer));
+    found.map(|(_, value)| value)
+}
+
+/// The samples of a gauge that counts durations above rising bounds, as bound and count. The first bound is 0.
+pub(crate) fn counts_above(text: &str, name: &str) -> impl Iterator<Item = (f64, f64)> {
+    let parse = |(labels, count)| Some((label(labels, "above")?.parse().ok()?, count));
+    lines(text, name).filter_map(parse)
+}
+
+/// The summary of such a gauge; `None` if it has counted nothing.
+pub(crate) fn recent_latency(text: &str, name: &str) -> Option<Latency> {
+    let (_, count) = counts_above(text, name).next()?;
+    let found = counts_above(text, name).find(|(_, slower)| *slower <= count * 0.01);
+    let p99 = found.map_or(f64::INFINITY, |(bound, _)| bound);
+    (count > 0.0).then_some(Latency { count, p99 })
+}
+
 pub(crate) fn latency(text: &str, name: &str) -> Option<Latency> {
     let count = value(text, &format!("{name}_count"))?;
     let buckets = format!("{name}_bucket");

@@ -1,5 +1,6 @@
 //! Reports voters that have never joined. Next to one, a member that has lost its disk looks like a founder of a new cluster.
 
+use crate::availability::{has_quorum, start_or_reconnect};
 use crate::finding::{Finding, Severity};
 use crate::phrase::phrase;
 use crate::state::{ClusterState, Member};
@@ -18,10 +19,10 @@ pub(crate) fn findings(cluster: &ClusterState) -> impl Iterator<Item = Finding> 
             id = format!("{:x}", member.id),
             name = member.display_name()
         ),
-        advice: phrase!(
+        advice: if has_quorum(cluster) { phrase!(
             "start-or-remove-voter",
             "Start it, or remove it with `reevectl member remove`."
-        ),
+        ) } else { start_or_reconnect() },
     })
 }
 

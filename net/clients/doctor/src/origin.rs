@@ -24,10 +24,9 @@ pub(crate) fn findings(cluster: &ClusterState) -> impl Iterator<Item = Finding> 
     })
 }
 
-fn refuses(member: &Member, peer: u64) -> bool {
-    let peer = format!("{peer:x}");
-    metrics::lines(member.metrics().unwrap_or_default(), ORIGIN_METRIC)
-        .any(|(labels, value)| value > 0.0 && metrics::label(labels, "Remote") == Some(&peer))
+pub(crate) fn refuses(member: &Member, peer: u64) -> bool {
+    let text = member.metrics().unwrap_or_default();
+    metrics::of_peer(text, ORIGIN_METRIC, "Remote", peer) > Some(0.0)
 }
 
 #[cfg(test)]

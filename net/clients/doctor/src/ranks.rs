@@ -3,22 +3,19 @@
 use crate::finding::{Finding, Severity};
 use crate::metrics;
 use crate::phrase::{Phrase, phrase};
+use crate::reported::RECENT_ROUND_TRIP;
 use crate::state::{ClusterState, Member};
 
 /// The metric with a member's `--leader-rank`.
 pub const RANK_METRIC: &str = "reeve_leader_rank";
 /// The metric in which a leader lists the voters of a better rank.
 pub const HANDOVER_WAIT_METRIC: &str = "reeve_leader_handover_wait_seconds";
-const ROUND_TRIP_METRIC: &str = "etcd_network_peer_round_trip_time_seconds";
 
-pub(crate) const METRICS: [&str; 3] = [RANK_METRIC, HANDOVER_WAIT_METRIC, ROUND_TRIP_METRIC];
+pub(crate) const METRICS: [&str; 2] = [RANK_METRIC, HANDOVER_WAIT_METRIC];
 
 /// A leader is far if its round trip to a majority takes this many times as long as another voter's, and this much longer.
 const FAR_FACTOR: f64 = 3.0;
 const FAR_SECONDS: f64 = 0.010;
-
-/// With fewer pings, one slow response could decide the estimate.
-const MIN_PINGS: f64 = 5.0;
 
 pub(crate) fn findings(cluster: &ClusterState) -> Vec<Finding> {
     let voters: Vec<&Member> = (cluster.members.iter())
@@ -188,15 +185,8 @@ fn round_trip_to_majority(from: &Member, voters: &[&Member]) -> Option<f64> {
     times.get((voters.len() / 2).checked_sub(1)?).copied()
 }
 
-/// The mean, but at most the upper bound of the median's bucket, because a few stalls can dominate the mean.
 fn round_trip(from: &Member, to: &Member) -> Option<f64> {
-    let [count, sum, buckets] =
-        ["count", "sum", "bucket"].map(|part| format!("{ROUND_TRIP_METRIC}_{part}"));
-    let (_, count) = samples_for(from, &count, to).find(|(_, count)| *count >= MIN_PINGS)?;
-    let (_, sum) = samples_for(from, &sum, to).next()?;
-    let (labels, _) = samples_for(from, &buckets, to).find(|(_, seen)| *seen >= count / 2.0)?;
-    let median_bound: f64 = metrics::label(labels, "le")?.parse().ok()?;
-    Some(median_bound.min(sum / count))
+    metrics::of_peer(from.metrics()?, RECENT_ROUND_TRIP, "To", to.id)
 }
 
 /// The samples of a metric of `from` that concern the peer `to`.
@@ -222,11 +212,7 @@ mod tests {
                 ranks[index].map_or(String::new(), |rank| format!("{RANK_METRIC} {rank}\n"));
             for other in (0..3).filter(|other| *other != index) {
                 let seconds = (positions[other] - positions[index]).abs() / 1000.0;
-                let (name, to) = (ROUND_TRIP_METRIC, format!("To=\"{}\"", other + 1));
-                text += &format!("{name}_bucket{{{to},le=\"{}\"}} 9\n", seconds * 1.1);
-                // One of ten pings was answered after a stall.
-                text += &format!("{name}_sum{{{to}}} {}\n", seconds * 10.0 + 3.0);
-                text += &format!("{name}_count{{{to}}} 10\n");
+                text += &format!("{RECENT_ROUND_TRIP}{{To=\"{}\"}} {seconds}\n", other + 1);
             }
             text += if index == 2 { leader_lines } else { "" };
             Member {
@@ -252,7 +238,7 @@ mod tests {
     fn a_rank_is_suggested_only_for_a_far_leader() {
         let found = report([0.0, 1.0, 81.0], [Some(0); 3], "");
         let text =
-            "the leader m3 needs 88 ms for a round trip to a majority, and m1 would need 1 ms";
+            "the leader m3 needs 80 ms for a round trip to a majority, and m1 would need 1 ms";
         assert!(found.starts_with(text), "{found}");
         assert!(found.contains("--leader-rank=1."), "{found}");
 

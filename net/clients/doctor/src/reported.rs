@@ -12,11 +12,25 @@ pub const KEYS: &str = "etcd_debugging_mvcc_keys_total";
 pub const REEVE_VERSION: &str = "reeve_version";
 /// The metric whose label is the commit.
 pub const REEVE_COMMIT: &str = "reeve_commit";
+/// Whether each peer is connected.
+pub const ACTIVE_PEERS: &str = "etcd_network_active_peers";
+/// The WAL fsyncs of the last minute, by a duration that they have exceeded.
+pub const RECENT_FSYNCS: &str = "reeve_recent_wal_fsyncs";
+/// The leader changes of the last minute.
+pub const RECENT_LEADER_CHANGES: &str = "reeve_recent_leader_changes";
+/// The median round-trip time to each peer in the last minute.
+pub const RECENT_ROUND_TRIP: &str = "reeve_recent_peer_round_trip_seconds";
+/// How often each peer has become unreachable in the last minute.
+pub const RECENT_DISCONNECTIONS: &str = "reeve_recent_peer_disconnections";
+/// The watch streams that lag because of their clients.
+pub const LAGGING_STREAMS: &str = "reeve_lagging_watch_streams";
+/// Whether the member has raised a NOSPACE alarm that clears by itself.
+pub const OUT_OF_SPACE: &str = "reeve_server_out_of_space";
 
 /// Filters a Reeve member's metrics down to the lines that the console, the findings and `reeve rebuild` use.
 #[must_use]
 pub fn needed_metrics(text: &str) -> String {
-    const NAMES: [&str; 11] = [
+    const NAMES: &[&str] = &[
         REQUESTS_STARTED,
         LATENCY,
         FSYNC,
@@ -24,7 +38,14 @@ pub fn needed_metrics(text: &str) -> String {
         REEVE_VERSION,
         REEVE_COMMIT,
         "etcd_server_leader_changes_seen_total",
-        "etcd_network_active_peers",
+        ACTIVE_PEERS,
+        RECENT_FSYNCS,
+        RECENT_LEADER_CHANGES,
+        RECENT_ROUND_TRIP,
+        RECENT_DISCONNECTIONS,
+        LAGGING_STREAMS,
+        OUT_OF_SPACE,
+        "reeve_server_stalled",
         crate::ORIGIN_METRIC,
         "process_start_time_seconds",
         "reeve_v2_unprotected_keys",

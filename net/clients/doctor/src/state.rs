@@ -2,6 +2,7 @@
 
 use crate::certificates::Certificate;
 use crate::metrics::{self, Latency};
+use crate::reported::{FSYNC, RECENT_FSYNCS};
 use reeve_api::etcdserverpb as pb;
 
 /// The input of [`findings`](crate::findings).
@@ -38,6 +39,19 @@ pub struct Member {
     pub clock_offset_seconds: Option<f64>,
     /// Its certificates.
     pub certificates: Vec<Certificate>,
+    /// The client whose watcher lags most, if any lags and the caller may list clients.
+    pub most_lagging_client: Option<LaggingClient>,
+}
+
+/// A client that does not keep up with the events of a watcher.
+#[derive(Clone, Debug)]
+pub struct LaggingClient {
+    /// Its address and port.
+    pub address: String,
+    /// Its users, and the common name of its certificate.
+    pub names: Vec<String>,
+    /// How many revisions the watcher is behind.
+    pub revisions: u64,
 }
 
 impl Member {
@@ -55,6 +69,7 @@ impl Member {
             http_responses: Vec::new(),
             clock_offset_seconds: None,
             certificates: Vec::new(),
+            most_lagging_client: None,
         }
     }
 
@@ -78,10 +93,14 @@ impl Member {
         page.and_then(|(_, page)| page.as_deref().ok())
     }
 
-    /// WAL fsync latency since the member started.
+    /// WAL fsync latency in the last minute. For etcd and earlier releases, it is since the member started.
     #[must_use]
     pub fn wal_fsync_latency(&self) -> Option<Latency> {
-        metrics::latency(self.metrics()?, "etcd_disk_wal_fsync_duration_seconds")
+        let text = self.metrics()?;
+        if metrics::has(text, RECENT_FSYNCS) {
+            return metrics::recent_latency(text, RECENT_FSYNCS);
+        }
+        metrics::latency(text, FSYNC)
     }
 
     /// Whether the member runs Reeve rather than etcd.
@@ -109,6 +128,12 @@ impl Member {
 }
 
 impl ClusterState {
+    /// Whether any member knows a leader.
+    #[must_use]
+    pub fn has_leader(&self) -> bool {
+        self.statuses().any(|status| status.leader != 0)
+    }
+
     /// The number of entries that the leader has committed but that the member with this `status` has not applied.
     #[must_use]
     pub fn apply_lag(&self, status: &pb::StatusResponse) -> Option<u64> {

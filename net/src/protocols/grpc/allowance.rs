@@ -5,6 +5,9 @@ use crate::runtime::budget::budget;
 use crate::runtime::reactor::yield_to_requests;
 use std::future::poll_fn;
 
+/// A sink accepts more data while fewer than this many bytes are unsent.
+pub(super) const SINK_HIGH_WATER: usize = 64 * 1024;
+
 /// The size of a piece while the response budget is not exhausted.
 const PIECE_BYTES: usize = 256 * 1024;
 

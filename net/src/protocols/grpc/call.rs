@@ -1,8 +1,9 @@
 //! The handles through which a handler serves a call: a responder for unary calls, and streams for streaming calls.
 
-use super::allowance::Allowance;
+use super::allowance::{Allowance, SINK_HIGH_WATER};
+use super::message_writer::{MessageWriter, Sending};
 use super::retained::{ServingCharge, UNCHARGED_BYTES, charge_parked, charge_retained};
-use super::slow::{CallOutcome, Timer};
+use super::slow::{CallOutcome, Observer, Stage, Timer};
 use super::status::{Code, Status};
 use crate::metrics::{CallCounts, MethodCounts, add_own_page_waits};
 use crate::runtime::budget::Charge;
@@ -16,11 +17,11 @@ use std::{
     pin::Pin,
     rc::Rc,
     task::{Context, Poll},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-/// A sink accepts more data while fewer than this many bytes are unsent.
-const SINK_HIGH_WATER: usize = 64 * 1024;
+/// A response up to this size counts as sent once it is queued, which spares the most frequent calls a look at the send queue.
+const SMALL_RESPONSE_BYTES: usize = 16 * 1024;
 
 /// A streaming handler yields after receiving this many bytes. Each message counts as its length plus [`MESSAGE_COST`].
 const STREAM_SLICE_BYTES: usize = 64 * 1024;
@@ -93,9 +94,6 @@ pub(crate) trait CallTransport {
     fn release_request(&self, _bytes: usize) {}
 }
 
-/// Receives the outcome of a unary call.
-type Observer = Box<dyn FnOnce(CallOutcome<'_>)>;
-
 /// The handle for responding to one unary call, at any later time on the same reactor.
 ///
 /// Dropping it without responding ends the call with [`Code::Internal`].
@@ -147,14 +145,14 @@ impl Responder {
         self.timer = Some(timer);
     }
 
-    /// Calls `observer` when the response begins, or the call ends without one.
+    /// Calls `observer` when the response has been sent, or the call ends without one.
     pub(crate) fn observe(&mut self, observer: Observer) {
         self.observer = Some(observer);
     }
 
     /// Records the duration of a stage of the call, for the slow request log.
-    pub(crate) fn record_stage(&mut self, stage: &'static str, took: Duration) {
-        if let Some(timer) = &mut self.timer {
+    pub(crate) fn record_stage(&self, stage: Stage, took: Duration) {
+        if let Some(timer) = &self.timer {
             timer.record_stage(stage, took);
         }
     }
@@ -228,6 +226,13 @@ impl Responder {
 
     /// Sends the response: one encoded message, or an error. Never blocks; the write is batched with others.
     pub fn finish(mut self, outcome: Result<Bytes, Status>) {
+        let outcome = match outcome {
+            Ok(message) if message.len() > SMALL_RESPONSE_BYTES => {
+                return self.finish_large(message);
+            }
+            outcome => outcome,
+        };
+
         self.stop_timer(match &outcome {
             Ok(message) => CallOutcome::Message(message),
             Err(status) => CallOutcome::Failure(status.code),
@@ -240,6 +245,22 @@ impl Responder {
             transport.release_request(self.request_bytes.get());
             finish_message(&*transport, self.call, outcome);
         }
+    }
+
+    /// Sends a response that may have to wait for the client's flow-control window.
+    #[cold]
+    fn finish_large(mut self, message: Bytes) {
+        let Some(transport) = self.transport.take() else {
+            return;
+        };
+        let sending = self.begin_sending(message.len());
+        transport.release_request(self.request_bytes.get());
+        finish_message(&*transport, self.call, Ok(message.clone()));
+        sending.end_when_sent(transport, self.call, CallOutcome::Message(&message));
+    }
+
+    fn begin_sending(&mut self, length: usize) -> Sending {
+        Sending::begin(self.timer.take(), self.observer.take(), self.counts, length)
     }
 
     /// Whether the client has stopped waiting: it reset the call, the deadline passed, or the connection closed.
@@ -288,8 +309,19 @@ impl Responder {
     /// hold the slot until the response is queued. That bounds the memory used by a client that sends requests but does not read.
     pub(crate) async fn response_slot(&self) -> Result<ResponseSlot, Status> {
         if let Some(transport) = &self.transport {
-            let slot = poll_fn(|cx| transport.poll_response_slot(self.call, cx).map(Ok));
-            self.wait_for(slot).await?;
+            let mut waits_since = None;
+            let slot = poll_fn(|cx| {
+                let slot = transport.poll_response_slot(self.call, cx);
+                if slot.is_pending() {
+                    waits_since.get_or_insert_with(Instant::now);
+                }
+                slot.map(Ok)
+            });
+            let outcome = self.wait_for(slot).await;
+            if let Some(since) = waits_since {
+                self.record_stage(Stage::Client, since.elapsed());
+            }
+            outcome?;
         }
         Ok(ResponseSlot(self.transport.clone()))
     }
@@ -297,21 +329,19 @@ impl Responder {
     /// Starts a response of `length` bytes that is produced in pieces under flow control. This is for responses that are too large
     /// to hold in memory at once.
     pub fn begin(mut self, length: u32) -> MessageWriter {
-        self.stop_timer(CallOutcome::Pieces(length as usize));
+        let sending = self.begin_sending(length as usize);
         if let Some(transport) = &self.transport {
             // The error is ignored, because the next write detects a disconnected client.
             let _ = transport.send(self.call, Some(message_prefix(length)), Bytes::new());
-            self.counts.end_with_message(length as usize);
             // The client decides how long the response takes. A handler that still needs its request has parked it.
             transport.release_request(self.request_bytes.take());
         }
-        MessageWriter {
-            transport: self.transport.take(),
-            call: self.call,
-            _parked: self.parked.take(),
-            remaining_bytes: length as usize,
-            prefix_sent: false,
-        }
+        MessageWriter::new(
+            self.transport.take(),
+            self.call,
+            sending,
+            self.parked.take(),
+        )
     }
 }
 
@@ -353,78 +383,6 @@ pub(crate) fn check_length(length: usize) -> Result<(), Status> {
     let text =
         format!("grpc: trying to send message larger than max ({length} vs. {MAX_SEND_BYTES})");
     Err(Status::new(Code::ResourceExhausted, text))
-}
-
-/// Writes one large message in pieces.
-///
-/// Dropping it before the message is complete ends the call with [`Code::Internal`].
-pub struct MessageWriter {
-    transport: Option<Rc<dyn CallTransport>>,
-    call: CallId,
-    _parked: Option<Charge>,
-    remaining_bytes: usize,
-    /// Whether the message prefix has been sent to the client.
-    prefix_sent: bool,
-}
-
-impl MessageWriter {
-    /// Waits until the unsent data is below the high-water mark. Before the first piece, waits until the prefix has been sent. Call
-    /// this before producing each piece, so that no memory is held for a client that does not read.
-    pub async fn ready(&mut self) -> Result<(), Disconnected> {
-        let transport = self.transport.as_deref().ok_or(Disconnected)?;
-        let threshold = if self.prefix_sent { SINK_HIGH_WATER } else { 1 };
-        poll_fn(|cx| transport.poll_unsent_below(self.call, threshold, cx)).await?;
-        self.prefix_sent = true;
-        Ok(())
-    }
-
-    /// Like [`ready`](Self::ready), but also returns the size limit of the next piece.
-    pub(crate) async fn allowance(&mut self) -> Result<Allowance, Disconnected> {
-        self.ready().await?;
-        let transport = self.transport.as_deref().ok_or(Disconnected)?;
-        Allowance::wait(transport, self.call, SINK_HIGH_WATER).await
-    }
-
-    /// Ends the call with an error.
-    pub(crate) fn fail(mut self, status: Status) {
-        self.end(Err(status));
-    }
-
-    fn end(&mut self, outcome: Result<(), Status>) {
-        if let Some(transport) = self.transport.take() {
-            transport.finish(self.call, outcome.map(|()| None));
-        }
-    }
-
-    /// Waits until the unsent data is below the high-water mark, then queues `piece`.
-    ///
-    /// # Panics
-    /// If the pieces exceed the announced length.
-    pub async fn write(&mut self, piece: Bytes) -> Result<(), Disconnected> {
-        assert!(
-            piece.len() <= self.remaining_bytes,
-            "more bytes than announced"
-        );
-        let transport = self.transport.as_deref().ok_or(Disconnected)?;
-        poll_fn(|cx| transport.poll_unsent_below(self.call, SINK_HIGH_WATER, cx)).await?;
-        self.remaining_bytes -= piece.len();
-        transport.send(self.call, None, piece)
-    }
-
-    /// Ends the call successfully.
-    ///
-    /// # Panics
-    /// If fewer bytes were written than announced.
-    pub fn finish(mut self) {
-        assert_eq!(self.remaining_bytes, 0, "fewer bytes than announced");
-        self.end(Ok(()));
-    }
-}
-
-impl Drop for MessageWriter {
-    fn drop(&mut self) {
-        self.end(Err(Status::internal("the response is incomplete")));
-    }
 }
 
 /// The messages that a client sends on a streaming call.

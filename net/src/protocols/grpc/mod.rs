@@ -14,6 +14,7 @@ mod context;
 mod decode;
 mod dispatch;
 mod framing;
+mod message_writer;
 mod metadata;
 mod retained;
 mod router;
@@ -21,8 +22,9 @@ mod slow;
 mod status;
 mod timeout;
 
-pub use call::{Disconnected, MessageWriter, RequestStream, Responder, ResponseSink};
+pub use call::{Disconnected, RequestStream, Responder, ResponseSink};
 pub use context::RequestContext;
+pub use message_writer::MessageWriter;
 pub use metadata::Metadata;
 pub use router::Router;
 pub use status::{Code, Status};
@@ -36,7 +38,7 @@ pub(crate) use dispatch::{Method, start_streaming};
 pub(crate) use framing::message_failure;
 pub(crate) use retained::{ServingCharge, charge_retained};
 pub(crate) use router::MethodIndex;
-pub(crate) use slow::{BeginTrace, CallOutcome, SHORT_STAGE, SlowCall, SlowCalls};
+pub(crate) use slow::{BeginTrace, CallOutcome, SHORT_STAGE, SlowCall, SlowCalls, Stage};
 pub(crate) use timeout::parse_timeout;
 
 #[cfg(test)]

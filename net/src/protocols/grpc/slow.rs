@@ -3,7 +3,7 @@
 use super::context::RequestContext;
 use super::status::Code;
 use bytes::Bytes;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ pub(crate) struct SlowCall<'a> {
     pub(crate) outcome: CallOutcome<'a>,
     pub(crate) took: Duration,
     /// The durations of the recorded stages.
-    pub(crate) stages: &'a [Stage],
+    pub(crate) stages: &'a [(Stage, Duration)],
     /// For how long the call's own task waited for pages from the disk.
     pub(crate) page_wait: Duration,
     /// For how long the call waited until its read was linearizable.
@@ -29,8 +29,23 @@ pub(crate) struct SlowCall<'a> {
     pub(crate) is_local: bool,
 }
 
-/// A stage of a call, and how long it took.
-pub(crate) type Stage = (&'static str, Duration);
+/// A part of a call that is timed where it happens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// A write waits for its share of the Raft log.
+    Queue,
+    /// A write is applied.
+    Apply,
+    /// A read finds its keys.
+    Read,
+    /// The pieces of a large response are produced.
+    Produce,
+    /// The call waits for the client to read its response, or earlier ones.
+    Client,
+}
+
+/// Receives the outcome of a unary call.
+pub(super) type Observer = Box<dyn FnOnce(CallOutcome<'_>)>;
 
 /// Shorter stages are not recorded, so that fast calls do not allocate.
 pub(crate) const SHORT_STAGE: Duration = Duration::from_millis(5);
@@ -69,7 +84,7 @@ pub(super) struct Timer {
     request: Option<Bytes>,
     request_bytes: usize,
     started_at: Instant,
-    stages: Vec<Stage>,
+    stages: RefCell<Vec<(Stage, Duration)>>,
     pub(super) page_wait: Cell<Duration>,
     pub(super) read_index_wait: Cell<Duration>,
     pub(super) is_local: bool,
@@ -84,7 +99,7 @@ impl Timer {
             request: (request.len() <= MAX_RETAINED_REQUEST_BYTES).then(|| request.clone()),
             request_bytes: request.len(),
             started_at: Instant::now(),
-            stages: Vec::new(),
+            stages: RefCell::default(),
             page_wait: Cell::default(),
             read_index_wait: Cell::default(),
             is_local: false,
@@ -93,9 +108,9 @@ impl Timer {
     }
 
     /// Records the duration of a stage.
-    pub(super) fn record_stage(&mut self, name: &'static str, took: Duration) {
+    pub(super) fn record_stage(&self, stage: Stage, took: Duration) {
         if took >= SHORT_STAGE {
-            self.stages.push((name, took));
+            self.stages.borrow_mut().push((stage, took));
         }
     }
 
@@ -127,7 +142,7 @@ impl Timer {
                 request_bytes: self.request_bytes,
                 outcome,
                 took,
-                stages: &self.stages,
+                stages: &self.stages.borrow(),
                 page_wait: self.page_wait.get(),
                 read_index_wait: self.read_index_wait.get(),
                 is_local: self.is_local,

@@ -419,6 +419,9 @@ impl Outgoing {
     fn handle_disconnect(&self, links: &Links, reason: &str) {
         self.shortest_round_trip.take();
         self.counts.disconnected();
+        if self.lane == Lane::Prompt {
+            self.counts.became_inactive();
+        }
         links.disconnected(self.peer, self.lane, reason);
     }
 

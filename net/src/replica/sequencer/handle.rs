@@ -384,6 +384,13 @@ impl SequencerHandle {
         self.apply_duration_ms.set(reply.apply_duration_ms);
         self.pending_writes.queue_time.set(reply.queue_time);
         waiter(reply.reply);
+        self.apply_duration_ms.set(0);
+        self.pending_writes.queue_time.set(None);
+    }
+
+    /// How long the command whose reply is currently being delivered has waited for the scheduler.
+    pub(crate) fn queue_time(&self) -> Option<Duration> {
+        self.pending_writes.queue_time.get()
     }
 
     /// The apply duration of the command whose reply is currently being delivered. Only reported for slow commands.

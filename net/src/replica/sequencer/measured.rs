@@ -3,7 +3,7 @@
 use super::load::{LoadMonitor, Progress};
 use super::quota::QuotaMonitor;
 use crate::metrics::{
-    Count, DurationHistogram, Gauge, TimedDisk, adjust_gauge, begin_transfer, count,
+    Count, DurationHistogram, Gauge, RecentSampler, TimedDisk, adjust_gauge, begin_transfer, count,
     count_checkpoint, end_transfer, milliseconds, observe, record_applied, record_apply_wait,
 };
 use reeve_client::human_bytes;
@@ -21,6 +21,7 @@ pub(super) struct Monitors {
     pub(super) quota: QuotaMonitor,
     pub(super) load: LoadMonitor,
     pub(super) compactions: CompactionTimer,
+    recent: RecentSampler,
     on_slow_entry: SlowEntryHook,
     /// What applying waited for after the last turn, and when that turn started.
     apply_wait: Option<(ApplyWait, Instant)>,
@@ -32,9 +33,16 @@ impl Monitors {
             quota: QuotaMonitor::default(),
             load: LoadMonitor::new(now, Progress::of(node)),
             compactions: CompactionTimer::new(node),
+            recent: RecentSampler::default(),
             on_slow_entry,
             apply_wait: None,
         }
+    }
+
+    /// Samples what is measured over time. Call this on every tick.
+    pub(super) fn sample(&mut self, node: &Node<TimedDisk>, now: Instant) {
+        self.recent.tick(now);
+        node.disk().record_pending_fsync(now);
     }
 
     /// Drains the measurements and log messages of a turn that started at `now`.

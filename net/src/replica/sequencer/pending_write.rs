@@ -70,7 +70,7 @@ impl Drop for PendingWrite {
         self.writes.count.update(|count| count - 1);
         client.pending_writes.update(|count| count - 1);
         client.pending_cost.update(|sum| sum - u64::from(self.cost));
-        client.record_write(self.writes.queue_time.take().unwrap_or_default());
+        client.record_write(self.writes.queue_time.get().unwrap_or_default());
         self.update_pause();
     }
 }

@@ -324,6 +324,7 @@ impl Sequencer {
         node.set_has_unreachable_peer(self.peers.links.has_unreachable_peer());
         let events = &self.reactors.events;
         self.monitors.load.tick(now, Progress::of(node), events);
+        self.monitors.sample(node, now);
         self.memory.tick(node);
         self.pages.retry_failed_loads(node);
 

@@ -70,7 +70,7 @@ impl Usage {
         *self.user.lock().unwrap_or_else(PoisonError::into_inner) = user.into_owned();
     }
 
-    pub(super) fn user(&self) -> String {
+    pub(crate) fn user(&self) -> String {
         let user = self.user.lock();
         user.unwrap_or_else(PoisonError::into_inner).clone()
     }

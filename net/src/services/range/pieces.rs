@@ -5,6 +5,7 @@ use crate::protocols::grpc::{MessageWriter, Responder, Status, check_length};
 use crate::runtime::budget::budget;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::services::pinned_read::PinnedRead;
+use std::pin::pin;
 
 /// A part of a response.
 pub(super) enum Segment<'r> {
@@ -85,7 +86,8 @@ async fn write_range(
     let mut missing = range.bytes;
     while missing > 0 {
         let allowance = read.wait_for_client(writer.allowance()).await?;
-        let piece = range.next_piece(read, allowance, missing).await?;
+        let piece = pin!(range.next_piece(read, allowance, missing));
+        let piece = writer.with_page_waits(piece).await?;
         missing -= piece.len();
         writer.write(piece).await?;
     }

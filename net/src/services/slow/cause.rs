@@ -1,8 +1,6 @@
-//! Names the likely cause of a slow request, from its own waits for pages and the waits of applying that it has shared.
+//! The likely causes of a slow request, with their remedies.
 
 use crate::metrics;
-use crate::protocols::grpc::SlowCall;
-use reeve_api::etcdserverpb::{kv_methods, lease_methods};
 use reeve_node::ApplyWait;
 use std::time::{Duration, Instant};
 
@@ -21,6 +19,46 @@ const WARM_UP: Cause = Cause {
 const PAGE_MISSES: Cause = Cause {
     text: "pages had to be read from disk",
     remedy: "give the member more memory, or a disk with more read IOPS",
+};
+
+pub(super) const OWN_DISK: Cause = Cause {
+    text: "this member's disk was slow to fsync the WAL",
+    remedy: "check the WAL's disk with iostat -x 1, or move the WAL to a faster one",
+};
+
+pub(super) const FOLLOWER: Cause = Cause {
+    text: "this leader waited for a follower",
+    remedy: "run reevectl doctor, which names a follower that is down, or has a slow disk or a broken link",
+};
+
+pub(super) const LEADER: Cause = Cause {
+    text: "this follower waited for the leader and its quorum",
+    remedy: "run reevectl doctor, and read the leader's log",
+};
+
+pub(super) const NO_LEADER: Cause = Cause {
+    text: "this member had no leader",
+    remedy: "run reevectl doctor, which names members that are down and broken links",
+};
+
+pub(super) const QUEUE: Cause = Cause {
+    text: "the write waited in the queue behind other writes",
+    remedy: "find the busiest writers with reevectl client list",
+};
+
+pub(super) const BUSY: Cause = Cause {
+    text: "the request waited in the queue for this member's CPU",
+    remedy: "find the busiest clients with reevectl client list, or give the member more CPU",
+};
+
+pub(super) const LARGE_READ: Cause = Cause {
+    text: "the request read a large range",
+    remedy: "read it in pages with a limit, or less often",
+};
+
+pub(super) const CLIENT: Cause = Cause {
+    text: "the client was slow to read its responses",
+    remedy: "check the client and its network, or read large ranges in pages",
 };
 
 impl Cause {
@@ -63,39 +101,13 @@ impl Cause {
 }
 
 /// How long a request has waited for each reason, indexed by [`ApplyWait`].
-type Waited = [Duration; ApplyWait::ALL.len()];
+pub(super) type Waited = [Duration; ApplyWait::ALL.len()];
 
 /// The waits of applying in the period of this `length` that began `ago`.
-fn shared_waits(ago: Duration, length: Duration) -> Waited {
+pub(super) fn shared_waits(ago: Duration, length: Duration) -> Waited {
     let now = Instant::now();
     let start = now.checked_sub(ago).unwrap_or(now);
     metrics::apply_waits_within(&(start..start + length))
-}
-
-/// For how much of its wait for the read index a call has waited for applying instead of for its peers.
-pub(super) fn apply_wait_of_read(call: &SlowCall<'_>) -> Duration {
-    shared_waits(call.took, call.read_index_wait).iter().sum()
-}
-
-/// The cause of a call that has just ended.
-pub(super) fn of_call(call: &SlowCall<'_>) -> Option<Cause> {
-    if is_write(call.context.path(), call.is_local) {
-        of_write(call.page_wait, call.took)
-    } else {
-        of_read(call.page_wait, call.read_index_wait, call.took)
-    }
-}
-
-/// Whether a call spends its time waiting for its Raft entry. A lock, for example, waits mostly for its holder instead.
-fn is_write(path: &str, is_local: bool) -> bool {
-    match path {
-        kv_methods::PUT
-        | kv_methods::DELETE_RANGE
-        | lease_methods::LEASE_GRANT
-        | lease_methods::LEASE_REVOKE => true,
-        kv_methods::TXN => !is_local,
-        _ => false,
-    }
 }
 
 /// The cause of a read that has just ended. It shares the waits of applying while it waits for its read index, which comes first.
@@ -108,16 +120,14 @@ pub(super) fn of_read(
     decide(shared, page_wait, took, metrics::is_warming_up())
 }
 
-/// The cause of a write that has just ended. Entries are applied in order, so it shares the waits of applying.
-pub(super) fn of_write(page_wait: Duration, took: Duration) -> Option<Cause> {
-    // The write was proposed only after its own waits.
-    let since_proposal = took.saturating_sub(page_wait);
-    let shared = shared_waits(since_proposal, since_proposal);
-    decide(shared, page_wait, took, metrics::is_warming_up())
+/// The cause of an entry that has just been applied.
+pub(super) fn of_entry(took: Duration) -> Option<Cause> {
+    let shared = shared_waits(took, took);
+    decide(shared, Duration::ZERO, took, metrics::is_warming_up())
 }
 
 /// The longest wait is the cause if it covers more than half of the request.
-fn decide(
+pub(super) fn decide(
     mut waited: Waited,
     own_page_wait: Duration,
     took: Duration,
@@ -150,11 +160,9 @@ mod tests {
         let took = Duration::from_secs(1 << 20);
         metrics::record_page_wait(took);
 
-        let of_read = |page_wait, took| of_read(page_wait, Duration::ZERO, took);
-        for find in [of_read, of_write] {
-            assert_eq!(find(Duration::ZERO, took), None);
-            assert!(matches!(find(took, took), Some(PAGE_MISSES | WARM_UP)));
-        }
+        let of_read = |page_wait| of_read(page_wait, Duration::ZERO, took);
+        assert_eq!([of_read(Duration::ZERO), of_entry(took)], [None; 2]);
+        assert!(matches!(of_read(took), Some(PAGE_MISSES | WARM_UP)));
     }
 
     #[test]
@@ -166,15 +174,6 @@ mod tests {
         let cause = |read_index_ms| of_read(Duration::ZERO, millis(read_index_ms), millis(20_000));
         assert_eq!(cause(19_000), Some(Cause::of(ApplyWait::Wal, false)));
         assert_eq!(cause(1000), None);
-    }
-
-    #[test]
-    fn writes_wait_for_applying_throughout() {
-        assert!(is_write(kv_methods::DELETE_RANGE, false));
-        assert!(is_write(kv_methods::TXN, false));
-        assert!(!is_write(kv_methods::TXN, true));
-        assert!(!is_write(kv_methods::RANGE, false));
-        assert!(!is_write(reeve_api::v3lockpb::lock_methods::LOCK, false));
     }
 
     #[test]

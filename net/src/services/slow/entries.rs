@@ -21,7 +21,7 @@ pub(crate) fn log_slow_entry(limit: Duration, took: Duration, command: &[u8]) {
     text.truncate(text.floor_char_boundary(CONTENT_BYTES));
     log_with_cause!(
         warn,
-        cause::of_write(Duration::ZERO, took),
+        cause::of_entry(took),
         "apply request took too long",
         "took" => took,
         "expected-duration" => limit,

@@ -16,6 +16,7 @@ mod lag;
 mod live;
 mod read_progress;
 mod requested_progress;
+mod slow_clients;
 
 pub(super) use lag::{CatchUp, ScanResult, ScanWatcher};
 pub(super) use live::Scratch;
@@ -29,6 +30,7 @@ use super::outbox::Sink;
 use super::retained::RetainedEvents;
 use super::watcher::{WatchOptions, Watcher};
 use crate::metrics::{DurationHistogram, Gauge, adjust_gauge, observe};
+use crate::protocols::grpc::ConnectionInfo;
 use crate::replica::sequencer::{SequencerHandle, Subscriptions};
 use crate::runtime::budget::{Charge, budget};
 use crate::runtime::planted::{Bug, is_planted};
@@ -38,6 +40,7 @@ use reeve_api::etcdserverpb::{self as pb, ResponseHeader};
 use reeve_engine::mvcc::State;
 use reeve_engine::pages::PageAccessError;
 use requested_progress::{OwedProgress, ProgressRequest};
+use slow_clients::SlowClients;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::rc::Rc;
@@ -64,6 +67,8 @@ struct Stream {
     owed_progress: Option<OwedProgress>,
     /// No event, progress response or confirmation of a new watcher on this stream has had a higher revision.
     sent_revision: Cell<i64>,
+    /// `None` for an internal watch.
+    client: Option<Rc<ConnectionInfo>>,
 }
 
 impl Stream {
@@ -100,6 +105,7 @@ struct HubState {
     index: WatcherIndex,
     read_progress: ReadProgress,
     lagging: LaggingWatchers,
+    slow_clients: SlowClients,
     /// The number of scans that are set aside.
     scans_aside: usize,
     retained: RetainedEvents,
@@ -175,6 +181,7 @@ impl Hub {
                 next_id: 0,
                 owed_progress: None,
                 sent_revision: Cell::new(0),
+                client: None,
             },
         );
         number
@@ -186,6 +193,7 @@ impl Hub {
             return;
         };
         adjust_gauge(Gauge::WatchStreams, -1);
+        (state.slow_clients).forget(number, &stream, "a lagging watch stream was closed");
         if is_planted(Bug::ClosedWatchersKept) {
             return;
         }

@@ -78,6 +78,7 @@ async fn deliver(hub: &Rc<Hub>) {
         busy |= hub.remove_closed();
         let now = Instant::now();
         hub.notify_progress(now);
+        hub.check_slow_clients(now);
 
         if busy {
             reactor::yield_if_needed().await;
@@ -115,6 +116,7 @@ async fn serve(
         number: hub.open_stream(Sink::Client(Rc::clone(&outbox))),
         hub,
     };
+    stream.hub.set_client(stream.number, &context.connection);
     // The outbox keeps sending meanwhile, because progress must not overtake the events that are queued there.
     let ended = async {
         let status = end_of_events(stream.hub.handle()).await;

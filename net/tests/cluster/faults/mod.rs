@@ -2,6 +2,7 @@
 
 mod backups;
 mod cold_cache;
+mod diagnosis;
 mod disk_full;
 mod failover;
 mod kills;

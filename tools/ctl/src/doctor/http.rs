@@ -4,8 +4,7 @@ use super::certificates::{self, Certificate};
 use crate::options::Globals;
 use bytes::Bytes;
 use hyper::Response;
-use reeve_client::{Address, dial_tcp, http_get, insecure_tls_config};
-use rustls::ClientConnection;
+use reeve_client::{Address, dial_tcp, http_get};
 use rustls::pki_types::ServerName;
 use std::io;
 use std::sync::Arc;
@@ -63,18 +62,28 @@ impl Http {
         ServerName::try_from(self.address.host().to_owned()).map_err(|error| error.to_string())
     }
 
-    /// The certificates that the member presents, without verifying them.
+    /// The certificates that the member presents. The handshake is an ordinary one, because the member logs a failed one.
     pub(super) async fn certificates(&self) -> Vec<Certificate> {
         let presented = async {
-            self.tls.as_ref()?;
-            let config = Arc::new(insecure_tls_config(None).ok()?);
-            let mut session = ClientConnection::new(config, self.server_name().ok()?).ok()?;
+            let connector = TlsConnector::from(Arc::clone(self.tls.as_ref()?));
             let stream = self.connect().await.ok()?;
-            // The handshake fails if the member requires a client certificate, but by then it has presented its own.
-            let _ = timeout(REQUEST_TIMEOUT, handshake(&mut session, stream)).await;
-            session.peer_certificates().map(certificates::read)
+            let mut stream = connector
+                .connect(self.server_name().ok()?, stream)
+                .await
+                .ok()?;
+            let presented = stream
+                .get_ref()
+                .1
+                .peer_certificates()
+                .map(certificates::read);
+
+            // Closing the socket with unread session tickets would reset the connection. Errors do not change the result.
+            let _ = stream.shutdown().await;
+            let _ = stream.read(&mut [0]).await;
+            presented
         };
-        presented.await.unwrap_or_default()
+        let presented = timeout(REQUEST_TIMEOUT, presented).await;
+        presented.ok().flatten().unwrap_or_default()
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Page, String> {
@@ -89,32 +98,6 @@ impl Http {
         };
         let response = timeout(REQUEST_TIMEOUT, request).await;
         page(&response.map_err(|_| "i/o timeout")??)
-    }
-}
-
-/// Runs a TLS handshake. Unlike with [`TlsConnector`], the caller keeps the session if the handshake fails.
-async fn handshake(session: &mut ClientConnection, mut stream: impl Stream) -> io::Result<()> {
-    let mut input = vec![0; 16 << 10];
-    loop {
-        let mut output = Vec::new();
-        while session.wants_write() {
-            session.write_tls(&mut output)?;
-        }
-        stream.write_all(&output).await?;
-        if !session.is_handshaking() {
-            return Ok(());
-        }
-        let length = stream.read(&mut input).await?;
-        let mut received = &input[..length];
-        loop {
-            if session.read_tls(&mut received)? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            session.process_new_packets().map_err(io::Error::other)?;
-            if received.is_empty() {
-                break;
-            }
-        }
     }
 }
 

@@ -10,7 +10,12 @@ use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
 use reeve_doctor::{ClusterState, Member};
 use std::time::{Duration, Instant, SystemTime};
 
-pub(super) async fn survey(context: &Context, client: &Client) -> Result<ClusterState, Failure> {
+/// `pages` are the HTTP endpoints to read.
+pub(super) async fn survey(
+    context: &Context,
+    client: &Client,
+    pages: &[&'static str],
+) -> Result<ClusterState, Failure> {
     // A serializable request, so that a cluster without a leader can respond.
     let request = pb::MemberListRequest::default();
     let response = client.call(cluster_methods::MEMBER_LIST, &request).await;
@@ -28,7 +33,7 @@ pub(super) async fn survey(context: &Context, client: &Client) -> Result<Cluster
     let mut members = Vec::new();
     for member in list.members {
         let configured = configured.iter().find(|(id, _, _)| *id == member.id);
-        members.push(query_member(context, member, configured).await);
+        members.push(query_member(context, member, configured, pages).await);
     }
     // Query the followers again after the leader, so that entries committed in between do not count as lag.
     for member in &mut members {
@@ -40,14 +45,14 @@ pub(super) async fn survey(context: &Context, client: &Client) -> Result<Cluster
             member.status = status(context, &member.endpoint).await;
         }
     }
-    let request = pb::AlarmRequest::default();
-    let alarms = client.call(maintenance_methods::ALARM, &request).await;
-    let alarms = alarms.and_then(|response| response.read::<pb::AlarmResponse>());
-    Ok(ClusterState {
+
+    let mut cluster_state = ClusterState {
         members,
-        alarms: alarms.map(|response| response.alarms).unwrap_or_default(),
+        alarms: Vec::new(),
         own_certificates: certificates::own(&context.globals),
-    })
+    };
+    cluster_state.alarms = cluster_state.alarms_in_statuses();
+    Ok(cluster_state)
 }
 
 async fn status(context: &Context, endpoint: &str) -> Result<pb::StatusResponse, String> {
@@ -64,6 +69,7 @@ async fn query_member(
     context: &Context,
     member: pb::Member,
     configured: Option<&(u64, String, pb::StatusResponse)>,
+    pages: &[&'static str],
 ) -> Member {
     let mut observed = Member::new(member.id, &member.name, member.is_learner);
     observed.label = readable(member.name.as_bytes());
@@ -86,7 +92,7 @@ async fn query_member(
     }
     if observed.status.is_ok() {
         let http = Http::new(&context.globals, &observed.endpoint);
-        read_pages(http, &["version", "health", "metrics"], &mut observed).await;
+        read_pages(http, pages, &mut observed).await;
     }
     observed
 }

@@ -119,11 +119,10 @@ fn the_advice_for_a_dead_voter_works() {
         let list = || first.run(&["member", "list"]).stdout;
         reeve_testing::wait_until!(TIMEOUT, list().contains(", m3, "), "no leader");
 
-        let advice = first.run(&["doctor"]).stdout;
-        assert!(
-            advice.contains("`reevectl member remove` first"),
-            "{advice}"
-        );
+        // The advice needs a leader, and the dead member may have been it.
+        let advice = || first.run(&["doctor"]).stdout;
+        let is_advised = || advice().contains("`reevectl member remove` first");
+        reeve_testing::wait_until!(TIMEOUT, is_advised(), "{}", advice());
         let urls = format!("--peer-urls={}", free_url());
         let mut replace =
             Running::start(&mut first.command(&["member", "replace", "m3", "m4", &urls]));
@@ -217,7 +216,14 @@ fn doctor_reports_problems_and_omits_secrets() {
         let file = directory.path().join("report.tar.gz");
         let bundle = format!("--bundle={}", file.display());
         let login = "--user=root:password-of-root";
-        let output = server.run(&[login, "doctor", &bundle]);
+        // If a busy host's disk has been slow, that is reported for a minute.
+        let output = reeve_testing::wait::until_ok(Duration::from_secs(180), || {
+            let output = server.run(&[login, "doctor", &bundle]);
+            if output.stdout.contains("the disk of m1 is slow") {
+                return Err(output);
+            }
+            Ok(output)
+        });
         assert_success!(output.code, "{output:?}");
         assert!(output.stdout.contains("leader"), "{output:?}");
         let shows_reeve = output

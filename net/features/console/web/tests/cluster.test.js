@@ -13,7 +13,8 @@ function retryAfterElection(request) {
 }
 
 test('members, charts and alarms are shown, and the console follows members that die and return', async (t) => {
-  const members = await startCluster({ size: 3, flags: ['--quota-backend-bytes=1000000000'] });
+  // A busy host's slow fsyncs would be a finding.
+  const members = await startCluster({ size: 3, flags: ['--quota-backend-bytes=1000000000', '--unsafe-no-fsync'] });
   const [first, second, third] = members;
   const ui = await open(t, `${first.console}#/cluster`);
   await ui.sees('3 / 3');

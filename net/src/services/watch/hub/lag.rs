@@ -246,6 +246,7 @@ impl Hub {
             let Some(watcher) = state.watchers.get(&member.number) else {
                 continue;
             };
+            state.log_cancellation(watcher, response.compact_revision != 0);
             if let Some(open) = state.streams.get_mut(&watcher.stream) {
                 open.watchers.remove(&watcher.id);
                 response.watch_id = watcher.id;
