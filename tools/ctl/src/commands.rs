@@ -76,7 +76,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::Auth { command } => access::auth(context, command).await,
         Command::User { command } => access::user(context, command).await,
         Command::Role { command } => access::role(context, command).await,
-        Command::Lock { ttl, args } => session::lock(context, ttl, args).await,
+        Command::Lock(options) => session::lock(context, &options).await,
         Command::Elect { listen, args } => session::elect(context, listen, &args).await,
         Command::MakeMirror(mirror) => mirror::mirror(context, mirror).await,
         Command::Check { command } => check::run(context, command).await,

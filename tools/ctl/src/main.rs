@@ -18,6 +18,7 @@ mod program_name;
 mod progress;
 mod response;
 mod signals;
+mod supervisor;
 mod ttl;
 mod v2;
 
@@ -31,6 +32,9 @@ use std::process::ExitCode;
 const NOT_UTF8: &str = "an argument is not valid UTF-8: only the keys and values of get, put, del and watch can be binary";
 
 fn main() -> ExitCode {
+    if supervisor::is_selected() {
+        return supervisor::main();
+    }
     signals::handle_as_init();
     if v2::is_selected() {
         return v2::main();

@@ -21,8 +21,8 @@ pub(crate) use added::{
 };
 pub(crate) use arguments::{
     AlarmCommand, AuthCommand, Check, CheckCommand, Command, Delete, DowngradeCommand,
-    EndpointCommand, Get, LeaseCommand, MemberCommand, Mirror, Put, RoleCommand, SnapshotCommand,
-    UserCommand, Watch,
+    EndpointCommand, Get, LeaseCommand, Lock, MemberCommand, Mirror, Put, RoleCommand,
+    SnapshotCommand, UserCommand, Watch,
 };
 
 use crate::failure::Failure;

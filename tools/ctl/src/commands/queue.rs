@@ -15,6 +15,10 @@ use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request};
 use reeve_api::mvccpb::{KeyValue, event::EventType};
 use reeve_client::Watch;
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The pause before a holder's key is read again, if the cluster has refused to read or watch it.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Queue<'a> {
     pub(super) client: &'a Client,
@@ -111,16 +115,53 @@ impl Queue<'_> {
                 return Ok(());
             };
 
-            let request = pb::WatchCreateRequest {
-                key: kv.key,
-                // Some etcd releases drop a deletion at the compact revision. An earlier start reports that compaction.
-                start_revision: found.header.unwrap_or_default().revision,
-                filters: vec![FilterType::Noput.into()],
-                ..pb::WatchCreateRequest::default()
-            };
-            let update = Watch::new(self.client.inner(), request).next().await?;
-            if update.canceled && update.compact_revision == 0 {
-                return Err(Failure::error(reason(&update)));
+            self.watch_deletion(kv.key, found.header).await?;
+        }
+    }
+
+    /// Waits for news of a key that a read with this header has found. Returns true if it was deleted, and false if it must be
+    /// read again.
+    async fn watch_deletion(
+        &self,
+        key: Bytes,
+        header: Option<pb::ResponseHeader>,
+    ) -> Result<bool, Failure> {
+        let request = pb::WatchCreateRequest {
+            key,
+            // Some etcd releases drop a deletion at the compact revision. An earlier start reports that compaction.
+            start_revision: header.unwrap_or_default().revision,
+            filters: vec![FilterType::Noput.into()],
+            ..pb::WatchCreateRequest::default()
+        };
+        let update = Watch::new(self.client.inner(), request).next().await?;
+        if update.canceled && update.compact_revision == 0 {
+            return Err(Failure::error(reason(&update)));
+        }
+        let mut events = update.events.iter();
+        Ok(events.any(|event| event.r#type() == EventType::Delete))
+    }
+
+    /// Resolves once a holder's key is gone, which passes the lock on even if the lease is alive. A failure proves nothing.
+    pub(super) async fn loss_of(&self, held: &KeyValue) {
+        let own = pb::RangeRequest {
+            key: held.key.clone(),
+            ..pb::RangeRequest::default()
+        };
+        let is_gone = async || -> Result<bool, Failure> {
+            let found: pb::RangeResponse = self.read(&own).await?.read()?;
+            match found.kvs.first() {
+                Some(kv) if kv.create_revision == held.create_revision => {
+                    self.watch_deletion(kv.key.clone(), found.header).await
+                }
+                _ => Ok(true),
+            }
+        };
+
+        loop {
+            match is_gone().await {
+                Ok(true) => return,
+                Ok(false) => {}
+                Err(_) => tokio::time::sleep(REFUSAL_PAUSE).await,
             }
         }
     }

@@ -5,19 +5,23 @@ use super::Context;
 use super::queue::Queue;
 use crate::client::{Client, UNLIMITED};
 use crate::failure::Failure;
+use crate::options::Lock;
 use crate::output::{Display, print_stderr};
 use crate::pipe;
 use crate::response::RawResponse;
+use crate::supervisor::{Ending, Job, Validity};
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
+use reeve_api::mvccpb::KeyValue;
 use reeve_cli::client::describe_io_error;
 use reeve_client::{LeaseError, LeaseKeeper};
 use signal_hook::consts::{SIGINT, SIGKILL, SIGTERM};
 use std::io::ErrorKind;
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::{Command, ExitStatus, Stdio};
-use std::time::Duration;
-use tokio::sync::oneshot;
+use std::pin::pin;
+use std::process::ExitStatus;
+use std::time::{Duration, Instant};
+use tokio::sync::{mpsc, oneshot};
 use tonic::Code;
 
 /// The TTL of an election's lease, in seconds.
@@ -25,6 +29,12 @@ const ELECTION_TTL: i64 = 60;
 
 /// The pause before another renewal, if the cluster has refused one.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
+
+/// How often the lease of a command is renewed per TTL. The command is stopped after 80% of the TTL, so at the default of 10 s it
+/// outlasts an outage of 7 s.
+const RENEWALS_PER_TTL: u32 = 10;
+
+const KEY_DELETED: &str = "the key was deleted";
 
 /// Resolves on SIGINT or SIGTERM.
 pub(super) fn stop_signal() -> Result<oneshot::Receiver<()>, Failure> {
@@ -35,6 +45,20 @@ pub(super) fn stop_signal() -> Result<oneshot::Receiver<()>, Failure> {
         let _ = sender.send(());
     });
     Ok(receiver)
+}
+
+/// Each SIGINT and SIGTERM.
+fn stop_signals() -> Result<mpsc::UnboundedReceiver<i32>, Failure> {
+    let mut signals = crate::signals::take_over()?;
+    let (sender, receiver) = mpsc::unbounded_channel();
+    std::thread::spawn(move || signals.forever().try_for_each(|signal| sender.send(signal)));
+    Ok(receiver)
+}
+
+/// The holder's key, from the read with which it was acquired.
+fn held_key(acquired: &RawResponse) -> Result<KeyValue, Failure> {
+    let mut found: pb::RangeResponse = acquired.read()?;
+    Ok(found.kvs.pop().unwrap_or_default())
 }
 
 /// If the request is repeated, the spare lease expires unused.
@@ -94,7 +118,7 @@ struct Session<'a> {
     lease: i64,
     ttl: i64,
     keeper: LeaseKeeper<'a>,
-    stop_signal: oneshot::Receiver<()>,
+    signals: mpsc::UnboundedReceiver<i32>,
     /// etcdctl's error for a lost lease.
     expiry_text: &'static str,
 }
@@ -108,7 +132,7 @@ impl<'a> Session<'a> {
     ) -> Result<Self, Failure> {
         Ok(Session {
             keeper: LeaseKeeper::new(queue.client.inner(), lease),
-            stop_signal: stop_signal()?,
+            signals: stop_signals()?,
             queue,
             lease,
             ttl,
@@ -125,18 +149,27 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Waits until the session's key is the oldest and its lease is sure to be alive. Returns a read of the key.
+    fn validity(&self) -> Option<Validity> {
+        let (expiry, ttl) = self.keeper.validity()?;
+        let expiry = expiry.into_std();
+        Some(Validity { expiry, ttl })
+    }
+
+    /// Waits until the session's key is the oldest and its lease has half of its TTL left. Returns a read of the key.
     async fn acquire(
         &mut self,
         value: &str,
         on_closed_pipe: OnClosedPipe,
-    ) -> Result<RawResponse, Failure> {
+    ) -> Result<(RawResponse, Validity), Failure> {
         let mut acquiring = Box::pin(self.queue.acquire(self.lease, value));
         let mut acquired = None;
 
         let failure = loop {
-            if let Some(response) = acquired.take_if(|_| self.keeper.is_alive()) {
-                return Ok(response);
+            if let Some(validity) = self.validity()
+                && Instant::now() + validity.ttl / 2 <= validity.expiry
+                && let Some(response) = acquired.take()
+            {
+                return Ok((response, validity));
             }
             tokio::select! {
                 outcome = &mut acquiring, if acquired.is_none() => match outcome {
@@ -149,7 +182,7 @@ impl<'a> Session<'a> {
                     Ok(_) | Err(LeaseError::Overdue(_)) => {}
                     Err(error) => break self.failure(&error),
                 },
-                _ = &mut self.stop_signal => break Failure::error("context canceled"),
+                _ = self.signals.recv() => break Failure::error("context canceled"),
                 failure = on_closed_pipe.ending() => break failure,
             }
         };
@@ -158,7 +191,7 @@ impl<'a> Session<'a> {
         Err(failure)
     }
 
-    /// Prints the key, and keeps it until a signal arrives.
+    /// Prints the key, and keeps it until a signal arrives or it is lost.
     async fn hold(
         &mut self,
         display: &Display,
@@ -170,10 +203,13 @@ impl<'a> Session<'a> {
             return Err(failure);
         }
 
+        let held = held_key(key)?;
+        let mut loss = pin!(self.queue.loss_of(&held));
         loop {
             let renewed = tokio::select! {
                 renewed = self.keeper.renew() => renewed,
-                _ = &mut self.stop_signal => return self.release().await.map(drop),
+                () = &mut loss => return Err(Failure::error(format!("{} ({KEY_DELETED})", self.expiry_text))),
+                _ = self.signals.recv() => return self.release().await.map(drop),
                 failure = on_closed_pipe.ending() => {
                     // The script may believe that it still holds the key.
                     print_stderr(&format!("Releasing {}, because stdout was closed", self.queue.name));
@@ -185,42 +221,84 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Keeps the key while a command runs. As with etcdctl, losing the lease does not stop the command.
-    async fn hold_during(
-        &mut self,
-        command: impl Future<Output = Result<(), Failure>>,
-    ) -> Result<(), Failure> {
-        tokio::pin!(command);
+    /// Renews the lease and watches the key until the command has ended. Also returns the reason if the lock is known to be lost.
+    async fn keep_until_end(&mut self, job: &mut Job, held: &KeyValue) -> (Ending, Option<String>) {
+        let mut loss = pin!(self.queue.loss_of(held));
+        let mut lost = None;
         let mut has_warned = false;
         let mut pause = Duration::ZERO;
-        let outcome = loop {
+
+        loop {
             let renewal = async {
                 tokio::time::sleep(std::mem::take(&mut pause)).await;
                 self.keeper.renew().await
             };
-            let renewed = tokio::select! {
-                outcome = &mut command => break outcome,
-                renewed = renewal => renewed,
+            let (reason, is_final) = tokio::select! {
+                ending = job.ending() => return (ending, lost),
+                Some(signal) = self.signals.recv() => {
+                    job.forward(signal);
+                    continue;
+                }
+                () = &mut loss, if lost.is_none() => (KEY_DELETED.to_owned(), true),
+                // The command relies on the lease, so only the loss of the lock ends the renewals.
+                renewed = renewal, if lost.is_none() => match renewed {
+                    Ok(_) => {
+                        if let Some(validity) = self.validity() {
+                            job.extend(validity);
+                        }
+                        has_warned = false;
+                        continue;
+                    }
+                    Err(error) => {
+                        if matches!(error, LeaseError::Failed(_)) {
+                            pause = REFUSAL_PAUSE;
+                        }
+                        (error.to_string(), matches!(error, LeaseError::NotFound))
+                    }
+                },
             };
 
-            if let Err(error) = &renewed
-                && !has_warned
-            {
-                print_stderr(&format!(
-                    "Warning: the command may be running without the lock: {error}"
-                ));
+            let warning = if job.is_supervised() {
+                "failed to keep the lock"
+            } else {
+                "the command may be running without the lock"
+            };
+            if is_final {
+                job.stop();
             }
-            has_warned = renewed.is_err();
+            if !std::mem::replace(&mut has_warned, true) {
+                print_stderr(&format!("Warning: {warning}: {reason}"));
+            }
+            lost = is_final.then_some(reason);
+        }
+    }
 
-            // The command relies on the lease, so only the end of the lease ends the renewals.
-            match renewed {
-                Err(error @ LeaseError::NotFound) => {
-                    return command.await.and(Err(self.failure(&error)));
-                }
-                Err(LeaseError::Failed(_)) => pause = REFUSAL_PAUSE,
-                _ => {}
+    /// Keeps the key while a command runs. The command's exit code becomes that of `reevectl`.
+    async fn hold_during(
+        &mut self,
+        mut job: Job,
+        program: &str,
+        held: &KeyValue,
+    ) -> Result<(), Failure> {
+        let (ending, lost) = self.keep_until_end(&mut job, held).await;
+        let expiry_text = self.expiry_text;
+        let outcome = match ending {
+            Ending::Exited(status) => exit_outcome(ExitStatus::from_raw(status)),
+            Ending::NotStarted(number) => Err(start_failure(program, number)),
+            Ending::SupervisorDied => Err(Failure::error(
+                "the command was killed, because its supervisor process has died",
+            )),
+            // The key is gone or the cluster is unreachable, so a release would only delay the exit.
+            Ending::Stopped => {
+                let reason = lost.as_deref();
+                let reason = reason.unwrap_or("the lease was not renewed in time");
+                let text = format!("{expiry_text} ({reason}): the command was stopped");
+                return Err(Failure::error(text));
             }
         };
+        if let Some(reason) = lost {
+            return outcome.and(Err(Failure::error(format!("{expiry_text} ({reason})"))));
+        }
 
         // A lease that still exists has held the lock all along. The command's own error takes precedence.
         if !self.keeper.is_alive()
@@ -265,13 +343,17 @@ impl<'a> Session<'a> {
     }
 }
 
-pub(super) async fn lock(context: &Context, ttl: i64, args: Vec<String>) -> Result<(), Failure> {
-    let Some((name, command)) = args.split_first() else {
+pub(super) async fn lock(context: &Context, options: &Lock) -> Result<(), Failure> {
+    let Some((name, command)) = options.args.split_first() else {
         let text = "lock takes a lock name argument and an optional command to execute";
         return Err(Failure::arguments(text));
     };
     // Without a positive TTL, use the default session TTL of etcd's client.
-    let ttl = if ttl > 0 { ttl } else { ELECTION_TTL };
+    let ttl = if options.ttl > 0 {
+        options.ttl
+    } else {
+        ELECTION_TTL
+    };
 
     // A command must run although nothing reads its output.
     let while_waiting = match command {
@@ -282,54 +364,65 @@ pub(super) async fn lock(context: &Context, ttl: i64, args: Vec<String>) -> Resu
     let client = &client;
 
     let mut session = Session::new(Queue { client, name }, lease, ttl, "session expired")?;
-    let acquired = session.acquire("", while_waiting).await?;
-    if command.is_empty() {
+    if !command.is_empty() {
+        session.keeper = session.keeper.renewing(RENEWALS_PER_TTL);
+    }
+    let (acquired, validity) = session.acquire("", while_waiting).await?;
+    let Some((program, arguments)) = command.split_first() else {
         // A script can read the key, close the pipe and go on under the lock.
         return session
             .hold(&display, &acquired, OnClosedPipe::Continue)
             .await;
-    }
+    };
 
-    let key = session.queue.key(lease);
     let header = acquired.read::<pb::RangeResponse>()?.header;
-    session
-        .hold_during(run(command, &key, header.unwrap_or_default().revision))
-        .await
+    let environment = [
+        ("ETCD_LOCK_KEY", session.queue.key(lease)),
+        (
+            "ETCD_LOCK_REV",
+            header.unwrap_or_default().revision.to_string(),
+        ),
+    ];
+    let started = if options.keep_running {
+        Ok(Job::unsupervised(program, arguments, environment))
+    } else {
+        Job::supervised(program, arguments, environment, validity)
+    };
+    match started {
+        Ok(job) => {
+            session
+                .hold_during(job, program, &held_key(&acquired)?)
+                .await
+        }
+        Err(error) => {
+            let _ = session.release().await;
+            let reason = describe_io_error(&error);
+            Err(Failure::error(format!(
+                "failed to start the command's supervisor: {reason}"
+            )))
+        }
+    }
 }
 
-/// Runs a command on another thread, so that renewals continue. Its exit code becomes that of `reevectl`.
-async fn run(command: &[String], key: &str, revision: i64) -> Result<(), Failure> {
-    let Some((program, arguments)) = command.split_first() else {
+fn exit_outcome(status: ExitStatus) -> Result<(), Failure> {
+    if status.success() {
         return Ok(());
-    };
-    let mut child = Command::new(program);
-    child
-        .args(arguments)
-        // As with etcdctl, the command cannot consume the calling script's stdin.
-        .stdin(Stdio::null())
-        .env("ETCD_LOCK_KEY", key)
-        .env("ETCD_LOCK_REV", revision.to_string());
-    let (sender, ended) = oneshot::channel();
-    std::thread::spawn(move || {
-        let _ = sender.send(child.status());
-    });
-    match ended.await {
-        Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => {
-            let code = status.code().and_then(|code| u8::try_from(code).ok());
-            let mut failure = Failure::error(exit_text(status));
-            // There is no exit code if a signal killed it.
-            failure.code = code.unwrap_or(u8::MAX);
-            Err(failure)
-        }
-        Ok(Err(error)) => Err(Failure::error(match error.kind() {
-            ErrorKind::NotFound if !program.contains('/') => {
-                format!("exec: {program:?}: executable file not found in $PATH")
-            }
-            _ => format!("fork/exec {program}: {}", describe_io_error(&error)),
-        })),
-        Err(_) => Err(Failure::error("failed to wait for the command")),
     }
+    let code = status.code().and_then(|code| u8::try_from(code).ok());
+    let mut failure = Failure::error(exit_text(status));
+    // There is no exit code if a signal killed it.
+    failure.code = code.unwrap_or(u8::MAX);
+    Err(failure)
+}
+
+fn start_failure(program: &str, error_number: i32) -> Failure {
+    let error = std::io::Error::from_raw_os_error(error_number);
+    Failure::error(match error.kind() {
+        ErrorKind::NotFound if !program.contains('/') => {
+            format!("exec: {program:?}: executable file not found in $PATH")
+        }
+        _ => format!("fork/exec {program}: {}", describe_io_error(&error)),
+    })
 }
 
 /// Formats an exit status as Go does.
@@ -362,7 +455,7 @@ pub(super) async fn elect(context: &Context, listen: bool, args: &[String]) -> R
     let client = &client;
     let queue = Queue { client, name };
     let mut session = Session::new(queue, lease, ELECTION_TTL, "elect: session expired")?;
-    let acquired = session.acquire(proposal, OnClosedPipe::Release).await?;
+    let (acquired, _) = session.acquire(proposal, OnClosedPipe::Release).await?;
     session
         .hold(&display, &acquired, OnClosedPipe::Release)
         .await

@@ -100,12 +100,7 @@ pub(crate) enum Command {
         command: RoleCommand,
     },
     /// Acquires a named lock
-    Lock {
-        /// TTL of the lock's lease, in seconds
-        #[arg(long, default_value_t = 10)]
-        ttl: i64,
-        args: Vec<String>,
-    },
+    Lock(Lock),
     /// Observes and participates in leader election
     Elect {
         /// Observe the election without campaigning
@@ -513,6 +508,17 @@ pub(crate) struct Check {
     #[arg(long)]
     pub(crate) auto_defrag: bool,
     #[arg(hide = true)]
+    pub(crate) args: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Lock {
+    /// TTL of the lock's lease, in seconds
+    #[arg(long, default_value_t = 10)]
+    pub(crate) ttl: i64,
+    /// Let the command run on if the lock is lost or reevectl dies
+    #[arg(long)]
+    pub(crate) keep_running: bool,
     pub(crate) args: Vec<String>,
 }
 

@@ -193,7 +193,7 @@ fn a_lock_is_renewed_again_after_a_refusal_while_its_command_runs() {
             Some(0)
         );
     };
-    let (mut lock, gate) = start_with_command(&server, "--user=job:secret lock --ttl=15 name");
+    let (mut lock, gate) = start_with_command(&server, "--user=job:secret lock --ttl=60 name");
 
     // The restart makes the command log in again.
     change_password(&server, b"other\n");
@@ -362,7 +362,7 @@ fn a_command_that_loses_its_lock_is_reported() {
     }
     let server = launch().start();
     let store = Store::new(&server);
-    let (mut lock, gate) = start_with_command(&server, "lock name");
+    let (mut lock, gate) = start_with_command(&server, "lock --keep-running name");
 
     store.revoke(store.range(0).kvs[0].lease);
     lock.wait_for_log("running without the lock");

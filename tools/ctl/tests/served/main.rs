@@ -4,6 +4,7 @@
 mod compare_etcdctl;
 mod data;
 mod lease_ids;
+mod locks;
 mod members;
 mod mirror;
 mod older_etcdctl;

@@ -42,16 +42,17 @@ impl Renewal {
     }
 
     /// etcd's gRPC proxy responds only after its own next renewal. Counting from the response keeps in step with it.
-    fn next_due(self) -> Instant {
-        (self.received_at + self.interval()).min(self.sent_at + self.ttl / 2)
+    fn next_due(self, renewals_per_ttl: u32) -> Instant {
+        (self.received_at + self.ttl / renewals_per_ttl).min(self.sent_at + self.ttl / 2)
     }
 }
 
-/// Renews a lease three times per TTL. It logs in again and moves to another endpoint as needed.
+/// Renews a lease three times per TTL by default. It logs in again and moves to another endpoint as needed.
 #[derive(Debug)]
 pub struct LeaseKeeper<'a> {
     client: &'a Client,
     id: i64,
+    renewals_per_ttl: u32,
     last: Option<Renewal>,
     has_renewed: bool,
     /// The stream of the last renewal. etcd counts each stream that a client cancels as a failed request.
@@ -65,10 +66,24 @@ impl<'a> LeaseKeeper<'a> {
         LeaseKeeper {
             client,
             id,
+            renewals_per_ttl: 3,
             last: None,
             has_renewed: false,
             stream: None,
         }
+    }
+
+    /// Renews this often per TTL, at least twice. With more renewals, the lease outlasts a longer outage.
+    #[must_use]
+    pub fn renewing(mut self, times_per_ttl: u32) -> Self {
+        self.renewals_per_ttl = times_per_ttl.max(2);
+        self
+    }
+
+    /// The earliest time at which the lease can expire, and its TTL. `None` unless the last call of [`LeaseKeeper::renew`] succeeded.
+    #[must_use]
+    pub fn validity(&self) -> Option<(Instant, Duration)> {
+        self.last.map(|last| (last.expiry(), last.ttl))
     }
 
     /// Whether the lease cannot have expired yet.
@@ -112,7 +127,7 @@ impl<'a> LeaseKeeper<'a> {
     async fn retry_when_due(&mut self) -> Result<(Instant, LeaseKeepAliveResponse), Status> {
         let mut backoff = match self.last {
             Some(last) => {
-                sleep_until(last.next_due()).await;
+                sleep_until(last.next_due(self.renewals_per_ttl)).await;
                 Backoff::until(last.expiry())
             }
             None if self.client.awaits_start && !self.has_renewed => {
