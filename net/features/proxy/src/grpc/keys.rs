@@ -38,7 +38,7 @@ pub(super) fn read<T: Message + Default>(bytes: Bytes) -> Result<T, Status> {
 }
 
 /// Decodes a response, modifies it and encodes it again.
-fn modify<T: Message + Default>(
+pub(super) fn modify<T: Message + Default>(
     bytes: Bytes,
     modify: impl FnOnce(&mut T),
 ) -> Result<Bytes, Status> {

@@ -1,5 +1,5 @@
-//! Coalesces lease keep-alives. Clients with the same credentials share one upstream stream, and one renewal serves all concurrent
-//! requests for a lease.
+//! Coalesces lease keep-alives. Clients with the same credentials share one upstream stream, and one renewal serves all requests
+//! that were waiting for that lease when it was sent.
 
 use super::keys::read;
 use crate::upstream::{Call, Cluster, Identity, Message};
@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, Interval, interval, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
@@ -30,8 +30,89 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// After this many failed attempts, the clients receive the error.
 const MAX_ATTEMPTS: u32 = 30;
 
+/// While a member is silent, the proxy checks this often whether a client has given up on its renewal.
+const ABANDONMENT_INTERVAL: Duration = Duration::from_millis(500);
+
 /// A reserved slot in a client's response queue, so that a slow client cannot block the others.
-type ResponseSlot = mpsc::OwnedPermit<Result<Message, Status>>;
+struct ResponseSlot {
+    permit: mpsc::OwnedPermit<Result<Message, Status>>,
+    queue: mpsc::Sender<Result<Message, Status>>,
+}
+
+impl ResponseSlot {
+    /// Returns `None` if the client has disconnected.
+    async fn reserve(queue: mpsc::Sender<Result<Message, Status>>) -> Option<Self> {
+        let permit = queue.clone().reserve_owned().await.ok()?;
+        Some(ResponseSlot { permit, queue })
+    }
+
+    fn is_awaited(&self) -> bool {
+        !self.queue.is_closed()
+    }
+}
+
+/// The requests for one lease that have no response yet.
+#[derive(Default)]
+struct Waiters {
+    sent: Vec<ResponseSlot>,
+    /// These need the next renewal, because their clients count the TTL from a time after the one in flight was sent.
+    later: Vec<ResponseSlot>,
+}
+
+impl Waiters {
+    /// Returns whether a renewal is to be sent now.
+    fn add(&mut self, slot: ResponseSlot) -> bool {
+        let is_first = self.sent.is_empty();
+        let slots = if is_first {
+            &mut self.sent
+        } else {
+            &mut self.later
+        };
+        slots.push(slot);
+        is_first
+    }
+
+    /// Completes the renewal in flight. Returns whether another one is to be sent.
+    fn respond(&mut self, response: &Message) -> bool {
+        for slot in self.sent.drain(..) {
+            slot.permit.send(Ok(response.clone()));
+        }
+        self.prepare_renewal()
+    }
+
+    /// Lets the next renewal serve all clients that still wait. Returns whether there are any.
+    fn prepare_renewal(&mut self) -> bool {
+        self.sent.append(&mut self.later);
+        self.sent.retain(ResponseSlot::is_awaited);
+        !self.sent.is_empty()
+    }
+
+    fn fail(self, status: &Status) {
+        for slot in self.sent.into_iter().chain(self.later) {
+            slot.permit.send(Err(status.clone()));
+        }
+    }
+
+    fn is_abandoned(&self) -> bool {
+        !(self.sent.iter().chain(&self.later)).any(ResponseSlot::is_awaited)
+    }
+}
+
+/// Resolves once the member is silent and no client waits for one of the renewals. Their stream must then end, or the member would
+/// serve that renewal however late.
+async fn abandonment(pending: &HashMap<i64, Waiters>, checks: &mut Interval, heard_at: Instant) {
+    loop {
+        checks.tick().await;
+        let is_silent = heard_at.elapsed() >= ABANDONMENT_INTERVAL;
+        if is_silent && pending.values().any(Waiters::is_abandoned) {
+            return;
+        }
+    }
+}
+
+fn not_responding() -> Status {
+    Status::unavailable("the server is not responding")
+}
 
 /// Pending renewals: the lease ID and the slot for the response.
 type Requests = mpsc::Receiver<(i64, ResponseSlot)>;
@@ -61,8 +142,7 @@ impl Renewals {
             let read_requests = async {
                 while let Some(message) = requests.message().await? {
                     let request: LeaseKeepAliveRequest = read(message.into_bytes())?;
-                    // Reserving fails only if the client has disconnected.
-                    let Ok(slot) = responses.clone().reserve_owned().await else {
+                    let Some(slot) = ResponseSlot::reserve(responses.clone()).await else {
                         break;
                     };
                     self.renew(&metadata, request.id, slot).await;
@@ -84,10 +164,9 @@ impl Renewals {
     pub(super) async fn renew_once(self: &Arc<Self>, lease: i64) -> Result<i64, Status> {
         let (responses, mut receiver) = mpsc::channel(1);
         let shutting_down = || Status::unavailable("the proxy is shutting down");
-        let slot = responses
-            .reserve_owned()
+        let slot = ResponseSlot::reserve(responses)
             .await
-            .map_err(|_| shutting_down())?;
+            .ok_or_else(shutting_down)?;
         self.renew(&MetadataMap::new(), lease, slot).await;
         let response = receiver.recv().await.ok_or_else(shutting_down)??;
         let response = LeaseKeepAliveResponse::decode(response.into_bytes());
@@ -140,14 +219,16 @@ impl Renewals {
 
     /// Maintains an upstream stream as long as it is in use.
     async fn run(self: Arc<Self>, identity: Identity, call: Call, mut renewals: Requests) {
-        let mut slots_by_lease = HashMap::<i64, Vec<ResponseSlot>>::new();
+        let mut slots_by_lease = HashMap::<i64, Waiters>::new();
         let mut attempts = 0;
         loop {
+            slots_by_lease.retain(|_, waiters| waiters.prepare_renewal());
             if slots_by_lease.is_empty() {
                 let Ok(Some((lease, slot))) = timeout(IDLE_TIMEOUT, renewals.recv()).await else {
                     break;
                 };
-                slots_by_lease.entry(lease).or_default().push(slot);
+                slots_by_lease.entry(lease).or_default().later.push(slot);
+                continue;
             }
             match self
                 .exchange(&call, &mut renewals, &mut slots_by_lease)
@@ -159,9 +240,9 @@ impl Renewals {
                     let retryable = [Code::Unavailable, Code::Cancelled, Code::Unknown];
                     let is_final = !retryable.contains(&status.code());
                     if is_final || attempts >= MAX_ATTEMPTS {
-                        for slot in slots_by_lease.drain().flat_map(|(_, slots)| slots) {
-                            slot.send(Err(status.clone()));
-                        }
+                        slots_by_lease
+                            .drain()
+                            .for_each(|(_, waiters)| waiters.fail(&status));
                         attempts = 0;
                     }
                     sleep(RETRY_DELAY).await;
@@ -181,7 +262,7 @@ impl Renewals {
         &self,
         call: &Call,
         renewals: &mut Requests,
-        slots_by_lease: &mut HashMap<i64, Vec<ResponseSlot>>,
+        slots_by_lease: &mut HashMap<i64, Waiters>,
     ) -> EndReason {
         let (requests, receiver) = mpsc::unbounded_channel();
         // This channel is unbounded, but each request holds a response slot, and those are limited.
@@ -191,7 +272,12 @@ impl Renewals {
         };
         slots_by_lease.keys().copied().for_each(send_renewal);
         let request_stream = tokio_stream::wrappers::UnboundedReceiverStream::new(receiver);
-        let (member, mut responses) = match self.cluster.stream(call, request_stream).await {
+        let mut checks = interval(ABANDONMENT_INTERVAL);
+        let opened = tokio::select! {
+            opened = self.cluster.stream(call, request_stream) => opened,
+            () = abandonment(slots_by_lease, &mut checks, Instant::now()) => Err(not_responding()),
+        };
+        let (member, mut responses) = match opened {
             Ok(opened) => opened,
             Err(status) => return EndReason::Failed(status, false),
         };
@@ -216,28 +302,32 @@ impl Renewals {
                     (has_responded, last_response) = (true, Instant::now());
                     let read = LeaseKeepAliveResponse::decode(response.clone().into_bytes());
                     let lease = read.unwrap_or_default().id;
-                    for slot in slots_by_lease.remove(&lease).unwrap_or_default() {
-                        slot.send(Ok(response.clone()));
+                    let mut waiters = slots_by_lease.remove(&lease).unwrap_or_default();
+                    if waiters.respond(&response) {
+                        send_renewal(lease);
+                        slots_by_lease.insert(lease, waiters);
                     }
                 }
                 next = renewals.recv() => match next {
+                    Some((_, slot)) if !slot.is_awaited() => {}
                     Some((lease, slot)) => {
                         if slots_by_lease.is_empty() {
                             last_response = Instant::now();
                         }
-                        let slots = slots_by_lease.entry(lease).or_default();
-                        if slots.is_empty() {
+                        if slots_by_lease.entry(lease).or_default().add(slot) {
                             send_renewal(lease);
                         }
-                        slots.push(slot);
                     }
                     None => return EndReason::Idle,
                 },
+                () = abandonment(slots_by_lease, &mut checks, last_response), if !slots_by_lease.is_empty() => {
+                    return end_with_error(not_responding(), has_responded);
+                }
                 () = sleep_until(last_response + max_wait) => {
                     if slots_by_lease.is_empty() {
                         return EndReason::Idle;
                     }
-                    return end_with_error(Status::unavailable("the server is not responding"), has_responded);
+                    return end_with_error(not_responding(), has_responded);
                 }
             }
         }

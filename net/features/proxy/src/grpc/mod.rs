@@ -10,6 +10,7 @@ mod members;
 mod methods;
 mod metrics;
 mod pages;
+mod queues;
 mod router;
 mod serve;
 mod txn_size;

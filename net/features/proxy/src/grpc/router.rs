@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use reeve_api::etcdserverpb::{cluster_methods, kv_methods, lease_methods, maintenance_methods};
 use reeve_api::policy::Forwarding;
+use reeve_api::v3electionpb::election_methods;
 use reeve_log as log;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -148,13 +149,14 @@ async fn unary(proxy: &Proxy, call: &Call, message: Bytes) -> Result<Bytes, Stat
         lease_methods::LEASE_TIME_TO_LIVE => proxy.time_to_live(call, message).await,
         cluster_methods::MEMBER_LIST => proxy.member_list(call, message).await,
         _ => {
+            let message = proxy.prefix_queue_request(call, message)?;
             let response = proxy.cluster.unary(call, message).await;
             if !call.is_retryable {
                 // Clear the cache, because locks and elections write keys, and a user who has lost a permission must no longer get
                 // cached responses.
                 proxy.clear_cache();
             }
-            response
+            proxy.strip_queue_response(call.path, response?)
         }
     }
 }
@@ -171,21 +173,23 @@ async fn server_stream(
     if [kv_methods::RANGE_STREAM, maintenance_methods::SNAPSHOT].contains(&call.path) {
         call.reserve_response(SERVER_STREAM_BYTES).await?;
     }
-    let is_namespaced = call.path == kv_methods::RANGE_STREAM && !proxy.namespace.is_empty();
-    let message = if is_namespaced {
-        proxy.prefix_range_stream(message)?
-    } else {
-        message
+    let path = call.path;
+    let message = match path {
+        kv_methods::RANGE_STREAM => proxy.prefix_range_stream(message)?,
+        _ => proxy.prefix_queue_request(call, message)?,
     };
     let chunks = proxy.cluster.server_stream(call, message).await?;
     let proxy = Arc::clone(proxy);
     let forwarded = tokio_stream::StreamExt::map(chunks, move |chunk| {
         let chunk = chunk.map_err(|status| client_status(&status))?;
-        if is_namespaced {
-            Ok(proxy.strip_range_stream(chunk.into_bytes())?.into())
-        } else {
-            Ok(chunk)
-        }
+        let stripped = match path {
+            kv_methods::RANGE_STREAM if !proxy.namespace.is_empty() => {
+                proxy.strip_range_stream(chunk.into_bytes())
+            }
+            election_methods::OBSERVE => proxy.strip_queue_response(path, chunk.into_bytes()),
+            _ => return Ok(chunk),
+        };
+        stripped.map(Message::from)
     });
     Ok(Box::pin(forwarded))
 }

@@ -7,6 +7,7 @@ mod compare_etcd;
 mod connections;
 mod memory;
 mod operation;
+mod queues;
 mod request_limits;
 mod stream_limit;
 mod support;
