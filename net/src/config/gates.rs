@@ -132,6 +132,10 @@ impl FeatureGates {
 
     fn value(&self, name: &str, stage: Stage) -> bool {
         let given = self.given.get(name).or_else(|| self.by_flag.get(name));
+        if name == LEASE_CHECKPOINT {
+            // Unlike in etcd, it is on unless it is turned off by name: without it, a long lease may never expire.
+            return given.copied().unwrap_or(true);
+        }
         let given = given.or_else(|| self.given.get(stage.all()));
         given.copied().unwrap_or(stage == Beta)
     }
@@ -219,21 +223,21 @@ mod tests {
     #[test]
     fn a_named_gate_overrides_its_stage() {
         for (value, on, warnings) in [
-            ("", "", 0),
+            ("", "L", 0),
             (
                 "InitialCorruptCheck=true, CompactHashCheck=T,,LeaseCheckpoint=false",
                 "CI",
                 0,
             ),
-            ("InitialCorruptCheck=true,InitialCorruptCheck=false", "", 0),
+            ("InitialCorruptCheck=true,InitialCorruptCheck=false", "L", 0),
             ("LeaseCheckpoint=true,SetMemberLocalAddr=true", "LS", 0),
             ("AllAlpha=true", "CILS", 2),
             ("InitialCorruptCheck=false,AllAlpha=true", "CLS", 2),
-            ("AllAlpha=false,InitialCorruptCheck=true", "I", 0),
-            ("AllBeta=true,FastLeaseKeepAlive=true", "", 0),
-            ("AllBeta=false", "", 3),
-            ("NonBlockingDefrag=true", "", 0),
-            ("NonBlockingDefrag=false", "", 1),
+            ("AllAlpha=false,InitialCorruptCheck=true", "IL", 0),
+            ("AllBeta=true,FastLeaseKeepAlive=true", "L", 0),
+            ("AllBeta=false", "L", 3),
+            ("NonBlockingDefrag=true", "L", 0),
+            ("NonBlockingDefrag=false", "L", 1),
         ] {
             assert_eq!(effect(value), (on.to_owned(), warnings), "{value}");
         }
@@ -254,7 +258,9 @@ mod tests {
         ] {
             assert_eq!(read(value), Err(expected.to_owned()));
         }
-        let half = read("LeaseCheckpointPersist=true").unwrap().check();
+        assert_eq!(read("LeaseCheckpointPersist=true").unwrap().check(), Ok(()));
+        let half = read("LeaseCheckpointPersist=true,LeaseCheckpoint=false");
+        let half = half.unwrap().check();
         let expected = "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint";
         assert_eq!(half, Err(expected.to_owned()));
     }

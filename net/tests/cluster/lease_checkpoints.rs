@@ -1,4 +1,4 @@
-//! The feature gate `LeaseCheckpoint`, and the command format that it needs.
+//! Lease checkpoints, and the command format that they need.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use reeve_testing::{programs, run, scheduler, wait_until};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 const LEASE: i64 = 7;
 const TTL: i64 = 3600;
-const GATE: &str = "--feature-gates=LeaseCheckpoint=true";
+const GATE_OFF: &str = "--feature-gates=LeaseCheckpoint=false";
 
 fn grant(endpoint: &str) {
     let request = pb::LeaseGrantRequest {
@@ -68,11 +68,13 @@ fn a_lease_keeps_its_time_through_a_leader_change_and_a_restart_of_all_members()
             "--experimental-enable-lease-checkpoint",
             "--experimental-enable-lease-checkpoint-persist",
         ]),
-        _ => launch.argument(GATE),
+        _ => launch,
     });
     cluster.make_leader(0);
-    let endpoint = cluster.members[0].endpoint();
-    grant(&endpoint);
+    grant(&cluster.members[0].endpoint());
+    // In the term of its grant, a lease would get its first checkpoint only after a minute.
+    cluster.make_leader(2);
+    let endpoint = cluster.members[2].endpoint();
     // Each checkpoint takes at least a second off the lease. A new leader adds an election timeout.
     wait_until!(
         WAIT_TIMEOUT,
@@ -93,8 +95,8 @@ fn a_lease_keeps_its_time_through_a_leader_change_and_a_restart_of_all_members()
 }
 
 #[test]
-fn only_the_gate_ends_the_way_back_to_the_previous_format() {
-    let test = "only_the_gate_ends_the_way_back_to_the_previous_format";
+fn only_turning_checkpoints_off_keeps_the_previous_format() {
+    let test = "only_turning_checkpoints_off_keeps_the_previous_format";
     if !cfg!(debug_assertions) || !programs::only_for_reeve(test) {
         return reeve_testing::skip(&format!(
             "{test}: only a debug build can simulate a release"
@@ -103,7 +105,7 @@ fn only_the_gate_ends_the_way_back_to_the_previous_format() {
     let _permit = scheduler::shared();
     let previous = (LEASE_CHECKPOINT_FORMAT - 1).to_string();
 
-    let mut server = Launch::under_test().start();
+    let mut server = Launch::under_test().argument(GATE_OFF).start();
     grant(&server.endpoint());
     server.terminate();
     let older = server
@@ -111,7 +113,8 @@ fn only_the_gate_ends_the_way_back_to_the_previous_format() {
         .environment("REEVE_COMMAND_FORMAT", &previous);
     older.clone().start().terminate();
 
-    let mut gated = server.launch().argument(GATE).start();
+    let gate_on = "--feature-gates=LeaseCheckpoint=true";
+    let mut gated = server.launch().argument(gate_on).start();
     wait_until!(
         WAIT_TIMEOUT,
         checkpoints(&gated.endpoint()) > 0.0,
@@ -127,4 +130,35 @@ fn only_the_gate_ends_the_way_back_to_the_previous_format() {
 
     // This release still reads the data without the gate.
     server.restart();
+}
+
+#[test]
+fn a_member_goes_back_to_0_7_0_with_its_checkpoints() {
+    let _permit = scheduler::shared();
+    let Some(released) = programs::fetched("released/cf40ecef/reeve") else {
+        return;
+    };
+    let mut server = Launch::program(released).start();
+    grant(&server.endpoint());
+    server.terminate();
+
+    let mut upgraded = server
+        .launch()
+        .with_program(&programs::under_test())
+        .start();
+    wait_until!(
+        WAIT_TIMEOUT,
+        checkpoints(&upgraded.endpoint()) > 0.0,
+        "no checkpoint"
+    );
+    upgraded.terminate();
+
+    server.restart();
+    let renewed: pb::LeaseKeepAliveResponse = run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        let request = pb::LeaseKeepAliveRequest { id: LEASE };
+        let response = client.call(lease_methods::LEASE_KEEP_ALIVE, &request).await;
+        response.expect("failed to renew the lease")
+    });
+    assert_eq!(renewed.ttl, TTL);
 }

@@ -10,6 +10,7 @@
 #![allow(unreachable_pub)]
 
 #[cfg(test)]
+mod abandoned_renewals;
 mod authorization;
 #[cfg(test)]
 mod bad_input;

@@ -13,8 +13,8 @@ pub(crate) fn command_format() -> u64 {
     simulated_release().unwrap_or(COMMAND_FORMAT)
 }
 
-/// The highest command format to which this member lets its cluster move. Lease checkpoints end the way back to 0.6.0, so only a
-/// member with their feature gate offers their format.
+/// The highest command format to which this member lets its cluster move. Lease checkpoints end the way back to 0.6.0, so a
+/// member that has turned them off does not offer their format.
 pub(super) fn advertised_format(config: &Config) -> u64 {
     match command_format() {
         LEASE_CHECKPOINT_FORMAT if !config.feature_gates.lease_checkpoint() => {

@@ -283,7 +283,7 @@ impl SequencerHandle {
         async move { receiver.await.unwrap_or(Err(Failure::Stopped)) }
     }
 
-    /// Sends a lease query to the sequencer and waits for the reply.
+    /// Sends a lease query to the sequencer and waits for the reply. Dropping the future withdraws the query.
     pub(crate) async fn query_leases(&self, query: LeaseQuery) -> Result<Reply, Failure> {
         self.published.check_serving()?;
         let (sender, receiver) = super::oneshot::oneshot();
@@ -292,11 +292,13 @@ impl SequencerHandle {
             return Err(Failure::Overloaded);
         };
         let sequence = ticket.pack(self.reactor);
-        if self
-            .sequencer
-            .send(Priority::System, Submission::Lease { sequence, query })
-            .is_err()
-        {
+        let waiting = Arc::new(());
+        let submission = Submission::Lease {
+            sequence,
+            query,
+            caller: Arc::downgrade(&waiting),
+        };
+        if self.send(Priority::System, submission).is_err() {
             self.abandon(ticket, Failure::Overloaded);
         }
         receiver.await.unwrap_or(Err(Failure::Stopped))

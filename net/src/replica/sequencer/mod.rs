@@ -95,6 +95,8 @@ pub(crate) enum Submission {
         /// The reactor and slot that wait for the reply.
         sequence: u64,
         query: LeaseQuery,
+        /// Dangles once the caller has timed out or was canceled.
+        caller: std::sync::Weak<()>,
     },
     /// Commit and apply a membership change. Its request ID contains the reactor and slot.
     ChangeMember(Box<MemberChange>),

@@ -113,7 +113,7 @@ impl Sequencer {
             published: Arc::clone(&setup.published),
             reactors: Reactors::new(setup.submissions, setup.reactors, setup.events),
             proposals: Proposals::new(setup.published, setup.timeout, setup.election, now),
-            lease_batches: LeaseBatches::new(setup.timeout),
+            lease_batches: LeaseBatches::new(setup.election, now),
             peers: Peers::new(setup.links),
             follower_commit: FollowerCommitSwitch::new(setup.follower_commit),
             membership: Membership::new(&node, setup.known_members, setup.tick, now),
@@ -229,7 +229,7 @@ impl Sequencer {
         // The queue is served only now, so that its fair order includes the commands of this batch.
         self.proposals
             .propose_scheduled(&mut self.node, &mut self.reactors, now);
-        self.lease_batches.submit(|number, request, stamp| {
+        self.lease_batches.submit(now, |number, request, stamp| {
             let submitted = (self.node).submit_stamped_lease_request(number, request, stamp);
             submitted.is_ok()
         });
@@ -266,7 +266,11 @@ impl Sequencer {
                     ReadKind::AuthState => node.confirm_auth_state(id),
                 };
             }
-            Submission::Lease { sequence, query } => match query {
+            Submission::Lease {
+                sequence,
+                query,
+                caller,
+            } => match query {
                 LeaseQuery::List => {
                     let ids = node.lessor().ids().collect();
                     self.reactors.reply(sequence, Ok(Reply::Leases(ids)));
@@ -276,7 +280,7 @@ impl Sequencer {
                     self.reactors.reply(sequence, Ok(Reply::PendingKeys(keys)));
                 }
                 LeaseQuery::Leader(batch, stamp) => {
-                    self.lease_batches.add(sequence, batch, stamp, now)
+                    self.lease_batches.add(sequence, batch, stamp, caller)
                 }
             },
             Submission::ChangeMember(change) => {
@@ -330,7 +334,9 @@ impl Sequencer {
 
         // Expiry comes first, so that a command whose request has timed out is not proposed again.
         self.proposals.expire(now);
-        self.lease_batches.expire(now);
+        if self.lease_batches.drop_abandoned() {
+            node.retain_lease_requests(|number| self.lease_batches.is_awaited(number));
+        }
         self.proposals.retry_parked(node, &mut self.reactors);
     }
 

@@ -37,7 +37,10 @@ fn a_restored_cluster_is_upgraded_and_rolled_back() {
 
 fn upgrade_and_roll_back(operator: &Operator, old: PathBuf) {
     let new = programs::under_test();
-    let mut cluster = Plan::new(3).program(old.clone()).without_proxies().start();
+    // These releases cannot read lease checkpoints.
+    let plan = Plan::new(3).program(old.clone()).without_proxies();
+    let mut cluster =
+        plan.start_with(|_, launch| launch.argument("--feature-gates=LeaseCheckpoint=false"));
     put(&cluster.members[0], "before");
     operator.ctl(&cluster.members[0], "snapshot save backup");
     // Next to 0.3.0, only the first member records the start of the restored log.

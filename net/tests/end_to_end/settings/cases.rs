@@ -180,7 +180,7 @@ const FLAGS: &[Flags] = &[
     ("feature gate", &["--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true"], ""),
     ("unknown feature gate", &["--feature-gates=Nonsense=true"], ""),
     ("feature gate without a value", &["--feature-gates=InitialCorruptCheck"], ""),
-    ("feature gate without its prerequisite", &["--feature-gates=LeaseCheckpointPersist=true"], ""),
+    ("feature gate without its prerequisite", &["--feature-gates=LeaseCheckpointPersist=true,LeaseCheckpoint=false"], ""),
     ("old version of TLS", &["--tls-min-version=TLS1.1"], ""),
     ("TLS min above max", &["--tls-min-version=TLS1.3", "--tls-max-version=TLS1.2"], ""),
     ("cipher suites with TLS 1.3", &["--tls-min-version=TLS1.3", "--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"], ""),

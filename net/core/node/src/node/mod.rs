@@ -228,7 +228,6 @@ impl<D: Disk> Node<D> {
             let _ = self.step_group(message);
         }
         (self.admission).retry_appends(&mut self.raft, &mut self.storage);
-        self.expire_leases(now_ms);
         let (raft, marks) = (&mut self.raft, &mut self.time_marks);
         (self.version_proposals).propose_if_due(raft, marks, &self.storage.pipeline, &self.options);
         self.receive_snapshot(now_ms, turn)?;
@@ -267,6 +266,7 @@ impl<D: Disk> Node<D> {
     fn run_background_work(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         self.complete_jump(now_ms, turn)?;
         self.checkpoint_leases(now_ms, turn);
+        self.expire_leases(now_ms, turn);
         let (raft, marks, storage) = (&mut self.raft, &mut self.time_marks, &mut self.storage);
         turn.work_left |= self.leases.can_expire_more(raft.applied_index(), now_ms);
         let files = self.incoming.page_files();

@@ -97,6 +97,7 @@ impl<D: Disk> Node<D> {
         check_entry_sizes(&self.storage.wal, &message.body)
             .map_err(|source| StepRefusal::Size { from, source })?;
         self.progress.delivery.note_message(&self.raft, &message);
+        self.leases.requests.note_message(&self.raft, from);
         self.defer_entries_after_jump(&mut message);
         match &mut message.body {
             Body::Snapshot { .. } => return Err(StepRefusal::Snapshot { from }),
@@ -314,9 +315,17 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Proposes a batch of revokes for expired leases.
-    pub(super) fn expire_leases(&mut self, now_ms: u64) {
+    /// Proposes a batch of revokes for expired leases. Call it after an `exchange`, so that all grants and revocations in the log
+    /// are known.
+    pub(super) fn expire_leases(&mut self, now_ms: u64, turn: &mut super::Turn) {
         for id in self.leases.take_expired(self.raft.applied_index(), now_ms) {
+            // A revoke names only the ID, so it would end the new lease.
+            if self.leases.appended.may_replace(&self.raft, id) {
+                self.leases.revoke_rejected(id, true, now_ms);
+                continue;
+            }
+
+            turn.work_left = true;
             let command = self.leases.encode_revoke(id, self.raft.term());
             match self.admit_and_propose(command.clone(), Origin::Expiry) {
                 Ok(index) => self.leases.revoke_proposed(index),
@@ -377,6 +386,11 @@ impl<D: Disk> Node<D> {
         stamp: Option<AuthStamp>,
     ) -> Result<(), TooManyLeaseRequests> {
         self.leases.requests.submit(host_request_id, request, stamp)
+    }
+
+    /// Withdraws the pending lease requests whose IDs are no longer awaited, so that a client that has given up renews nothing.
+    pub fn retain_lease_requests(&mut self, is_awaited: impl Fn(u64) -> bool) {
+        self.leases.requests.retain(is_awaited);
     }
 
     /// Takes the IDs of the lease requests that were refused for their stamps. Call it after each turn.

@@ -133,6 +133,55 @@ fn a_long_lease_expires_despite_a_leader_change_every_20_seconds() {
 }
 
 #[test]
+fn a_lease_that_is_renewed_in_time_causes_no_write() {
+    let mut cluster = cluster_with_lease(LEASE_CHECKPOINT_FORMAT, 0);
+    let committed = cluster.node(1).status().committed;
+    for _ in 0..8 {
+        cluster.pass_seconds(45);
+        let renewal = LeaseRequest::KeepAlive(LEASE);
+        assert_eq!(cluster.submit_lease_request(1, renewal), RENEWED);
+    }
+    assert_eq!(cluster.node(1).status().committed, committed);
+}
+
+#[test]
+fn an_idle_cluster_writes_the_checkpoints_of_all_leases_together() {
+    let mut cluster = cluster_with_lease(LEASE_CHECKPOINT_FORMAT, 0);
+    for id in 100..160 {
+        cluster.propose(1, &Body::LeaseGrant(LeaseGrant { id, ttl: 3600 }));
+        cluster.pass_seconds(1);
+    }
+    cluster.pass_seconds(200);
+
+    let committed = cluster.node(1).status().committed;
+    cluster.pass_seconds(300);
+    let entries = cluster.node(1).status().committed - committed;
+    assert!((5..=6).contains(&entries), "{entries} entries");
+}
+
+#[test]
+fn a_new_leader_limits_the_rate_of_checkpoints() {
+    const LEASES: i64 = 12_000;
+    let mut cluster = Cluster::with_segments(1, 0, 1 << 20, 8 << 20);
+    grant_lease(&mut cluster, LEASE_CHECKPOINT_FORMAT, 0);
+    for id in 100..100 + LEASES {
+        cluster.propose(1, &Body::LeaseGrant(LeaseGrant { id, ttl: TTL }));
+        if id % 100 == 99 {
+            cluster.settle();
+        }
+    }
+    cluster.restart(1);
+    cluster.wait_until(|cluster| cluster.leader().is_some());
+    cluster.node(1).enable_lease_checkpoints();
+
+    let committed = cluster.node(1).status().committed;
+    cluster.pass_seconds(9);
+    let entries = cluster.node(1).status().committed - committed;
+    let scans = entries / LEASES.unsigned_abs().div_ceil(256);
+    assert!((2..=3).contains(&scans), "{entries} entries");
+}
+
+#[test]
 fn a_leader_without_the_gate_resets_a_checkpoint_before_it_confirms_a_renewal() {
     let mut cluster = cluster_with_lease(LEASE_CHECKPOINT_FORMAT, 300);
     cluster.lead(2);

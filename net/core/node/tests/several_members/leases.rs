@@ -1,7 +1,7 @@
 //! Lease requests on leaders and followers.
 
 use super::Cluster;
-use reeve_engine::command::{AuthCommand, Body, LeaseGrant, Put};
+use reeve_engine::command::{AuthCommand, Body, LeaseGrant, LeaseRevoke, Put};
 use reeve_node::{AuthStamp, LeaseRequest, LeaseResponse};
 use reeve_raft::MemberId;
 
@@ -216,6 +216,89 @@ fn a_keepalive_for_an_expired_lease_waits_for_the_revoke() {
             cluster.members[&id].turn.lease_responses() == [(1, LeaseResponse::KeptAlive(0))]
         });
         assert!(!cluster.members[&leader].node.lessor().contains(9));
+    }
+}
+
+/// Proposes a revocation of lease 9 and a new grant, without running a turn.
+fn replace_lease(cluster: &mut Cluster, leader: MemberId, ttl: i64) {
+    let (id, expired_in_term) = (9, 0);
+    let revoke = LeaseRevoke {
+        id,
+        expired_in_term,
+    };
+    cluster.propose(leader, &Body::LeaseRevoke(revoke));
+    cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id, ttl }));
+}
+
+#[test]
+fn a_renewal_reports_the_ttl_of_a_new_lease_that_the_leader_has_yet_to_apply() {
+    let mut cluster = Cluster::new(3, 0, 1 << 20);
+    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+    cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 60 }));
+    // Follower commit starts with a heartbeat.
+    cluster.idle_for(300);
+
+    // Only the follower learns that the entries are committed.
+    cluster.partitioned.insert(6 - leader - follower);
+    cluster.loses_messages = Some(follower);
+    replace_lease(&mut cluster, leader, 3);
+    cluster.settle();
+    let ttls = [leader, follower].map(|id| cluster.node(id).lessor().granted_ttl(9));
+    assert_eq!(ttls, [Some(60), Some(3)]);
+
+    let renewal = LeaseRequest::KeepAlive(9);
+    cluster
+        .node(leader)
+        .submit_lease_request(1, renewal)
+        .unwrap();
+    cluster.loses_messages = None;
+    cluster.idle_for(1000);
+    let responses = cluster.lease_answers(leader);
+    assert_eq!(responses, [(1, LeaseResponse::KeptAlive(3))]);
+}
+
+#[test]
+fn the_expiry_of_a_lease_does_not_end_a_new_one_with_its_id() {
+    let mut cluster = Cluster::new(3, 0, 1 << 20);
+    let leader = cluster.leader().unwrap();
+    cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));
+    cluster.settle();
+    cluster.now_ms += 5_000;
+    replace_lease(&mut cluster, leader, 60);
+    cluster.settle();
+    cluster.idle_for(10_000);
+    assert_eq!(cluster.node(leader).lessor().granted_ttl(9), Some(60));
+}
+
+#[test]
+fn a_follower_that_returns_renews_a_lease_only_if_the_client_still_waits() {
+    for is_awaited in [false, true] {
+        let mut cluster = Cluster::new(3, 0, 1 << 20);
+        let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+        cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 20 }));
+        cluster.settle();
+
+        // The first copy stays in the follower's socket, and arrives when the link works again.
+        cluster.partitioned.insert(follower);
+        let member = cluster.members.get_mut(&follower).unwrap();
+        let renewal = LeaseRequest::KeepAlive(9);
+        member.node.submit_lease_request(1, renewal).unwrap();
+        member.node.turn(cluster.now_ms, &mut member.turn).unwrap();
+        let in_socket = std::mem::take(member.turn.node_messages_mut());
+        assert!(!in_socket.is_empty());
+        member.node.retain_lease_requests(|_| is_awaited);
+
+        cluster.idle_for(8_000);
+        cluster.partitioned.clear();
+        for message in &in_socket {
+            cluster.deliver_node_message(follower, message);
+        }
+        cluster.idle_for(13_000);
+        assert_eq!(cluster.node(leader).lessor().contains(9), is_awaited);
+        assert_eq!(
+            cluster.lease_answers(follower).len(),
+            usize::from(is_awaited)
+        );
     }
 }
 

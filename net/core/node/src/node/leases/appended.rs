@@ -8,6 +8,15 @@ use reeve_engine::command::{AuthCommand, Body, Command, changes_only_keys};
 use reeve_raft::{Entry, EntryKind, Raft};
 use std::collections::{BTreeMap, VecDeque};
 
+/// The indexes of the entries that grant or revoke one lease; 0 for none.
+#[derive(Clone, Copy, Debug, Default)]
+struct LeaseChanges {
+    last: u64,
+    last_revocation: u64,
+    /// The last revocation that a grant follows.
+    last_replacement: u64,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct AppendedChanges {
     /// The last term in which this member has appended an entry as the leader. The other fields describe that term.
@@ -16,8 +25,8 @@ pub(crate) struct AppendedChanges {
     term_start: u64,
     /// The index of the last entry that may change the auth state.
     auth_barrier: u64,
-    /// The index of the last grant or revocation of each lease, until it is applied.
-    lease_changes: BTreeMap<i64, u64>,
+    /// The grants and revocations of each lease, until the last one is applied.
+    lease_changes: BTreeMap<i64, LeaseChanges>,
     /// The index and the lease ID of those entries, in log order.
     log_order: VecDeque<(u64, i64)>,
     planted: Planted,
@@ -54,9 +63,9 @@ impl AppendedChanges {
     }
 
     fn note_command(&mut self, entry: &Entry) {
-        let lease = match Command::parse(&entry.data).map(|command| command.body) {
-            Ok(Body::LeaseGrant(grant)) => grant.id,
-            Ok(Body::LeaseRevoke(revoke)) => revoke.id,
+        let (lease, is_grant) = match Command::parse(&entry.data).map(|command| command.body) {
+            Ok(Body::LeaseGrant(grant)) => (grant.id, true),
+            Ok(Body::LeaseRevoke(revoke)) => (revoke.id, false),
             // A login issues a token, but changes no permission.
             Ok(Body::Auth(AuthCommand::Authenticate { .. })) => return,
             Ok(Body::Auth(_)) | Err(_) => {
@@ -65,7 +74,14 @@ impl AppendedChanges {
             }
             Ok(_) => return,
         };
-        self.lease_changes.insert(lease, entry.index);
+
+        let changes = self.lease_changes.entry(lease).or_default();
+        changes.last = entry.index;
+        if is_grant {
+            changes.last_replacement = changes.last_revocation;
+        } else {
+            changes.last_revocation = entry.index;
+        }
         self.log_order.push_back((entry.index, lease));
     }
 
@@ -74,7 +90,7 @@ impl AppendedChanges {
             && index <= applied_index
         {
             self.log_order.pop_front();
-            if self.lease_changes.get(&lease) == Some(&index) {
+            if (self.lease_changes.get(&lease)).is_some_and(|changes| changes.last == index) {
                 self.lease_changes.remove(&lease);
             }
         }
@@ -93,8 +109,15 @@ impl AppendedChanges {
 
     /// Whether this member leads, and has applied every entry of its log that grants or revokes the lease.
     pub(super) fn is_settled(&self, raft: &Raft, lease: i64) -> bool {
-        let last_change = self.lease_changes.get(&lease);
+        let last_change = self.lease_changes.get(&lease).map(|changes| changes.last);
         let last_change = last_change.filter(|_| !self.planted.ignores_pending_grants());
-        self.is_tracking(raft) && *last_change.unwrap_or(&self.term_start) <= raft.applied_index()
+        self.is_tracking(raft) && last_change.unwrap_or(self.term_start) <= raft.applied_index()
+    }
+
+    /// Whether this member leads, and its unapplied entries may revoke the lease and then grant another one with its ID.
+    pub(crate) fn may_replace(&self, raft: &Raft, lease: i64) -> bool {
+        let changes = self.lease_changes.get(&lease);
+        let replacement = changes.map_or(0, |changes| changes.last_replacement);
+        self.is_tracking(raft) && replacement.max(self.term_start) > raft.applied_index()
     }
 }

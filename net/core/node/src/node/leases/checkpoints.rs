@@ -22,6 +22,19 @@ const LEASES_PER_TURN: usize = 4096;
 /// A scan waits while this many entries are unapplied, so that a client's write never queues behind more.
 const MAX_PENDING_ENTRIES: usize = 8;
 
+/// After a scan that has written many checkpoints, the next one waits so long that their average rate stays below this.
+const CHECKPOINTS_PER_SECOND: u64 = 4000;
+
+/// A pass over all leases, which can take many turns.
+#[derive(Clone, Copy, Debug)]
+struct Scan {
+    /// The first lease that it has yet to inspect.
+    position: i64,
+    /// Whether it rewrites all stored checkpoints. They then fall due together, so an idle cluster writes once a minute.
+    rewrites_all: bool,
+    written: u64,
+}
+
 /// What only the leader knows.
 #[derive(Debug, Default)]
 struct Leading {
@@ -34,9 +47,27 @@ struct Leading {
     pending: BTreeMap<i64, (u64, i64)>,
     /// The index and the leases of each unapplied entry, in log order.
     pending_entries: VecDeque<(u64, Vec<i64>)>,
-    /// The first lease that the running scan has yet to inspect.
-    scan_position: Option<i64>,
+    scan: Option<Scan>,
     next_scan_ms: u64,
+    /// The start of the last scan that has rewritten all checkpoints.
+    rewritten_at_ms: u64,
+}
+
+impl Leading {
+    /// Takes the running scan, or starts one.
+    fn take_scan(&mut self, rewrite_interval_ms: u64, now_ms: u64) -> Scan {
+        self.scan.take().unwrap_or_else(|| {
+            let rewrites_all = now_ms - self.rewritten_at_ms >= rewrite_interval_ms;
+            if rewrites_all {
+                self.rewritten_at_ms = now_ms;
+            }
+            Scan {
+                position: i64::MIN,
+                rewrites_all,
+                written: 0,
+            }
+        })
+    }
 }
 
 #[derive(Debug)]
@@ -163,17 +194,28 @@ impl LeaseCheckpoints {
         // A young term is likely to be short, so its checkpoints are closer together. Otherwise frequent elections would keep a
         // lease alive for ever. The gain and the pause add up to at most the precision.
         let age_ms = now_ms - leading.since_ms;
-        let min_gain = (age_ms / 4).min(precision_ms * 5 / 6).max(1000) / 1000;
+        let full_gain = (precision_ms * 5 / 6).max(1000) / 1000;
+        let term_gain = (age_ms / 4000).clamp(1, full_gain);
         let pause_ms = (age_ms / 8).max(precision_ms / 60).min(precision_ms / 6);
+        let inherited_at_ms = leading.since_ms + self.election_ms;
 
-        let mut leases = lessor.deadlines_from(leading.scan_position.unwrap_or(i64::MIN));
+        let mut scan = leading.take_scan(term_gain * 1000, now_ms);
+        let mut leases = lessor.deadlines_from(scan.position);
         for (id, ttl, deadline_ms) in leases.by_ref().take(LEASES_PER_TURN) {
             if !is_long(ttl, precision_ms) || deadline_ms <= now_ms {
                 continue;
             }
+            let stored = lessor.stored_checkpoint(id);
+            let min_gain = match stored {
+                Some(_) if scan.rewrites_all => 1,
+                Some(_) => term_gain,
+                None if deadline_ms == inherited_at_ms + ttl.unsigned_abs() * 1000 => term_gain,
+                // It was granted or renewed in this term. It can gain time only once, and its next renewal would need a reset.
+                None => full_gain,
+            };
+
             let seconds = (deadline_ms - now_ms).div_ceil(1000).cast_signed();
-            let gain = lessor.stored_checkpoint(id).unwrap_or(ttl) - seconds;
-            if gain >= min_gain.cast_signed()
+            if stored.unwrap_or(ttl) - seconds >= min_gain.cast_signed()
                 && !leading.pending.contains_key(&id)
                 && is_settled(id)
             {
@@ -184,9 +226,13 @@ impl LeaseCheckpoints {
             }
         }
 
-        leading.scan_position = leases.next().map(|(id, ..)| id);
-        if leading.scan_position.is_none() {
-            leading.next_scan_ms = now_ms + pause_ms;
+        scan.written += found.len() as u64;
+        leading.scan = leases
+            .next()
+            .map(|(position, ..)| Scan { position, ..scan });
+        if leading.scan.is_none() {
+            let paid_ms = scan.written * 1000 / CHECKPOINTS_PER_SECOND;
+            leading.next_scan_ms = now_ms + pause_ms.max(paid_ms);
         }
         found
     }

@@ -7,6 +7,7 @@
 mod appended;
 mod checkpoints;
 mod requests;
+mod silences;
 mod wire;
 
 pub use requests::TooManyLeaseRequests;

@@ -11,10 +11,14 @@
 //!
 //! A renewal of a lease with a checkpoint first waits for its reset (see `checkpoints`).
 //!
+//! A renewal that its client has given up on must not extend the lease. The host withdraws it, and `silences` covers the copies that
+//! were already on their way.
+//!
 //! A request with an [`AuthStamp`] is served only by a leader that accepts the stamp. Otherwise it is refused and has no effect.
 
 use super::appended::AppendedChanges;
 use super::checkpoints::LeaseCheckpoints;
+use super::silences::Silences;
 use super::wire::{
     self, KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES, KIND_STAMP_REFUSALS,
     KIND_STAMPED_LEASE_REQUESTS, LeaseRequest, LeaseResponse,
@@ -106,6 +110,7 @@ pub(crate) struct LeaseRequests {
     refusals: BTreeMap<MemberId, Vec<u64>>,
     /// The host's IDs of the refused local requests.
     refused: Vec<u64>,
+    silences: Silences,
 }
 
 impl LeaseRequests {
@@ -131,12 +136,14 @@ impl LeaseRequests {
             is_stamp_query_due: false,
             refusals: BTreeMap::new(),
             refused: Vec::new(),
+            silences: Silences::new(election_ticks),
         }
     }
 
     /// Expires old requests and schedules resends. A leader never resends, because its own requests cannot be lost.
     pub(crate) fn tick(&mut self, leads: bool) {
         self.ticks += 1;
+        self.silences.tick();
         let oldest = self.ticks.saturating_sub(self.timeout_ticks);
         self.outstanding
             .retain(|_, outstanding| outstanding.submitted_at_tick >= oldest);
@@ -149,6 +156,18 @@ impl LeaseRequests {
                 outstanding.sent_at_tick = None;
                 self.unsent.push(*number);
             }
+        }
+    }
+
+    /// Drops the local requests whose host IDs are no longer awaited.
+    pub(crate) fn retain(&mut self, is_awaited: impl Fn(u64) -> bool) {
+        (self.outstanding).retain(|_, outstanding| is_awaited(outstanding.host_request_id));
+    }
+
+    /// Records that a peer's message has arrived.
+    pub(crate) fn note_message(&mut self, raft: &Raft, from: MemberId) {
+        if raft.is_leader() {
+            self.silences.note_message(from);
         }
     }
 
@@ -205,6 +224,7 @@ impl LeaseRequests {
         self.rounds.clear();
         self.confirmed.clear();
         self.blocked.clear();
+        self.silences.restart();
         for outstanding in self.outstanding.values_mut() {
             outstanding.sent_at_tick = None;
         }
@@ -393,7 +413,7 @@ impl LeaseRequests {
         }
     }
 
-    /// Renews the lease of a keepalive. Returns the request, unless it has to wait for an entry.
+    /// Renews the lease of a keepalive. Returns the request, unless it was withdrawn or has to wait for an entry.
     fn renew(
         &mut self,
         lessor: &mut Lessor,
@@ -401,6 +421,12 @@ impl LeaseRequests {
         pending: LeaderRequest,
         now_ms: u64,
     ) -> Option<LeaderRequest> {
+        if let Requester::Local(number) = pending.requester
+            && !self.outstanding.contains_key(&number)
+        {
+            return None;
+        }
+
         let (renewed, is_blocked) = match pending.request {
             LeaseRequest::KeepAlive(id) => match lessor.renew(id, now_ms) {
                 Renewal::Renewed(ttl) => (Some(ttl), !checkpoints.admit_renewal(lessor, id)),
@@ -529,9 +555,11 @@ impl LeaseRequests {
         match pending.request {
             LeaseRequest::KeepAlive(_) if !lessor.contains(id) => Some(LeaseResponse::KeptAlive(0)),
             LeaseRequest::KeepAlive(_) => match pending.renewed {
-                Some(ttl) => Some(LeaseResponse::KeptAlive(ttl)),
-                // The lease was granted only after the renewal attempt, so try the renewal again.
-                None => {
+                Some(ttl) if lessor.granted_ttl(id) == Some(ttl) => {
+                    Some(LeaseResponse::KeptAlive(ttl))
+                }
+                // The lease was granted only after the renewal attempt, which may have met an earlier lease with this ID.
+                _ => {
                     self.leader_queue.push(pending);
                     None
                 }
@@ -579,6 +607,8 @@ impl LeaseRequests {
             return Ok(());
         }
 
+        self.silences.note_message(from);
+        let is_draining = self.silences.is_draining(from);
         let mut free_slots = MAX_WAITING.saturating_sub(self.count_of(from));
         let queue = if raft.is_confirmed_by_request(from) {
             &mut self.self_confirmed
@@ -587,8 +617,9 @@ impl LeaseRequests {
         };
         for (number, request) in requests {
             let requester = Requester::Peer(from, number);
+            let may_be_abandoned = is_draining && matches!(request, LeaseRequest::KeepAlive(_));
             // A resent request may already be waiting for the revoke.
-            if free_slots > 0 && !self.blocked.contains_key(&requester) {
+            if free_slots > 0 && !may_be_abandoned && !self.blocked.contains_key(&requester) {
                 free_slots -= 1;
                 queue.push(LeaderRequest {
                     requester,
