@@ -55,7 +55,10 @@ def wait_until(what, condition):
 class Cluster:
     def __init__(self, root, binaries):
         self.root, self.pods, self.uids = root, {}, {}
-        self.path = f"{binaries}:{HERE.parent}/image:{os.environ['PATH']}"
+        # The image has BusyBox, which is called as: httpd -f -p PORT -h DIRECTORY
+        (root / "httpd").write_text(f'#!/bin/sh\nexec {sys.executable} -m http.server "$3" --directory "$5" 2>/dev/null\n')
+        (root / "httpd").chmod(0o755)
+        self.path = f"{binaries}:{root}:{HERE.parent}/image:{os.environ['PATH']}"
         self.objects = render(3, upgrade=False)
         self.hosts = root / "hosts"
         self.make_network()
@@ -358,6 +361,21 @@ def lose_volumes(cluster: Cluster, pods: list[int]) -> None:
         shutil.rmtree(cluster.root / f"db-{pod}")
 
 
+def lose_volumes_under_argo(cluster: Cluster) -> None:
+    """Argo CD keeps the permission to bootstrap. Empty pods must still wait for one that may have data."""
+    lose_volumes(cluster, [0, 2])
+    cluster.objects = render(3, upgrade=False)
+    logs = [cluster.root / f"db-{pod}.log" for pod in (0, 2)]
+    for pod, log in zip((0, 2), logs):
+        log.unlink()
+        cluster.start(pod)
+    wait_until("the empty pods wait, or serve", lambda: is_ready(0) or all(log.read_text().count("waiting") > 3 for log in logs))
+    assert not is_ready(0), "the empty pods have formed a cluster"
+
+    cluster.start(1)
+    wait_until("the survivor's cluster refuses a founder", lambda: any("cannot serve" in log.read_text() for log in logs))
+
+
 def force_with_late_survivor(cluster: Cluster) -> None:
     """The other pods start first, and must not form a cluster, with or without their data."""
     cluster.objects = render(3, upgrade=True, values=",forceNewCluster=db-1,bootstrap=true")
@@ -365,7 +383,6 @@ def force_with_late_survivor(cluster: Cluster) -> None:
     for pod, log in zip((0, 2), logs):
         log.unlink()
         cluster.start(pod)
-    # An empty pod would bootstrap in its third round.
     wait_until("the other pods wait, or serve", lambda: is_ready(0) or all(log.read_text().count("names db-1") > 2 for log in logs))
     assert not is_ready(0), "the other pods have formed a cluster beside the survivor's"
     cluster.start(1)
@@ -404,6 +421,7 @@ def recover(cluster: Cluster) -> None:
         wait_until(f"the forced cluster restarts {what}", lambda: len(cluster.voters()) == 3)
     assert not list(cluster.root.glob("db-*/data.recovery")), "old members would not wait in the next recovery"
 
+    lose_volumes_under_argo(cluster)
     lose_volumes(cluster, [0, 2])
     force_with_late_survivor(cluster)
     wait_until("the survivor's cluster has three voters", lambda: len(cluster.voters()) == 3)

@@ -16,8 +16,8 @@ minReadySeconds: 35
 # Whether an upgrade may restart a healthy member that the quorum needs because another member is down. Set it back afterwards.
 allowQuorumLoss: false
 
-# Whether pods without data create a new, empty cluster if no member responds. With null, they do so only within an hour of
-# `helm install`. Argo CD and `helm template` treat every rendering as an install, so set false there once the pods are ready.
+# Whether the pods create a new, empty cluster if all of them run and none has data. With null, they do so only within an hour of
+# `helm install`. Argo CD and `helm template` treat every rendering as an install.
 bootstrap: null
 
 # Whether a pod whose data is corrupt or diverged rebuilds it from the other members.

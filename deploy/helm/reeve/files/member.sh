@@ -65,6 +65,7 @@ promote_when_caught_up() {
 }
 
 start() { # cluster state, initial cluster
+    [ -z "${empty_page_server:-}" ] || { kill "$empty_page_server" && wait "$empty_page_server"; } || true
     # The member must also start on a full volume.
     echo "$POD_UID" >"$last_pod_file" || true
     [ -z "$others" ] || promote_when_caught_up &
@@ -76,9 +77,23 @@ start() { # cluster state, initial cluster
     exec reeve-start
 }
 
-all_founders_resolve() {
+# Tells the other pods that this one has no data, until its member takes over the port.
+serve_empty_page() {
+    pages=${TMPDIR:-/tmp}/pages
+    mkdir -p "$pages"
+    echo >"$pages/empty"
+    httpd -f -p 2381 -h "$pages" &
+    empty_page_server=$!
+}
+
+has_page() { http_proxy='' timeout 5 wget -qO /dev/null "http://$1.$DOMAIN:2381/$2" 2>/dev/null; }
+
+# A silent pod may have data, and Argo CD renews the permission to bootstrap at every sync. So each other pod must either be empty, or
+# run a member. The server asks such members itself, and refuses to bootstrap next to a cluster that has known it.
+all_founders_respond() {
     for ordinal in $(seq 0 $((REPLICAS - 1))); do
-        getent hosts "$STATEFUL_SET-$ordinal.$DOMAIN" >/dev/null || return 1
+        name=$STATEFUL_SET-$ordinal
+        [ "$name" = "$POD_NAME" ] || has_page "$name" empty || has_page "$name" livez || return 1
     done
 }
 
@@ -114,17 +129,16 @@ fi
 
 ! is_recovering || echo "$FORCE_NEW_CLUSTER" >"$recovery_file"
 
-silent_rounds=0
+if [ -n "$others" ] && may_bootstrap; then serve_empty_page; fi
+
 while :; do
     if ! members=$(ctl member list --consistency=s 2>/dev/null); then
-        # A member with data may still be starting. Bootstrapping beside it would reuse an ID whose votes are lost.
-        if all_founders_resolve; then silent_rounds=$((silent_rounds + 1)); else silent_rounds=0; fi
         if [ -n "${RESTORE_CONTINUOUS:-}" ]; then
             # The init container has skipped the restore, and does not run again when this container restarts with another ConfigMap.
             log "restoreContinuous has not restored the backup; to restore it, set the chart's value bootstrap=true and delete this pod"
         elif may_bootstrap; then
-            [ "$silent_rounds" -lt 3 ] || start new "$founders"
-            log "waiting for the other members"
+            ! all_founders_respond || start new "$founders"
+            log "waiting for $name, which may have data"
         elif is_recovering; then
             log "forceNewCluster names $FORCE_NEW_CLUSTER: waiting for its cluster"
         else
