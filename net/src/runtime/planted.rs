@@ -80,6 +80,8 @@ bugs! {
     CatchUpWithoutPrevKv = "catch-up-without-prev-kv",
     /// A watcher whose revision was compacted is removed without a response.
     CompactedWatcherDropped = "compacted-watcher-dropped",
+    /// A member that has lost its disk replicates and votes under its old ID.
+    EmptiedPeerAccepted = "emptied-peer-accepted",
 }
 
 #[cfg(feature = "simulation")]

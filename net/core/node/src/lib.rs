@@ -46,7 +46,9 @@ pub use deprecated::{
 };
 pub use error::NodeError;
 pub use measured::{AppliedCommands, Measurements, Transfer, TransferStep};
-pub use membership::{MemberAction, MemberChange, MembersChanged, last_known_others};
+pub use membership::{
+    FOUNDING_TERM, MemberAction, MemberChange, MembersChanged, last_known_others,
+};
 pub use node::{
     AutoCompaction, CLUSTER_VERSION, CheckpointOptions, LeaseRequest, LeaseResponse, Node,
     PageFiles, ProposalRefusal, PublishedRoot, SimulatedPageFiles, SnapshotOptions, Started,

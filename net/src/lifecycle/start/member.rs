@@ -129,9 +129,12 @@ impl Member {
         self: &Arc<Self>,
         control: Option<&Arc<Control>>,
     ) -> Result<Stop, FatalError> {
-        let outcome = self.run_reactors(control);
-        // The node can fail while the reactors wait for a leader. Their setups then fail only as a consequence.
-        outcome.map_err(|failure| self.published.fatal_error().unwrap_or(failure.into()))
+        match (self.run_reactors(control), self.published.fatal_error()) {
+            // The node can fail while the reactors wait for a leader. Their setups then fail only as a consequence.
+            (Err(_), Some(error))
+            | (Ok(Stop::Failed), Some(error @ FatalError::NeedsRepair(_))) => Err(error),
+            (outcome, _) => Ok(outcome?),
+        }
     }
 
     fn run_reactors(

@@ -179,9 +179,11 @@ async fn handshake(
     let proven = proof::demand(&links.options.credentials, stream).await;
     let received = proven.and(received);
     // The origin comes before the membership, or a foreign member could convince the dialer that it has been removed.
+    // An empty dialer has no data to defend, so it does learn of its removal.
     if let Ok(ReceivedHello { hello, origin, .. }) = &received
         && hello.from.cluster == links.local.cluster
         && let Err(mismatch) = links.origin.check(hello.from.member, *origin)
+        && !(mismatch.is_about_empty_member() && links.is_removed(hello.from.member))
     {
         if mismatch.is_permanent() {
             links.note_foreign(hello.from.member);

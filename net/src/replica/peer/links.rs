@@ -1,10 +1,13 @@
 //! All connections (links) between this member and its peers: the set of peers, and the messages to and from them.
 
 use super::activity::Activity;
+use super::data_loss::DataLoss;
 use super::inbox::{Inbox, PeerEvent};
 use super::incoming::Inbound;
 use super::no_inbound::NoInboundWarning;
-use super::origin::{ForeignPeers, JUMP_PENDING, OwnOrigin, SENDER_NEVER_RAN};
+use super::origin::{
+    ForeignPeers, JUMP_PENDING, MAY_HAVE_MISSED_JOINS, OwnOrigin, SENDER_NEVER_RAN,
+};
 use super::outgoing::Outgoing;
 use crate::config::Url;
 use crate::runtime::reactor::{self, NameResolver, Requester, Signal};
@@ -96,6 +99,8 @@ pub(crate) struct Links {
     pub(super) origin: OwnOrigin,
     /// Raised after each handshake with a foreign peer.
     pub(crate) met_foreign_peer: Signal,
+    data_loss: Cell<Option<DataLoss>>,
+    found_data_loss: Signal,
     pub(super) options: LinkOptions,
     pub(super) inbox: Inbox,
     pub(super) inbound: RefCell<BTreeMap<MemberId, Vec<Rc<Inbound>>>>,
@@ -120,6 +125,8 @@ impl Links {
             local,
             origin: OwnOrigin::default(),
             met_foreign_peer: Signal::default(),
+            data_loss: Cell::default(),
+            found_data_loss: Signal::default(),
             options,
             inbox: Inbox::default(),
             inbound: RefCell::default(),
@@ -210,6 +217,31 @@ impl Links {
         self.origin.joins_migration.set(true);
     }
 
+    /// Refuses empty peers until [`Links::note_caught_up`], because they may have joined while this member was down.
+    pub(crate) fn note_return(&self) {
+        self.origin.is_returning.set(true);
+    }
+
+    /// Records that this member has applied everything that was committed before it started.
+    pub(crate) fn note_caught_up(&self) {
+        self.origin.is_returning.set(false);
+    }
+
+    pub(crate) fn report_data_loss(&self, loss: DataLoss) {
+        self.data_loss.set(Some(loss));
+        self.found_data_loss.raise();
+    }
+
+    /// Waits until a loss is reported.
+    pub(crate) async fn data_loss(&self) -> DataLoss {
+        loop {
+            if let Some(loss) = self.data_loss.get() {
+                return loss;
+            }
+            self.found_data_loss.wait().await;
+        }
+    }
+
     /// States the origin of the node's log. Call it before sending the messages of a turn.
     pub(crate) fn state_origin_of(&self, node: &Node<impl Disk>) {
         let restored_index = node.state().digest.since;
@@ -222,10 +254,17 @@ impl Links {
         let started = members.filter(|member| !member.client_urls.is_empty());
         // Otherwise this member would make a restored one exit as removed.
         let removed = table.removed.iter().copied();
+        // Two quorums of an even number of voters share two members, and one of them still has its disk. A member that grows its
+        // cluster from one voter to two depends on that.
+        let voters = node.consensus().configuration().voters().len();
+        let may_have_missed_joins = self.origin.is_returning.get() && voters > 1 && voters % 2 == 1;
+
         let flag = |flag, is_set| if is_set { flag } else { 0 };
         self.set_origin(
             node.origin(),
-            flag(SENDER_NEVER_RAN, never_ran) | flag(JUMP_PENDING, node.is_jump_pending()),
+            flag(SENDER_NEVER_RAN, never_ran)
+                | flag(JUMP_PENDING, node.is_jump_pending())
+                | flag(MAY_HAVE_MISSED_JOINS, may_have_missed_joins),
             started.map(|member| member.id).chain(removed),
         );
     }

@@ -5,7 +5,7 @@
 //! protocol over sockets, with bounded queues, batched writes, reconnect backoff and pings. Messages to a slow or unreachable peer
 //! are dropped, and Raft retransmits them. Such a peer therefore never holds unbounded memory or delays the others.
 //!
-//! It is enough that one of two members can dial the other; see `reverse`. `origin` keeps members with unrelated data apart.
+//! It is enough that one of two members can dial the other; see `reverse`. `origin` keeps members with unrelated or lost data apart.
 //!
 //! `http` serves the HTTP/1 requests that members and tools send to the same port.
 //!
@@ -13,6 +13,7 @@
 
 mod activity;
 mod backoff;
+mod data_loss;
 mod dial;
 pub(crate) mod http;
 mod inbox;
@@ -27,6 +28,7 @@ mod proof;
 mod reverse;
 
 pub(crate) use activity::Activity;
+pub(crate) use data_loss::DataLoss;
 pub(crate) use inbox::PeerEvent;
 pub(crate) use links::{LinkOptions, Links, PeerAddress};
 pub(crate) use origin::ForeignPeers;

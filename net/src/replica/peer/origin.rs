@@ -3,11 +3,16 @@
 //! Both ends of a handshake state their origin. It becomes more precise when a member applies its first entries or a snapshot, so
 //! every ping repeats it, and a change is sent ahead of all later messages. A member without data states none, and neither do
 //! releases up to 0.3.0.
+//!
+//! The same statements keep out a member that has lost its disk. It is *empty* like a new member: it has no entry from any leader.
+//! But it has forgotten its votes and acknowledgements, so it could elect a leader that lacks committed entries.
 
+use crate::runtime::planted::{Bug, is_planted};
 use reeve_engine::origin::LogOrigin;
 use reeve_raft::MemberId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -29,6 +34,8 @@ pub(super) const SENDER_NEVER_RAN: u64 = 1;
 const RECIPIENT_HAS_STARTED: u64 = 2;
 /// The sender's revision jump is pending, so it may send an entry that releases up to 0.7.0 cannot apply.
 pub(super) const JUMP_PENDING: u64 = 4;
+/// The sender has been down and has not caught up since, so it does not know who has joined in the meantime.
+pub(super) const MAY_HAVE_MISSED_JOINS: u64 = 8;
 
 impl StatedOrigin {
     pub(super) fn to_bytes(self) -> Vec<u8> {
@@ -54,6 +61,17 @@ impl StatedOrigin {
             && other.flags & JUMP_PENDING == 0
             && !other.log.has_started()
     }
+
+    /// Fails if the sender of this statement must not replicate with its recipient, which is empty.
+    fn check_empty_recipient(self, recipient: Side) -> Result<(), OriginMismatch> {
+        if self.flags & RECIPIENT_HAS_STARTED != 0 {
+            Err(OriginMismatch::Emptied(recipient))
+        } else if self.flags & MAY_HAVE_MISSED_JOINS != 0 && self.log.has_started() {
+            Err(OriginMismatch::MaybeEmptied(recipient))
+        } else {
+            Ok(())
+        }
+    }
 }
 
 /// What this member knows about its own log.
@@ -63,6 +81,10 @@ pub(super) struct OwnOrigin {
     started: RefCell<Vec<MemberId>>,
     /// This member has left etcd without data, and expects that of the migration's seed.
     pub(super) joins_migration: Cell<bool>,
+    /// This process has started with entries from a leader, and has yet to catch up.
+    pub(super) is_returning: Cell<bool>,
+    /// This member is not empty. That stays true while it installs a snapshot, and may state no origin.
+    has_entries: Cell<bool>,
 }
 
 impl OwnOrigin {
@@ -73,6 +95,10 @@ impl OwnOrigin {
         flags: u64,
         started: impl Iterator<Item = MemberId> + Clone,
     ) -> bool {
+        if log.is_some_and(|log| log.founding_entries == 0) {
+            self.has_entries.set(true);
+        }
+
         let common = log.map(|log| StatedOrigin { log, flags });
         let mut known = self.started.borrow_mut();
         let has_changed =
@@ -91,7 +117,7 @@ impl OwnOrigin {
         Some(stated)
     }
 
-    /// Fails if `peer`, which has stated this origin, is foreign.
+    /// Fails if this member must not replicate with `peer`, which has stated this origin.
     pub(super) fn check(
         &self,
         peer: MemberId,
@@ -103,14 +129,42 @@ impl OwnOrigin {
         if own.is_none() && self.joins_migration.get() && is_restored {
             return Err(OriginMismatch::NotMigrated);
         }
-        check(own, stated)
+        check(own, stated)?;
+
+        // Both sides check, because either may run a release that does not.
+        match (own, stated) {
+            _ if is_planted(Bug::EmptiedPeerAccepted) => Ok(()),
+            (_, Some(stated)) if !self.has_entries.get() => {
+                stated.check_empty_recipient(Side::ThisMember)
+            }
+            (Some(own), Some(stated)) if stated.log.founding_entries != 0 => {
+                own.check_empty_recipient(Side::Peer)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// One end of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Side {
+    ThisMember,
+    Peer,
+}
+
+impl fmt::Display for Side {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.write_str(match self {
+            Side::ThisMember => "this member",
+            Side::Peer => "the peer",
+        })
     }
 }
 
 const REMEDY: &str =
     "Run `reeve rebuild` on a member that the majority refuses, or restore all members again";
 
-/// Why a peer is foreign.
+/// Why two members do not replicate.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OriginMismatch {
     #[error(
@@ -122,7 +176,7 @@ pub(super) enum OriginMismatch {
         "origin mismatch: {0} was restored again after it had started in this cluster, and replicating would undo that restore. \
          {REMEDY}"
     )]
-    RestoredAgain(&'static str),
+    RestoredAgain(Side),
     #[error(
         "origin mismatch: this member waits for the data that was migrated from etcd, and the peer was restored from a snapshot"
     )]
@@ -132,12 +186,29 @@ pub(super) enum OriginMismatch {
          once a majority of either kind has started. If there is none, use the same release and the same restore command on all members"
     )]
     JumpUndecided,
+    #[error(
+        "{0} has joined this cluster before, but its data is missing, so its votes and acknowledgements do not count. Run `reeve \
+         rebuild` on it"
+    )]
+    Emptied(Side),
+    #[error(
+        "{0} has no data, and may have lost it while the other was down. They replicate once the members with data have a leader. \
+         If too few of those are left, see --force-new-cluster"
+    )]
+    MaybeEmptied(Side),
 }
 
 impl OriginMismatch {
-    /// Whether the peer is foreign, and not just early.
+    /// Whether the peer is foreign, and not just early or empty.
     pub(super) fn is_permanent(&self) -> bool {
-        !matches!(self, OriginMismatch::JumpUndecided)
+        !matches!(self, OriginMismatch::JumpUndecided) && !self.is_about_empty_member()
+    }
+
+    pub(super) fn is_about_empty_member(&self) -> bool {
+        matches!(
+            self,
+            OriginMismatch::Emptied(_) | OriginMismatch::MaybeEmptied(_)
+        )
     }
 }
 
@@ -152,9 +223,9 @@ fn check(own: Option<StatedOrigin>, peer: Option<StatedOrigin>) -> Result<(), Or
             peer: peer.log,
         })
     } else if own.is_restored_after(peer) {
-        Err(OriginMismatch::RestoredAgain("this member"))
+        Err(OriginMismatch::RestoredAgain(Side::ThisMember))
     } else if peer.is_restored_after(own) {
-        Err(OriginMismatch::RestoredAgain("the peer"))
+        Err(OriginMismatch::RestoredAgain(Side::Peer))
     } else if own.jumps_without(peer) || peer.jumps_without(own) {
         Err(OriginMismatch::JumpUndecided)
     } else {
@@ -286,6 +357,40 @@ mod tests {
                     "{one:?} {other:?}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn an_empty_member_is_refused_by_a_peer_that_knows_it_or_has_been_down() {
+        let log = |start: u64, founding_entries| {
+            let words = [0, 0, start, 0, founding_entries].map(u64::to_le_bytes);
+            LogOrigin::from_bytes(&words.concat())
+        };
+        let member = |log, flags, started: &[MemberId]| {
+            let own = OwnOrigin::default();
+            own.update(log, flags, started.iter().copied());
+            own
+        };
+        let (founder, joiner) = (member(log(0, 3), 0, &[]), member(None, 0, &[]));
+        let lagging = member(log(0, 0), 0, &[]);
+        let installing = member(log(0, 0), 0, &[]);
+        installing.update(None, 0, [].into_iter());
+
+        // Member 1 has data, and member 2 is checked against it.
+        for (first, is_refused) in [
+            (member(log(5, 0), 0, &[1, 2]), true),
+            (member(log(5, 0), MAY_HAVE_MISSED_JOINS, &[1]), true),
+            (member(log(5, 0), 0, &[1]), false),
+            (member(log(0, 0), MAY_HAVE_MISSED_JOINS, &[]), false),
+        ] {
+            let refusals = |second: &OwnOrigin| {
+                let by_first = first.check(2, second.stated_to(1));
+                [by_first, second.check(1, first.stated_to(2))].map(|checked| checked.is_err())
+            };
+            assert_eq!(refusals(&founder), [is_refused; 2], "{first:?}");
+            assert_eq!(refusals(&joiner), [false, is_refused], "{first:?}");
+            assert_eq!(refusals(&lagging), [false; 2], "{first:?}");
+            assert_eq!(refusals(&installing), [false; 2], "{first:?}");
         }
     }
 

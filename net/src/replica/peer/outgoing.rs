@@ -2,10 +2,11 @@
 //! on that instead of dialing.
 
 use super::backoff::Backoff;
+use super::data_loss::DataLoss;
 use super::dial::{DialError, dial};
 use super::inbox::PeerEvent;
 use super::links::{Links, PeerAddress};
-use super::origin::StatedOrigin;
+use super::origin::{OriginMismatch, Side, StatedOrigin};
 use super::reverse::ReverseDialer;
 use crate::config::Url;
 use crate::metrics::{self, Count, PeerCounts, count};
@@ -437,6 +438,9 @@ impl Outgoing {
                 .inbox
                 .put(self.lane, PeerEvent::Removed { by: self.peer });
             links.inbox.wake_sequencer();
+        }
+        if let DialError::Foreign(OriginMismatch::Emptied(Side::ThisMember)) = error {
+            links.report_data_loss(DataLoss::Own { witness: self.peer });
         }
         let is_foreign = match error {
             DialError::Foreign(mismatch) => mismatch.is_permanent(),

@@ -3,7 +3,7 @@
 use super::members::Membership;
 use super::ticks::TickSchedule;
 use crate::metrics::TimedDisk;
-use crate::replica::peer::{Links, PeerEvent};
+use crate::replica::peer::{DataLoss, Links, PeerEvent};
 use crate::runtime::log::RepeatedLines;
 use reeve_node::{Node, StepRefusal, Turn};
 use reeve_raft::{Leadership, MemberId, Message, Role};
@@ -81,6 +81,10 @@ impl Peers {
         let mut is_removed = false;
         let handle = |event| match event {
             PeerEvent::Message { from, message } => {
+                if let Some(loss) = DataLoss::shown_by(&message, node.consensus()) {
+                    return self.links.report_data_loss(loss);
+                }
+
                 let is_rejection = matches!(message.body, reeve_raft::Body::AppendRejected { .. });
                 let before = is_rejection.then(|| match_index(node, from)).flatten();
                 if let Err(refusal) = node.step(from, message) {

@@ -12,7 +12,7 @@ use crate::replica::storage::FatalError;
 use crate::runtime::client_load::ClientRegistry;
 use reeve_engine::auth::AuthState;
 use reeve_engine::command::Body;
-use reeve_node::Node;
+use reeve_node::{FOUNDING_TERM, Node};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -63,6 +63,8 @@ pub(crate) struct Published {
     version_settled: AtomicBool,
     /// The revision jump after a restore is not complete, or the node has not run yet.
     jump_pending: AtomicBool,
+    /// An entry from a leader is durable in the WAL.
+    has_durable_entry: AtomicBool,
     /// The highest command format that every member can read.
     agreed_format: AtomicU64,
     /// The auth revision shifted left by one. The low bit is set if authentication is enabled.
@@ -104,6 +106,7 @@ pub(crate) struct NodeStatus {
     pub(crate) learner: bool,
     pub(crate) version_settled: bool,
     pub(crate) jump_pending: bool,
+    pub(crate) has_durable_entry: bool,
     pub(crate) agreed_format: u64,
     pub(crate) auth: AuthState,
     pub(crate) auth_outdated: bool,
@@ -111,7 +114,7 @@ pub(crate) struct NodeStatus {
 
 impl NodeStatus {
     pub(super) fn of(node: &Node<TimedDisk>) -> Self {
-        let status = node.status();
+        let (status, raft) = (node.status(), node.consensus());
         NodeStatus {
             term: status.term,
             leader: status.leader,
@@ -129,6 +132,7 @@ impl NodeStatus {
             learner: status.learner,
             version_settled: status.version_settled,
             jump_pending: node.is_jump_pending(),
+            has_durable_entry: raft.term_at(raft.durable_index()) > Some(FOUNDING_TERM),
             agreed_format: node.agreed_format(),
             auth: status.auth,
             auth_outdated: node.is_auth_state_outdated(),
@@ -167,6 +171,7 @@ impl Published {
             learner: AtomicBool::default(),
             version_settled: AtomicBool::default(),
             jump_pending: AtomicBool::new(true),
+            has_durable_entry: AtomicBool::default(),
             agreed_format: AtomicU64::default(),
             auth: AtomicU64::default(),
             auth_outdated: AtomicBool::default(),
@@ -181,6 +186,10 @@ impl Published {
 
     pub(crate) fn is_jump_pending(&self) -> bool {
         self.jump_pending.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn has_durable_entry(&self) -> bool {
+        self.has_durable_entry.load(Ordering::Relaxed)
     }
 
     pub(crate) fn expects_new_leader(&self) -> bool {
@@ -220,6 +229,8 @@ impl Published {
             .store(status.version_settled, Ordering::Relaxed);
         self.jump_pending
             .store(status.jump_pending, Ordering::Release);
+        self.has_durable_entry
+            .store(status.has_durable_entry, Ordering::Relaxed);
         self.agreed_format
             .store(status.agreed_format, Ordering::Relaxed);
         let auth = status.auth.revision << 1 | u64::from(status.auth.enabled);

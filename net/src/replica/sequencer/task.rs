@@ -380,6 +380,9 @@ impl Sequencer {
 
         self.schedule_retries();
 
+        if self.tokens.has_caught_up {
+            self.peers.links.note_caught_up();
+        }
         self.peers.send(&mut self.node, &mut self.turn);
         // Update the links only after sending, because a removed member learns of its removal from the last messages on its link.
         if !self.turn.members.is_empty() {

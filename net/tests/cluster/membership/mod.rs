@@ -4,6 +4,7 @@ mod addresses;
 mod joining;
 mod lagging;
 mod leaving;
+mod lost_disk;
 mod lost_quorum;
 mod mistaken_starts;
 mod slow_renewal;

@@ -27,7 +27,7 @@ use reeve_raft::{ConfigurationChange, ConfigurationState, Entry, EntryKind};
 pub(crate) const CONFIGURATION_KEY: &[u8] = b"configuration";
 
 /// The term of a cluster's first entries, as in etcd.
-pub(crate) const FOUNDING_TERM: u64 = 1;
+pub const FOUNDING_TERM: u64 = 1;
 
 /// The result of an applied membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]

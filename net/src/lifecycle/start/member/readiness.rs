@@ -84,6 +84,13 @@ impl Member {
         let member = Arc::clone(self);
         let own_cluster = Rc::clone(&cluster);
         let publication = async move {
+            // A member can apply entries before its own fsync. If it lost them in a power cut after it had published, its peers
+            // would take it for one that has lost its disk.
+            let published = &member.published;
+            while !published.has_durable_entry() && published.check_serving().is_ok() {
+                reactor::sleep(STOP_INTERVAL).await;
+            }
+
             publish(own_cluster.handle(), &member.config).await;
             if start.is_copy && member.published.check_serving().is_ok() {
                 record_origin(member.directory());

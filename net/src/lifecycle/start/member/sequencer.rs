@@ -17,7 +17,7 @@ use crate::runtime::reactor::{self, Capacity, NameResolver, Stop, StopSignal, ma
 use crate::services::log_slow_entry;
 use reeve_datadir::files;
 use reeve_datadir::names::FENCED;
-use reeve_node::NodeError;
+use reeve_node::{FOUNDING_TERM, NodeError};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -93,9 +93,13 @@ impl Member {
             node.ignore_iops_limit();
         }
         let (links, port) = self.start_links(http);
+        if node.consensus().last_point().term > FOUNDING_TERM {
+            links.note_return();
+        }
         links.state_origin_of(&node);
         let outvoted = Arc::clone(self).stop_if_outvoted(Rc::clone(&links), own.stop.clone());
-        let guard = reactor::spawn(outvoted);
+        let data_loss = Arc::clone(self).stop_on_data_loss(Rc::clone(&links), own.stop.clone());
+        let guard = reactor::spawn(futures_lite::future::or(outvoted, data_loss));
 
         let (to_sequencer, submissions) = mailbox(SEQUENCER_MAILBOX);
         let events = Arc::new(EventRing::for_memory(memory_limit()));
@@ -198,6 +202,14 @@ impl Member {
                 crate::error!("the other members refuse this member", "error" => reason);
             }
         }
+    }
+
+    /// Stops a member that has lost its data, or has data that its cluster has lost. The operator decides which data to keep.
+    async fn stop_on_data_loss(self: Arc<Self>, links: Rc<Links>, stop: StopSignal) {
+        let loss = links.data_loss().await;
+        self.published
+            .fail(FatalError::NeedsRepair(loss.to_string()));
+        stop.raise_for(Stop::Failed);
     }
 
     fn record_removal(&self) {

@@ -13,6 +13,7 @@ mod checks;
 mod clients;
 mod faults;
 mod liveness;
+mod lost_disks;
 mod options;
 mod platform;
 pub mod program;

@@ -134,6 +134,8 @@ pub(crate) struct Options {
     pub(crate) rank_seed: Option<u64>,
     /// Whether the run ends with a restore from a disk snapshot.
     pub(crate) restores: bool,
+    /// Whether the run may instead end with an [outage that empties a minority](crate::lost_disks).
+    pub(crate) loses_disks: bool,
     /// Whether the temporary faults are followed by a [liveness check](crate::liveness).
     pub(crate) checks_liveness: bool,
     /// Selects the first permanent fault of that check. It is the seed, so that consecutive seeds cover every kind.
@@ -155,6 +157,8 @@ pub enum SeedProperty {
     Partitions,
     /// Processes are killed, or lose power.
     Crashes,
+    /// The run ends with an outage, after which a minority starts on empty disks.
+    EmptiedMembers,
     /// Checkpoints are rare, so a restart replays many entries.
     LongReplays,
     /// Members can fall behind far enough to need a snapshot.
@@ -228,6 +232,7 @@ impl Options {
             has_lease_checkpoints: false,
             rank_seed: None,
             restores: chance(15),
+            loses_disks: false,
             checks_liveness: false,
             permanent_fault: 0,
             planted,
@@ -256,6 +261,7 @@ impl Options {
             },
             duration: between(0, if has_temporary_faults { 4 } else { 1 } * SECOND),
             restores: false,
+            loses_disks: false,
             // A renewal that resets a checkpoint needs working disks.
             has_lease_checkpoints: false,
             checks_liveness: true,
@@ -288,6 +294,9 @@ impl Options {
             }
             SeedProperty::Crashes => {
                 self.faults.contains(&Fault::Kill) || self.faults.contains(&Fault::PowerLoss)
+            }
+            SeedProperty::EmptiedMembers => {
+                self.loses_disks && !self.restores && self.voters > 1 && self.faults.len() > 1
             }
             SeedProperty::LongReplays => self.storage.snapshot_count >= 10_000,
             SeedProperty::Partitions => self.faults.contains(&Fault::Partition),

@@ -93,6 +93,7 @@ impl Run {
     fn draw_options(&self, planted: Planted) -> Options {
         let mut options = Options::draw(planted);
         options.has_lease_checkpoints = self.seed % 5 == 4;
+        options.loses_disks = self.seed % 3 == 1;
         options.rank_seed = (self.seed % 5 == 3).then_some(self.seed);
         if let Some(reactors) = self.reactors {
             options.hardware.reactors = reactors.get().into();

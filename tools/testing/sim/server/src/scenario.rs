@@ -10,7 +10,7 @@ use crate::random::{chance, pick};
 use crate::report::{self, Check, fail};
 use crate::scheduler::{self, MILLISECOND, SECOND, now, sleep, spawn, timeout};
 use crate::world::{Phase, World};
-use crate::{faults, liveness, restore};
+use crate::{faults, liveness, lost_disks, restore};
 use async_task::Task;
 use reeve_engine::command::COMMAND_FORMAT;
 use std::rc::Rc;
@@ -79,6 +79,15 @@ pub(crate) async fn run(world: Rc<World>) {
     {
         let restore = restore::restore(&world, backup);
         require(available, RECOVERY_TIMEOUT, "the restored cluster", restore).await;
+    } else if options.has(SeedProperty::EmptiedMembers) && !world.had_corruption() {
+        let outage = lost_disks::run(&world);
+        require(
+            available,
+            2 * RECOVERY_TIMEOUT,
+            "the members with data",
+            outage,
+        )
+        .await;
     }
 }
 

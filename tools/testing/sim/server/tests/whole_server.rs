@@ -10,8 +10,8 @@
 mod round_trips;
 
 use reeve_server_sim::SeedProperty::{
-    Auth, Compactions, Crashes, LargeValues, Latency, Leases, Locks, LongReplays, ManyKeys,
-    ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, SlowReaders, Snapshots, Watches,
+    Auth, Compactions, Crashes, EmptiedMembers, LargeValues, Latency, Leases, Locks, LongReplays,
+    ManyKeys, ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, SlowReaders, Snapshots, Watches,
 };
 use reeve_server_sim::{
     Check, FAULT_NAMES, Run, SeedProperty, Summary, permanent_fault_names, run_seeds,
@@ -44,6 +44,7 @@ const EXPECTED_EVENTS: &[&str] = &[
     "locks checked",
     "members added",
     "open-ended deletes",
+    "outages with lost disks",
     "progress notifications checked",
     "ranked runs",
     "restores",
@@ -181,6 +182,15 @@ fn link_resets_cause_no_election_storm() {
     assert!(resets > 0 && elections * 10 <= resets);
 }
 
+#[test]
+fn the_loss_of_a_minority_of_the_disks_loses_no_write() {
+    let mut total = Summary::default();
+    for run in runs_with(&[EmptiedMembers]).take(size(1, 2, 6)) {
+        total.add(&run_expecting_success(&run));
+    }
+    assert!(total.of("outages with lost disks") > 0);
+}
+
 /// Checks that one of the first [`SEEDS_PER_BUG`] seeds fails one of `checks` with a planted bug. To save time, only the seeds with
 /// `properties` are run, and `likely_seed` first: if a test becomes slow, use the seed that it prints. That seed must also pass without
 /// the bug, so that the real bug would fail the tests too.
@@ -270,4 +280,5 @@ planted! {
     catch_up_repeats_events: Watch, [Watches];
     catch_up_without_prev_kv: Watch, [Watches];
     compacted_watcher_dropped: Watch, [Watches, Compactions];
+    emptied_peer_accepted: Linearizability, [EmptiedMembers];
 }

@@ -77,6 +77,8 @@ pub(crate) struct Machine {
     pub(crate) starts: Cell<u64>,
     /// The process never starts again.
     pub(crate) is_retired: Cell<bool>,
+    /// The disk has been emptied, so the member may refuse to run.
+    is_emptied: Cell<bool>,
     /// The last revision that the process has applied.
     pub(crate) revision: Cell<i64>,
     /// The factor by which the CPU is slower.
@@ -118,6 +120,7 @@ impl Machine {
             forces_new_cluster: Cell::default(),
             starts: Cell::default(),
             is_retired: Cell::default(),
+            is_emptied: Cell::default(),
             revision: Cell::default(),
             slowdown: Cell::default(),
             reader: RefCell::default(),
@@ -255,6 +258,15 @@ impl Machine {
         self.drop_process();
         self.drive.device.lose_power_randomly(random::next());
         self.drive.drain();
+    }
+
+    /// Deletes all files of a stopped machine.
+    pub(crate) fn lose_disk(&self) {
+        let device = &self.drive.device;
+        for file in device.files() {
+            device.remove_file(&file);
+        }
+        self.is_emptied.set(true);
     }
 
     fn drop_process(&self) {
@@ -426,7 +438,7 @@ impl Machine {
         self.kill();
         // A full disk may prevent a start, but must not stop a running member.
         let is_explained = faults.has_failed.get() || (faults.was_full.get() && exit.is_err());
-        if faults.is_corrupt.get() {
+        if faults.is_corrupt.get() || self.is_emptied.get() {
             self.is_retired.set(true);
         } else if exit == Ok(SIGTERM) || (is_explained && exit != Ok(STOP_REMOVED)) {
             self.start_in(random::between(10 * MILLISECOND, SECOND));
