@@ -7,6 +7,7 @@ use crate::verifier::{AnyCertificate, Policy, Verification, Verifier};
 use crate::x509::{Certificate, TrustStore};
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::CertificateDer;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
@@ -155,6 +156,17 @@ impl Loader {
         })
     }
 
+    /// The check for an open connection on which the other side has presented `chain`. `None` if there is no CRL.
+    #[must_use]
+    pub fn revocation_check(&self, chain: &[CertificateDer<'_>]) -> Option<RevocationCheck> {
+        let revoked_serials = Arc::clone(self.revoked_serials.as_ref()?);
+        let parsed = chain.iter().filter_map(|der| Certificate::parse(der).ok());
+        Some(RevocationCheck {
+            revoked_serials,
+            serials: parsed.map(|certificate| certificate.serial).collect(),
+        })
+    }
+
     /// When each certificate of the last valid chain expires, in Unix time.
     #[doc(hidden)]
     #[must_use]
@@ -176,6 +188,25 @@ impl Loader {
 
     pub(crate) fn identity(&self) -> Result<Option<Arc<CertifiedKey>>, FileError> {
         self.identity.as_deref().map(FileCache::get).transpose()
+    }
+}
+
+/// Finds out whether a reloaded CRL revokes the certificate of an open connection, or one of its intermediate CAs.
+#[derive(Debug)]
+pub struct RevocationCheck {
+    revoked_serials: Arc<FileCache<RevokedSerials>>,
+    serials: Vec<Vec<u8>>,
+}
+
+impl RevocationCheck {
+    /// How often a connection should be checked.
+    pub const INTERVAL: Duration = POLL_INTERVAL;
+
+    /// Whether the last valid CRL revokes the connection. It reads no file, because the handshake has loaded the CRL.
+    #[must_use]
+    pub fn is_revoked(&self) -> bool {
+        let list = self.revoked_serials.last_valid();
+        list.is_ok_and(|list| self.serials.iter().any(|serial| list.contains(serial)))
     }
 }
 

@@ -15,7 +15,7 @@ mod verifier;
 mod x509;
 
 pub use client::ClientOptions;
-pub use config::{Loader, Peer, Settings, Tls};
+pub use config::{Loader, Peer, RevocationCheck, Settings, Tls};
 pub use error_text::{Reason, describe, describe_io, with_description};
 pub use files::{FileError, SelfSigned, pem, read_certificates};
 pub use protocol::{Protocol, ProtocolError, Version, provider};

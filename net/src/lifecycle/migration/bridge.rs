@@ -179,6 +179,7 @@ pub(super) async fn bridge(
     let socket = open.add(arrival.stream);
     let set_up = async {
         let client = if arrival.is_secure {
+            let credentials = Arc::clone(&credentials);
             let session = reactor::spawn_blocking(move || credentials.server_session());
             let stream = TlsStream::accepted(socket, session.await.ok()?);
             stream.handshake().await.ok()?;
@@ -186,6 +187,8 @@ pub(super) async fn bridge(
         } else {
             TransportStream::plain(socket)
         };
+        let client = Rc::new(client);
+        client.close_when_revoked(&credentials);
         let (mut first, mut length) = ([0; 4], 0);
         while length < first.len() {
             let count = client.read(&mut first[length..]).await.ok();

@@ -38,6 +38,9 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
     };
     let load = ClientLoad::new(server.reactor);
     let stream = Rc::new(stream.counted_in(&load.usage));
+    if let Some(acceptor) = &server.encryption {
+        stream.close_when_revoked(&acceptor.credentials);
+    }
     let info = Rc::new(ConnectionInfo {
         remote,
         reactor: server.reactor,

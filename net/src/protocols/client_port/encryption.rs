@@ -30,7 +30,7 @@ const HTTPS_REQUIRED: &[u8] =
 /// Performs the TLS handshakes of one reactor's client connections.
 #[derive(Debug)]
 pub(super) struct TlsAcceptor {
-    credentials: Arc<Credentials>,
+    pub(super) credentials: Arc<Credentials>,
     /// When this reactor last checked the files. Their contents are shared by the whole process.
     checked_at: Cell<Option<Instant>>,
     handshakes: Background,

@@ -237,6 +237,9 @@ async fn exchange_hello(
     stream.write_all(&output.to_vec()).await?;
 
     let stream = Rc::new(stream);
+    if matches!(direction, Direction::Reverse) {
+        stream.close_when_revoked(&links.options.credentials);
+    }
     let response = read_response(&stream, hello, direction, links).await;
     if let Err(DialError::Refused(refusal)) = &response
         && let Some(proof) = proof::answer(&links.options.credentials, refusal).await

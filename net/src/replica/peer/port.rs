@@ -208,6 +208,7 @@ async fn read_preface(
         (TransportStream::plain(socket), None)
     };
     let stream = Rc::new(stream);
+    stream.close_when_revoked(&shared.credentials);
     let first = first_bytes(&stream).await?;
     if !is_secure && first.starts_with(TLS_HANDSHAKE) {
         let error = "the client uses TLS, but this port does not: compare the peer URLs with --listen-peer-urls";

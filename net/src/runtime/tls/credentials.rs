@@ -3,9 +3,10 @@
 use super::secret::PeerSecret;
 use crate::config::{Config, TlsVersion, TransportSecurity, Url, is_unset};
 use reeve_tls::{
-    FileError, Loader, Peer, Protocol, Reason, SelfSigned, Settings, Tls, Verification, Version,
+    FileError, Loader, Peer, Protocol, Reason, RevocationCheck, SelfSigned, Settings, Tls,
+    Verification, Version,
 };
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, ServerConnection};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -309,6 +310,11 @@ impl Credentials {
     pub(crate) fn server_session(&self) -> Result<ServerSession, String> {
         self.refresh();
         self.last_valid_server_session()
+    }
+
+    /// The check of an open connection against the CRL, if there is one.
+    pub(crate) fn revocation_check(&self, chain: &[CertificateDer<'_>]) -> Option<RevocationCheck> {
+        self.server_loader.revocation_check(chain)
     }
 
     /// Reloads the changed files for accepted connections. Blocks.

@@ -2,7 +2,9 @@
 
 use super::{Socket, TlsStream};
 use crate::runtime::client_load::Usage;
-use crate::runtime::tls::common_name;
+use crate::runtime::reactor;
+use crate::runtime::tls::{Credentials, common_name};
+use reeve_tls::RevocationCheck;
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
 use std::rc::Rc;
@@ -131,6 +133,29 @@ impl TransportStream {
             Transport::Plain(_) => None,
             Transport::Tls(stream) => common_name(&stream.certificate()?),
         }
+    }
+
+    /// Closes the connection once the CRL of `credentials` revokes the peer's certificate.
+    pub(crate) fn close_when_revoked(self: &Rc<Self>, credentials: &Credentials) {
+        let Transport::Tls(tls) = &self.0 else {
+            return;
+        };
+        let Some(check) = tls.revocation_check(credentials) else {
+            return;
+        };
+
+        let connection = Rc::downgrade(self);
+        let supervise = async move {
+            while connection.strong_count() > 0 && !check.is_revoked() {
+                reactor::sleep_with_slack(RevocationCheck::INTERVAL).await;
+            }
+            if let Some(connection) = connection.upgrade() {
+                let name = connection.certificate_name().unwrap_or_default();
+                crate::warn!("closing a connection whose certificate was revoked", "common-name" => name);
+                connection.close();
+            }
+        };
+        reactor::spawn(supervise).detach();
     }
 
     /// Shuts down one or both directions, which wakes any waiting tasks.

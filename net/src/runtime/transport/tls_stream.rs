@@ -1,8 +1,8 @@
 //! A TLS session over a socket of this reactor.
 
 use super::Socket;
-use crate::runtime::tls::{ClientSession, ServerSession};
-use reeve_tls::Reason;
+use crate::runtime::tls::{ClientSession, Credentials, ServerSession};
+use reeve_tls::{Reason, RevocationCheck};
 use rustls::Connection;
 use rustls::pki_types::CertificateDer;
 use std::cell::RefCell;
@@ -98,6 +98,11 @@ impl TlsStream {
         let state = self.state.borrow();
         let chain = state.session.peer_certificates()?;
         chain.first().cloned()
+    }
+
+    /// The check of the peer's certificates against the CRL, if there is one.
+    pub(super) fn revocation_check(&self, credentials: &Credentials) -> Option<RevocationCheck> {
+        credentials.revocation_check(self.state.borrow().session.peer_certificates()?)
     }
 
     /// The server name (SNI) that the client sent.

@@ -119,7 +119,13 @@ impl Server {
                         }
                     }
                     Some(tls) => match server.await_handshake(tls.accept(stream)).await {
-                        Some(Ok(stream)) => server.serve(stream, true).await,
+                        Some(Ok(stream)) => {
+                            let revoked = tls.until_revoked(&stream);
+                            tokio::select! {
+                                () = server.serve(stream, true) => {}
+                                () = revoked => log::warn!("closing a connection whose certificate was revoked"),
+                            }
+                        }
                         Some(Err(error)) => {
                             log::warn!("rejected connection on client endpoint", "error" => error);
                         }

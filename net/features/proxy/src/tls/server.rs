@@ -4,7 +4,8 @@ use super::optional_path;
 use crate::options::GrpcProxy;
 use reeve_log as log;
 use reeve_tls::{
-    FileError, Loader, Peer, Protocol, Reason, SelfSigned, Settings, Verification, Version,
+    FileError, Loader, Peer, Protocol, Reason, RevocationCheck, SelfSigned, Settings, Verification,
+    Version,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -86,6 +87,23 @@ impl ServerTls {
             .map_err(|error| reason.describe(&error))?;
         let accepted = TlsAcceptor::from(Arc::new(config)).accept(stream).await;
         accepted.map_err(|error| reason.describe_io(&error))
+    }
+
+    /// Completes once the CRL revokes the client's certificate.
+    pub(crate) fn until_revoked(
+        &self,
+        stream: &TlsStream<TcpStream>,
+    ) -> impl Future<Output = ()> + use<> {
+        let chain = stream.get_ref().1.peer_certificates();
+        let check = chain.and_then(|chain| self.loader.revocation_check(chain));
+        async move {
+            let Some(check) = check else {
+                return std::future::pending().await;
+            };
+            while !check.is_revoked() {
+                tokio::time::sleep(RevocationCheck::INTERVAL).await;
+            }
+        }
     }
 }
 
