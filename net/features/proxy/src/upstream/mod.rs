@@ -133,7 +133,7 @@ impl Service<http::Request<Body>> for GatedChannel {
 }
 
 /// A client's credentials. Responses and streams are shared only between clients with identical credentials.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Identity(Vec<(String, Vec<u8>)>);
 
 impl Identity {

@@ -30,7 +30,7 @@ pub(super) const MAX_RESUMED_TOPICS: usize = 16;
 pub(super) struct Client {
     queue: Mutex<Queue>,
     state: Mutex<State>,
-    /// Notified when the queue has drained or the client has disconnected.
+    /// Notified when the queue has drained, the client has disconnected or the stream is interrupted.
     pub(super) queue_drained: Notify,
 }
 
@@ -91,6 +91,8 @@ struct State {
     /// Topics resume in round-robin order, so that busy ones cannot starve the others.
     last_resumed: Option<Topic>,
     progress: Progress,
+    /// The error with which the stream must end, once each watcher has reported its position.
+    interruption: Option<Status>,
 }
 
 /// A pending progress request.
@@ -136,6 +138,16 @@ impl Client {
         let mut queue = self.queue();
         queue.batches.push_back(Err(status));
         wake(queue);
+    }
+
+    /// Has the stream's task end the stream. A feed cannot do that itself, because it must not lock the groups of other watchers.
+    pub(super) fn interrupt(&self, status: Status) {
+        self.state().interruption = Some(status);
+        self.queue_drained.notify_one();
+    }
+
+    pub(super) fn take_interruption(&self) -> Option<Status> {
+        self.state().interruption.take()
     }
 
     /// Whether the queue is full, in which case no further requests are read.

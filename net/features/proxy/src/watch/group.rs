@@ -4,8 +4,8 @@
 //! historical events. Once a feed has caught up with an older feed, its watchers move to the older feed. Each watcher tracks the
 //! next revision that it expects, so no event is delivered twice.
 //!
-//! A member that lags behind can create a watch for a client that has lost its permission, and end that watch when it catches up.
-//! A watcher therefore leaves its own feed only after a linearizable read with its credentials has confirmed the permission.
+//! Only watchers with the same credentials share a feed. The cluster ends a watch when its user loses access, and it could not do
+//! that for a client that gets the events of another user's watch.
 
 use super::block::EncodedEvents;
 use super::client::Client;
@@ -31,6 +31,7 @@ const PROGRESS_SETTLE_TIME: Duration = Duration::from_secs(30);
 /// The parameters that identical watchers share, with the namespace applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Topic {
+    pub(super) identity: Identity,
     pub(super) key: Bytes,
     pub(super) range_end: Bytes,
     pub(super) prev_kv: bool,
@@ -45,18 +46,28 @@ pub(super) struct Watcher {
     pub(super) id: i64,
     /// The next revision it expects; 0 to start after the current one.
     pub(super) next: i64,
-    pub(super) call: Arc<Call>,
     /// Whether the client has received the `created` response.
     pub(super) is_created: bool,
-    /// Whether its permission has been confirmed. Only the watchers for which a feed was started can be unconfirmed, and they
-    /// belong to one client.
-    pub(super) is_confirmed: bool,
     /// Whether it requested periodic progress notifications.
     pub(super) progress_notify_enabled: bool,
     /// Whether it accepts fragmented responses.
     pub(super) accepts_fragments: bool,
     /// Whether it has a pending progress request.
     pub(super) awaits_progress: bool,
+}
+
+impl Watcher {
+    /// `header` is the latest one of the watcher's feed.
+    fn report_position(&self, header: ResponseHeader) {
+        let revision = self.next - 1;
+        if self.is_created && (1..=header.revision).contains(&revision) {
+            self.client.send(&WatchResponse {
+                header: Some(ResponseHeader { revision, ..header }),
+                watch_id: self.id,
+                ..WatchResponse::default()
+            });
+        }
+    }
 }
 
 /// The address of a watcher's client, and its ID. The watcher keeps the client alive, so the address is unique.
@@ -153,8 +164,6 @@ fn request(union: RequestUnion) -> Message {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextStep {
     Continue,
-    /// Continue, and confirm the permission of the feed's credentials so that the watchers can move to an older feed.
-    Confirm,
     /// Open a new upstream watch for the remaining watchers.
     Reopen,
     End,
@@ -179,15 +188,11 @@ impl Group {
         self.feeds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Prepares a new upstream stream for a feed. Returns the credentials of one of its watchers, and the request queue with the
+    /// Prepares a new upstream stream for a feed. Returns its credentials, and the request queue with the
     /// create request in it. Returns `None` if the feed is no longer needed.
     pub(super) fn begin(&self, number: u64) -> Option<(Arc<Call>, mpsc::Receiver<Message>)> {
         let mut feeds = self.feeds();
         let feed = feeds.get_mut(&number)?;
-        // An unconfirmed watcher must receive only events that were fetched with its own credentials.
-        let unconfirmed = feed.watchers.values().find(|watcher| !watcher.is_confirmed);
-        let call = Arc::clone(&unconfirmed.or(feed.watchers.values().next())?.call);
-        feed.call = Arc::clone(&call);
         // Skip revisions that all watchers have seen; they may be compacted by now.
         let expected = feed.watchers.values().map(|watcher| watcher.next).min()?;
         feed.next = feed.next.max(expected);
@@ -204,7 +209,7 @@ impl Group {
         let _ = requests.try_send(request(RequestUnion::CreateRequest(create)));
         feed.requests = requests;
         (feed.is_live, feed.is_synced, feed.last_progress) = (false, false, None);
-        Some((call, receiver))
+        Some((Arc::clone(&feed.call), receiver))
     }
 
     /// Delivers an upstream response. Returns the feed's next step, and the number of watchers beyond the first that shared the
@@ -243,16 +248,15 @@ impl Group {
         (join_older(&mut feeds, number), coalesced)
     }
 
-    /// Records that the permission of the feed's credentials has been confirmed.
-    pub(super) fn confirm(&self, number: u64) -> NextStep {
-        let mut feeds = self.feeds();
-        let Some(feed) = feeds.get_mut(&number) else {
-            return NextStep::End;
-        };
-        for watcher in feed.watchers.values_mut() {
-            watcher.is_confirmed |= Arc::ptr_eq(&watcher.call, &feed.call);
+    /// Sends a progress notification with the revision up to which a watcher has had all events. Otherwise its client would resume
+    /// a quiet watch at its last event, which may have been compacted.
+    pub(super) fn report_position(&self, client: &Arc<Client>, id: i64) {
+        let feeds = self.feeds();
+        if let Some(feed) = client.feed(id).and_then(|number| feeds.get(&number))
+            && let Some(watcher) = feed.watchers.get(&watcher_key(client, id))
+        {
+            watcher.report_position(feed.header);
         }
-        join_older(&mut feeds, number)
     }
 
     /// Ends the streams of all clients that have a watcher on this feed.
@@ -303,35 +307,21 @@ impl Group {
     }
 }
 
-/// The cluster rejected the watch. Cancels all watchers with the rejected credentials.
+/// The cluster rejected the watch, which removes all watchers of the feed.
 fn on_rejected(feed: &mut Feed, response: &WatchResponse) {
     feed.is_live = false;
-    let identity = Identity::of(&feed.call.metadata);
-    let outdated = ["invalid auth token", "revision of auth store is old"];
-    let is_outdated = outdated
-        .iter()
-        .any(|text| response.cancel_reason.contains(text));
-    feed.watchers.retain(|_, watcher| {
-        if Identity::of(&watcher.call.metadata) != identity {
-            return true;
-        }
+    for watcher in std::mem::take(&mut feed.watchers).into_values() {
         watcher.client.remove(watcher.id);
-        if !watcher.is_created {
-            watcher.client.send(response);
-        } else if is_outdated {
-            // The watcher was authorized before the upstream connection was lost. Breaking its stream makes the client authenticate
-            // again and resume without losing events.
+        if watcher.is_created {
+            // The watcher was authorized earlier. Some clients ignore a cancellation. After an error, a client logs in again, and
+            // resumes the watchers that are still permitted without losing events.
+            watcher.report_position(feed.header);
             let status = Status::unavailable(response.cancel_reason.clone());
-            watcher.client.end(status);
+            watcher.client.interrupt(status);
         } else {
-            watcher.client.send(&WatchResponse {
-                created: false,
-                watch_id: watcher.id,
-                ..response.clone()
-            });
+            watcher.client.send(response);
         }
-        false
-    });
+    }
 }
 
 /// Handles the cluster's cancellation of the watch. If the cause is a compaction, watchers that have already received the compacted
@@ -471,9 +461,6 @@ fn join_older(feeds: &mut Feeds, number: u64) -> NextStep {
     let Some((&older, _)) = older else {
         return NextStep::Continue;
     };
-    if feed.watchers.values().any(|watcher| !watcher.is_confirmed) {
-        return NextStep::Confirm;
-    }
     if let Some(moved) = feeds.remove(&number)
         && let Some(feed) = feeds.get_mut(&older)
     {
@@ -514,9 +501,7 @@ mod tests {
             client: Arc::clone(client),
             id,
             next,
-            call: Arc::new(Call::internal("")),
             is_created: true,
-            is_confirmed: true,
             progress_notify_enabled: false,
             accepts_fragments: false,
             awaits_progress: false,
@@ -525,7 +510,7 @@ mod tests {
 
     fn add_feed(group: &Group, number: u64, watchers: Vec<Watcher>) {
         let task = tokio::spawn(async {}).abort_handle();
-        let mut feed = Feed::new(number, Arc::clone(&watchers[0].call), watchers, task);
+        let mut feed = Feed::new(number, Arc::new(Call::internal("")), watchers, task);
         (feed.is_live, feed.is_synced) = (true, true);
         group.feeds().insert(number, feed);
     }
@@ -634,7 +619,8 @@ mod tests {
         let outdated =
             refused("rpc error: code = Unauthenticated desc = etcdserver: invalid auth token");
         assert_eq!(group.deliver(0, outdated), (NextStep::End, 0));
-        let status = clients[0].next().await.unwrap().unwrap_err();
+        assert_eq!(next(&mut clients[0]).await.header, response(4).header);
+        let status = clients[0].0.take_interruption().unwrap();
         assert_eq!(status.code(), tonic::Code::Unavailable);
     }
 
@@ -706,18 +692,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watcher_moves_only_after_its_own_confirmation_and_can_then_be_removed() {
+    async fn a_watcher_that_has_moved_can_be_removed() {
         let (group, clients) = group(&[5]);
         let client = &clients[0].0;
-        let unconfirmed = Watcher {
-            is_confirmed: false,
-            ..watcher(client, 2, 5)
-        };
-        let call = Arc::clone(&unconfirmed.call);
-        add_feed(&group, 1, vec![watcher(client, 1, 5), unconfirmed]);
-        assert_eq!(group.confirm(1), NextStep::Confirm);
-        assert!(Arc::ptr_eq(&group.begin(1).unwrap().0, &call));
-        assert_eq!(group.confirm(1), NextStep::End);
+        add_feed(
+            &group,
+            1,
+            vec![watcher(client, 1, 5), watcher(client, 2, 5)],
+        );
+        assert_eq!(group.deliver(1, response(4)).0, NextStep::End);
         for id in [2, 7, 1] {
             assert!(group.remove(client, id).is_some());
             assert!(group.remove(client, id).is_none());

@@ -1,4 +1,4 @@
-//! Watch coalescing: identical watches of many clients share one upstream watch.
+//! Watch coalescing: identical watches of clients with the same credentials share one upstream watch.
 
 mod block;
 pub(crate) mod body;
@@ -8,17 +8,16 @@ mod group;
 pub(crate) use client::Responses;
 
 use crate::namespace::Namespace;
-use crate::upstream::{Call, Cluster, Message};
+use crate::upstream::{Call, Cluster, Identity, Message};
 use client::Client;
 use group::{Feed, Group, NextStep, Topic, Watcher};
 use prost::Message as _;
 use reeve_api::etcdserverpb::{
-    RangeRequest, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, kv_methods,
-    watch_methods, watch_request::RequestUnion,
+    ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, watch_methods,
+    watch_request::RequestUnion,
 };
 use reeve_log as log;
 use std::collections::HashMap;
-use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -37,9 +36,6 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from
 /// then resume from the reported revision instead of from its last event, which may have been compacted. If the progress request
 /// gets no response either, the proxy fails over.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The delay before the proxy tries again to confirm a watcher's permission.
-const CONFIRMATION_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The delay before more parked watchers resume, if those that resumed last have not caused the client's queue to drain again.
 const RESUME_DELAY: Duration = Duration::from_secs(1);
@@ -111,6 +107,13 @@ impl Watches {
         let mut is_sending = true;
         let mut resume_at = tokio::time::Instant::now();
         while !client.is_disconnected() {
+            if let Some(status) = client.take_interruption() {
+                for (id, group) in client.groups() {
+                    group.report_position(&client, id);
+                }
+                client.end(status);
+                break;
+            }
             tokio::select! {
                 request = requests.message(), if is_sending && !client.is_full() => match request {
                     Ok(Some(message)) => match WatchRequest::decode(message.into_bytes()) {
@@ -231,6 +234,7 @@ impl Watches {
         request.filters.sort_unstable();
         request.filters.dedup();
         let topic = Topic {
+            identity: Identity::of(&call.metadata),
             key: request.key,
             range_end: request.range_end,
             prev_kv: request.prev_kv,
@@ -244,9 +248,7 @@ impl Watches {
             client: Arc::clone(client),
             id,
             next: request.start_revision,
-            call: Arc::clone(call),
             is_created: false,
-            is_confirmed: false,
             progress_notify_enabled: request.progress_notify,
             accepts_fragments: request.fragment,
             awaits_progress: false,
@@ -288,12 +290,11 @@ impl Watches {
             let stream = self.cluster.stream(&call, ReceiverStream::new(requests));
             let status = match stream.await {
                 Ok((member, stream)) => {
-                    let (status, has_responded) =
-                        match self.forward(&group, number, &call, stream).await {
-                            EndReason::Unneeded => break,
-                            EndReason::Reopen => continue,
-                            EndReason::Failed(status, has_responded) => (status, has_responded),
-                        };
+                    let (status, has_responded) = match self.forward(&group, number, stream).await {
+                        EndReason::Unneeded => break,
+                        EndReason::Reopen => continue,
+                        EndReason::Failed(status, has_responded) => (status, has_responded),
+                    };
                     self.cluster.record_failure(&member, &status);
                     if has_responded {
                         (rejections, pause) = (0, BACKOFF.0);
@@ -322,61 +323,16 @@ impl Watches {
         self.remove_if_empty(&group.topic);
     }
 
-    /// Completes once a linearizable read shows that the client of `watch` may read the topic's keys. Never completes if the
-    /// cluster denies the read.
-    async fn confirm_permission(&self, topic: &Topic, watch: &Call) {
-        let call = Call::new(kv_methods::RANGE, &watch.metadata).retryable();
-        let request = RangeRequest {
-            // A watch treats the empty key as the smallest key, but a range rejects it.
-            key: if topic.key.is_empty() {
-                "\0".into()
-            } else {
-                topic.key.clone()
-            },
-            range_end: topic.range_end.clone(),
-            count_only: true,
-            ..RangeRequest::default()
-        };
-        while let Err(status) = self
-            .cluster
-            .unary(&call, request.encode_to_vec().into())
-            .await
-        {
-            let denials = [
-                Code::PermissionDenied,
-                Code::Unauthenticated,
-                Code::InvalidArgument,
-            ];
-            if denials.contains(&status.code()) {
-                return std::future::pending().await;
-            }
-            tokio::time::sleep(CONFIRMATION_RETRY_DELAY).await;
-        }
-    }
-
-    /// Delivers the responses of one upstream stream, which was opened with the credentials of `call`.
+    /// Delivers the responses of one upstream stream.
     async fn forward(
         &self,
         group: &Group,
         number: u64,
-        call: &Call,
         mut stream: Streaming<Message>,
     ) -> EndReason {
         let (mut has_responded, mut was_probed) = (false, false);
-        let mut confirmation = pin!(self.confirm_permission(&group.topic, call));
-        let (mut needs_confirmation, mut is_confirmed) = (false, false);
         loop {
-            let received = tokio::select! {
-                received = timeout(IDLE_TIMEOUT, stream.message()) => received,
-                () = &mut confirmation, if needs_confirmation && !is_confirmed => {
-                    is_confirmed = true;
-                    if group.confirm(number) == NextStep::End {
-                        return EndReason::Unneeded;
-                    }
-                    continue;
-                }
-            };
-            let message = match received {
+            let message = match timeout(IDLE_TIMEOUT, stream.message()).await {
                 Ok(Ok(Some(message))) => message,
                 Ok(Ok(None)) => {
                     let status = Status::unavailable("the server ended the stream");
@@ -415,7 +371,6 @@ impl Watches {
                 .fetch_add(coalesced as u64, Ordering::Relaxed);
             match next_step {
                 NextStep::Continue => {}
-                NextStep::Confirm => needs_confirmation = true,
                 NextStep::Reopen => return EndReason::Reopen,
                 NextStep::End => return EndReason::Unneeded,
             }
@@ -439,7 +394,7 @@ fn distinct_groups(client: &Client) -> Vec<Arc<Group>> {
 enum EndReason {
     /// Its watchers are gone or have moved to another feed.
     Unneeded,
-    /// The remaining watchers need a new stream, with other credentials or a later start revision.
+    /// The remaining watchers need a new stream, with a later start revision.
     Reopen,
     /// The error, and whether the stream had delivered any response.
     Failed(Status, bool),
