@@ -30,7 +30,7 @@ bugs! {
     TokenReplayed = "token-replayed",
     /// A password change does not revoke the user's simple tokens.
     TokenSurvivesPasswordChange = "token-survives-password-change",
-    /// A watcher that was authorized against a stale auth state is not authorized again.
+    /// A watcher is not authorized again when its user's permissions change.
     WatchNotReauthorized = "watch-not-reauthorized",
     /// Reads that run in a task, such as read-only transactions, are not authorized.
     LongReadNotAuthorized = "long-read-not-authorized",

@@ -118,7 +118,20 @@ async fn admit(
     }
     match policy.rule {
         Rule::Public | Rule::Request => Ok(()),
-        Rule::User => handle.require_user(context),
+        Rule::User => {
+            handle.require_user(context)?;
+            // Only an old JWT needs the store, so the status of a member stays available while its disk is stalled.
+            let state = handle.published.auth();
+            let caller = state
+                .enabled
+                .then(|| handle.access.identify(context, &state));
+            match caller {
+                Some(Ok(caller)) if caller.revision < state.revision => {
+                    handle.require(context, &[]).await
+                }
+                _ => Ok(()),
+            }
+        }
         Rule::Root => match handle.require(context, &[Need::Root]).await {
             // This member may have yet to apply the entry that gives the caller the role.
             Err(_) if policy.freshness == Freshness::InHandler => {
@@ -131,7 +144,7 @@ async fn admit(
 }
 
 /// See [`Freshness::NotOutdated`].
-async fn refuse_if_outdated(handle: &SequencerHandle) -> Result<(), Status> {
+pub(super) async fn refuse_if_outdated(handle: &SequencerHandle) -> Result<(), Status> {
     if handle.published.leader() != 0 {
         let confirmed = async { handle.confirm_auth_state().await.is_ok() };
         let timeout = async {

@@ -1,6 +1,7 @@
 //! Delivers the sequencer's responses and notifications to the requests and watchers of a reactor.
 
 use super::Hub;
+use super::stream_guard::follow_auth_changes;
 use crate::replica::sequencer::{SequencerHandle, ToReactor};
 use crate::runtime::reactor::{self, MailboxReceiver};
 use futures_lite::future::{or, poll_once};
@@ -16,7 +17,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The cleanup stops once the reactor has not been used for this many intervals.
 const IDLE_INTERVALS: u32 = 4;
 
-/// Spawns the delivery task and the periodic cleanup task on the current reactor.
+/// Spawns the delivery task, the periodic cleanup and the task that follows auth changes on the current reactor.
 pub(crate) fn spawn_delivery(
     handle: &Rc<SequencerHandle>,
     receiver: MailboxReceiver<ToReactor>,
@@ -24,6 +25,7 @@ pub(crate) fn spawn_delivery(
 ) {
     reactor::spawn(receive(Rc::clone(handle), receiver, Rc::clone(hub))).detach();
     reactor::spawn(clean_up_periodically(Rc::clone(handle))).detach();
+    reactor::spawn(follow_auth_changes(Rc::clone(handle))).detach();
     let handle = Rc::clone(handle);
     reactor::at_end(move || handle.drop_pending());
 }
@@ -46,6 +48,7 @@ async fn receive(
             }
             ToReactor::StoreReplaced => drop(handle.store()),
             ToReactor::StallChanged => handle.stall_changed(),
+            ToReactor::AuthChanged => handle.access.stream_users.outdated.raise(),
         });
         reactor::yield_if_needed().await;
     }

@@ -5,6 +5,7 @@ mod leaders;
 use super::failover::end_of_events;
 use super::queues::{LockElectionContext, Queue, charge_name, is_delete};
 use super::require_leader::{check_leader, with_leader};
+use super::stream_guard::StreamGuard;
 use super::watch::{InternalWatch, WatchedKeys};
 use crate::protocols::grpc::{
     Code, RequestContext, RequestStream, ResponseSink, Router, ServingCharge, Status, decode,
@@ -173,7 +174,11 @@ async fn leader(
     context: &RequestContext,
     request: LeaderRequest,
 ) -> Result<LeaderResponse, Status> {
-    let (revision, leader) = queues.first(context, &Queue::new(&request.name)).await?;
+    let queue = Queue::new(&request.name);
+    queues.handle.linearizable().await?;
+    let guard =
+        StreamGuard::authorized(&queues.handle, context, &[queue.read_permission()]).await?;
+    let (revision, leader) = queues.first(&guard, &queue).await?;
     if leader.is_none() {
         return Err(Status::new(Code::Unknown, "election: no leader"));
     }
@@ -183,7 +188,7 @@ async fn leader(
     })
 }
 
-/// Streams each leader and each value that it proclaims, until the client disconnects.
+/// Streams each leader and each value that it proclaims, until the client disconnects or loses its permission.
 async fn observe(
     queues: Rc<LockElectionContext>,
     leaders: &SharedLeaders,
@@ -196,34 +201,59 @@ async fn observe(
     let _name_charge = charge_name(&request.name)?;
     let queue = Queue::new(&request.name);
     drop(request);
-    loop {
-        let (revision, leader) = match queues.first(&context, &queue).await? {
-            (revision, Some(leader)) => (revision, leader),
-            (revision, None) => match next_candidate(&queues, &queue, revision).await? {
-                Some(leader) => (leader.mod_revision, leader),
-                None => continue,
-            },
-        };
-        let watch = InternalWatch::new(&queues.hub);
-        // Copy the key, so that the watcher does not keep a buffer of events in memory.
-        let key = WatchedKeys::Key(Bytes::copy_from_slice(&leader.key));
-        // Give up this observer's copy of the value before waiting for anything.
-        let leader = leaders.encode(leader);
-        watch.add(key, revision + 1).await?;
-        leader.send(queues.header(revision), &sink).await?;
-        'same_leader: while let Some(response) = watch.next().await? {
-            let revision = response.header.map_or(0, |header| header.revision);
-            for event in response.events {
-                if is_delete(&event) {
-                    break 'same_leader;
-                }
-                if let Some(leader) = event.kv {
-                    let leader = leaders.encode(leader);
-                    leader.send(queues.header(revision), &sink).await?;
-                }
+
+    let needs = [queue.read_permission()];
+    queues.handle.linearizable().await?;
+    let guard = StreamGuard::authorized(&queues.handle, &context, &needs).await?;
+    let observed = async {
+        loop {
+            observe_leader(&queues, leaders, &guard, &queue, &sink).await?;
+            queues.handle.linearizable().await?;
+        }
+    };
+    guard.protect::<()>(&needs, observed).await
+}
+
+/// Streams the values of the current or next leader. Returns when the leader must be read again.
+async fn observe_leader(
+    queues: &LockElectionContext,
+    leaders: &SharedLeaders,
+    guard: &StreamGuard,
+    queue: &Queue,
+    sink: &ResponseSink,
+) -> Result<(), Status> {
+    let needs = [queue.read_permission()];
+    let (revision, leader) = match queues.first(guard, queue).await? {
+        (revision, Some(leader)) => (revision, leader),
+        (revision, None) => match next_candidate(queues, queue, revision).await? {
+            Some(leader) => (leader.mod_revision, leader),
+            None => return Ok(()),
+        },
+    };
+
+    let watch = InternalWatch::new(&queues.hub);
+    // Copy the key, so that the watcher does not keep a buffer of events in memory.
+    let key = WatchedKeys::Key(Bytes::copy_from_slice(&leader.key));
+    // Give up this observer's copy of the value before waiting for anything.
+    let leader = leaders.encode(leader);
+    watch.add(key, revision + 1).await?;
+    guard.require(&needs).await?;
+    leader.send(queues.header(revision), sink).await?;
+
+    while let Some(response) = watch.next().await? {
+        guard.require(&needs).await?;
+        let revision = response.header.map_or(0, |header| header.revision);
+        for event in response.events {
+            if is_delete(&event) {
+                return Ok(());
+            }
+            if let Some(leader) = event.kv {
+                let leader = leaders.encode(leader);
+                leader.send(queues.header(revision), sink).await?;
             }
         }
     }
+    Ok(())
 }
 
 /// Waits for the first candidate to appear after `revision`, at which the election had no candidates. Returns `None` if the watch

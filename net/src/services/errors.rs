@@ -202,6 +202,14 @@ pub(crate) fn auth_state_outdated() -> Status {
     )
 }
 
+/// Ends a watch stream. etcd's client resumes after `Unavailable`, and each watcher is then accepted or refused on its own.
+pub(crate) fn watch_access_revoked() -> Status {
+    Status::new(
+        Code::Unavailable,
+        "etcdserver: the watch stream has lost its authorization; log in and resume the watches",
+    )
+}
+
 impl From<crate::runtime::budget::MemoryTimeout> for Status {
     fn from(error: crate::runtime::budget::MemoryTimeout) -> Self {
         Status::new(Code::Unavailable, error.to_string())

@@ -1,6 +1,6 @@
 //! The Journal and Lineage services, which continuous backup and undo use.
 
-use crate::protocols::grpc::{Code, Router, Status};
+use crate::protocols::grpc::{Code, RequestContext, Router, Status};
 use crate::replica::auth::Proposer;
 use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::reactor::Priority;
@@ -10,6 +10,7 @@ use reeve_api::journalpb::{
     RevisionAtResponse, RevisionTimesRequest, RevisionTimesResponse, journal_methods,
     lineage_methods,
 };
+use reeve_engine::auth::Need;
 use reeve_engine::command::{Body, ClusterVersion};
 use reeve_engine::mvcc::State;
 use reeve_node::CLUSTER_VERSION;
@@ -22,8 +23,8 @@ const MAX_REVISIONS: usize = 1000;
 /// Registers the services.
 pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
     let read_handle = Rc::clone(handle);
-    router.unary_message(journal_methods::READ, move |_, request| {
-        read(Rc::clone(&read_handle), request)
+    router.unary_message(journal_methods::READ, move |context, request| {
+        read(Rc::clone(&read_handle), context, request)
     });
     let lookup_handle = Rc::clone(handle);
     router.unary_message(journal_methods::REVISION_AT, move |_, request| {
@@ -59,11 +60,14 @@ async fn current_header(handle: &SequencerHandle) -> Result<ResponseHeader, Stat
 
 async fn read(
     handle: Rc<SequencerHandle>,
+    context: RequestContext,
     request: JournalRequest,
 ) -> Result<JournalResponse, Status> {
     let arrived = Instant::now();
     let header = Some(current_header(&handle).await?);
     let response = handle.published.journal.read(&request, arrived);
+    // The response has the entries that were applied while the call waited.
+    handle.require(&context, &[Need::Root]).await?;
     Ok(JournalResponse { header, ..response })
 }
 

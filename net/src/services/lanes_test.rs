@@ -76,8 +76,7 @@ fn metadata_uses_the_lane_of_writes() {
 fn a_lock_or_election_reads_only_in_the_lane_that_it_names() {
     for lane in [Lane::Read, Lane::Write] {
         let lanes = lanes_of(async move |handle| {
-            let context = context();
-            let read = read_key_values(handle, lane, &context, one_key());
+            let read = read_key_values(handle, lane, one_key());
             read.await.unwrap();
         });
         assert_eq!(lanes, [lane]);

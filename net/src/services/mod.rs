@@ -30,6 +30,7 @@ mod range;
 mod readings;
 mod require_leader;
 mod slow;
+mod stream_guard;
 mod survey;
 mod watch;
 mod watch_guard;

@@ -7,6 +7,7 @@ use super::kv::unexpected;
 use super::lease::{LeaseIds, grant_lease};
 use super::range::read_key_values;
 use super::require_leader::check_leader;
+use super::stream_guard::StreamGuard;
 use super::watch::{Hub, InternalWatch, WatchedKeys};
 use crate::protocols::grpc::{Code, RequestContext, Status, charge_retained};
 use crate::replica::auth::Proposer;
@@ -19,9 +20,10 @@ use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_api::mvccpb::event::EventType;
 use reeve_api::mvccpb::{Event, KeyValue};
 use reeve_engine::apply::Applied;
+use reeve_engine::auth::Need;
 use reeve_engine::command::{
-    Body, Compare, CompareTarget, DeleteRange, Operation, Put, RangeRequest, Relation, SortOrder,
-    SortTarget, Txn,
+    Body, Compare, CompareTarget, DeleteRange, Interval, Operation, Put, RangeRequest, Relation,
+    SortOrder, SortTarget, Txn,
 };
 use reeve_engine::mvcc::OperationResult;
 use std::rc::Rc;
@@ -75,6 +77,11 @@ impl Queue {
     /// The range to watch.
     pub(super) fn watched(&self) -> WatchedKeys {
         WatchedKeys::Range(self.start.clone(), self.end.clone())
+    }
+
+    /// The permission to see the queue.
+    pub(super) fn read_permission(&self) -> Need<'_> {
+        Need::Read(Interval::Range(&self.start, &self.end))
     }
 
     /// A request for the oldest key.
@@ -212,16 +219,27 @@ impl LockElectionContext {
             return Ok(Some(entry.store_revision));
         }
 
+        let key = entry.key.clone();
+        let needs = [queue.read_permission(), Need::Write(Interval::Key(&key))];
+        let guard = StreamGuard::authorized(&self.handle, &entry.context, &needs).await?;
+        let outcome = guard
+            .protect(&needs, self.wait_for_older(queue, entry))
+            .await?;
+        guard.require(&needs).await?;
+        Ok(outcome)
+    }
+
+    async fn wait_for_older(
+        &self,
+        queue: &Queue,
+        entry: &mut QueueEntry,
+    ) -> Result<Option<i64>, Status> {
         loop {
             // A member that lags could otherwise grant the lock long after the client's lease has expired.
             self.handle.linearizable().await?;
-            let (revision, older) = read_key_values(
-                &self.handle,
-                Lane::Write,
-                &entry.context,
-                queue.last_before(entry.revision),
-            )
-            .await?;
+            let (revision, older) =
+                read_key_values(&self.handle, Lane::Write, queue.last_before(entry.revision))
+                    .await?;
             if !self.still_exists(entry).await? {
                 entry.delete_on_drop = false;
                 return Ok(None);
@@ -251,21 +269,20 @@ impl LockElectionContext {
             keys_only: true,
             ..RangeRequest::default()
         };
-        let (_, pairs) = read_key_values(&self.handle, Lane::Write, &entry.context, own).await?;
+        let (_, pairs) = read_key_values(&self.handle, Lane::Write, own).await?;
         Ok(pairs
             .first()
             .is_some_and(|pair| pair.create_revision == entry.revision))
     }
 
-    /// The current revision, and the oldest key of the queue.
+    /// This member's revision, and the oldest key of the queue.
     pub(super) async fn first(
         &self,
-        context: &RequestContext,
+        guard: &StreamGuard,
         queue: &Queue,
     ) -> Result<(i64, Option<KeyValue>), Status> {
-        self.handle.linearizable().await?;
-        let (revision, pairs) =
-            read_key_values(&self.handle, Lane::Read, context, queue.first()).await?;
+        let (revision, pairs) = read_key_values(&self.handle, Lane::Read, queue.first()).await?;
+        guard.require(&[queue.read_permission()]).await?;
         Ok((revision, pairs.into_iter().next()))
     }
 

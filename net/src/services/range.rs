@@ -267,15 +267,14 @@ async fn authorize(
     }
 }
 
-/// Reads a range locally, and returns the revision and the key-values. For internal services, which read only a few keys.
+/// Reads a range locally, and returns the revision and the key-values. For internal services, which read only a few keys,
+/// and authorize their caller themselves.
 pub(super) async fn read_key_values(
     handle: &SequencerHandle,
     lane: Lane,
-    context: &RequestContext,
     request: RangeRequest<'_>,
 ) -> Result<(i64, Vec<mvccpb::KeyValue>), Status> {
     let read = PinnedRead::in_lane(handle, lane);
-    authorize(handle, context, &read, &[Need::Read(request.interval())]).await?;
     let mut task = RangeTask::new(request);
     let mut pairs = Vec::new();
     loop {

@@ -1,9 +1,12 @@
 //! Authorizes each request against the same version of the store (root) from which the request is served.
 
 use super::authentication::Authentication;
-use super::credentials::{CallCredentials, CallerIdentity};
+use super::credentials::{CallCredentials, CallerIdentity, PasswordId};
+use super::stream_users::{StreamCaller, StreamUser, StreamUsers};
 use crate::protocols::grpc::RequestContext;
-use reeve_engine::auth::{AuthRefusal, AuthState, Caller, Need, PermissionCache, PermissionCheck};
+use reeve_engine::auth::{
+    AuthRefusal, AuthState, Caller, Need, PermissionCache, PermissionCheck, load_user,
+};
 use reeve_engine::btree::View;
 use reeve_engine::command::Refusal;
 use reeve_engine::mvcc::{Budget, Step};
@@ -34,6 +37,7 @@ pub(crate) enum Proposer<'a> {
 #[derive(Debug)]
 pub(crate) struct Access {
     pub(crate) authentication: Arc<Authentication>,
+    pub(crate) stream_users: StreamUsers,
     permission_cache: RefCell<PermissionCache>,
     /// Verified JWTs, cached because checking a signature costs more than the rest of a request.
     verified_jwts: RefCell<HashMap<Vec<u8>, CallerIdentity>>,
@@ -45,6 +49,7 @@ impl Access {
     pub(crate) fn new(authentication: Arc<Authentication>) -> Self {
         Access {
             authentication,
+            stream_users: StreamUsers::default(),
             permission_cache: RefCell::default(),
             verified_jwts: RefCell::default(),
             key_generation: Cell::default(),
@@ -122,12 +127,48 @@ impl Access {
             Ok(identity) => identity,
             Err(refusal) => return Ok(Step::Refused(refusal.into())),
         };
+        self.step_as(view, &state, &identity, needs, check, budget)
+    }
+
+    fn step_as(
+        &self,
+        view: &impl View,
+        state: &AuthState,
+        identity: &CallerIdentity,
+        needs: &[Need<'_>],
+        check: &mut PermissionCheck,
+        budget: &mut Budget,
+    ) -> Outcome<Step<()>> {
         let caller = Caller {
             user: &identity.user,
             revision: identity.revision,
         };
         let permission_cache = &mut self.permission_cache.borrow_mut();
-        check.step(view, permission_cache, &state, &caller, needs, budget)
+        let step = check.step(view, permission_cache, state, &caller, needs, budget)?;
+
+        // Only a JWT can be older than the state. The check above then refuses it for keys, but not for anything else.
+        let is_old = !identity.user.is_empty() && identity.revision < state.revision;
+        if !is_old || !matches!(step, Step::Done(())) {
+            return Ok(step);
+        }
+        Ok(match load_user(view, &identity.user)? {
+            Some(user) if identity.password == Some(PasswordId::of(&user)) => step,
+            Some(_) => Step::Refused(AuthRefusal::OldRevision.into()),
+            None => Step::Refused(AuthRefusal::Denied.into()),
+        })
+    }
+
+    fn refusal_of(
+        &self,
+        view: &impl View,
+        state: &AuthState,
+        identity: &CallerIdentity,
+        needs: &[Need<'_>],
+    ) -> Outcome<Option<Refusal>> {
+        let (check, budget) = (&mut PermissionCheck::default(), &mut Budget::unlimited());
+        Ok(refusal_in(
+            self.step_as(view, state, identity, needs, check, budget)?,
+        ))
     }
 
     /// Checks a short list of permissions in one step. Returns the refusal, if any.
@@ -138,10 +179,73 @@ impl Access {
         needs: &[Need<'_>],
     ) -> Outcome<Option<Refusal>> {
         let (check, budget) = (&mut PermissionCheck::default(), &mut Budget::unlimited());
-        Ok(match self.step(view, context, needs, check, budget)? {
-            Step::Refused(refusal) => Some(refusal),
-            Step::Done(()) | Step::Yield => None,
-        })
+        Ok(refusal_in(self.step(view, context, needs, check, budget)?))
+    }
+
+    /// Binds a new stream to its caller in `view`. Without valid credentials, the stream is anonymous.
+    pub(crate) fn stream_caller(
+        &self,
+        view: &impl View,
+        context: &RequestContext,
+    ) -> Outcome<StreamCaller> {
+        let state = AuthState::load(view)?;
+        let (name, password) = match CallCredentials::from_request(context) {
+            CallCredentials::CommonName(name) => (name.as_bytes().to_vec(), None),
+            CallCredentials::Token(_) if state.enabled => {
+                self.token_owner(view, &state, context)?
+            }
+            CallCredentials::Token(_) | CallCredentials::None => (Vec::new(), None),
+        };
+        let caller = StreamCaller {
+            user: self.stream_users.get(name),
+            password,
+        };
+        self.refresh(view, &caller.user)?;
+        Ok(caller)
+    }
+
+    /// The name and current password of the token's user. The name is empty if the token is not valid.
+    fn token_owner(
+        &self,
+        view: &impl View,
+        state: &AuthState,
+        context: &RequestContext,
+    ) -> Outcome<(Vec<u8>, Option<PasswordId>)> {
+        if let Ok(identity) = self.identify(context, state)
+            && self.refusal_of(view, state, &identity, &[])?.is_none()
+            && let Some(user) = load_user(view, &identity.user)?
+        {
+            return Ok((identity.user, Some(PasswordId::of(&user))));
+        }
+        Ok((Vec::new(), None))
+    }
+
+    /// Brings the rights of a user with open streams up to `view`, and returns the view's auth state.
+    pub(crate) fn refresh(&self, view: &impl View, user: &StreamUser) -> Outcome<AuthState> {
+        user.refresh(view, &mut self.permission_cache.borrow_mut())
+    }
+
+    /// Checks the caller of an open stream. Its token is not consulted, because it may have expired or become outdated since.
+    pub(crate) fn stream_refusal(
+        &self,
+        view: &impl View,
+        caller: &StreamCaller,
+        needs: &[Need<'_>],
+    ) -> Outcome<Option<Refusal>> {
+        let state = self.refresh(view, &caller.user)?;
+        if !state.enabled {
+            return Ok(None);
+        }
+        if caller.has_lost_password() {
+            return Ok(Some(AuthRefusal::InvalidToken.into()));
+        }
+        let user = caller.user.name().to_vec();
+        let identity = CallerIdentity {
+            revision: if user.is_empty() { 0 } else { state.revision },
+            user,
+            ..CallerIdentity::default()
+        };
+        self.refusal_of(view, &state, &identity, needs)
     }
 
     /// Whether the user exists in `view`. A JWT or a certificate stays valid after its user has been deleted.
@@ -166,27 +270,7 @@ impl Access {
             Ok(identity) => identity,
             Err(refusal) => return Ok(Some(refusal.into())),
         };
-        let caller = Caller {
-            user: &identity.user,
-            revision: identity.revision,
-        };
-        let (permission_cache, budget) = (
-            &mut self.permission_cache.borrow_mut(),
-            &mut Budget::unlimited(),
-        );
-        let mut check = PermissionCheck::default();
-        let step = check.step(
-            view,
-            permission_cache,
-            &state,
-            &caller,
-            &[Need::Root],
-            budget,
-        )?;
-        Ok(match step {
-            Step::Refused(refusal) => Some(refusal),
-            Step::Done(()) | Step::Yield => None,
-        })
+        self.refusal_of(view, &state, &identity, &[Need::Root])
     }
 
     /// Checks the caller's permissions in `view` and, if they suffice, runs one step of a read on that same view.
@@ -221,5 +305,12 @@ impl Access {
                 Ok(CallerIdentity::default())
             }
         }
+    }
+}
+
+fn refusal_in(step: Step<()>) -> Option<Refusal> {
+    match step {
+        Step::Refused(refusal) => Some(refusal),
+        Step::Done(()) | Step::Yield => None,
     }
 }

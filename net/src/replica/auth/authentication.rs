@@ -1,6 +1,6 @@
 //! The authentication state that all reactors share: the tokens and the password hashing thread.
 
-use super::credentials::{CallCredentials, CallerIdentity};
+use super::credentials::{CallCredentials, CallerIdentity, PasswordId};
 use super::hashing::{Busy, HashingThread, JobId};
 use super::jwt::JwtTokens;
 use super::jwt_keys::JwtError;
@@ -219,7 +219,7 @@ impl Authentication {
                 return Ok(CallerIdentity {
                     user: name.as_bytes().to_vec(),
                     revision: state.revision,
-                    expires_at: None,
+                    ..CallerIdentity::default()
                 });
             }
             CallCredentials::Token(token) => std::str::from_utf8(token),
@@ -232,7 +232,7 @@ impl Authentication {
                     .map(|user| CallerIdentity {
                         user,
                         revision: state.revision,
-                        expires_at: None,
+                        ..CallerIdentity::default()
                     })
             }
             Tokens::Jwt(tokens) => tokens.identify(token, SystemTime::now()),
@@ -258,13 +258,14 @@ impl Authentication {
         self: &std::sync::Arc<Self>,
         user: &str,
         revision: u64,
+        password: PasswordId,
     ) -> Result<Secret<String>, SigningError> {
         let id = JobId::of(&[user.as_bytes(), &revision.to_le_bytes()]);
         let (auth, name) = (std::sync::Arc::clone(self), user.to_owned());
         let signed = self
             .hashing
             .run(user.as_bytes(), Some(id), move || match &auth.tokens {
-                Tokens::Jwt(tokens) => tokens.sign(&name, revision, SystemTime::now()),
+                Tokens::Jwt(tokens) => tokens.sign(&name, revision, password, SystemTime::now()),
                 _ => Err("auth: tokens are not signed".to_owned()),
             });
         signed.await?.map_err(SigningError::Failed)

@@ -1,6 +1,8 @@
 //! Extracts the credentials from a request, and defines the identity that they prove.
 
 use crate::protocols::grpc::RequestContext;
+use aws_lc_rs::digest::{SHA256, digest};
+use reeve_engine::auth::UserRecord;
 use std::time::SystemTime;
 
 /// The optional prefix of a token.
@@ -49,4 +51,19 @@ pub(crate) struct CallerIdentity {
     pub(crate) revision: u64,
     /// When the credentials expire, if they carry an expiry.
     pub(crate) expires_at: Option<SystemTime>,
+    /// The password with which a JWT was obtained, if the token names it.
+    pub(crate) password: Option<PasswordId>,
+}
+
+/// Tells a user's password from earlier and later ones. It is a digest of the bcrypt hash, whose random salt stays secret, so it is
+/// of no use for guessing the password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PasswordId(pub(super) u64);
+
+impl PasswordId {
+    pub(crate) fn of(user: &UserRecord) -> Self {
+        let digest = digest(&SHA256, &user.password.0);
+        let first = digest.as_ref().iter().take(size_of::<u64>());
+        PasswordId(first.fold(0, |id, byte| id << 8 | u64::from(*byte)))
+    }
 }

@@ -1,8 +1,9 @@
 //! JSON Web Tokens (RFC 7519). Any member with the key can verify a token, so tokens are not stored.
 //!
-//! The header and claims are the same as etcd's, so each server accepts the other's tokens.
+//! The header and claims are etcd's, so each server accepts the other's tokens. The additional claim `password_id`, which etcd
+//! ignores, lets a change of the password revoke the token.
 
-use super::credentials::CallerIdentity;
+use super::credentials::{CallerIdentity, PasswordId};
 use super::jwt_keys::{JwtError, KeyFiles, Keys};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -69,11 +70,17 @@ impl JwtTokens {
         &self,
         user: &str,
         revision: u64,
+        password: PasswordId,
         now: SystemTime,
     ) -> Result<Secret<String>, String> {
         let expires_at = now + self.lifetime;
         let expires_at = expires_at.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let claims = json!({"exp": expires_at.as_secs(), "revision": revision, "username": user});
+        let claims = json!({
+            "exp": expires_at.as_secs(),
+            "password_id": format!("{:016x}", password.0),
+            "revision": revision,
+            "username": user,
+        });
         let message = format!("{}.{}", self.header, BASE64.encode(claims.to_string()));
         let signature = self.keys.signatures().sign(message.as_bytes());
         let signature = signature.map_err(|error| format!("auth: {error}"))?;
@@ -104,10 +111,13 @@ impl JwtTokens {
         {
             return None;
         }
+        let password = claims.get("password_id").and_then(Value::as_str);
+        let password = password.and_then(|digits| u64::from_str_radix(digits, 16).ok());
         Some(CallerIdentity {
             user: claims.get("username")?.as_str()?.as_bytes().to_vec(),
             revision: integer(claims.get("revision")?)?,
             expires_at,
+            password: password.map(PasswordId),
         })
     }
 }
@@ -154,9 +164,10 @@ mod tests {
     fn a_token_identifies_its_user_until_it_expires() {
         let now = SystemTime::now();
         let tokens = with_secret("HS256", "10m");
-        let token = tokens.sign("ann", 7, now).unwrap().0;
+        let token = tokens.sign("ann", 7, PasswordId(u64::MAX), now).unwrap().0;
         let known = tokens.identify(&token, now).unwrap();
         assert_eq!((known.user.as_slice(), known.revision), (&b"ann"[..], 7));
+        assert_eq!(known.password, Some(PasswordId(u64::MAX)));
         let after = |seconds| tokens.identify(&token, now + Duration::from_secs(seconds));
         assert!(after(598).is_some() && after(601).is_none());
     }
@@ -165,7 +176,7 @@ mod tests {
     fn forged_tokens_are_rejected() {
         let now = SystemTime::now();
         let tokens = with_secret("HS256", "10m");
-        let token = tokens.sign("ann", 7, now).unwrap().0;
+        let token = tokens.sign("ann", 7, PasswordId(u64::MAX), now).unwrap().0;
         let parts: Vec<&str> = token.split('.').collect();
         let claims = BASE64.encode(json!({"username": "root", "revision": 7}).to_string());
         let unsigned = BASE64.encode(json!({"alg": "none"}).to_string());

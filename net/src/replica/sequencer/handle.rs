@@ -9,7 +9,6 @@ use super::published::Published;
 use super::read_rounds::ReadRounds;
 use super::scheduler::Origin;
 use super::slots::{Slots, Ticket, Waiter};
-use super::stall::StallWaiters;
 use super::store_reader::{CurrentStore, StoreReader, StoreReplacements};
 use super::{
     AUTH_READ, Failure, LeaseQuery, Outcome, ReadKind, Reply, SlotReply, Submission, read_id,
@@ -18,7 +17,7 @@ use super::{
 use crate::metrics::{Count, Gauge, adjust_gauge, count};
 use crate::replica::auth::{self, Access, Authentication, Proposer};
 use crate::runtime::planted::{Bug, is_planted};
-use crate::runtime::reactor::{self, Full, MailboxSender, Priority, Signal};
+use crate::runtime::reactor::{self, Full, MailboxSender, Priority, Signal, Waiters};
 use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_engine::btree::Reader;
 use reeve_engine::command::{
@@ -90,7 +89,8 @@ pub(crate) struct SequencerHandle {
     reads: RefCell<ReadRounds>,
     /// ReadIndex requests that only confirm that the auth state is current.
     auth_reads: RefCell<ReadRounds>,
-    stall_waiters: StallWaiters,
+    /// The tasks that wait for the shutdown, or for this member to be left behind.
+    stall_waiters: Waiters,
     is_shutting_down: Cell<bool>,
     encoder: RefCell<Encoder>,
     apply_duration_ms: Cell<u32>,
@@ -126,7 +126,7 @@ impl SequencerHandle {
             slots: RefCell::new(Slots::new(SLOTS, MAX_PENDING_BYTES)),
             reads: RefCell::default(),
             auth_reads: RefCell::default(),
-            stall_waiters: StallWaiters::default(),
+            stall_waiters: Waiters::default(),
             is_shutting_down: Cell::new(false),
             encoder: RefCell::new(Encoder::new()),
             apply_duration_ms: Cell::new(0),

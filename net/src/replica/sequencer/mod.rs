@@ -137,6 +137,8 @@ pub(crate) enum ToReactor {
     StoreReplaced,
     /// This member has been left behind by the cluster, or no longer is.
     StallChanged,
+    /// Users or roles have changed, or authentication was enabled or disabled.
+    AuthChanged,
 }
 
 /// The number of low bits of a ReadIndex ID that hold the request number. The next 8 bits hold the reactor. The top bit is reserved

@@ -1,9 +1,6 @@
-//! Publishes and logs that this member is stalled, and wakes the streams that should then move to another member.
+//! Publishes and logs that this member is stalled.
 
-use crate::runtime::reactor::Signal;
 use reeve_node::Stall;
-use std::cell::RefCell;
-use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -46,33 +43,5 @@ impl PublishedStall {
             }
         }
         self.is_left_behind.swap(is_left_behind, Ordering::Relaxed) != is_left_behind
-    }
-}
-
-/// The tasks of one reactor that wait for [`PublishedStall::is_left_behind`] to change, or for the shutdown.
-#[derive(Default)]
-pub(super) struct StallWaiters(RefCell<Vec<Weak<Signal>>>);
-
-impl StallWaiters {
-    pub(super) async fn wait(&self) {
-        let signal = Rc::<Signal>::default();
-        self.add(&signal);
-        signal.wait().await;
-    }
-
-    fn add(&self, signal: &Rc<Signal>) {
-        let mut waiters = self.0.borrow_mut();
-        if waiters.len() == waiters.capacity() {
-            waiters.retain(|waiter| waiter.strong_count() > 0);
-            // At least as many additions follow before the next pass as this pass has kept.
-            let kept = waiters.len();
-            waiters.reserve(kept);
-        }
-        waiters.push(Rc::downgrade(signal));
-    }
-
-    pub(super) fn wake_all(&self) {
-        let waiters = self.0.take();
-        (waiters.iter().filter_map(Weak::upgrade)).for_each(|signal| signal.raise());
     }
 }

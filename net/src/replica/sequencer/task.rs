@@ -432,7 +432,13 @@ impl Sequencer {
     /// Sends this turn's results to the reactors.
     fn dispatch(&mut self) {
         // The status comes first, so that a client that gets a response also sees the new status.
+        // It also precedes the events, so that a watch stream sees every auth change before the events that follow it.
+        let auth_before = self.published.auth();
         self.published.update(&NodeStatus::of(&self.node));
+        if self.published.auth() != auth_before {
+            // If a reactor's queue is full, its streams notice the change before they send anything.
+            self.reactors.notify_all(|| ToReactor::AuthChanged);
+        }
         self.monitors.quota.check(&self.published);
         self.node.save_space(self.monitors.quota.is_nearly_used());
         self.node.set_free_quota(self.published.free_quota_bytes());

@@ -26,7 +26,7 @@ pub use interruptible::run_interruptible;
 pub use mailbox::{Capacity, Full, MailboxReceiver, MailboxSender, Priority, mailbox};
 pub(crate) use names::{NameResolver, Requester};
 pub use panics::end_with_reactors;
-pub(crate) use signal::Signal;
+pub(crate) use signal::{Signal, Waiters};
 pub use signals::{block_stop_signals, block_unused_signals, end_by_signal, stop_signal};
 #[doc(hidden)]
 pub use stop::Stop;

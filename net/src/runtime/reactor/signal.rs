@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
 
 /// A flag that any task may raise and one task awaits. Repeated raises before a wait are coalesced.
@@ -40,5 +41,33 @@ impl Signal {
             }
         })
         .await;
+    }
+}
+
+/// The tasks of one reactor that wait for the same condition to change.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters(RefCell<Vec<Weak<Signal>>>);
+
+impl Waiters {
+    pub(crate) async fn wait(&self) {
+        let signal = Rc::<Signal>::default();
+        self.add(&signal);
+        signal.wait().await;
+    }
+
+    fn add(&self, signal: &Rc<Signal>) {
+        let mut waiters = self.0.borrow_mut();
+        if waiters.len() == waiters.capacity() {
+            waiters.retain(|waiter| waiter.strong_count() > 0);
+            // At least as many additions follow before the next pass as this pass has kept.
+            let kept = waiters.len();
+            waiters.reserve(kept);
+        }
+        waiters.push(Rc::downgrade(signal));
+    }
+
+    pub(crate) fn wake_all(&self) {
+        let waiters = self.0.take();
+        (waiters.iter().filter_map(Weak::upgrade)).for_each(|signal| signal.raise());
     }
 }

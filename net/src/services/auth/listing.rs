@@ -149,6 +149,9 @@ async fn read<T>(
             if !is_owner {
                 return Ok(Err(refusal));
             }
+            if let Some(revoked) = handle.access.refusal(view, context, &[])? {
+                return Ok(Err(revoked));
+            }
         }
         Ok(Ok((State::load(view)?.revision, read(view)?)))
     };

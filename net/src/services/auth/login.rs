@@ -2,7 +2,7 @@
 
 use super::{errors, load_store_and_auth_state, no_password_user, wait_for_format};
 use crate::protocols::grpc::{Code, RequestContext, Status};
-use crate::replica::auth::{Proposer, SigningError};
+use crate::replica::auth::{PasswordId, Proposer, SigningError};
 use crate::replica::sequencer::{Failure, SequencerHandle};
 use crate::runtime::reactor::Priority;
 use crate::services::failover::unless_left_behind;
@@ -50,11 +50,12 @@ async fn log_in(
     let pb::AuthenticateRequest { name, password } = request;
     let password = Secret(password);
     for _ in 0..ATTEMPTS {
-        let auth_revision = check_password(handle, context, &name, &password).await?;
+        let (auth_revision, password_id) =
+            check_password(handle, context, &name, &password).await?;
         let issued = match handle.access.authentication.generate_token_prefix() {
             Err(why) => return Err(Status::new(Code::Unknown, why)),
             Ok(Some(token_prefix)) => issue(handle, &name, auth_revision, &token_prefix).await?,
-            Ok(None) => sign(handle, &name, auth_revision).await?,
+            Ok(None) => sign(handle, &name, auth_revision, password_id).await?,
         };
         if let Some((store_revision, token)) = issued {
             return Ok(pb::AuthenticateResponse {
@@ -66,13 +67,13 @@ async fn log_in(
     Err(errors::auth_old_revision())
 }
 
-/// Checks the password, and returns the auth revision at which it was valid.
+/// Checks the password, and returns the auth revision at which it was valid, and its ID.
 async fn check_password(
     handle: &SequencerHandle,
     context: &RequestContext,
     name: &str,
     password: &Secret<String>,
-) -> Result<u64, Status> {
+) -> Result<(u64, PasswordId), Status> {
     let read = handle.read(|reader| {
         let view = reader.view();
         let state = AuthState::load(&view)?;
@@ -91,13 +92,14 @@ async fn check_password(
         log_failure(context, name);
         return Err(no_password_user());
     }
+    let password_id = user.as_ref().map(PasswordId::of);
     let (hash, password) = (user.map(|user| user.password), Secret(password.0.clone()));
     let verification =
         (handle.access.authentication).verify_password(name.as_bytes(), hash, password);
-    match verification.await {
-        Err(_) => Err(errors::overloaded()),
-        Ok(true) => Ok(state.revision),
-        Ok(false) => {
+    match (verification.await, password_id) {
+        (Err(_), _) => Err(errors::overloaded()),
+        (Ok(true), Some(password_id)) => Ok((state.revision, password_id)),
+        (Ok(_), _) => {
             log_failure(context, name);
             Err(errors::auth_failed())
         }
@@ -140,8 +142,10 @@ async fn sign(
     handle: &SequencerHandle,
     name: &str,
     auth_revision: u64,
+    password_id: PasswordId,
 ) -> Result<Option<(i64, Secret<String>)>, Status> {
-    let token = handle.access.authentication.sign(name, auth_revision).await;
+    let authentication = &handle.access.authentication;
+    let token = authentication.sign(name, auth_revision, password_id).await;
     let token = token.map_err(|error| match error {
         SigningError::Busy(_) => errors::overloaded(),
         SigningError::Failed(why) => Status::new(Code::Unknown, why),

@@ -9,6 +9,7 @@ use crate::protocols::grpc::{RequestContext, RequestStream, ResponseSink, Status
 use crate::replica::sequencer::SequencerHandle;
 use crate::services::pinned_read::PinnedRead;
 use crate::services::require_leader::check_leader;
+use crate::services::stream_guard::StreamGuard;
 use crate::services::{convert, encode};
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::auth::Need;
@@ -43,19 +44,22 @@ pub(super) async fn range_stream(
     if !request.serializable {
         handle.linearizable().await.map_err(Status::from)?;
     }
+    let guard = StreamGuard::new(&handle, &context).await?;
     let read = PinnedRead::new(&handle);
     let needs = [Need::Read(converted.interval())];
     let revision = authorize(&handle, &context, &read, &needs).await?;
     let range = FoundRange::new(converted, None).at_revision(revision);
-    send(&handle, &read, range, &sink).await
+    send(&guard, &needs, &read, range, &sink).await
 }
 
 async fn send(
-    handle: &SequencerHandle,
+    guard: &StreamGuard,
+    needs: &[Need<'_>],
     read: &PinnedRead,
     mut range: FoundRange<'_>,
     sink: &ResponseSink,
 ) -> Result<(), Status> {
+    let handle = &guard.handle;
     let mut chunks = Chunks::new(handle.settings.request_bytes / 2);
     loop {
         let (mut missing, summary) = chunks.next(read, &mut range).await?;
@@ -74,6 +78,8 @@ async fn send(
         if summary.is_some() {
             return Ok(sink.push_piece(tail.into())?);
         }
+        // An error can reach the client only between two messages.
+        guard.require(needs).await?;
     }
 }
 

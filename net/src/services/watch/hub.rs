@@ -23,7 +23,7 @@ pub(super) use live::Scratch;
 pub(in crate::services) use read_progress::report_read;
 
 use super::deliveries::Deliveries;
-use super::index::{WatchedKeys, WatcherIndex, WatcherNumber};
+use super::index::{Group, WatchedKeys, WatcherIndex, WatcherNumber};
 use super::lagging::LaggingWatchers;
 use super::numbered::IdMap;
 use super::outbox::Sink;
@@ -368,6 +368,19 @@ impl Hub {
         let store = self.handle.store();
         let view = store.view();
         State::load(&view).map(|state| state.revision)
+    }
+
+    /// The groups of a bounded number of a stream's watchers, from the watch ID `first`, and the ID of the next watcher.
+    pub(super) fn groups_of(&self, stream: u64, first: i64) -> (Vec<Rc<Group>>, Option<i64>) {
+        let state = self.state.borrow();
+        let Some(open) = state.streams.get(&stream) else {
+            return (Vec::new(), None);
+        };
+        let mut numbers = open.watchers.range(first..);
+        let slice = numbers.by_ref().take(WATCHERS_PER_SLICE);
+        let watchers = slice.filter_map(|(_, number)| state.watchers.get(number));
+        let groups = watchers.map(|watcher| Rc::clone(&watcher.group)).collect();
+        (groups, numbers.next().map(|(id, _)| *id))
     }
 
     /// Creates an empty buffer for events.

@@ -7,6 +7,7 @@ mod intervals;
 use crate::replica::sequencer::KeyPattern;
 use bytes::Bytes;
 use intervals::Intervals;
+use reeve_engine::command::Interval;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
@@ -58,6 +59,15 @@ impl WatchedKeys {
             WatchedKeys::Key(_) => Some(&[]),
             WatchedKeys::Range(_, end) => Some(end),
             WatchedKeys::From(_) => None,
+        }
+    }
+
+    /// The keys that a watcher needs permission to read.
+    pub(super) fn interval(&self) -> Interval<'_> {
+        match self {
+            WatchedKeys::Key(key) => Interval::Key(key),
+            WatchedKeys::Range(start, end) => Interval::Range(start, end),
+            WatchedKeys::From(start) => Interval::From(start),
         }
     }
 

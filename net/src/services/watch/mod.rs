@@ -13,6 +13,7 @@ mod outbox;
 mod previous;
 mod response;
 mod retained;
+mod revocation;
 mod send_timer;
 mod streamed;
 mod wait_budget;
@@ -42,6 +43,7 @@ use prost::Message;
 use reeve_api::etcdserverpb::{
     self as pb, watch_create_request::FilterType, watch_methods, watch_request::RequestUnion,
 };
+use reeve_engine::command::{Interval, Refusal};
 use reeve_engine::pages::PageAccessError;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -58,8 +60,8 @@ pub(crate) fn register(router: &mut Router, hub: &Rc<Hub>) {
         let hub = Rc::clone(&hub);
         async move {
             let (guard_hub, guard_context) = (Rc::clone(&hub), context.clone());
-            let guard = WatchGuard::new(hub.handle(), &context);
-            let stream = guard.protect(serve(hub, context, &guard, requests, sink));
+            let guard = WatchGuard::new(hub.handle(), &context).await?;
+            let stream = serve(hub, context, &guard, requests, sink);
             with_leader(guard_hub.handle(), &guard_context, stream).await
         }
     });
@@ -119,7 +121,8 @@ async fn serve(
     stream.hub.set_client(stream.number, &context.connection);
     // The outbox keeps sending meanwhile, because progress must not overtake the events that are queued there.
     let ended = async {
-        let status = end_of_events(stream.hub.handle()).await;
+        let revoked = revocation::until_revoked(&stream.hub, stream.number, guard);
+        let status = future::or(end_of_events(stream.hub.handle()), revoked).await;
         stream.hub.send_final_progress(stream.number).await;
         Err(status)
     };
@@ -186,17 +189,19 @@ async fn handle_message(
     message: Bytes,
 ) -> Result<(), Status> {
     match decode_streamed::<pb::WatchRequest>("watch", message)?.request_union {
-        Some(RequestUnion::CreateRequest(request)) => {
-            // etcd's client gives a watch up if its token is invalid. After this error, it logs in again.
-            let handle = stream.hub.handle();
-            if handle.published.auth().enabled && handle.access.has_missed_token(context) {
-                stream.hub.send_final_progress(stream.number).await;
-                return Err(super::errors::auth_state_outdated());
+        Some(RequestUnion::CreateRequest(request)) => loop {
+            let refusal = match guard.authorize(context, requested_keys(&request)).await {
+                Ok(refusal) => refusal,
+                Err(status) => {
+                    stream.hub.send_final_progress(stream.number).await;
+                    return Err(status);
+                }
+            };
+            match create(stream, sink, refusal, context, &request) {
+                Ok(()) => break,
+                Err(error) => stream.hub.handle().resolve(Lane::Read, error).await?,
             }
-            while let Err(error) = create(stream, sink, guard, context, &request) {
-                handle.resolve(Lane::Read, error).await?;
-            }
-        }
+        },
         Some(RequestUnion::CancelRequest(request)) => {
             stream.hub.cancel(stream.number, request.watch_id)
         }
@@ -206,27 +211,19 @@ async fn handle_message(
     Ok(())
 }
 
-/// The cancel reason, if the caller may not watch these keys.
-fn refusal(
-    guard: &WatchGuard,
-    request: &pb::WatchCreateRequest,
-) -> Result<Option<String>, PageAccessError> {
+fn requested_keys(request: &pb::WatchCreateRequest) -> Interval<'_> {
     // The empty key stands for the smallest possible key.
     let key = match request.key.as_ref() {
         [] => &[0],
         key => key,
     };
-    let refused = guard.authorize(key, &request.range_end)?;
-    Ok(refused.map(|refusal| {
-        let Status { code, message } = refusal.into();
-        format!("rpc error: code = {code:?} desc = {message}")
-    }))
+    Interval::new(key, &request.range_end)
 }
 
 fn create(
     stream: &OpenStream,
     sink: &Sink,
-    guard: &WatchGuard,
+    refusal: Option<Refusal>,
     context: &RequestContext,
     request: &pb::WatchCreateRequest,
 ) -> Result<(), PageAccessError> {
@@ -247,8 +244,9 @@ fn create(
     if request.start_revision < 0 {
         return refuse(&super::errors::compacted().message);
     }
-    if let Some(refusal) = refusal(guard, request)? {
-        return refuse(&refusal);
+    if let Some(refusal) = refusal {
+        let Status { code, message } = refusal.into();
+        return refuse(&format!("rpc error: code = {code:?} desc = {message}"));
     }
     // Copy the keys, so that the watcher does not keep the whole request in memory.
     let (key, range_end) = (

@@ -75,8 +75,22 @@ impl Sink {
         }
     }
 
-    /// Whether the receiver has so many unread bytes that no further events should be queued.
+    /// Whether no further events may be queued. Ask after the hub has reached their revision, so that the guard sees every auth
+    /// change that precedes them.
+    #[inline]
     pub(super) fn is_full(&self) -> bool {
+        self.is_congested()
+            || matches!(self, Sink::Client(outbox) if !outbox.guard.allows_delivery())
+    }
+
+    /// Whether the rights of the stream's user have changed, so that its watchers get no events.
+    pub(super) fn is_withheld(&self) -> bool {
+        matches!(self, Sink::Client(outbox) if outbox.guard.is_in_doubt())
+    }
+
+    /// Whether the receiver has too many unread bytes.
+    #[inline]
+    pub(super) fn is_congested(&self) -> bool {
         match self {
             Sink::Client(outbox) => {
                 outbox.is_busy.get() || exceeds_unsent_limit(outbox.sink.unsent())
@@ -117,7 +131,6 @@ enum Deferred {
 /// The sending side of a Watch call.
 pub(super) struct Outbox {
     sink: ResponseSink,
-    /// Blocks all further messages and ends the stream if a watcher loses its permission.
     guard: Rc<WatchGuard>,
     deferred: RefCell<VecDeque<Deferred>>,
     /// A deferred item is queued or being sent, so further messages must be queued behind it.
@@ -157,9 +170,6 @@ impl Outbox {
     }
 
     fn send(&self, first: Vec<u8>, rest: &[Bytes]) -> Result<(), Status> {
-        if !self.guard.allows_delivery() {
-            return Ok(());
-        }
         let length = first.len() + rest.iter().map(Bytes::len).sum::<usize>();
         self.sink.begin(length, first.into())?;
         for piece in rest {
@@ -174,7 +184,6 @@ impl Outbox {
             let next = self.deferred.borrow_mut().pop_front();
             adjust_gauge(Gauge::PendingEvents, -i64::from(next.is_some()));
             match next {
-                Some(Deferred::Streamed(_)) if !self.guard.allows_delivery() => {}
                 Some(Deferred::Streamed(events)) => events.send(&self.sink).await?,
                 Some(Deferred::Message(first, rest)) => self.send(first, &rest)?,
                 Some(Deferred::Failure(status)) => return Err(status),

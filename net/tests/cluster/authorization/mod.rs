@@ -3,6 +3,7 @@
 mod access_log;
 mod keep_alive;
 mod peer_port;
+mod revocation;
 mod root_password;
 mod stale;
 mod tokens;

@@ -13,12 +13,14 @@ use crate::replica::sequencer::{SequencerHandle, StoreReader};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, yield_if_needed};
 use crate::services::downgrade;
+use crate::services::stream_guard::StreamGuard;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::{Bytes, BytesMut};
 use futures_lite::FutureExt as _;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
 use reeve_bbolt::{FileWriter, Layout};
+use reeve_engine::auth::Need;
 use reeve_engine::btree::Pinned;
 use reeve_engine::mvcc::Budget;
 use reeve_import::Version;
@@ -55,6 +57,17 @@ async fn snapshot(
 ) -> Result<(), Status> {
     check_leader(&handle, &context)?;
     let _: pb::SnapshotRequest = decode(requests.single().await?)?;
+    let guard = StreamGuard::authorized(&handle, &context, &[Need::Root]).await?;
+    guard
+        .protect(&[Need::Root], send_file(handle, &guard, sink))
+        .await
+}
+
+async fn send_file(
+    handle: Rc<SequencerHandle>,
+    guard: &StreamGuard,
+    sink: ResponseSink,
+) -> Result<(), Status> {
     let _permit = Permit::take(
         &handle.published,
         |published| &published.snapshots,
@@ -68,6 +81,8 @@ async fn snapshot(
     let version = target.and_then(|target| Version::parse(&target));
     let version = version.unwrap_or(Version::NEWEST);
     let mut source = Source::new(handle.store());
+    // The file has the writes that were applied while the call waited.
+    guard.require(&[Need::Root]).await?;
     let layout = source.measure(&sink, version).await?;
     let mut sender = Sender::new(sink, layout.bytes(), version);
     let (mut writer, mut contents) = (FileWriter::writing(layout), Contents::new(true, version));

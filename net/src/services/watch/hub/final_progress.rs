@@ -16,7 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const NO_STREAM: u64 = u64::MAX;
 
 impl Hub {
-    /// Reports the hub's revision to each watcher of `stream` that has had every event up to it.
+    /// Reports the hub's revision to each watcher of `stream` that has had every event up to it. A watcher whose events
+    /// were withheld gets the revision before them.
     pub(in super::super) async fn send_final_progress(&self, stream: u64) {
         // A member that has failed may have diverged.
         if self.handle.published.failure().is_some() {
@@ -36,11 +37,13 @@ impl Hub {
     }
 
     async fn until_capacity(&self, stream: u64) {
-        let is_full = || {
+        let is_congested = || {
             let streams = &self.state.borrow().streams;
-            streams.get(&stream).is_some_and(|open| open.sink.is_full())
+            streams
+                .get(&stream)
+                .is_some_and(|open| open.sink.is_congested())
         };
-        while is_full() {
+        while is_congested() {
             reactor::sleep(POLL_INTERVAL).await;
         }
     }
@@ -49,7 +52,7 @@ impl Hub {
     fn notify_slice(&self, stream: u64, first: i64) -> Option<i64> {
         let state = self.state.borrow();
         let open = state.streams.get(&stream)?;
-        let is_full = open.sink.is_full();
+        let is_congested = open.sink.is_congested();
         // etcd also ends its streams at a shutdown, and some clients expect an event in every response.
         let only_if_requested = self.handle.is_shutting_down();
         let mut watchers = open.watchers.range(first..);
@@ -57,12 +60,15 @@ impl Hub {
             // During a delivery, some watchers are ahead of the hub.
             if let Some(watcher) = state.watchers.get(number)
                 && (watcher.options.progress_notify || !only_if_requested)
-                && watcher.can_report_progress(state.revision)
                 && watcher.next_revision <= state.revision + 1
             {
-                self.send_progress(open, *id, state.revision);
+                if watcher.can_report_progress(state.revision) {
+                    self.send_progress(open, *id, state.revision);
+                } else if open.sink.is_withheld() && watcher.start < watcher.next_revision {
+                    self.send_progress(open, *id, watcher.next_revision - 1);
+                }
             }
         }
-        watchers.next().map(|(id, _)| *id).filter(|_| !is_full)
+        watchers.next().map(|(id, _)| *id).filter(|_| !is_congested)
     }
 }

@@ -3,7 +3,6 @@
 use super::history::History;
 use super::permissions::{READ, User, needs_of_range};
 use crate::report::{self, fail};
-use crate::scheduler::now;
 use reeve_api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use reeve_api::mvccpb::Event;
 use reeve_sim_checks::{Ledger, WatchCursor};
@@ -11,8 +10,6 @@ use reeve_sim_checks::{Ledger, WatchCursor};
 pub(crate) struct Watcher {
     cursor: WatchCursor,
     user: User,
-    /// When the watcher was last requested.
-    requested_at: u64,
     /// The server has confirmed the watcher on the current stream.
     pub(crate) is_created: bool,
     /// The events of a response whose last fragment has not arrived.
@@ -24,7 +21,6 @@ impl Watcher {
         Watcher {
             cursor: WatchCursor { request },
             user,
-            requested_at: 0,
             is_created: false,
             fragments: Vec::new(),
         }
@@ -32,7 +28,6 @@ impl Watcher {
 
     /// The request that creates or resumes the watcher on a new stream.
     pub(crate) fn resume(&mut self) -> WatchCreateRequest {
-        self.requested_at = now();
         self.is_created = false;
         self.fragments.clear();
         self.cursor.request.clone()
@@ -94,11 +89,9 @@ impl Watcher {
             header_revision,
             compacted,
         ));
-        // A stale member may accept a watcher, but must not send it events from after the permission was revoked.
+        // No watcher gets an event from after its permission was revoked, however old the watcher or stale its member is.
         let request = &self.cursor.request;
-        let since = self
-            .requested_at
-            .min(ledger.before(request.start_revision - 1));
+        let since = ledger.before(request.start_revision - 1);
         let needs = needs_of_range(&request.key, &request.range_end, READ);
         history.check_permissions(self.user, &needs, since, "a watch");
     }

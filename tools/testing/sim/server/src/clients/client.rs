@@ -180,7 +180,9 @@ impl Client {
     pub(super) fn recover(&self, failure: &Failure) {
         if failure.message.contains("invalid auth token") {
             self.token.take();
-        } else if failure.message.contains("the latest auth changes") {
+        } else if failure.message.contains("the latest auth changes")
+            || failure.message.contains("has lost its authorization")
+        {
             // etcd's client logs in before it reopens a stream.
             self.token.take();
             self.disconnect();

@@ -181,9 +181,12 @@ pub(crate) async fn run(client: Client) {
             Ok(true) => return,
             Ok(false) => {}
             Err(failure) => {
-                // A member ends a stream with this error even without faults, if permissions change while it creates a watcher.
-                let mut expected = vec!["has not applied the latest auth changes"];
-                // In the middle of a message that is sent in pieces, that error or a compaction resets the stream instead. etcd's
+                // A member ends a stream with these errors even without faults, if permissions change.
+                let mut expected = vec![
+                    "has not applied the latest auth changes",
+                    "has lost its authorization",
+                ];
+                // In the middle of a message that is sent in pieces, such an error or a compaction resets the stream instead. etcd's
                 // client resumes the watch.
                 let world = &watching.client.world;
                 if world.needs_login.get() || world.history.borrow().compaction_requested > 0 {
