@@ -37,7 +37,7 @@ fn a_restored_cluster_is_upgraded_and_rolled_back() {
 
 fn upgrade_and_roll_back(operator: &Operator, old: PathBuf) {
     let new = programs::under_test();
-    // These releases cannot read lease checkpoints.
+    // Releases before 0.7.0 cannot read lease checkpoints.
     let plan = Plan::new(3).program(old.clone()).without_proxies();
     let mut cluster =
         plan.start_with(|_, launch| launch.argument("--feature-gates=LeaseCheckpoint=false"));
