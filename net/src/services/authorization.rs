@@ -291,13 +291,16 @@ impl SequencerHandle {
     }
 
     /// Whether the call's token was issued by a Raft entry that this member has not applied yet.
-    fn is_token_ahead(&self, context: &RequestContext) -> bool {
+    pub(super) fn is_token_ahead(&self, context: &RequestContext) -> bool {
         let awaited = self.access.awaited_entry(context);
         awaited.is_some_and(|index| index > self.published.applied())
     }
 
     /// Waits until the Raft entry that issued the call's token is applied. As in etcd, only the client's deadline limits the wait.
-    async fn wait_for_token_entry(&self, context: &RequestContext) -> Result<(), Failure> {
+    pub(super) async fn wait_for_token_entry(
+        &self,
+        context: &RequestContext,
+    ) -> Result<(), Failure> {
         loop {
             match self.catch_up(|| self.is_token_ahead(context)).await {
                 Err(Failure::TimedOut) => {}

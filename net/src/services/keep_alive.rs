@@ -94,6 +94,8 @@ pub(super) async fn keep_alive(
 
     while let Some(renewed) = poll_fn(|cx| stream.poll_renewed(shutdown.as_mut(), cx)).await {
         let header = renewed.header;
+        let client = &stream.context.connection.load;
+        client.record_renewals(&renewed.leases);
         for (id, ttl) in renewed.leases {
             let response = pb::LeaseKeepAliveResponse { header, id, ttl };
             // Pushing without waiting is bounded, because no new batch is read while the sink is full.

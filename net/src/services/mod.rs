@@ -38,11 +38,12 @@ mod write_message;
 mod write_response;
 
 pub(crate) use auth::require_authentication;
+pub(crate) use clients::{Clients, RelayTarget};
 pub(crate) use cluster::{Cluster, ClusterOptions};
 pub(crate) use delivery::spawn_delivery;
 pub(crate) use lease::LeaseIds;
 pub(crate) use peer::PeerService;
-pub(crate) use slow::{log_requests, log_slow_entry};
+pub(crate) use slow::log_slow_entry;
 pub(crate) use survey::Surveyor;
 pub(crate) use watch::{Hub, run as run_watches};
 
@@ -60,6 +61,7 @@ pub(crate) fn serve(
     handle: &Rc<SequencerHandle>,
     hub: &Rc<Hub>,
     cluster: &Rc<Cluster>,
+    clients: &Rc<Clients>,
     lease_ids: LeaseIds,
 ) -> (Router, Endpoints) {
     let mut router = Router::new();
@@ -78,14 +80,14 @@ pub(crate) fn serve(
     });
     lock::register(&mut router, &queues);
     election::register(&mut router, &queues);
-    clients::register(&mut router, handle);
+    clients::register(&mut router, clients);
     journal::register(&mut router, handle);
     cluster::register(&mut router, cluster);
     maintenance::register(&mut router, handle);
     auth::register(&mut router, handle);
     health::register(&mut router, handle);
     require_authorization(&mut router, handle);
-    clients::count_requests(&mut router, handle);
+    clients::admit_requests(&mut router, clients);
     (router, health::endpoints(handle, cluster.options().clone()))
 }
 

@@ -1,12 +1,15 @@
 //! The member state behind the HTTP endpoints of the peer port.
 
+use super::clients::RelayTarget;
 use super::cluster::{Cluster, refusal};
 use super::survey::Surveyor;
 use super::{downgrade, health, maintenance};
 use crate::protocols::endpoints::Versions;
 use crate::protocols::grpc::Status;
+use crate::protocols::survey::RelayedCall;
 use crate::replica::peer::http::{PeerHash, PeerOutcome, PeerRefusal, PeerSource};
 use crate::replica::sequencer::SequencerHandle;
+use bytes::Bytes;
 use reeve_engine::mvcc::State;
 use reeve_import::origin::Origin;
 use reeve_node::MemberRecord;
@@ -16,14 +19,20 @@ use std::rc::Rc;
 pub(crate) struct PeerService {
     cluster: Rc<Cluster>,
     surveyor: Rc<Surveyor>,
+    relay: Rc<RelayTarget>,
 }
 
 impl PeerService {
     /// Uses the Cluster service of the same reactor.
-    pub(crate) fn new(cluster: &Rc<Cluster>, surveyor: Rc<Surveyor>) -> Rc<Self> {
+    pub(crate) fn new(
+        cluster: &Rc<Cluster>,
+        surveyor: Rc<Surveyor>,
+        relay: RelayTarget,
+    ) -> Rc<Self> {
         Rc::new(PeerService {
             cluster: Rc::clone(cluster),
             surveyor,
+            relay: Rc::new(relay),
         })
     }
 }
@@ -40,6 +49,19 @@ impl PeerSource for PeerService {
     fn report(&self) -> PeerOutcome<String> {
         let surveyor = Rc::clone(&self.surveyor);
         Box::pin(async move { surveyor.report().await.map_err(|status| refusal(&status)) })
+    }
+
+    fn call_clients(&self, member: u64, call: RelayedCall) -> PeerOutcome<Bytes> {
+        let relay = Rc::clone(&self.relay);
+        Box::pin(async move {
+            relay
+                .serve(member, call)
+                .await
+                .map_err(|status| PeerRefusal {
+                    status: 412,
+                    text: status.message.into_owned(),
+                })
+        })
     }
 
     fn members(&self) -> PeerOutcome<Vec<MemberRecord>> {

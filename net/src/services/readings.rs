@@ -25,6 +25,7 @@ pub(super) async fn collect(handle: &SequencerHandle, options: &ClusterOptions) 
     member(published, own, &mut to);
     peers(published, own, &mut to);
     client_memory(&mut to);
+    super::clients::expose_limits(&published.clients, &mut to);
     to.single(
         Kind::Gauge,
         "reeve_warm_up_limit_bytes",

@@ -7,7 +7,7 @@ mod cause;
 mod entries;
 mod stages;
 
-pub(crate) use access::log_requests;
+pub(super) use access::{Visibility, log_request};
 pub(crate) use entries::log_slow_entry;
 
 use crate::metrics::{self, Count};

@@ -3,12 +3,13 @@
 //! Members fetch each other's reports from the peer port, because peer URLs are always reachable from a member and no user
 //! credentials have to be forwarded.
 
+use super::clients::Relay;
 use super::cluster::Cluster;
 use super::{maintenance, readings};
 use crate::config::{Config, Url, is_unset};
 use crate::metrics;
 use crate::protocols::grpc::Status;
-use crate::protocols::survey::{Survey, SurveyFuture};
+use crate::protocols::survey::{RelayFuture, RelayedCall, Survey, SurveyFuture};
 use crate::replica::peer::http::{CLUSTER_ID, PeerClient, REPORT};
 use crate::runtime::reactor;
 use crate::runtime::thread_reply::ThreadReply;
@@ -45,6 +46,7 @@ const MAX_CERTIFICATES: usize = 16;
 pub(crate) struct Surveyor {
     cluster: Rc<Cluster>,
     client: PeerClient,
+    relay: Relay,
     certificate_files: Vec<PathBuf>,
     state: RefCell<State>,
 }
@@ -83,6 +85,7 @@ impl Surveyor {
                 timeout: PEER_TIMEOUT,
                 credentials: Arc::clone(credentials),
             },
+            relay: Relay::new(credentials),
             certificate_files,
             state: RefCell::new(State::Idle),
         })
@@ -148,6 +151,10 @@ impl Surveyor {
 }
 
 impl Survey for Surveyor {
+    fn call_peers(self: Rc<Self>, call: RelayedCall) -> RelayFuture {
+        Box::pin(async move { self.relay.call_peers(&self.cluster, call).await })
+    }
+
     fn cluster_state(self: Rc<Self>) -> SurveyFuture {
         Box::pin(async move {
             let is_stale = match &*self.state.borrow() {

@@ -6,6 +6,7 @@ mod audit;
 mod backup;
 mod buffered_watch;
 mod check;
+mod client_admin;
 mod clients;
 mod continuous;
 mod copy;
@@ -83,6 +84,8 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::Export(options) => export::export(context, &options).await,
         Command::Import(options) => import::import(context, &options).await,
         Command::Du(options) => usage::usage(context, &options).await,
+        Command::Client { command } => client_admin::run(context, command).await,
+        Command::LogLevel(options) => client_admin::set_log_level(context, &options).await,
         Command::Top(options) if options.clients => {
             while_open(clients::clients(context, &options)).await
         }

@@ -16,7 +16,6 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use hyper::server::conn::http1;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use reeve_api::clientspb::clients_methods;
 use reeve_api::schema::Message;
 use reeve_browser::Caller;
 use reeve_console::{API, ApiError, GUARD_HEADER, HEADERS, Mode, ROOT, Route};
@@ -165,14 +164,6 @@ impl Server {
                 let lines =
                     responses.map(|response| Ok(Frame::data(line(response, method.response))));
                 Ok(Either::Right(StreamBody::new(Box::pin(lines))))
-            }
-            Route::Rpc(method) if method.path == clients_methods::SAMPLE => {
-                let samples = caller
-                    .sample_members(parse(&body)?, method.response)
-                    .await?;
-                Ok(full_body(
-                    serde_json::json!({ "members": samples }).to_string(),
-                ))
             }
             _ => route.respond(&caller, parse(&body)?).await.map(full_body),
         }

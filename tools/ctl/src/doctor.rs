@@ -3,6 +3,7 @@
 mod bundle;
 mod certificates;
 mod http;
+mod limits;
 mod survey;
 
 pub(crate) use certificates::own as own_certificates;
@@ -78,7 +79,8 @@ async fn inspect(
         Some(_) => &["version", "health", "metrics"],
         None => &["version", "metrics"],
     };
-    let cluster_state = survey::survey(context, client, pages).await?;
+    let mut cluster_state = survey::survey(context, client, pages).await?;
+    limits::read(context, &mut cluster_state).await;
 
     // Without a leader, the request would only time out.
     let identity = if cluster_state.has_leader() {

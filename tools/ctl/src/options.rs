@@ -2,6 +2,7 @@
 
 mod added;
 mod arguments;
+mod client_admin;
 mod examples;
 mod integer;
 mod offline;
@@ -10,6 +11,7 @@ mod recovery;
 mod reorder_test;
 mod usage;
 
+pub(crate) use client_admin::{ClientCommand, ClientOrder, LimitClient, ListClients, LogLevel};
 pub(crate) use offline::Restore;
 pub(crate) use recovery::{
     Adopt, Audit, Backup, BackupCheck, BackupCommand, ExpiredLeases, LiveLeases, Time, Undo,

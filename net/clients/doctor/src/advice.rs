@@ -44,6 +44,7 @@ pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
     found.check_certificates("--cert or --cacert", &cluster.own_certificates, now);
     found.0.extend(super::learners::full_limit(cluster));
     found.0.extend(super::never_joined::findings(cluster));
+    found.0.extend(super::limits::findings(cluster));
     found.check_v2_access(cluster);
     found.check_versions(cluster);
     found.check_clocks(cluster);

@@ -9,6 +9,7 @@ mod finding;
 mod history;
 mod latency;
 mod learners;
+pub mod limits;
 mod links;
 pub mod metrics;
 mod never_joined;

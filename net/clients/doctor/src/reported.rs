@@ -57,7 +57,7 @@ pub fn needed_metrics(text: &str) -> String {
             .chain(&crate::HISTORY_METRICS)
             .chain(&crate::paging::METRICS)
             .chain(&crate::ranks::METRICS)
-            .chain(&[crate::MAX_LEARNERS_METRIC])
+            .chain(&[crate::MAX_LEARNERS_METRIC, crate::limits::COUNT_METRIC])
             .any(|name| line.starts_with(name))
     };
     text.split_inclusive('\n').filter(is_needed).collect()

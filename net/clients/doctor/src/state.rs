@@ -37,6 +37,8 @@ pub struct Member {
     pub http_responses: Vec<(&'static str, Result<String, String>)>,
     /// The offset of its clock from the local clock, in seconds, accurate to half a second.
     pub clock_offset_seconds: Option<f64>,
+    /// Its limits on clients, if the caller may see them.
+    pub client_limits: Vec<reeve_api::clientspb::Limit>,
     /// Its certificates.
     pub certificates: Vec<Certificate>,
     /// The client whose watcher lags most, if any lags and the caller may list clients.
@@ -68,6 +70,7 @@ impl Member {
             lacks_report: false,
             http_responses: Vec::new(),
             clock_offset_seconds: None,
+            client_limits: Vec::new(),
             certificates: Vec::new(),
             most_lagging_client: None,
         }

@@ -15,8 +15,24 @@ pub trait Backend {
         request: Bytes,
     ) -> impl Future<Output = Result<Bytes, ApiError>>;
 
+    /// Calls a method of the Clients service on every member. Fails if the user is not an administrator.
+    fn call_members(
+        &self,
+        method: &'static str,
+        request: Bytes,
+    ) -> impl Future<Output = Result<Vec<MemberReply>, ApiError>>;
+
     /// Collects the state of all members. Fails unless the user is allowed to call the Status RPC.
     fn cluster_state(&self) -> impl Future<Output = Result<ClusterState, ApiError>>;
+}
+
+/// One member's part of [`Backend::call_members`].
+#[derive(Clone, Debug)]
+pub struct MemberReply {
+    /// The member's name.
+    pub name: String,
+    /// Its response, or why there is none.
+    pub outcome: Result<Bytes, String>,
 }
 
 /// The error of a console API request.

@@ -21,6 +21,14 @@ impl Store {
 }
 
 impl Backend for Store {
+    async fn call_members(
+        &self,
+        _: &'static str,
+        _: Bytes,
+    ) -> Result<Vec<crate::MemberReply>, ApiError> {
+        Err(ApiError::NotFound)
+    }
+
     async fn call(&self, _: &'static str, request: Bytes) -> Result<Bytes, ApiError> {
         let request = RangeRequest::decode(request).unwrap();
         let from = self.keys.range(request.key..);

@@ -11,7 +11,7 @@ mod mode;
 mod route;
 
 pub use assets::{Asset, HEADERS, ROOT, asset};
-pub use backend::{ApiError, Backend, MAX_PAGE_BYTES};
+pub use backend::{ApiError, Backend, MAX_PAGE_BYTES, MemberReply};
 pub use mode::Mode;
 pub use reeve_doctor::reported::needed_metrics;
 pub use route::{API, GUARD_HEADER, Route, settings};

@@ -1,6 +1,6 @@
 //! The routes of the console's API.
 
-use crate::backend::{ApiError, Backend};
+use crate::backend::{ApiError, Backend, MemberReply};
 use crate::mode::Mode;
 use crate::{cluster, keyspace};
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::journalpb::journal_methods as journal;
 use reeve_api::schema::{self, Message, Method};
+use serde_json::{Value, json};
 
 /// The prefix of all API paths.
 pub const API: &str = "/console/api/";
@@ -31,6 +32,8 @@ const READS: &[(&str, &str)] = &[
     ("lease/timetolive", lease::LEASE_TIME_TO_LIVE),
     ("maintenance/status", maintenance::STATUS),
     ("clients/sample", clients::SAMPLE),
+    ("clients/list", clients::LIST),
+    ("clients/limits", clients::LIMITS),
     ("auth/status", auth::AUTH_STATUS),
     ("auth/authenticate", auth::AUTHENTICATE),
     ("auth/user/get", auth::USER_GET),
@@ -43,6 +46,10 @@ const WRITES: &[(&str, &str)] = &[
     ("kv/txn", kv::TXN),
     ("lease/grant", lease::LEASE_GRANT),
     ("lease/revoke", lease::LEASE_REVOKE),
+    ("clients/close", clients::CLOSE),
+    ("clients/set-limit", clients::SET_LIMIT),
+    ("clients/lift-limit", clients::LIFT_LIMIT),
+    ("clients/set-log", clients::SET_LOG),
     ("auth/user/add", auth::USER_ADD),
     ("auth/user/delete", auth::USER_DELETE),
     ("auth/user/changepw", auth::USER_CHANGE_PASSWORD),
@@ -59,6 +66,8 @@ const WRITES: &[(&str, &str)] = &[
 pub enum Route {
     /// `v3/…`: a method of the JSON gateway.
     Rpc(&'static Method),
+    /// `v3/clients/…`: a method that is called on every member.
+    Members(&'static Method),
     /// `children/N`: one page of the keys and folders directly below a prefix of N bytes.
     Children(usize),
     /// `usage/N`: one page of total sizes for the folders directly below a prefix of N bytes.
@@ -76,6 +85,9 @@ impl Route {
         let path = path.strip_prefix(API).ok_or(ApiError::NotFound)?;
         let length = |text: &str| text.parse().map_err(|_| ApiError::NotFound);
         match path.split_once('/') {
+            Some(("v3", name)) if name.starts_with("clients/") => {
+                rpc(name, mode).map(Route::Members)
+            }
             Some(("v3", name)) => rpc(name, mode).map(Route::Rpc),
             Some(("children", text)) => length(text).map(Route::Children),
             Some(("usage", text)) => length(text).map(Route::Usage),
@@ -88,7 +100,7 @@ impl Route {
     #[must_use]
     pub fn request(self) -> &'static Message {
         match self {
-            Route::Rpc(method) => method.request,
+            Route::Rpc(method) | Route::Members(method) => method.request,
             Route::Children(_) | Route::Usage(_) => &schema::ETCDSERVERPB_RANGEREQUEST,
             Route::Cluster => &schema::ETCDSERVERPB_STATUSREQUEST,
         }
@@ -112,11 +124,28 @@ impl Route {
                 let json = reeve_json::to_json(&response, method.response);
                 return json.map_err(|_| ApiError::BadResponse);
             }
+            Route::Members(method) => {
+                let replies = backend.call_members(method.path, request).await?;
+                let members = replies.into_iter().map(|reply| member_json(reply, method));
+                json!({ "members": Vec::from_iter(members) })
+            }
             Route::Children(depth) => keyspace::children(backend, range(request)?, depth).await?,
             Route::Usage(depth) => keyspace::usage(backend, range(request)?, depth).await?,
             Route::Cluster => cluster::report(&backend.cluster_state().await?),
         };
         Ok(response.to_string().into_bytes())
+    }
+}
+
+fn member_json(MemberReply { name, outcome }: MemberReply, method: &Method) -> Value {
+    let convert = |response: Bytes| {
+        let json = reeve_json::to_json(&response, method.response).ok();
+        let value = json.and_then(|json| serde_json::from_slice::<Value>(&json).ok());
+        value.ok_or_else(|| ApiError::BadResponse.to_string())
+    };
+    match outcome.and_then(convert) {
+        Ok(response) => json!({ "name": name, "response": response }),
+        Err(error) => json!({ "name": name, "error": error }),
     }
 }
 
@@ -137,7 +166,7 @@ fn rpc(name: &str, mode: Mode) -> Result<&'static Method, ApiError> {
 #[must_use]
 pub fn settings(mode: Mode, user: Option<&str>) -> String {
     let version = env!("CARGO_PKG_VERSION");
-    serde_json::json!({ "mode": mode.name(), "user": user, "version": version }).to_string()
+    json!({ "mode": mode.name(), "user": user, "version": version }).to_string()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! their number is logged later. Without [`init`], lines are written synchronously to stderr as JSON.
 
 mod journal;
+mod level_override;
 mod line;
 mod output;
 mod rotated_file;
@@ -14,12 +15,15 @@ mod timestamp;
 mod value;
 mod writer;
 
+pub use level_override::LevelOverride;
 pub use line::{Format, Level};
 pub use rotated_file::Rotation;
 #[doc(hidden)]
 pub use sink::{Sink, WriteLine};
 pub use value::{DisplayValue, LogValue, TimeValue};
-pub use writer::{Options, flush, init, set_synchronous_debug, write};
+pub use writer::{
+    Options, flush, init, override_level, set_synchronous_debug, write, write_always,
+};
 #[doc(hidden)]
 pub use writer::{print_at_terminal, set_terminal};
 
@@ -29,6 +33,19 @@ macro_rules! log {
     ($level:expr, $message:expr $(, $name:literal => $value:expr)* $(,)?) => {
         $crate::write(
             $level,
+            concat!(file!(), ":", line!()),
+            &$message,
+            &[$(($name, &$value as &dyn $crate::LogValue)),*],
+        )
+    };
+}
+
+/// Logs a line that an operator has asked for, whatever the log level: `always!(Info, "message", "name" => value)`.
+#[macro_export]
+macro_rules! always {
+    ($level:ident, $message:expr $(, $name:literal => $value:expr)* $(,)?) => {
+        $crate::write_always(
+            $crate::Level::$level,
             concat!(file!(), ":", line!()),
             &$message,
             &[$(($name, &$value as &dyn $crate::LogValue)),*],

@@ -58,7 +58,7 @@ mod tests {
         ];
         assert_eq!(
             format(Level::Info, time, "put\x1b", &fields),
-            "01:02:03Z info  put\u{fffd}  key=\"a\"\u{fffd}2J  b=2  c=3  d=4  (and 1 more)\n"
+            "01:02:03Z info  put\u{fffd}  key=\"a\"\\u009b2J  b=2  c=3  d=4  (and 1 more)\n"
         );
         assert!(format(Level::Warn, time, "put", &fields).ends_with("  d=4  e=5\n"));
     }

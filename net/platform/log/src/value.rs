@@ -23,7 +23,8 @@ pub(super) fn push_string(into: &mut String, text: &str) {
             '\n' => into.push_str("\\n"),
             '\r' => into.push_str("\\r"),
             '\t' => into.push_str("\\t"),
-            control if (control as u32) < 0x20 => {
+            // JSON allows the C1 controls, but a terminal that shows the log may obey them.
+            control if control.is_control() => {
                 // Writing to a string cannot fail.
                 let _ = write!(into, "\\u{:04x}", control as u32);
             }

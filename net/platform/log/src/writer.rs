@@ -1,5 +1,6 @@
 //! The log queue and its writer thread.
 
+use super::level_override::LevelOverride;
 use super::line::{self, Format, Level};
 use super::output::{Batch, Output, write_to_stderr};
 use super::rotated_file::Rotation;
@@ -52,6 +53,7 @@ struct Logger {
 }
 
 static LOGGER: OnceLock<Logger> = OnceLock::new();
+static LEVEL_OVERRIDE: LevelOverride = LevelOverride::none();
 static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
 static SYNCHRONOUS_DEBUG: AtomicBool = AtomicBool::new(false);
 static IS_TERMINAL: AtomicBool = AtomicBool::new(false);
@@ -117,13 +119,41 @@ pub fn init(options: Options) -> std::io::Result<()> {
     Ok(())
 }
 
+/// Replaces the configured level, or restores it with `None`. This affects the calling thread's sink, or else the process.
+pub fn override_level(level: Option<Level>) {
+    if !super::sink::try_override(level) {
+        LEVEL_OVERRIDE.set(level);
+    }
+}
+
 /// Logs one line. Prefer the macros, such as [`info!`](crate::info).
 pub fn write(level: Level, caller: &str, message: &str, fields: &[(&str, &dyn LogValue)]) {
-    if super::sink::try_write(level, caller, message, fields) {
+    write_if(
+        |threshold| level >= threshold,
+        level,
+        caller,
+        message,
+        fields,
+    );
+}
+
+/// Logs one line whatever the log level. Prefer [`always!`](crate::always).
+pub fn write_always(level: Level, caller: &str, message: &str, fields: &[(&str, &dyn LogValue)]) {
+    write_if(|_| true, level, caller, message, fields);
+}
+
+fn write_if(
+    passes: impl Fn(Level) -> bool,
+    level: Level,
+    caller: &str,
+    message: &str,
+    fields: &[(&str, &dyn LogValue)],
+) {
+    if super::sink::try_write(&passes, level, caller, message, fields) {
         return;
     }
     let Some(logger) = LOGGER.get() else {
-        if level >= Level::Info || SYNCHRONOUS_DEBUG.load(Ordering::Relaxed) {
+        if passes(Level::Info) || SYNCHRONOUS_DEBUG.load(Ordering::Relaxed) {
             let line = format_line(Format::Json, level, caller, message, fields);
             // The test harness captures only `eprint!`, but that panics if stderr is closed.
             #[allow(clippy::print_stderr)]
@@ -135,7 +165,7 @@ pub fn write(level: Level, caller: &str, message: &str, fields: &[(&str, &dyn Lo
         }
         return;
     };
-    if level < logger.options.level {
+    if !passes(LEVEL_OVERRIDE.or(logger.options.level)) {
         return;
     }
     let format = logger.options.format;

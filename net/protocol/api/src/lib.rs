@@ -6,9 +6,12 @@
 //!
 //! The code in `generated/` is committed, so that a build needs no protobuf compiler. The test in `generator/` checks and updates it.
 
+mod client_rank;
+mod client_text;
 pub mod clock;
 mod lease_id;
 
+pub use client_rank::REQUEST_BYTES;
 pub use lease_id::lease_to_hex;
 
 /// Declares a module with the generated messages of one package.
@@ -31,7 +34,7 @@ generated!(
     "authpb"
 );
 generated!(
-    /// The load that clients cause on a member. etcd does not have this service.
+    /// The clients of a member, and limits on them. etcd does not have this service.
     clientspb,
     "clientspb"
 );

@@ -165,7 +165,13 @@ pub const POLICIES: &[Policy] = &[
     row(health::LIST,                 Public,  WithRequest, Voters, Some(Retryable),    None, &[]),
     row(health::WATCH,                Public,  WithRequest, Voters, Some(ServerStream), None, &[]),
 
-    row(clients::SAMPLE,              Root,    NotOutdated, Voters, None,               None, &[]),
+    row(clients::SAMPLE,              Root,    NotOutdated, Any,    None,               None, &[]),
+    row(clients::LIST,                Root,    NotOutdated, Any,    None,               None, &[]),
+    row(clients::CLOSE,               Root,    NotOutdated, Any,    None,               None, &[]),
+    row(clients::SET_LIMIT,           Root,    NotOutdated, Any,    None,               None, &[]),
+    row(clients::LIFT_LIMIT,          Root,    NotOutdated, Any,    None,               None, &[]),
+    row(clients::LIMITS,              Root,    NotOutdated, Any,    None,               None, &[]),
+    row(clients::SET_LOG,             Root,    NotOutdated, Any,    None,               None, &[]),
 
     // Entries contain password hashes.
     row(journal::READ,                Root,    Confirmed,   Voters, None,               None, &[]),

@@ -224,6 +224,7 @@ impl Builder {
         Ok(Prepared {
             log: Sink {
                 level: config.log_level,
+                level_override: Arc::default(),
                 format: config.log_format,
                 write: self.logger.unwrap_or_else(|| Arc::new(log_to_stderr)),
             },

@@ -7,10 +7,11 @@ use crate::protocols::grpc::ConnectionInfo;
 use crate::protocols::http;
 use crate::protocols::http2::{self, PREFACE};
 use crate::runtime::budget::budget;
-use crate::runtime::client_load::ClientLoad;
+use crate::runtime::client_load::{Carrier, ClientLoad, Origin};
 use crate::runtime::transport::{Arrival, RemoteAddress, Socket, Traffic, TransportStream};
 use std::io;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
+use std::time::Instant;
 
 /// Serves one connection until it closes.
 pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
@@ -53,6 +54,10 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
         read_observer: Default::default(),
     });
     let connection = http::Connection::new(&stream, server.limits.handshake_timeout);
+    let directory = &server.router.directory;
+    let _registration = directory.register(&info.load, origin(&server, &info));
+    (info.load).add_carrier(Rc::downgrade(&connection) as Weak<dyn Carrier>);
+
     let connections = &server.connections;
     connections.supervise(http::Connection::supervised(&connection));
     match sniff(&stream).await {
@@ -78,6 +83,19 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
         Ok(_) | Err(_) => {}
     }
     drop(slot);
+}
+
+fn origin(server: &Server, info: &ConnectionInfo) -> Origin {
+    Origin {
+        socket: match info.remote {
+            RemoteAddress::Ip(socket) => Some(socket),
+            RemoteAddress::Unix(_) => None,
+        },
+        address: info.remote.to_string(),
+        common_name: info.certificate_name.clone().unwrap_or_default(),
+        opened_at: Instant::now(),
+        max_calls: server.limits.max_concurrent_streams,
+    }
 }
 
 /// Whether the client begins with a TLS handshake record. A silent client is disconnected after the handshake timeout.

@@ -45,6 +45,8 @@ impl Handler for Requests {
     }
 
     fn respond_to_head<'a>(&'a self, request: &'a Request) -> HandlerFuture<'a, Option<Response>> {
+        let user_agent = || request.header("user-agent").map(str::as_bytes);
+        self.info.load.record_user_agent(user_agent);
         Box::pin(async move {
             if is_cpu_profile(request) {
                 None

@@ -1,12 +1,13 @@
 //! The gateway's implementation of `CallTransport`, which takes the place of an HTTP/2 stream for one call.
 
 use super::requests::Requests;
-use crate::protocols::grpc::{CallId, CallTransport, Disconnected, Status};
+use crate::protocols::grpc::{CallId, CallTransport, Disconnected, RequestContext, Status};
 use crate::runtime::budget::{Reservation, budget};
+use crate::runtime::client_load::{Carrier, OpenCall, start_of_request};
 use crate::runtime::reactor;
 use bytes::Bytes;
 use reeve_http2::grpc::PREFIX_BYTES;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
@@ -48,6 +49,8 @@ pub(super) enum ResponseEvent {
 pub(super) struct GatewayCall {
     state: RefCell<State>,
     requests: RefCell<Requests>,
+    /// The method, the start time and the start of the request, for the list of clients.
+    description: OnceCell<(&'static str, Instant, Bytes)>,
 }
 
 #[derive(Default)]
@@ -74,6 +77,7 @@ impl GatewayCall {
         let call = Rc::new(GatewayCall {
             state: RefCell::default(),
             requests: RefCell::new(requests),
+            description: OnceCell::new(),
         });
         (
             Rc::clone(&call) as Rc<dyn CallTransport>,
@@ -129,7 +133,35 @@ impl ResponseEvent {
     }
 }
 
+impl Carrier for GatewayCall {
+    fn visit_calls(&self, visit: &mut dyn FnMut(OpenCall<'_>)) {
+        let state = self.state.borrow();
+        if let Some((path, started_at, request)) = self.description.get()
+            && !state.is_closed
+        {
+            visit(OpenCall {
+                path: path.as_bytes(),
+                started_at: *started_at,
+                request,
+                unsent_bytes: state.unsent,
+            });
+        }
+    }
+
+    fn disconnect(&self) {
+        self.abort(Status::unavailable("the connection was closed"));
+    }
+}
+
 impl ResponseReceiver {
+    /// Adds the call to the open calls of its connection.
+    pub(super) fn list_as(&self, context: &RequestContext, request: &Bytes) {
+        let describe = || (context.path(), Instant::now(), start_of_request(request));
+        self.0.description.get_or_init(describe);
+        let carrier = Rc::downgrade(&self.0) as Weak<dyn Carrier>;
+        context.connection.load.add_carrier(carrier);
+    }
+
     /// Keeps `reservation` until the handler releases its request, or until the result is dropped. A handler that waits for a lock
     /// releases its request first, because the request that ends the wait may need the memory.
     pub(super) fn hold_for_request(

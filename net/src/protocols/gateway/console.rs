@@ -6,10 +6,13 @@ use super::{Gateway, response};
 use crate::protocols::console::Console;
 use crate::protocols::grpc::{Metadata, Status};
 use crate::protocols::http::{BodyStream, Request, Response};
+use crate::protocols::survey::{PeerReply, RelayedCall};
 use crate::runtime::reactor::yield_if_needed;
 use bytes::{Bytes, BytesMut};
+use futures_lite::future;
+use reeve_api::clientspb::clients_methods;
 use reeve_api::etcdserverpb::maintenance_methods;
-use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES, Route};
+use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES, MemberReply, Route};
 use reeve_doctor::ClusterState;
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -86,6 +89,31 @@ impl Backend for Caller<'_> {
                 ResponseEvent::End(outcome) => return Ok(outcome.map(|()| message.freeze())?),
             }
         }
+    }
+
+    async fn call_members(
+        &self,
+        method: &'static str,
+        request: Bytes,
+    ) -> Result<Vec<MemberReply>, ApiError> {
+        // Only an administrator may make this member call the others.
+        self.call(clients_methods::LIMITS, Bytes::new()).await?;
+
+        let call = RelayedCall {
+            method: method.to_owned(),
+            request: request.clone(),
+            token: self.request.header("authorization").map(str::to_owned),
+            certificate_name: self.gateway.connection.certificate_name.clone(),
+        };
+        let peers = Rc::clone(&self.console.survey).call_peers(call);
+        let (own, peers) = future::zip(self.call(method, request), peers).await;
+
+        let own = own.map_err(|error| error.to_string());
+        let reply = |peer: PeerReply| MemberReply {
+            name: peer.name,
+            outcome: peer.outcome.unwrap_or_else(|| own.clone()),
+        };
+        Ok(peers?.into_iter().map(reply).collect())
     }
 
     async fn cluster_state(&self) -> Result<ClusterState, ApiError> {

@@ -43,11 +43,14 @@ impl LocalCall {
         };
         let responses = if let Method::Unary(handler) = handler {
             let (transport, id, responses) = GatewayCall::begin(Requests::Buffered(None));
+            responses.list_as(&context, &request);
             let responder = Responder::new(transport, id, context.counts, request.len());
             handler(context, request, responder);
             responses
         } else {
-            let (transport, id, responses) = GatewayCall::begin(Requests::Buffered(Some(request)));
+            let (transport, id, responses) =
+                GatewayCall::begin(Requests::Buffered(Some(request.clone())));
+            responses.list_as(&context, &request);
             start_streaming(handler, context, transport, id);
             responses
         };

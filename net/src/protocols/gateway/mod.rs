@@ -137,12 +137,18 @@ impl Gateway {
             (Method::Unary(handler), Requests::Buffered(message)) => {
                 let (transport, id, receiver) = GatewayCall::begin(Requests::Buffered(None));
                 let message = message.unwrap_or_default();
+                receiver.list_as(&context, &message);
                 let responder = Responder::new(transport, id, context.counts, message.len());
                 handler(context, message, responder);
                 receiver
             }
             (_, requests) => {
+                let message = match &requests {
+                    Requests::Buffered(message) => message.clone(),
+                    Requests::Read(_) => None,
+                };
                 let (transport, id, receiver) = GatewayCall::begin(requests);
+                receiver.list_as(&context, &message.unwrap_or_default());
                 start_streaming(handler, context, transport, id);
                 receiver
             }

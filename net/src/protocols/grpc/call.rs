@@ -5,6 +5,7 @@ use super::message_writer::{MessageWriter, Sending};
 use super::retained::{ServingCharge, UNCHARGED_BYTES, charge_parked, charge_retained};
 use super::slow::{CallOutcome, Observer, Stage, Timer};
 use super::status::{Code, Status};
+use super::throttle::Throttle;
 use crate::metrics::{CallCounts, MethodCounts, add_own_page_waits};
 use crate::runtime::budget::Charge;
 use crate::runtime::reactor::{self, yield_to_requests};
@@ -30,6 +31,9 @@ const MESSAGE_COST: usize = 1024;
 /// How long a waiting request stays in the `serving` pool. Waits are shorter than this while the server makes progress, and the full
 /// pool then slows down the clients instead of letting their requests pile up.
 const PARK_DELAY: Duration = Duration::from_millis(250);
+
+/// How often a stream that a limit holds back checks whether it may send again.
+const THROTTLE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The size limit of a response message, as in grpc-go.
 const MAX_SEND_BYTES: usize = i32::MAX as usize;
@@ -147,7 +151,13 @@ impl Responder {
 
     /// Calls `observer` when the response has been sent, or the call ends without one.
     pub(crate) fn observe(&mut self, observer: Observer) {
-        self.observer = Some(observer);
+        self.observer = Some(match self.observer.take() {
+            None => observer,
+            Some(earlier) => Box::new(move |outcome| {
+                earlier(outcome);
+                observer(outcome);
+            }),
+        });
     }
 
     /// Records the duration of a stage of the call, for the slow request log.
@@ -396,6 +406,7 @@ pub struct RequestStream {
     bytes_since_yield: usize,
     /// The charge for the message that [`single`](Self::single) returns. The call's task keeps it until the handler ends.
     pub(super) charge: Rc<Cell<Option<Charge>>>,
+    pub(crate) throttle: Option<Rc<dyn Throttle>>,
 }
 
 impl RequestStream {
@@ -410,6 +421,15 @@ impl RequestStream {
             counts,
             bytes_since_yield: 0,
             charge: Rc::default(),
+            throttle: None,
+        }
+    }
+
+    /// Waits until the limits on the client allow the handling of a further message.
+    pub(crate) async fn admit(&self, message: &Bytes) -> Result<(), Status> {
+        match &self.throttle {
+            Some(throttle) => throttle.admit(message.len()).await,
+            None => Ok(()),
         }
     }
 
@@ -444,6 +464,9 @@ impl RequestStream {
             ));
         };
         self.charge.set(Some(charge_retained(message.len(), 1)?));
+        if let Some(throttle) = &self.throttle {
+            throttle.record_request(&message);
+        }
         Ok(message)
     }
 }
@@ -457,6 +480,7 @@ pub struct ResponseSink {
     transport: Rc<dyn CallTransport>,
     call: CallId,
     counts: MethodCounts,
+    pub(crate) throttle: Option<Rc<dyn Throttle>>,
 }
 
 impl ResponseSink {
@@ -469,6 +493,26 @@ impl ResponseSink {
             transport,
             call,
             counts,
+            throttle: None,
+        }
+    }
+
+    fn record_sent(&self, bytes: usize) {
+        self.counts.sent(bytes);
+        if let Some(throttle) = &self.throttle {
+            throttle.record_response(bytes);
+        }
+    }
+
+    /// Whether a limit on the client's bytes holds back further messages.
+    pub(crate) fn is_held(&self) -> bool {
+        let throttle = self.throttle.as_ref();
+        throttle.is_some_and(|throttle| throttle.holds_responses())
+    }
+
+    async fn until_released(&self) {
+        while self.is_held() && !self.is_closed() {
+            reactor::sleep(THROTTLE_INTERVAL).await;
         }
     }
 
@@ -482,7 +526,7 @@ impl ResponseSink {
     /// length prefix.
     pub fn push(&self, message: Bytes) -> Result<(), Disconnected> {
         let length = u32::try_from(message.len()).map_err(|_| Disconnected)?;
-        self.counts.sent(message.len());
+        self.record_sent(message.len());
         self.transport
             .send(self.call, Some(message_prefix(length)), message)
     }
@@ -491,7 +535,7 @@ impl ResponseSink {
     /// message is queued.
     pub(crate) fn begin(&self, length: usize, first: Bytes) -> Result<(), Status> {
         check_length(length)?;
-        self.counts.sent(length);
+        self.record_sent(length);
         let prefix = message_prefix(length as u32);
         Ok(self.transport.send(self.call, Some(prefix), first)?)
     }
@@ -503,6 +547,7 @@ impl ResponseSink {
 
     /// Waits until the next piece of a message may be produced.
     pub(crate) async fn allowance(&self) -> Result<Allowance, Disconnected> {
+        self.until_released().await;
         Allowance::wait(&*self.transport, self.call, SINK_HIGH_WATER).await
     }
 
@@ -513,6 +558,7 @@ impl ResponseSink {
 
     /// Waits until less than 64 KiB are unsent.
     pub async fn ready(&self) -> Result<(), Disconnected> {
+        self.until_released().await;
         poll_fn(|cx| self.poll_ready(cx)).await
     }
 

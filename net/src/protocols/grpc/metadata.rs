@@ -32,6 +32,11 @@ impl Metadata {
         Metadata { source }
     }
 
+    /// Whether the call arrived as gRPC.
+    pub(crate) fn is_grpc(&self) -> bool {
+        matches!(self.source, Source::Head(_))
+    }
+
     /// The first value under `name` (lower case), if it is valid UTF-8.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.get_bytes(name)

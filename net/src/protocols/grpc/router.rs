@@ -11,6 +11,7 @@ use super::{
     status::Status,
 };
 use crate::metrics::MethodCounts;
+use crate::runtime::client_load::Directory;
 use bytes::Bytes;
 use std::{
     collections::HashMap,
@@ -49,6 +50,8 @@ pub struct Router {
     slow: Option<Rc<SlowCalls>>,
     /// Each running handler of an [endless](Self::endless) method holds a clone.
     endless: Rc<()>,
+    /// The connections that the router serves.
+    pub(crate) directory: Rc<Directory>,
     /// Makes the handlers of the endless methods return. It may run more than once.
     pub(crate) on_shutdown: Option<Box<dyn Fn()>>,
 }

@@ -1,5 +1,6 @@
 //! The state of a connection that uses HTTP/1, or whose protocol is not known yet.
 
+use crate::runtime::client_load::Carrier;
 use crate::runtime::transport::{Supervised, TransportStream};
 use std::cell::Cell;
 use std::net::Shutdown;
@@ -56,5 +57,11 @@ impl Supervised for Connection {
 
     fn close(&self) {
         self.stream.shutdown(Shutdown::Both);
+    }
+}
+
+impl Carrier for Connection {
+    fn disconnect(&self) {
+        self.close();
     }
 }

@@ -1,6 +1,7 @@
 //! The state of one call, and the table of a connection's open calls.
 
 use crate::protocols::grpc::{CallId, MethodIndex, RequestContext, Status};
+use crate::runtime::client_load::OpenCall;
 use bytes::Bytes;
 use reeve_http2::{
     FieldKind, RequestHead,
@@ -173,6 +174,9 @@ pub(super) struct Call {
     head: Rc<RequestHead>,
     /// The client's deadline.
     pub(super) deadline: Option<Instant>,
+    /// When a gRPC call arrived, and the start of its first message, for the list of clients.
+    pub(super) started_at: Option<Instant>,
+    pub(super) request: Option<Bytes>,
     pub(super) incoming: Incoming,
     pub(super) outgoing: Outgoing,
     /// The handler that waits for a message.
@@ -191,12 +195,24 @@ impl Call {
             body_handling,
             head,
             deadline: None,
+            started_at: None,
+            request: None,
             incoming: Incoming::default(),
             outgoing: Outgoing::default(),
             message_waker: None,
             space_waker: None,
             closed_waker: None,
         }
+    }
+
+    /// The call as an operator sees it; `None` if it is not gRPC.
+    pub(super) fn describe(&self) -> Option<OpenCall<'_>> {
+        Some(OpenCall {
+            path: self.head.path(),
+            started_at: self.started_at?,
+            request: self.request.as_deref().unwrap_or_default(),
+            unsent_bytes: self.outgoing.unsent + self.outgoing.unsupplied_bytes,
+        })
     }
 
     /// The request's `grpc-encoding`.

@@ -16,6 +16,7 @@ use crate::protocols::grpc::{
 };
 use crate::protocols::http::Request;
 use crate::runtime::budget::{Charge, MemoryBudget};
+use crate::runtime::client_load::start_of_request;
 use crate::runtime::transport::Traffic;
 use bytes::Bytes;
 use reeve_http2::{Connection, ErrorCode, Event, Field, Output, RequestHead};
@@ -309,6 +310,7 @@ impl Calls {
         };
         let mut call = Call::new(id, head, BodyHandling::Streaming);
         call.deadline = deadline;
+        call.started_at = Some(read_context.now);
         call.incoming.complete = complete;
 
         // A streaming handler fetches its own messages, so it is ready at once. A unary call waits for its message.
@@ -536,6 +538,9 @@ fn split_messages(
             Err(error) => return Some(message_failure(error)),
         };
         let is_compressed = call.incoming.messages.is_compressed();
+        if call.request.is_none() && !is_compressed {
+            call.request = Some(start_of_request(&message));
+        }
         let reserved = inflow.end_reservation(&mut call.incoming);
         match std::mem::replace(&mut call.body_handling, BodyHandling::Served) {
             BodyHandling::Unary(method, context) => {

@@ -7,6 +7,7 @@
 mod backlog;
 mod call;
 mod calls;
+mod carrier;
 mod debug_log;
 mod inflow;
 mod limits;

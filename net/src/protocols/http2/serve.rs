@@ -13,6 +13,7 @@ use crate::protocols::grpc::{
 };
 use crate::protocols::http::Handler;
 use crate::runtime::budget::budget;
+use crate::runtime::client_load::Carrier;
 use crate::runtime::reactor::{self, Signal};
 use crate::runtime::transport::{Connections, PendingOutput, Supervised, Traffic, TransportStream};
 use bytes::Bytes;
@@ -113,6 +114,7 @@ pub(crate) async fn serve(
     first: Vec<u8>,
 ) {
     let limits = Rc::clone(&service.limits);
+    let load = Rc::clone(&info.load);
     let calls = Calls::new(limits, budget(), info, service.traffic, Instant::now());
     let connection = Rc::new_cyclic(|this| Connection {
         calls: RefCell::new(calls),
@@ -131,6 +133,7 @@ pub(crate) async fn serve(
         linger_until: Cell::new(None),
         this: Weak::clone(this),
     });
+    load.add_carrier(Rc::downgrade(&connection) as Weak<dyn Carrier>);
     let connections = &connection.service.connections;
     connections.supervise(Rc::downgrade(&connection) as Weak<dyn Supervised>);
     if connections.is_draining() {

@@ -9,7 +9,7 @@ use super::stall::PublishedStall;
 use crate::metrics::{Count, TimedDisk, count};
 use crate::replica::peer::{Activity, ForeignPeers};
 use crate::replica::storage::FatalError;
-use crate::runtime::client_load::ClientRegistry;
+use crate::runtime::client_load::Controls;
 use reeve_engine::auth::AuthState;
 use reeve_engine::command::Body;
 use reeve_node::{FOUNDING_TERM, Node};
@@ -26,7 +26,7 @@ pub(crate) struct Published {
     pub(crate) foreign: ForeignPeers,
     diverged_members: Mutex<Vec<u64>>,
     /// The client connections of all reactors.
-    pub(crate) clients: Arc<ClientRegistry>,
+    pub(crate) clients: Arc<Controls>,
     pub(crate) stall: PublishedStall,
     /// The origin of the millisecond timestamps.
     start: Instant,

@@ -1,11 +1,7 @@
-//! The usage counters of one connection. Only the connection's reactor updates them, and any thread may read them.
+//! The usage counters of one connection. Only the connection's reactor updates them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
-
-/// User names are truncated to this many bytes.
-const MAX_USER_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
@@ -14,7 +10,6 @@ pub(crate) struct Usage {
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
     queue_microseconds: AtomicU64,
-    user: Mutex<String>,
 }
 
 /// The values of the counters, or their increase.
@@ -48,7 +43,8 @@ fn add(counter: &AtomicU64, amount: u64) {
 }
 
 impl Usage {
-    pub(super) fn add_request(&self) {
+    #[inline]
+    pub(crate) fn add_request(&self) {
         add(&self.requests, 1);
     }
 
@@ -65,17 +61,7 @@ impl Usage {
         add(&self.sent_bytes, bytes as u64);
     }
 
-    pub(super) fn set_user(&self, user: &[u8]) {
-        let user = String::from_utf8_lossy(&user[..user.len().min(MAX_USER_BYTES)]);
-        *self.user.lock().unwrap_or_else(PoisonError::into_inner) = user.into_owned();
-    }
-
-    pub(crate) fn user(&self) -> String {
-        let user = self.user.lock();
-        user.unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub(super) fn totals(&self) -> Totals {
+    pub(crate) fn totals(&self) -> Totals {
         Totals {
             requests: self.requests.load(Ordering::Relaxed),
             writes: self.writes.load(Ordering::Relaxed),

@@ -1,27 +1,33 @@
 //! The access log: etcd's `request stats` line for every unary request, with the user and the status code.
 
 use super::{CONTENT_BYTES, Stats, content};
-use crate::protocols::grpc::{CallOutcome, Code, Method, RequestContext, Router, SlowCall, decode};
+use crate::protocols::grpc::{CallOutcome, Code, RequestContext, Responder, SlowCall, decode};
 use crate::replica::sequencer::SequencerHandle;
-use crate::runtime::log::TimeValue;
+use crate::runtime::log::{Level, LogValue, TimeValue};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{AuthenticateRequest, auth_methods};
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Logs the unary calls of every method registered so far. Call it last, so that it includes the calls that are not authorized.
-pub(crate) fn log_requests(router: &mut Router, handle: &Rc<SequencerHandle>) {
-    router.wrap(|_, method| {
-        let Method::Unary(serve) = method else {
-            return method;
-        };
-        let handle = Rc::clone(handle);
-        Method::Unary(Box::new(move |context, message, mut responder| {
-            let line = PendingLine::begin(&handle, &context, &message);
-            responder.observe(Box::new(move |outcome| line.log(outcome)));
-            serve(context, message, responder);
-        }))
-    });
+/// When a line is written.
+#[derive(Clone, Copy)]
+pub(in crate::services) enum Visibility {
+    /// At the debug level.
+    Debug,
+    /// At any level, because an operator has asked for this client's requests.
+    Always,
+}
+
+/// Logs a unary call when it ends.
+pub(in crate::services) fn log_request(
+    handle: &Rc<SequencerHandle>,
+    context: &RequestContext,
+    request: &Bytes,
+    responder: &mut Responder,
+    visibility: Visibility,
+) {
+    let line = PendingLine::begin(handle, context, request);
+    responder.observe(Box::new(move |outcome| line.log(outcome, visibility)));
 }
 
 /// What is logged of a request. It does not keep the request, which may be large.
@@ -56,7 +62,7 @@ impl PendingLine {
         }
     }
 
-    fn log(self, outcome: CallOutcome<'_>) {
+    fn log(self, outcome: CallOutcome<'_>, visibility: Visibility) {
         let took = self.started_at.elapsed();
         let stats = Stats::of(&SlowCall {
             context: &self.context,
@@ -76,20 +82,24 @@ impl PendingLine {
         // This member may have applied the token's login only while the request waited.
         let user = self.user.or_else(|| caller(&self.handle, &self.context));
 
-        crate::debug!(
-            "request stats",
-            "start time" => TimeValue(self.start_time),
-            "time spent" => took,
-            "remote" => self.context.remote().to_string(),
-            "response type" => self.context.path(),
-            "request count" => stats.request_count,
-            "request size" => stats.request_bytes,
-            "response count" => stats.response_count,
-            "response size" => stats.response_bytes,
-            "request content" => self.content,
-            "user" => user.unwrap_or_default(),
-            "code" => format!("{code:?}"),
-        );
+        let fields: &[(&str, &dyn LogValue)] = &[
+            ("start time", &TimeValue(self.start_time)),
+            ("time spent", &took),
+            ("remote", &self.context.remote().to_string()),
+            ("response type", &self.context.path()),
+            ("request count", &stats.request_count),
+            ("request size", &stats.request_bytes),
+            ("response count", &stats.response_count),
+            ("response size", &stats.response_bytes),
+            ("request content", &self.content),
+            ("user", &user.unwrap_or_default()),
+            ("code", &format!("{code:?}")),
+        ];
+        let (caller, message) = (concat!(file!(), ":", line!()), "request stats");
+        match visibility {
+            Visibility::Debug => reeve_log::write(Level::Debug, caller, message, fields),
+            Visibility::Always => reeve_log::write_always(Level::Info, caller, message, fields),
+        }
     }
 }
 

@@ -11,6 +11,7 @@
 //! The sequencer wakes the hub only for batches that match its [`Subscriptions`], and the hub's revision skips the others when it
 //! next runs. A subscription covers only the revisions after its watcher's creation, so a watcher becomes live only beyond those.
 
+mod census;
 mod final_progress;
 mod lag;
 mod live;
@@ -18,6 +19,8 @@ mod read_progress;
 mod requested_progress;
 mod slow_clients;
 
+pub(super) use census::ListedStream;
+pub(in crate::services) use census::WatcherState;
 pub(super) use lag::{CatchUp, ScanResult, ScanWatcher};
 pub(super) use live::Scratch;
 pub(in crate::services) use read_progress::report_read;

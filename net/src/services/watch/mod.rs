@@ -20,7 +20,7 @@ mod wait_budget;
 mod watcher;
 
 pub(crate) use hub::Hub;
-pub(super) use hub::report_read;
+pub(super) use hub::{WatcherState, report_read};
 pub(crate) use index::WatchedKeys;
 pub(crate) use internal::InternalWatch;
 
@@ -119,6 +119,7 @@ async fn serve(
         hub,
     };
     stream.hub.set_client(stream.number, &context.connection);
+    let _listed = hub::ListedStream::new(&context.connection.load, stream.number);
     // The outbox keeps sending meanwhile, because progress must not overtake the events that are queued there.
     let ended = async {
         let revoked = revocation::until_revoked(&stream.hub, stream.number, guard);
@@ -173,6 +174,7 @@ async fn exchange(
         let event = future::or(request, flush_needed).await?;
         match event {
             StreamEvent::Request(message) => {
+                requests.admit(&message).await?;
                 handle_message(stream, &sink, guard, context, message).await?
             }
             StreamEvent::EndOfRequests => has_requests = false,

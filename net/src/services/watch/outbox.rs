@@ -93,7 +93,9 @@ impl Sink {
     pub(super) fn is_congested(&self) -> bool {
         match self {
             Sink::Client(outbox) => {
-                outbox.is_busy.get() || exceeds_unsent_limit(outbox.sink.unsent())
+                outbox.is_busy.get()
+                    || exceeds_unsent_limit(outbox.sink.unsent())
+                    || outbox.sink.is_held()
             }
             Sink::Service(inbox) => {
                 inbox.bytes() > *UNSENT_BYTES.start() || exceeds_unsent_limit(inbox.bytes())

@@ -20,9 +20,6 @@ const MAX_ROWS: u64 = 10_000;
 /// How long a member may take to respond after the interval.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// For ranking connections, a request counts as this many bytes, as it does in the server.
-const REQUEST_BYTES: f64 = 1024.0;
-
 /// Usage per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Rates {
@@ -55,7 +52,7 @@ impl Rates {
     }
 
     fn load(self) -> f64 {
-        self.requests * REQUEST_BYTES + self.received_bytes + self.sent_bytes
+        self.requests * reeve_api::REQUEST_BYTES as f64 + self.received_bytes + self.sent_bytes
     }
 
     /// The mean queueing time of a write.

@@ -9,13 +9,11 @@ use crate::options::Globals;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use prost::Message as _;
-use reeve_api::clientspb::clients_methods;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
-use reeve_api::schema::Message;
 use reeve_cli::{client, join_all};
-use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES};
+use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES, MemberReply};
 use reeve_doctor::{ClusterState, Member, certificates};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::path::Path;
@@ -179,47 +177,41 @@ impl Caller {
             .map_err(|_| ApiError::BadResponse)?
             .members)
     }
+}
 
-    /// The name of each member, with a sample of its clients or an error. Each member authorizes the request itself. Fails if none
-    /// returns a sample.
-    pub(super) async fn sample_members(
+impl Backend for Caller {
+    /// Each member authorizes the request itself. Fails if none responds.
+    async fn call_members(
         &self,
+        method: &'static str,
         request: Bytes,
-        schema: &'static Message,
-    ) -> Result<Vec<Value>, ApiError> {
+    ) -> Result<Vec<MemberReply>, ApiError> {
         let (members, request) = (self.members().await?, EncodedRequest(request));
-        let sample = async |listed: &pb::Member| -> Result<Value, ApiError> {
+        let call = async |listed: &pb::Member| -> Result<Bytes, ApiError> {
             let member = self.locate(listed.clone()).await;
             member
                 .status
                 .map_err(|text| api_error(Status::unavailable(text)))?;
             let client = self.client(&[member.endpoint])?;
-            let response = client
-                .call(clients_methods::SAMPLE, &request)
-                .await
-                .map_err(api_error)?;
-            let json = reeve_json::to_json(&response, schema).map_err(|_| ApiError::BadResponse)?;
-            serde_json::from_slice(&json).map_err(|_| ApiError::BadResponse)
+            client.call(method, &request).await.map_err(api_error)
         };
-        let samples = join_all(members.iter().map(sample)).await;
-        let errors = samples.iter().filter_map(|sample| sample.as_ref().err());
+        let outcomes = join_all(members.iter().map(call)).await;
+
+        let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         // The page hides the card after a refusal, so that takes precedence over an unreachable member.
         let error = errors.min_by_key(|error| error.code() == Code::Unavailable as u8);
-        if let Some(error) = error.filter(|_| samples.iter().all(Result::is_err)) {
+        if let Some(error) = error.filter(|_| outcomes.iter().all(Result::is_err)) {
             return Err(error.clone());
         }
-        let named = members
-            .iter()
-            .zip(samples)
-            .map(|(member, sample)| match sample {
-                Ok(sample) => json!({ "name": member.name, "sample": sample }),
-                Err(error) => json!({ "name": member.name, "error": error.to_string() }),
-            });
-        Ok(named.collect())
-    }
-}
 
-impl Backend for Caller {
+        let replies = members.into_iter().zip(outcomes);
+        let replies = replies.map(|(member, outcome)| MemberReply {
+            name: member.name,
+            outcome: outcome.map_err(|error| error.to_string()),
+        });
+        Ok(replies.collect())
+    }
+
     async fn call(&self, method: &'static str, request: Bytes) -> Result<Bytes, ApiError> {
         let client = self.client(&self.cluster.globals.endpoints)?;
         let request = EncodedRequest(request);

@@ -123,6 +123,13 @@ pub(crate) enum Command {
     Du(Grouping),
     /// Shows the write rate by prefix, or the load by client
     Top(Top),
+    /// Lists, limits or closes the cluster's clients (requires the root role)
+    Client {
+        #[command(subcommand)]
+        command: super::ClientCommand,
+    },
+    /// Changes the log level of all members for a time (requires the root role)
+    LogLevel(super::LogLevel),
     /// Shows the uncompacted versions of a key and the differences between them
     History { args: Vec<String> },
     /// Checks all members for problems and suggests fixes

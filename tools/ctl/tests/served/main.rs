@@ -1,6 +1,7 @@
 //! Tests of `reevectl` against Reeve and etcd servers: comparisons with etcdctl, and the additional commands.
 #![allow(clippy::unwrap_used, clippy::print_stdout, unreachable_pub)]
 
+mod clients;
 mod compare_etcdctl;
 mod data;
 mod lease_ids;

@@ -95,6 +95,16 @@ pub fn with_each(test: impl Fn(&Server, &Program)) {
     }
 }
 
+impl From<server::Server> for Server {
+    fn from(process: server::Server) -> Self {
+        Server {
+            client: process.client_url(),
+            process,
+            ca: None,
+        }
+    }
+}
+
 impl Server {
     /// Starts a single-member cluster and waits until it is ready.
     pub fn start(program: &Program) -> Server {
@@ -118,12 +128,7 @@ impl Server {
 
     /// Starts a server without waiting for it.
     pub fn spawn(launch: Launch) -> Server {
-        let process = launch.spawn();
-        Server {
-            client: process.client_url(),
-            process,
-            ca: None,
-        }
+        Server::from(launch.spawn())
     }
 
     /// Waits until the server is ready.

@@ -298,7 +298,14 @@ impl Client {
             let (index, grpc) = self.ready().await?;
             let mut grpc =
                 grpc.max_decoding_message_size(max_response_bytes.min(self.largest_answer));
-            let exchange = grpc.unary(self.request(path, request.clone())?, method.clone(), Raw);
+            let mut request = self.request(path, request.clone())?;
+            if self.request_timeout < UNLIMITED {
+                // A server that holds the request back can then say why, before the time is up. The header is rounded down.
+                let remaining = end.saturating_duration_since(Instant::now());
+                request.set_timeout(remaining + Duration::from_millis(1));
+            }
+
+            let exchange = grpc.unary(request, method.clone(), Raw);
             match self.await_response(index, end, exchange).await {
                 // Reconnecting failed, so the server has not seen the request and it is safe to retry.
                 Err(status) if is_unsent(&status) && Instant::now() < end => {}
@@ -373,7 +380,14 @@ impl Client {
         end: Instant,
         exchange: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let response = timeout_at(end, exchange).await.unwrap_or_else(|_| {
+        // The channel and the server enforce the deadline too, and may notice it first.
+        let is_timeout = |status: &Status| {
+            matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded)
+                && Instant::now() >= end
+        };
+        let response = timeout_at(end, exchange).await.ok();
+        let response = response.filter(|response| !response.as_ref().is_err_and(is_timeout));
+        let response = response.unwrap_or_else(|| {
             let text = format!("no response within {:?}", self.request_timeout);
             Err(Status::deadline_exceeded(text))
         });

@@ -14,6 +14,7 @@ import { toggleTheme } from './ui/theme';
 import { visible } from './values/bytes';
 import { RolesView } from './views/access/roles';
 import { UsersView } from './views/access/users';
+import { ClientsView } from './views/clients';
 import { ClusterView } from './views/cluster';
 import { KeysView } from './views/keys';
 import { LeasesView } from './views/leases';
@@ -28,6 +29,7 @@ const VIEWS: { name: string; title: Text; icon: IconName; View: ComponentType<{ 
   { name: 'leases', title: 'Leases', icon: 'clock', View: LeasesView },
   { name: 'users', title: 'Users', icon: 'user', View: UsersView },
   { name: 'roles', title: 'Roles', icon: 'shield', View: RolesView },
+  { name: 'clients', title: 'Clients', icon: 'eye', View: ClientsView },
 ];
 
 function Shortcuts() {

@@ -30,9 +30,8 @@ test('members, charts and alarms are shown, and the console follows members that
   });
   await until(async () => {
     await retryAfterElection(() => first.put('/load', 'x'));
-    return /127\.0\.0\.1:\d+[\d.,]+\/s[1-9][\d.,]*\/s.* ms/.test(await ui.text('.card:has-text("Clients of this member")'));
+    return /127\.0\.0\.1:\d+[\d.,]+\/s[1-9][\d.,]*\/s.* ms/.test(await ui.text('.card:has-text("Clients of all members")'));
   });
-  assert.equal(await ui.page.getByRole('link', { name: 'm2', exact: true }).getAttribute('href'), `${second.console}#/cluster`);
   const { header } = await second.call('maintenance/status');
   const alarm = { memberID: header.member_id, alarm: 'NOSPACE' };
   await retryAfterElection(() => first.call('maintenance/alarm', { action: 'ACTIVATE', ...alarm }));

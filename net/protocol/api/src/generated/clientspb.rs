@@ -50,15 +50,294 @@ pub struct Usage {
     #[prost(uint64, tag = "5")]
     pub queue_microseconds: u64,
 }
+/// Names a client. Exactly one field is set, to at most 256 bytes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Selector {
+    /// An IP address, with or without a port, or the absolute path of a Unix socket.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    /// The common name of a client certificate.
+    #[prost(string, tag = "3")]
+    pub common_name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRequest {
+    /// The interval, at most 60,000. 0 means 500.
+    #[prost(uint32, tag = "1")]
+    pub milliseconds: u32,
+    /// The maximum number of connections to list: at most 10,000, or 100 with details. 0 means 100.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+    #[prost(enumeration = "list_request::Order", tag = "3")]
+    pub order: i32,
+    /// Lists only this client's connections.
+    #[prost(message, optional, tag = "4")]
+    pub client: ::core::option::Option<Selector>,
+    /// Lists only the connections that watch this key, and only those watchers.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub watched_key: ::prost::bytes::Bytes,
+    /// Lists only the connections that have renewed this lease, and only that lease.
+    #[prost(int64, tag = "6")]
+    pub lease: i64,
+    /// Includes the first 100 calls, watchers and leases of each connection.
+    #[prost(bool, tag = "7")]
+    pub details: bool,
+}
+/// Nested message and enum types in `ListRequest`.
+pub mod list_request {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Order {
+        /// By requests and bytes, including the bytes that the client has not read.
+        Load = 0,
+        Watchers = 1,
+        Lag = 2,
+    }
+    impl Order {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Load => "LOAD",
+                Self::Watchers => "WATCHERS",
+                Self::Lag => "LAG",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "LOAD" => Some(Self::Load),
+                "WATCHERS" => Some(Self::Watchers),
+                "LAG" => Some(Self::Lag),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListResponse {
+    /// The measured length of the interval.
+    #[prost(uint64, tag = "1")]
+    pub microseconds: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub connections: ::prost::alloc::vec::Vec<Connection>,
+    /// The number of further connections that match, and their total usage.
+    #[prost(uint64, tag = "3")]
+    pub unlisted: u64,
+    #[prost(message, optional, tag = "4")]
+    pub others: ::core::option::Option<Usage>,
+}
+/// Names and keys are truncated to 256 bytes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Connection {
+    /// Its IP address and port, or the path of the Unix socket.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// The last 64 users of its requests, the latest first.
+    #[prost(string, repeated, tag = "2")]
+    pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "3")]
+    pub common_name: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub user_agent: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub age_milliseconds: u64,
+    /// It was active in the interval or has renewed the lease, but is no longer open.
+    #[prost(bool, tag = "6")]
+    pub closed: bool,
+    #[prost(message, optional, tag = "7")]
+    pub usage: ::core::option::Option<Usage>,
+    /// The key prefix that it loads most.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Response bytes that wait for the client to read.
+    #[prost(uint64, tag = "9")]
+    pub unsent_bytes: u64,
+    #[prost(uint64, tag = "10")]
+    pub call_count: u64,
+    #[prost(uint64, tag = "11")]
+    pub watcher_count: u64,
+    #[prost(uint64, tag = "12")]
+    pub lease_count: u64,
+    /// The largest lag of its watchers, in revisions.
+    #[prost(int64, tag = "13")]
+    pub lag: i64,
+    /// The oldest first.
+    #[prost(message, repeated, tag = "14")]
+    pub calls: ::prost::alloc::vec::Vec<Call>,
+    /// The most lagging first.
+    #[prost(message, repeated, tag = "15")]
+    pub watchers: ::prost::alloc::vec::Vec<Watcher>,
+    #[prost(message, repeated, tag = "16")]
+    pub leases: ::prost::alloc::vec::Vec<Renewal>,
+}
+/// A request in flight, or an open stream.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Call {
+    #[prost(string, tag = "1")]
+    pub method: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub age_milliseconds: u64,
+    /// For a transaction, its first range.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub range_end: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "5")]
+    pub unsent_bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Watcher {
+    #[prost(int64, tag = "1")]
+    pub watch_id: i64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub range_end: ::prost::bytes::Bytes,
+    /// The revisions whose events have not been queued for it yet.
+    #[prost(int64, tag = "4")]
+    pub lag: i64,
+}
+/// The connection's last renewal of a lease.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Renewal {
+    #[prost(int64, tag = "1")]
+    pub lease: i64,
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+    #[prost(uint64, tag = "3")]
+    pub age_milliseconds: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CloseRequest {
+    #[prost(message, optional, tag = "1")]
+    pub client: ::core::option::Option<Selector>,
+    /// Only counts.
+    #[prost(bool, tag = "2")]
+    pub dry_run: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CloseResponse {
+    #[prost(uint64, tag = "1")]
+    pub connections: u64,
+    /// The users of these connections, sorted. At most 1,000.
+    #[prost(string, repeated, tag = "2")]
+    pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rate {
+    #[prost(uint64, tag = "1")]
+    pub per_second: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Limit {
+    #[prost(message, optional, tag = "1")]
+    pub client: ::core::option::Option<Selector>,
+    /// A rate that is absent is not limited. At least one is set.
+    #[prost(message, optional, tag = "2")]
+    pub requests: ::core::option::Option<Rate>,
+    #[prost(message, optional, tag = "3")]
+    pub bytes: ::core::option::Option<Rate>,
+    /// The remaining time, at most 604,800. In a request, 0 means 3,600.
+    #[prost(uint32, tag = "4")]
+    pub seconds: u32,
+    /// The label `id` of its metrics. The member sets this field and the following ones.
+    #[prost(uint64, tag = "5")]
+    pub id: u64,
+    /// The requests that wait now, and those that the limit has refused.
+    #[prost(uint64, tag = "6")]
+    pub waiting: u64,
+    #[prost(uint64, tag = "7")]
+    pub refused: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLimitRequest {
+    #[prost(message, optional, tag = "1")]
+    pub limit: ::core::option::Option<Limit>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLimitResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LiftLimitRequest {
+    /// If absent, all limits are lifted.
+    #[prost(message, optional, tag = "1")]
+    pub client: ::core::option::Option<Selector>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LiftLimitResponse {
+    #[prost(uint64, tag = "1")]
+    pub lifted: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LimitsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LimitsResponse {
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub limits: ::prost::alloc::vec::Vec<Limit>,
+}
+/// Exactly one of `level` and `client` is set.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLogRequest {
+    /// debug, info, warn or error.
+    #[prost(string, tag = "1")]
+    pub level: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub client: ::core::option::Option<Selector>,
+    /// At most 604,800. 0 ends an earlier change.
+    #[prost(uint32, tag = "3")]
+    pub seconds: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLogResponse {}
 /// Method paths of `clientspb.Clients`.
 pub mod clients_methods {
     /// `/clientspb.Clients/Sample`
     pub const SAMPLE: &str = "/clientspb.Clients/Sample";
+    /// `/clientspb.Clients/List`
+    pub const LIST: &str = "/clientspb.Clients/List";
+    /// `/clientspb.Clients/Close`
+    pub const CLOSE: &str = "/clientspb.Clients/Close";
+    /// `/clientspb.Clients/SetLimit`
+    pub const SET_LIMIT: &str = "/clientspb.Clients/SetLimit";
+    /// `/clientspb.Clients/LiftLimit`
+    pub const LIFT_LIMIT: &str = "/clientspb.Clients/LiftLimit";
+    /// `/clientspb.Clients/Limits`
+    pub const LIMITS: &str = "/clientspb.Clients/Limits";
+    /// `/clientspb.Clients/SetLog`
+    pub const SET_LOG: &str = "/clientspb.Clients/SetLog";
     /// A method of the service.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Method {
         /// `/clientspb.Clients/Sample`
         Sample,
+        /// `/clientspb.Clients/List`
+        List,
+        /// `/clientspb.Clients/Close`
+        Close,
+        /// `/clientspb.Clients/SetLimit`
+        SetLimit,
+        /// `/clientspb.Clients/LiftLimit`
+        LiftLimit,
+        /// `/clientspb.Clients/Limits`
+        Limits,
+        /// `/clientspb.Clients/SetLog`
+        SetLog,
     }
     impl Method {
         /// The method with this path.
@@ -66,6 +345,12 @@ pub mod clients_methods {
         pub fn from_path(path: &str) -> Option<Self> {
             match path {
                 "/clientspb.Clients/Sample" => Some(Method::Sample),
+                "/clientspb.Clients/List" => Some(Method::List),
+                "/clientspb.Clients/Close" => Some(Method::Close),
+                "/clientspb.Clients/SetLimit" => Some(Method::SetLimit),
+                "/clientspb.Clients/LiftLimit" => Some(Method::LiftLimit),
+                "/clientspb.Clients/Limits" => Some(Method::Limits),
+                "/clientspb.Clients/SetLog" => Some(Method::SetLog),
                 _ => None,
             }
         }

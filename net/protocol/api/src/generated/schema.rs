@@ -51,6 +51,131 @@ pub static CLIENTSPB_USAGE: Message = Message { name: "clientspb.Usage", fields:
     Field { number: 4, name: "sent_bytes", json_name: "sentBytes", kind: Kind::Uint64, is_list: false, oneof: None },
     Field { number: 5, name: "queue_microseconds", json_name: "queueMicroseconds", kind: Kind::Uint64, is_list: false, oneof: None },
 ] };
+/// `clientspb.Selector`
+pub static CLIENTSPB_SELECTOR: Message = Message { name: "clientspb.Selector", fields: &[
+    Field { number: 1, name: "address", json_name: "address", kind: Kind::Text, is_list: false, oneof: None },
+    Field { number: 2, name: "user", json_name: "user", kind: Kind::Text, is_list: false, oneof: None },
+    Field { number: 3, name: "common_name", json_name: "commonName", kind: Kind::Text, is_list: false, oneof: None },
+] };
+/// `clientspb.ListRequest.Order`
+pub static CLIENTSPB_LISTREQUEST_ORDER: Enum = Enum { values: &[
+    ("LOAD", 0),
+    ("WATCHERS", 1),
+    ("LAG", 2),
+] };
+/// `clientspb.ListRequest`
+pub static CLIENTSPB_LISTREQUEST: Message = Message { name: "clientspb.ListRequest", fields: &[
+    Field { number: 1, name: "milliseconds", json_name: "milliseconds", kind: Kind::Uint32, is_list: false, oneof: None },
+    Field { number: 2, name: "limit", json_name: "limit", kind: Kind::Uint32, is_list: false, oneof: None },
+    Field { number: 3, name: "order", json_name: "order", kind: Kind::Enum(&CLIENTSPB_LISTREQUEST_ORDER), is_list: false, oneof: None },
+    Field { number: 4, name: "client", json_name: "client", kind: Kind::Message(&CLIENTSPB_SELECTOR), is_list: false, oneof: None },
+    Field { number: 5, name: "watched_key", json_name: "watchedKey", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 6, name: "lease", json_name: "lease", kind: Kind::Int64, is_list: false, oneof: None },
+    Field { number: 7, name: "details", json_name: "details", kind: Kind::Bool, is_list: false, oneof: None },
+] };
+/// `clientspb.ListResponse`
+pub static CLIENTSPB_LISTRESPONSE: Message = Message { name: "clientspb.ListResponse", fields: &[
+    Field { number: 1, name: "microseconds", json_name: "microseconds", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 2, name: "connections", json_name: "connections", kind: Kind::Message(&CLIENTSPB_CONNECTION), is_list: true, oneof: None },
+    Field { number: 3, name: "unlisted", json_name: "unlisted", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 4, name: "others", json_name: "others", kind: Kind::Message(&CLIENTSPB_USAGE), is_list: false, oneof: None },
+] };
+/// `clientspb.Connection`
+pub static CLIENTSPB_CONNECTION: Message = Message { name: "clientspb.Connection", fields: &[
+    Field { number: 1, name: "address", json_name: "address", kind: Kind::Text, is_list: false, oneof: None },
+    Field { number: 2, name: "users", json_name: "users", kind: Kind::Text, is_list: true, oneof: None },
+    Field { number: 3, name: "common_name", json_name: "commonName", kind: Kind::Text, is_list: false, oneof: None },
+    Field { number: 4, name: "user_agent", json_name: "userAgent", kind: Kind::Text, is_list: false, oneof: None },
+    Field { number: 5, name: "age_milliseconds", json_name: "ageMilliseconds", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 6, name: "closed", json_name: "closed", kind: Kind::Bool, is_list: false, oneof: None },
+    Field { number: 7, name: "usage", json_name: "usage", kind: Kind::Message(&CLIENTSPB_USAGE), is_list: false, oneof: None },
+    Field { number: 8, name: "prefix", json_name: "prefix", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 9, name: "unsent_bytes", json_name: "unsentBytes", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 10, name: "call_count", json_name: "callCount", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 11, name: "watcher_count", json_name: "watcherCount", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 12, name: "lease_count", json_name: "leaseCount", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 13, name: "lag", json_name: "lag", kind: Kind::Int64, is_list: false, oneof: None },
+    Field { number: 14, name: "calls", json_name: "calls", kind: Kind::Message(&CLIENTSPB_CALL), is_list: true, oneof: None },
+    Field { number: 15, name: "watchers", json_name: "watchers", kind: Kind::Message(&CLIENTSPB_WATCHER), is_list: true, oneof: None },
+    Field { number: 16, name: "leases", json_name: "leases", kind: Kind::Message(&CLIENTSPB_RENEWAL), is_list: true, oneof: None },
+] };
+/// `clientspb.Call`
+pub static CLIENTSPB_CALL: Message = Message { name: "clientspb.Call", fields: &[
+    Field { number: 1, name: "method", json_name: "method", kind: Kind::Text, is_list: false, oneof: None },
+    Field { number: 2, name: "age_milliseconds", json_name: "ageMilliseconds", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 3, name: "key", json_name: "key", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 4, name: "range_end", json_name: "rangeEnd", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 5, name: "unsent_bytes", json_name: "unsentBytes", kind: Kind::Uint64, is_list: false, oneof: None },
+] };
+/// `clientspb.Watcher`
+pub static CLIENTSPB_WATCHER: Message = Message { name: "clientspb.Watcher", fields: &[
+    Field { number: 1, name: "watch_id", json_name: "watchId", kind: Kind::Int64, is_list: false, oneof: None },
+    Field { number: 2, name: "key", json_name: "key", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 3, name: "range_end", json_name: "rangeEnd", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 4, name: "lag", json_name: "lag", kind: Kind::Int64, is_list: false, oneof: None },
+] };
+/// `clientspb.Renewal`
+pub static CLIENTSPB_RENEWAL: Message = Message { name: "clientspb.Renewal", fields: &[
+    Field { number: 1, name: "lease", json_name: "lease", kind: Kind::Int64, is_list: false, oneof: None },
+    Field { number: 2, name: "ttl", json_name: "ttl", kind: Kind::Int64, is_list: false, oneof: None },
+    Field { number: 3, name: "age_milliseconds", json_name: "ageMilliseconds", kind: Kind::Uint64, is_list: false, oneof: None },
+] };
+/// `clientspb.CloseRequest`
+pub static CLIENTSPB_CLOSEREQUEST: Message = Message { name: "clientspb.CloseRequest", fields: &[
+    Field { number: 1, name: "client", json_name: "client", kind: Kind::Message(&CLIENTSPB_SELECTOR), is_list: false, oneof: None },
+    Field { number: 2, name: "dry_run", json_name: "dryRun", kind: Kind::Bool, is_list: false, oneof: None },
+] };
+/// `clientspb.CloseResponse`
+pub static CLIENTSPB_CLOSERESPONSE: Message = Message { name: "clientspb.CloseResponse", fields: &[
+    Field { number: 1, name: "connections", json_name: "connections", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 2, name: "users", json_name: "users", kind: Kind::Text, is_list: true, oneof: None },
+] };
+/// `clientspb.Rate`
+pub static CLIENTSPB_RATE: Message = Message { name: "clientspb.Rate", fields: &[
+    Field { number: 1, name: "per_second", json_name: "perSecond", kind: Kind::Uint64, is_list: false, oneof: None },
+] };
+/// `clientspb.Limit`
+pub static CLIENTSPB_LIMIT: Message = Message { name: "clientspb.Limit", fields: &[
+    Field { number: 1, name: "client", json_name: "client", kind: Kind::Message(&CLIENTSPB_SELECTOR), is_list: false, oneof: None },
+    Field { number: 2, name: "requests", json_name: "requests", kind: Kind::Message(&CLIENTSPB_RATE), is_list: false, oneof: None },
+    Field { number: 3, name: "bytes", json_name: "bytes", kind: Kind::Message(&CLIENTSPB_RATE), is_list: false, oneof: None },
+    Field { number: 4, name: "seconds", json_name: "seconds", kind: Kind::Uint32, is_list: false, oneof: None },
+    Field { number: 5, name: "id", json_name: "id", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 6, name: "waiting", json_name: "waiting", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 7, name: "refused", json_name: "refused", kind: Kind::Uint64, is_list: false, oneof: None },
+] };
+/// `clientspb.SetLimitRequest`
+pub static CLIENTSPB_SETLIMITREQUEST: Message = Message { name: "clientspb.SetLimitRequest", fields: &[
+    Field { number: 1, name: "limit", json_name: "limit", kind: Kind::Message(&CLIENTSPB_LIMIT), is_list: false, oneof: None },
+] };
+/// `clientspb.SetLimitResponse`
+pub static CLIENTSPB_SETLIMITRESPONSE: Message = Message { name: "clientspb.SetLimitResponse", fields: &[
+] };
+/// `clientspb.LiftLimitRequest`
+pub static CLIENTSPB_LIFTLIMITREQUEST: Message = Message { name: "clientspb.LiftLimitRequest", fields: &[
+    Field { number: 1, name: "client", json_name: "client", kind: Kind::Message(&CLIENTSPB_SELECTOR), is_list: false, oneof: None },
+] };
+/// `clientspb.LiftLimitResponse`
+pub static CLIENTSPB_LIFTLIMITRESPONSE: Message = Message { name: "clientspb.LiftLimitResponse", fields: &[
+    Field { number: 1, name: "lifted", json_name: "lifted", kind: Kind::Uint64, is_list: false, oneof: None },
+] };
+/// `clientspb.LimitsRequest`
+pub static CLIENTSPB_LIMITSREQUEST: Message = Message { name: "clientspb.LimitsRequest", fields: &[
+] };
+/// `clientspb.LimitsResponse`
+pub static CLIENTSPB_LIMITSRESPONSE: Message = Message { name: "clientspb.LimitsResponse", fields: &[
+    Field { number: 1, name: "member_id", json_name: "memberId", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 2, name: "limits", json_name: "limits", kind: Kind::Message(&CLIENTSPB_LIMIT), is_list: true, oneof: None },
+] };
+/// `clientspb.SetLogRequest`
+pub static CLIENTSPB_SETLOGREQUEST: Message = Message { name: "clientspb.SetLogRequest", fields: &[
+    Field { number: 1, name: "level", json_name: "level", kind: Kind::Text, is_list: false, oneof: None },
+    Field { number: 2, name: "client", json_name: "client", kind: Kind::Message(&CLIENTSPB_SELECTOR), is_list: false, oneof: None },
+    Field { number: 3, name: "seconds", json_name: "seconds", kind: Kind::Uint32, is_list: false, oneof: None },
+] };
+/// `clientspb.SetLogResponse`
+pub static CLIENTSPB_SETLOGRESPONSE: Message = Message { name: "clientspb.SetLogResponse", fields: &[
+] };
 /// `mvccpb.KeyValue`
 pub static MVCCPB_KEYVALUE: Message = Message { name: "mvccpb.KeyValue", fields: &[
     Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_list: false, oneof: None },
@@ -872,6 +997,12 @@ pub static LEASEPB_LEASE: Message = Message { name: "leasepb.Lease", fields: &[
 /// All methods.
 pub static METHODS: &[Method] = &[
     Method { path: "/clientspb.Clients/Sample", request: &CLIENTSPB_SAMPLEREQUEST, response: &CLIENTSPB_SAMPLERESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/clientspb.Clients/List", request: &CLIENTSPB_LISTREQUEST, response: &CLIENTSPB_LISTRESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/clientspb.Clients/Close", request: &CLIENTSPB_CLOSEREQUEST, response: &CLIENTSPB_CLOSERESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/clientspb.Clients/SetLimit", request: &CLIENTSPB_SETLIMITREQUEST, response: &CLIENTSPB_SETLIMITRESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/clientspb.Clients/LiftLimit", request: &CLIENTSPB_LIFTLIMITREQUEST, response: &CLIENTSPB_LIFTLIMITRESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/clientspb.Clients/Limits", request: &CLIENTSPB_LIMITSREQUEST, response: &CLIENTSPB_LIMITSRESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/clientspb.Clients/SetLog", request: &CLIENTSPB_SETLOGREQUEST, response: &CLIENTSPB_SETLOGRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/etcdserverpb.KV/Range", request: &ETCDSERVERPB_RANGEREQUEST, response: &ETCDSERVERPB_RANGERESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/etcdserverpb.KV/RangeStream", request: &ETCDSERVERPB_RANGEREQUEST, response: &ETCDSERVERPB_RANGESTREAMRESPONSE, streams_requests: false, streams_responses: true },
     Method { path: "/etcdserverpb.KV/Put", request: &ETCDSERVERPB_PUTREQUEST, response: &ETCDSERVERPB_PUTRESPONSE, streams_requests: false, streams_responses: false },

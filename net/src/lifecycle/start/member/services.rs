@@ -9,8 +9,8 @@ use crate::replica::peer::http::PeerSource;
 use crate::replica::sequencer::{SequencerHandle, StoreReader};
 use crate::runtime::reactor;
 use crate::services::{
-    Cluster, ClusterOptions, Hub, LeaseIds, PeerService, Surveyor, run_watches, serve,
-    spawn_delivery,
+    Clients, Cluster, ClusterOptions, Hub, LeaseIds, PeerService, RelayTarget, Surveyor,
+    run_watches, serve, spawn_delivery,
 };
 use std::rc::Rc;
 use std::sync::Arc;
@@ -64,10 +64,10 @@ impl Member {
             &handle,
             ClusterOptions::new(&self.config, &self.credentials),
         );
-        let (mut router, mut endpoints) = serve(&handle, &hub, &cluster, LeaseIds::new(random()));
-        if self.config.log_level == reeve_log::Level::Debug {
-            crate::services::log_requests(&mut router, &handle);
-        }
+        let clients = Clients::start(&handle, &hub, self.config.log_level);
+        let relay = RelayTarget::new(&clients, &self.config, &self.credentials);
+        let lease_ids = LeaseIds::new(random());
+        let (router, mut endpoints) = serve(&handle, &hub, &cluster, &clients, lease_ids);
         endpoints.options = HttpOptions::new(&self.config);
         endpoints.v2 = self.v2_api(setup, &handle);
         let surveyor = Surveyor::new(&cluster, &self.config, &self.credentials);
@@ -95,7 +95,7 @@ impl Member {
         ReactorServices {
             service,
             handle,
-            peer: PeerService::new(&cluster, surveyor),
+            peer: PeerService::new(&cluster, surveyor, relay),
             cluster,
         }
     }

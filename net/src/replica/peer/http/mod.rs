@@ -6,6 +6,7 @@
 //! GET  /members/hashkv        the hash of the history up to the revision in the JSON body
 //! GET  /members/report        status, metrics and certificate expiry for the console (Reeve only)
 //! GET  /members/last-entry    the term and index of the last Raft entry (Reeve only)
+//! POST /members/clients/<id>  a call of the Clients service from another member's console (Reeve only)
 //! GET  /version               the server, cluster and storage versions
 //! GET  /downgrade/enabled     whether a downgrade is in progress
 //! GET  /raft/stream/...       410 for an etcd process whose member has been migrated to Reeve, otherwise 404
@@ -13,6 +14,7 @@
 
 mod client;
 mod listing;
+mod relay;
 mod serve;
 
 #[cfg(test)]
@@ -20,10 +22,13 @@ mod http_test;
 
 pub(crate) use client::{PeerClient, PeerClientError, PeerResponse};
 pub(crate) use listing::{read_listing, write_listing};
+pub(crate) use relay::relayed_request;
 pub(crate) use serve::handler;
 
 use crate::protocols::endpoints::Versions;
 use crate::protocols::http::{Request, Response};
+use crate::protocols::survey::RelayedCall;
+use bytes::Bytes;
 use reeve_import::origin::Origin;
 use reeve_node::MemberRecord;
 use reeve_raft::LogPoint;
@@ -79,6 +84,11 @@ pub(crate) trait PeerSource {
     fn versions(&self) -> Versions;
     /// This member's report for the console, as JSON.
     fn report(&self) -> PeerOutcome<String>;
+    /// Serves a call from another member's console, which was meant for the member with the ID `_member`.
+    fn call_clients(&self, _member: u64, _call: RelayedCall) -> PeerOutcome<Bytes> {
+        let (status, text) = (503, "it does not serve clients".to_owned());
+        Box::pin(std::future::ready(Err(PeerRefusal { status, text })))
+    }
     /// The members, sorted by ID.
     fn members(&self) -> PeerOutcome<Vec<MemberRecord>>;
     /// The cluster's origin, if it was migrated from etcd.
@@ -145,6 +155,9 @@ async fn respond(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Res
         LAST_ENTRY => require_method("GET", request, last_entry(source)).await,
         "/version" => require_method("GET", request, async { source.versions().respond() }).await,
         "/downgrade/enabled" => require_method("GET", request, downgrade(source)).await,
+        path if path.starts_with(relay::PATH) => {
+            require_method("POST", request, relay::respond(source, request, body)).await
+        }
         path => match path.strip_prefix(PROMOTE) {
             Some(id) => require_method("POST", request, promote(source, request, id)).await,
             None => return Response::not_found(),

@@ -81,7 +81,7 @@ impl SlowClients {
         crate::warn!(
             message,
             "remote" => client.remote.to_string(),
-            "user" => client.load.usage.user(),
+            "user" => client.load.users().into_iter().next().unwrap_or_default(),
             "watch-id" => watcher.id,
             "key" => key.escape_ascii().to_string(),
             "revisions-behind" => current + 1 - watcher.next_revision,

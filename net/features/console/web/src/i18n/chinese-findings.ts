@@ -27,6 +27,8 @@ export const chineseFindings: Record<string, string> = {
   'check-fsync': '它的磁盘比其他成员的慢。请检查 etcd_disk_wal_fsync_duration_seconds。',
   'check-peer-ports': '请检查对等端口是否可达。',
   'check-peer-ports-both-ways': '请检查对等端口是否双向可达。一次选举大约需要一秒。',
+  'client-limit': '{members} 上有生效中的客户端限制：{limit}',
+  'client-limits': '{name} 上生效中的客户端限制数：{count}',
   'clock-skew': '各时钟（包括本机）相差 {skew} 秒',
   'compact-and-defragment': '对于 etcd，请压缩并运行 `reevectl defrag`。Reeve 只计算正在使用的页。',
   'compact-history':
@@ -78,6 +80,7 @@ export const chineseFindings: Record<string, string> = {
   'leader-moved': '运维人员转移过领导者',
   learner: '{name} 是学习者：它没有投票权',
   'learner-limit': '--max-learners={limit} 已容不下新的学习者，因此无法重建或替换任何投票成员',
+  'lift-client-limit': '`reevectl client limits` 会显示每个限制何时结束，`reevectl client unlimit` 可将其解除。',
   'link-broken': '{one} 与 {other} 之间的链路已中断',
   'link-broken-one-way': '从 {from} 到 {to} 的链路已中断',
   'link-unstable': '最近一分钟内，{one} 与 {other} 之间的链路中断了 {count} 次',

@@ -1,9 +1,11 @@
-// The busiest client connections of the member that serves the page, or of all members under `reevectl console`.
-import { Code, call, hasCode } from '../../api/transport';
+// The busiest client connections of each member.
+import { type Reply, type Usage, callMembers } from '../../api/clients';
+import { Code, hasCode } from '../../api/transport';
 import { t } from '../../i18n';
 import { formatBytes, formatLatency, formatRate } from '../../i18n/format';
-import { Card, Table } from '../../ui/controls';
+import { Button, Card, Table } from '../../ui/controls';
 import { useLoad } from '../../ui/load';
+import { link } from '../../ui/router';
 import { Await, Empty } from '../../ui/states';
 import { visible } from '../../values/bytes';
 import type { Report } from './report';
@@ -12,22 +14,13 @@ const SAMPLE_MS = 1000;
 const PAUSE_MS = 1000;
 const SHOWN_CLIENTS = 10;
 
-type Usage = Partial<Record<'requests' | 'writes' | 'received_bytes' | 'sent_bytes' | 'queue_microseconds', string>>;
-
 interface Sample {
   microseconds: string;
   clients?: { user?: string; address?: string; usage?: Usage }[];
   others?: Usage;
 }
 
-interface MemberSample {
-  name: string;
-  sample?: Sample;
-  error?: string;
-}
-
-const sample = () =>
-  call<Sample | { members: MemberSample[] }>('v3/clients/sample', { milliseconds: SAMPLE_MS, limit: SHOWN_CLIENTS });
+const sample = () => callMembers<Sample>('sample', { milliseconds: SAMPLE_MS, limit: SHOWN_CLIENTS });
 
 function Rates({ usage = {}, microseconds }: { usage?: Usage; microseconds: string }) {
   const rate = (total = '0') => (Number(total) * 1e6) / Number(microseconds);
@@ -67,13 +60,13 @@ function ClientTable({ microseconds, clients = [], others = {} }: Sample) {
   );
 }
 
-function MemberClients({ name, sample, error = '' }: MemberSample) {
+function MemberClients({ name, response, error = '' }: Reply<Sample>) {
   return (
     <>
       <p class="more">
         <strong>{visible(name)}</strong> {visible(error)}
       </p>
-      {sample && <ClientTable {...sample} />}
+      {response && <ClientTable {...response} />}
     </>
   );
 }
@@ -96,18 +89,13 @@ export function MemberLinks({ label, members }: { label: string } & Pick<Report,
   );
 }
 
-export function Clients({ members }: Report) {
+export function Clients() {
   const loaded = useLoad('clients', sample, PAUSE_MS);
   // etcd has no such method, and only administrators may call it.
   if (hasCode(loaded.error, Code.Unimplemented) || hasCode(loaded.error, Code.Denied)) return null;
-  const all = loaded.data && 'members' in loaded.data ? loaded.data.members : undefined;
   return (
-    <Card title={all ? t('Clients of all members') : t('Clients of this member')} actions={<code>reevectl top --clients</code>}>
-      <Await loaded={loaded}>
-        {(data) => ('members' in data ? data.members.map((member) => <MemberClients {...member} />) : <ClientTable {...data} />)}
-      </Await>
-      {/* Only a member itself can check that the user may see its clients. */}
-      {!all && <MemberLinks label={t('Each member lists its own clients:')} members={members} />}
+    <Card title={t('Clients of all members')} actions={<Button label={t('Details')} href={link('clients')} />}>
+      <Await loaded={loaded}>{(members) => members.map((member) => <MemberClients {...member} />)}</Await>
     </Card>
   );
 }

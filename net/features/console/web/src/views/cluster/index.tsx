@@ -193,7 +193,7 @@ export function ClusterView() {
             <Findings {...report} />
             <Charts samples={samples} />
             <Members {...report} />
-            <Clients {...report} />
+            <Clients />
             <Certificates {...report} />
           </>
         )}

@@ -1,0 +1,119 @@
+// The dialogs that close, limit and log clients.
+import { useState } from 'preact/hooks';
+import { type Selector, callMembers, countConnections } from '../../api/clients';
+import { t } from '../../i18n';
+import { formatCount } from '../../i18n/format';
+import { Dialog, Field, Select, toast } from '../../ui/dialog';
+import { useLoad } from '../../ui/load';
+import { Await } from '../../ui/states';
+import { ClientName, Missed, Name, missedText } from './parts';
+
+const MAX_MINUTES = 7 * 24 * 60;
+const SHOWN_USERS = 20;
+
+/** Applies a change on all members. If it misses one, the dialog stays open and names it. */
+async function change(method: string, request: object, signal: AbortSignal) {
+  const replies = await callMembers(method, request, signal);
+  const [missed, values] = [
+    missedText(replies),
+    { count: replies.filter(({ response }) => response).length, total: replies.length },
+  ];
+  const summary = t('Done on {count} of {total} members.', values);
+  if (missed.length) throw new Error([summary, ...missed].join(' '));
+  toast(summary);
+}
+
+const useReach = (client: Selector) => useLoad('reach', () => countConnections(client));
+
+function Reach({ client, loaded }: { client: Selector; loaded: ReturnType<typeof useReach> }) {
+  return (
+    <>
+      <div class="subject">
+        <ClientName client={client} />
+      </div>
+      <Await loaded={loaded}>
+        {({ connections, users, replies }) => (
+          <>
+            <p>
+              {t('Connections: {connections}. Users: {users}.', { connections: formatCount(connections), users: users.length })}
+              {users.slice(0, SHOWN_USERS).map((user) => [' ', <Name text={user} />])}
+            </p>
+            <Missed replies={replies} />
+          </>
+        )}
+      </Await>
+    </>
+  );
+}
+
+const Minutes = (props: { value: string; onValue: (value: string) => void; min: number }) => (
+  <Field label={t('Duration in minutes')} type="number" required max={MAX_MINUTES} {...props} />
+);
+
+export function CloseClient({ client }: { client: Selector }) {
+  const loaded = useReach(client);
+  const close = (signal: AbortSignal) => change('close', { client }, signal);
+  return (
+    <Dialog title={t('Close these connections?')} action={t('Close connections')} danger disabled={!loaded.data} onSubmit={close}>
+      <Reach client={client} loaded={loaded} />
+      <p>{t('Its leases stay, and it can connect again at once.')}</p>
+    </Dialog>
+  );
+}
+
+export function LimitClient({ client }: { client: Selector }) {
+  const [requests, setRequests] = useState('');
+  const [bytes, setBytes] = useState('');
+  const [minutes, setMinutes] = useState('60');
+  const rate = (text: string) => (text ? { per_second: Number(text) } : undefined);
+  const limit = { client, requests: rate(requests), bytes: rate(bytes), seconds: Number(minutes) * 60 };
+  const set = (signal: AbortSignal) => change('set-limit', { limit }, signal);
+  const bounds = { type: 'number', min: 0, max: Number.MAX_SAFE_INTEGER };
+  return (
+    <Dialog title={t('Limit this client')} action={t('Set limit')} disabled={!requests && !bytes} onSubmit={set}>
+      <Reach client={client} loaded={useReach(client)} />
+      <Field label={t('Requests per second')} {...bounds} value={requests} onValue={setRequests} />
+      <Field label={t('Bytes per second')} {...bounds} value={bytes} onValue={setBytes} />
+      <Minutes min={1} value={minutes} onValue={setMinutes} />
+      <p>{t('The rates apply to each member. A member that restarts forgets the limit.')}</p>
+    </Dialog>
+  );
+}
+
+export function LiftLimit({ client }: { client: Selector }) {
+  return (
+    <Dialog
+      title={t('Lift this limit?')}
+      action={t('Lift limit')}
+      onSubmit={(signal) => change('lift-limit', { client }, signal)}
+    >
+      <div class="subject">
+        <ClientName client={client} />
+      </div>
+    </Dialog>
+  );
+}
+
+/** Logs the requests of a client. Without one, changes the log level. */
+export function ChangeLog({ client }: { client?: Selector }) {
+  const [level, setLevel] = useState('debug');
+  const [minutes, setMinutes] = useState('10');
+  const request = { ...(client ? { client } : { level }), seconds: Number(minutes) * 60 };
+  const levels = ['debug', 'info', 'warn', 'error'].map((name): [string, string] => [name, name]);
+  return (
+    <Dialog
+      title={client ? t('Log requests') : t('Log level')}
+      action={t('Save')}
+      onSubmit={(signal) => change('set-log', request, signal)}
+    >
+      {client ? (
+        <div class="subject">
+          <ClientName client={client} />
+        </div>
+      ) : (
+        <Select label={t('Log level')} value={level} onValue={setLevel} options={levels} />
+      )}
+      <Minutes min={0} value={minutes} onValue={setMinutes} />
+    </Dialog>
+  );
+}

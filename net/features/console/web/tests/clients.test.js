@@ -1,0 +1,60 @@
+// The Clients view.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { request } from 'node:http';
+import { after, test } from 'node:test';
+import { open, shutDown } from './harness/browser.js';
+import { base64, enableAuth, startCluster, startCtlConsole, until } from './harness/cluster.js';
+
+after(shutDown);
+
+const HOSTILE = '<img src=x onerror=alert(1)>';
+
+test('a client of another member is found by its key, limited and closed, and its names stay text', async (t) => {
+  const members = await startCluster({ size: 2, flags: ['--console=write', '--election-timeout=3000'] });
+  const [first, second] = members;
+  enableAuth(first);
+  second.token = (await second.call('auth/authenticate', { name: 'alice', password: 'alice-password' })).token;
+  const key = `/app/${HOSTILE}\u202e`;
+  const watch = request(`${second.url}/v3/watch`, {
+    method: 'POST',
+    headers: { authorization: second.token, 'user-agent': HOSTILE },
+  });
+  const [events] = await once(watch.end(JSON.stringify({ create_request: { key: base64(key) } })), 'response');
+  events.on('error', () => undefined).resume();
+
+  const ui = await open(t, `${first.console}#/clients`);
+  await ui.logIn('root');
+  await ui.field('Watches the key').fill(key);
+  await ui.sees(`${HOSTILE}alicem2/app/${HOSTILE}\\xe2\\x80\\xae`, 'tr');
+  assert.equal(await ui.page.locator('tbody tr').count(), 1);
+  await ui.follow('alice');
+  await ui.sees('/etcdserverpb.Watch/Watch', 'tr');
+  assert.equal(await ui.page.locator('main img').count(), 0);
+
+  await ui.click('Limit');
+  await ui.sees('Users: 1. alice', 'dialog');
+  await ui.submit('Set limit', { 'Requests per second': '0' });
+  await ui.sees('User name alicem20/s', '[aria-label="Limits in force"] tr');
+  const put = {
+    method: 'POST',
+    headers: { authorization: second.token, 'grpc-timeout': '2S' },
+    body: JSON.stringify({ key: base64('/app/a') }),
+  };
+  assert.match((await (await fetch(`${second.url}/v3/kv/put`, put)).json()).message, /user "alice" is limited to 0 requests\/s/);
+
+  const readOnly = await open(t, await startCtlConsole(members, '--user=root:root-password'));
+  await readOnly.sees('Connected', '.connection');
+  await readOnly.go('#/clients?user=alice');
+  await readOnly.sees('Limits in force');
+  await readOnly.sees('/etcdserverpb.Watch/Watch', 'tr');
+  for (const action of ['Limit', 'Lift limit', 'Close connections']) assert.equal(await readOnly.button(action).count(), 0);
+
+  await ui.click('Close connections');
+  await ui.submit('Close connections');
+  await until(() => events.destroyed);
+
+  await ui.click('Lift limit');
+  await ui.submit('Lift limit');
+  await second.put('/app/a', 'admitted');
+});

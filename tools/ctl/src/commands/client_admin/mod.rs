@@ -1,0 +1,34 @@
+//! `client` and `log-level`: show and control the clients of all members.
+
+mod control;
+mod list;
+mod members;
+mod print;
+
+pub(super) use control::set_log_level;
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::options::ClientCommand;
+
+pub(super) async fn run(context: &Context, command: ClientCommand) -> Result<(), Failure> {
+    match command {
+        ClientCommand::List(options) => list::list(context, &options).await,
+        ClientCommand::Show { client, limit } => {
+            list::show(context, client.selector(), limit).await
+        }
+        ClientCommand::Close {
+            client,
+            dry_run,
+            yes,
+        } => control::close(context, client.selector(), dry_run, yes).await,
+        ClientCommand::Limit(options) => control::limit(context, &options).await,
+        ClientCommand::Unlimit { client, all } => {
+            control::unlimit(context, (!all).then(|| client.selector())).await
+        }
+        ClientCommand::Limits => list::limits(context).await,
+        ClientCommand::Log { client, duration } => {
+            control::log_client(context, client.selector(), duration.duration.0).await
+        }
+    }
+}
