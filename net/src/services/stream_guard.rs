@@ -81,9 +81,7 @@ impl StreamGuard {
         let revoked = async {
             loop {
                 let version = self.caller.user.version();
-                if let Err(status) = self.require(needs).await {
-                    return Err(status);
-                }
+                self.require(needs).await?;
                 self.caller.user.changed_since(version).await;
             }
         };
