@@ -111,7 +111,11 @@ fn status(cluster: &mut ClusterState, index: usize) -> &mut pb::StatusResponse {
 }
 
 fn lose(cluster: &mut ClusterState, index: usize) {
-    cluster.members[index] = Member::new(index as u64 + 1, &format!("m{}", index + 1), false);
+    let lost = &mut cluster.members[index];
+    *lost = Member {
+        endpoint: lost.endpoint.clone(),
+        ..Member::new(lost.id, &lost.name, false)
+    };
 }
 
 #[test]
