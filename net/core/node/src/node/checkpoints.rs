@@ -198,14 +198,9 @@ impl Checkpoints {
         let due = (self.schedule).due(storage, &self.file, activity, is_throttled, now_ms);
         let is_required = due.is_some_and(Due::is_required);
         (self.schedule).track_wal_lag(storage, due, now_ms, turn);
-        // Starting a checkpoint resets what this measures.
-        let is_small = due.is_some_and(|due| due.is_timed) && self.schedule.is_small(storage);
         if let Some(due) = due
             && self.start_checkpoint(storage, now_ms)
         {
-            if is_small {
-                self.schedule.small_checkpoint_started(now_ms);
-            }
             turn.measured.note_checkpoint(due.reason);
             self.is_timed = due.is_timed;
         }

@@ -94,18 +94,18 @@ fn under_a_trickle_a_copy_of_the_page_file_is_recent_and_a_later_wal_continues_i
         let copied = checkpointed_index(&cluster, 1);
         seconds.push((cluster.node(1).state().applied_index, copied));
         let before = |delay: usize| second.checked_sub(delay).map_or((0, 0), |at| seconds[at]);
-        assert!(copied >= before(12).0, "second {second}: {seconds:?}");
+        assert!(copied >= before(4).0, "second {second}: {seconds:?}");
         let start = cluster.node(1).consensus().start_point().index;
         assert!(start <= before(30).1, "second {second}: {start}");
     }
     assert!(cluster.node(1).consensus().start_point().index > 100);
     seconds.dedup_by_key(|(_, copied)| *copied);
-    assert!(seconds.len() <= 13, "{} checkpoints", seconds.len());
+    assert!(seconds.len() <= 36, "{} checkpoints", seconds.len());
 }
 
 /// With a member down, the others retain old segments, which no checkpoint can release.
 #[test]
-fn sparse_writes_share_checkpoints_and_reach_the_page_file_in_five_minutes() {
+fn sparse_writes_share_checkpoints_and_reach_the_page_file_in_five_seconds() {
     for (interval_s, has_member_down) in [(2, false), (10, false), (10, true)] {
         let mut cluster = elastic_cluster();
         let leader = cluster.leader().unwrap();
@@ -114,23 +114,23 @@ fn sparse_writes_share_checkpoints_and_reach_the_page_file_in_five_minutes() {
             overwrite(&mut cluster, 100);
         }
 
-        let mut writes = Vec::new();
-        for _ in 0..400 / interval_s {
-            overwrite(&mut cluster, 1);
-            pass_seconds(&mut cluster, interval_s);
+        let mut seconds = Vec::new();
+        for second in 0..120 {
+            overwrite(&mut cluster, u64::from(second % interval_s == 0));
+            let applied = cluster.node(leader).state().applied_index;
+            pass_seconds(&mut cluster, 1);
             let copied = checkpointed_index(&cluster, leader);
-            writes.push((cluster.node(leader).state().applied_index, copied));
-            let old = writes.iter().rev().nth(300 / interval_s as usize);
+            seconds.push((applied, copied));
+            let old = seconds.iter().rev().nth(4);
             assert!(
                 old.is_none_or(|(applied, _)| *applied <= copied),
-                "{writes:?}"
+                "{seconds:?}"
             );
         }
 
-        // The segments of this cluster hold only 16 such writes.
-        let count = writes.len();
-        writes.dedup_by_key(|(_, copied)| *copied);
-        assert!(writes.len() <= 3 + count / 6, "{interval_s} s: {writes:?}");
+        // Leaving a segment, which holds only 16 such writes here, can cost another checkpoint.
+        seconds.dedup_by_key(|(_, copied)| *copied);
+        assert!(seconds.len() <= 38, "{interval_s} s: {seconds:?}");
     }
 }
 

@@ -54,21 +54,36 @@ const SETTLED_MS: u64 = 5000;
 /// of roots, bitmaps and meta pages, ten times its share of the WAL.
 pub(super) const SMALL_CHECKPOINT_BYTES: u64 = 512 << 10;
 
-/// Limits small checkpoints to one per [`MAX_AGE_MS`], which that age requires anyway. Two may follow each other, so that the
-/// first writes after a start, or a single change after a long pause, reach the page file at once.
+/// A member is *quiet* while it appends at most this many entries per second.
+const QUIET_ENTRIES_PER_SECOND: u64 = 100;
+
+/// The maximum age on a quiet member, whose page file must lack at most 5 s of writes. The rest is the time to write the checkpoint.
+const MAX_QUIET_AGE_MS: u64 = 3500;
+
+/// Measures whether the member is quiet, over periods of a second.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct SmallCheckpoints {
-    /// When the past ones are paid for.
-    paid_at_ms: u64,
+pub(super) struct AppendRate {
+    since_ms: u64,
+    /// The WAL's last index at that time.
+    index: u64,
+    was_quiet: bool,
 }
 
-impl SmallCheckpoints {
-    pub(super) fn allows(self, now_ms: u64) -> bool {
-        self.paid_at_ms <= now_ms + MAX_AGE_MS
+impl AppendRate {
+    pub(super) fn observe(&mut self, last_index: u64, now_ms: u64) {
+        let elapsed_ms = now_ms.saturating_sub(self.since_ms);
+        if elapsed_ms >= 1000 {
+            let entries = last_index.saturating_sub(self.index);
+            *self = AppendRate {
+                since_ms: now_ms,
+                index: last_index,
+                was_quiet: entries <= QUIET_ENTRIES_PER_SECOND * elapsed_ms / 1000,
+            };
+        }
     }
 
-    pub(super) fn record(&mut self, now_ms: u64) {
-        self.paid_at_ms = self.paid_at_ms.clamp(now_ms, now_ms + MAX_AGE_MS) + MAX_AGE_MS;
+    pub(super) fn is_quiet(self) -> bool {
+        self.was_quiet
     }
 }
 
@@ -116,8 +131,10 @@ pub(super) struct Inputs {
     pub(super) idle_ms: Option<u64>,
     /// The older checkpoint needs entries from a segment before the current one.
     pub(super) holds_segments: bool,
-    /// The checkpoint would be small, and [`SmallCheckpoints`] allows none now.
-    pub(super) is_trickle: bool,
+    /// See [`SMALL_CHECKPOINT_BYTES`].
+    pub(super) is_small: bool,
+    /// See [`QUIET_ENTRIES_PER_SECOND`].
+    pub(super) is_quiet: bool,
 }
 
 /// A checkpoint that is due.
@@ -183,7 +200,12 @@ fn by_space(options: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
 
 /// The page file is too old. This precedes [`by_cost`], whose checkpoints may be optional.
 fn by_age(_: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
-    first(true, [(inputs.age_ms >= Some(MAX_AGE_MS), Entries)])
+    let limit_ms = if inputs.is_quiet {
+        MAX_QUIET_AGE_MS
+    } else {
+        MAX_AGE_MS
+    };
+    first(true, [(inputs.age_ms >= Some(limit_ms), Entries)])
 }
 
 /// A checkpoint adds little to what is written anyway, by a write-back or to the WAL.
@@ -194,15 +216,15 @@ fn by_cost(options: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
         && inputs.dirty_bytes <= settled + settled / 8 * WRITE_BACK_EXTRA_EIGHTHS
         && inputs.counted_wal_bytes >= options.log_bytes / 2;
     let allowance = inputs.wal_bytes / CHEAP_WAL_DIVISOR + age_ms * CHEAP_BYTES_PER_MS;
-    let is_cheap =
-        age_ms >= MIN_CHEAP_AGE_MS && inputs.unsettled_bytes <= allowance && !inputs.is_trickle;
+    let is_cheap = age_ms >= MIN_CHEAP_AGE_MS && inputs.unsettled_bytes <= allowance;
     first(false, [(replaces_write_back, WriteBack)]).or(first(true, [(is_cheap, WalGrowth)]))
 }
 
-/// The member is idle, and a checkpoint would record a change or release WAL segments.
+/// The member is idle, and a checkpoint would record a change or release WAL segments. A small change waits for
+/// [`by_age`], so that later ones can share its checkpoint.
 fn by_idleness(_: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
     let idle_ms = inputs.idle_ms?;
-    let helps = (inputs.age_ms.is_some() && !inputs.is_trickle)
+    let helps = (inputs.age_ms.is_some() && !inputs.is_small)
         || (inputs.holds_segments && idle_ms >= SETTLED_MS);
     first(true, [(helps, Entries)])
 }
@@ -296,6 +318,21 @@ mod tests {
     }
 
     #[test]
+    fn a_member_is_quiet_again_a_second_after_a_burst() {
+        let mut rate = AppendRate::default();
+        for (last_index, now_ms, is_quiet) in [
+            (100, 1000, true),
+            (201, 2000, false),
+            (201, 2999, false),
+            (301, 3000, true),
+            (701, 7000, true),
+        ] {
+            rate.observe(last_index, now_ms);
+            assert_eq!(rate.is_quiet(), is_quiet, "at {now_ms} ms");
+        }
+    }
+
+    #[test]
     fn each_rule_matches_at_its_threshold_and_not_before() {
         let options = CheckpointOptions {
             entries_limit: 50_000,
@@ -353,10 +390,11 @@ mod tests {
             case!(Some(Entries), idle_ms: Some(1000), age_ms: Some(0)),
             case!(None, idle_ms: Some(4999), holds_segments: true),
             case!(Some(Entries), idle_ms: Some(5000), holds_segments: true),
-            // A trickle waits for the maximum age, unless it holds a segment.
-            case!(None, is_trickle: true, idle_ms: Some(299_000), age_ms: Some(299_999)),
-            case!(Some(Entries), is_trickle: true, age_ms: Some(300_000)),
-            case!(Some(Entries), is_trickle: true, idle_ms: Some(5000), holds_segments: true),
+            // A trickle waits for the maximum age of a quiet member, unless it holds a segment.
+            case!(None, is_small: true, is_quiet: true, idle_ms: Some(3400), age_ms: Some(3499)),
+            case!(Some(Entries), is_small: true, is_quiet: true, age_ms: Some(3500)),
+            case!(Some(Entries), is_quiet: true, age_ms: Some(3500), unsettled_bytes: 90 * MIB),
+            case!(Some(Entries), is_small: true, idle_ms: Some(5000), holds_segments: true),
         ];
         for (expected, inputs) in cases {
             let is_timed = inputs.age_ms.or(inputs.idle_ms).is_some();

@@ -1,7 +1,7 @@
 //! Collects the inputs of the checkpoint [`policy`], and tracks whether a checkpoint is blocked or late.
 
 use super::page_file::PageFile;
-use super::policy::{self, Due, Inputs, SmallCheckpoints};
+use super::policy::{self, AppendRate, Due, Inputs};
 use crate::node::storage::Storage;
 use crate::node::{CheckpointOptions, Turn};
 use reeve_engine::btree::{TreeId, View};
@@ -51,7 +51,7 @@ pub(crate) struct Schedule {
     was_member_idle: bool,
     /// When the last checkpoint started, or when the state was last seen unchanged since then.
     unchanged_at_ms: u64,
-    small_checkpoints: SmallCheckpoints,
+    append_rate: AppendRate,
 }
 
 impl Schedule {
@@ -72,13 +72,9 @@ impl Schedule {
     }
 
     /// Whether a checkpoint would now release little WAL and memory, compared with the pages that every checkpoint writes.
-    pub(super) fn is_small(&self, storage: &Storage) -> bool {
+    fn is_small(&self, storage: &Storage) -> bool {
         let wal_bytes = self.written_wal_bytes(storage) + self.replayed_bytes(storage);
         wal_bytes + storage.store.dirty_bytes() < policy::SMALL_CHECKPOINT_BYTES
-    }
-
-    pub(super) fn small_checkpoint_started(&mut self, now_ms: u64) {
-        self.small_checkpoints.record(now_ms);
     }
 
     pub(super) fn set_options(&mut self, options: CheckpointOptions) {
@@ -102,6 +98,7 @@ impl Schedule {
     /// Tracks the age of the changes and whether the member is idle, and seals the WAL if it is.
     pub(super) fn observe(&mut self, storage: &mut Storage, now_ms: u64) {
         let last = storage.wal.last_index();
+        self.append_rate.observe(last, now_ms);
         let (previous_last_index, since) = self.last_wal_append;
         if previous_last_index != last || storage.wal.is_pending() {
             self.last_wal_append = (last, now_ms);
@@ -175,7 +172,8 @@ impl Schedule {
             holds_segments: is_idle
                 && older_index < applied
                 && storage.wal.has_old_segment_after(older_index),
-            is_trickle: !self.small_checkpoints.allows(now_ms) && self.is_small(storage),
+            is_small: self.is_small(storage),
+            is_quiet: self.append_rate.is_quiet(),
         };
         policy::due(&self.options, &inputs)
     }
