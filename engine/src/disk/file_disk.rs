@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
-use super::{Completion, Disk, Operation, ThreadDisk, UringDisk, UringUnavailable};
+use super::{Completion, Disk, Namespace, Operation, ThreadDisk, UringDisk, UringUnavailable};
 
 /// The disk I/O backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +57,14 @@ impl FileDisk {
         Self::new(Access::Ring).or_else(|_| Self::new(Access::Threads))
     }
 
+    /// Resolves paths in `namespace`, which no other disk may use. Call it before the first operation.
+    pub fn set_namespace(&mut self, namespace: Namespace) {
+        match self {
+            FileDisk::Ring(disk) => disk.namespace = namespace,
+            FileDisk::Threads(disk) => disk.namespace = namespace,
+        }
+    }
+
     /// Keeps these files open until the last operation completes, even if the process is killed first. A lock on one of them
     /// therefore covers in-flight writes. Call it at most once.
     ///
@@ -97,6 +105,13 @@ impl Disk for FileDisk {
         match self {
             FileDisk::Ring(disk) => disk.outstanding(),
             FileDisk::Threads(disk) => disk.outstanding(),
+        }
+    }
+
+    fn namespace(&self) -> Option<&Namespace> {
+        match self {
+            FileDisk::Ring(disk) => Some(&disk.namespace),
+            FileDisk::Threads(disk) => Some(&disk.namespace),
         }
     }
 }

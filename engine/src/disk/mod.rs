@@ -22,10 +22,12 @@
 //! Applications Recover from fsync Failures?", USENIX ATC 2020). The caller must stop or rewrite the data.
 
 mod buffer;
+mod directory;
 mod error;
 mod file_disk;
 #[cfg(test)]
 mod file_disk_test;
+mod namespace;
 mod open_file;
 mod optional_fsync;
 mod reservation;
@@ -39,8 +41,10 @@ use std::path::PathBuf;
 #[allow(deprecated)]
 pub use crate::deprecated::disk::{LEAST_LINUX, SimulatedMedium};
 pub use buffer::{AlignedBuffer, BLOCK_BYTES, BufferPool};
+pub use directory::{Directory, descriptor_path, shown_path};
 pub use error::{Action, DiskError};
 pub use file_disk::{Access, DiskUnavailable, FileDisk};
+pub use namespace::Namespace;
 pub use optional_fsync::OptionalFsync;
 pub use simulated::{SimulatedDevice, SimulatedDisk};
 pub use threads::ThreadDisk;
@@ -256,4 +260,9 @@ pub trait Disk {
 
     /// Number of submitted operations whose completion has not been returned yet.
     fn outstanding(&self) -> usize;
+
+    /// The names of the open files, if other processes can change them.
+    fn namespace(&self) -> Option<&Namespace> {
+        None
+    }
 }

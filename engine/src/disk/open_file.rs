@@ -1,14 +1,14 @@
 //! Open files and path helpers shared by the io_uring and thread pool backends.
 
 use std::collections::BTreeMap;
-use std::ffi::CString;
 use std::fs::File;
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
-use super::{Action, BLOCK_BYTES, DirectoryEntry, DiskError, FileHandle, OpenOptions, Outcome};
+use super::{
+    Action, BLOCK_BYTES, DirectoryEntry, DiskError, FileHandle, Namespace, OpenOptions, Outcome,
+};
 
 /// Files and directories that the engine creates are accessible only to their owner.
 pub(super) const FILE_MODE: libc::mode_t = 0o600;
@@ -63,14 +63,6 @@ pub(super) fn find(
     })
 }
 
-/// Converts a path to a shared path, for error messages, and a C string, for the kernel.
-pub(super) fn name(action: Action, path: PathBuf) -> Result<(Arc<Path>, CString), DiskError> {
-    match CString::new(path.as_os_str().as_bytes()) {
-        Ok(name) => Ok((Arc::from(path), name)),
-        Err(_) => Err(DiskError::BadPath { action, path }),
-    }
-}
-
 /// Converts an [`io::Error`].
 pub(super) fn failure(action: Action, path: &Path, error: &io::Error) -> DiskError {
     DiskError::from_errno(action, path, error.raw_os_error().unwrap_or(libc::EIO))
@@ -84,10 +76,10 @@ pub(super) fn truncate(file: &OpenFile, length: u64) -> Result<Outcome, DiskErro
 }
 
 /// Lists a directory. It may block.
-pub(super) fn list(path: &Path) -> Result<Outcome, DiskError> {
+pub(super) fn list(namespace: &Namespace, path: &Path) -> Result<Outcome, DiskError> {
     let failed = |error: io::Error| failure(Action::List, path, &error);
     let mut entries = Vec::new();
-    for entry in fs::read_dir(path).map_err(failed)? {
+    for entry in fs::read_dir(namespace.handle_path(path)).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let is_directory = entry.file_type().map_err(failed)?.is_dir();
         let name = entry.file_name().to_string_lossy().into_owned();

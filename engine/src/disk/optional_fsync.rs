@@ -2,7 +2,7 @@
 
 use std::os::fd::{AsFd, BorrowedFd};
 
-use super::{Completion, Disk, Operation, Outcome};
+use super::{Completion, Disk, Namespace, Operation, Outcome};
 
 /// With fsync disabled, a durable write completes as soon as it is in the page cache: it survives the end of the process, but not
 /// a power failure or a kernel crash. Explicit syncs still run, because no request waits for them.
@@ -97,6 +97,10 @@ impl<D: Disk> Disk for OptionalFsync<D> {
 
     fn outstanding(&self) -> usize {
         self.disk.outstanding()
+    }
+
+    fn namespace(&self) -> Option<&Namespace> {
+        self.disk.namespace()
     }
 }
 

@@ -86,7 +86,7 @@ impl Wal {
             // A segment begins with its identity block and a head record.
             let blocks = 1 + blocks_for(self.written.encode().len()) + blocks;
             let bytes = (blocks * BLOCK_BYTES) as u64;
-            if let Some(next) = self.preparation.take_ready_for(bytes) {
+            if let Some(next) = self.preparation.take_ready_for(bytes, disk) {
                 assert!(
                     next.id == self.segments.current().id + 1,
                     "segment {} would leave a gap in the WAL",

@@ -25,6 +25,8 @@ pub(super) enum Purpose {
     Remove,
     /// Remove an incomplete file after the disk was full.
     Discard,
+    /// Close a file that another process has unlinked. Its name may be another file's by now.
+    Forget,
 }
 
 /// A job's current operation. A `Zero` step may still be waiting to start.

@@ -79,7 +79,7 @@ use self::prepare::{FlushState, Preparation, PreparationEvent};
 use self::read::{ReadContext, Reads};
 use self::record::Head;
 use self::segments::Segments;
-use crate::disk::{BufferPool, Completion, Disk, Operation};
+use crate::disk::{BufferPool, Completion, Disk, FileHandle, Operation};
 
 #[allow(deprecated)]
 pub use crate::deprecated::wal::{Damage, SegmentRoom};
@@ -492,6 +492,21 @@ impl Wal {
         }
     }
 
+    /// Continues without a file that another process has unlinked, if recovery does not need it. That holds for the files without
+    /// records, which are made again, and for the segments up to the snapshot point, whose entries are discarded. Returns false
+    /// for any other file.
+    pub fn give_up(&mut self, file: FileHandle) -> bool {
+        match self.segments.max_index_through(file) {
+            // Recovery refuses a gap, so the earlier segments must go too.
+            Some(index) if index <= self.log.snapshot.index => {
+                self.truncate_before(index + 1);
+                true
+            }
+            Some(_) => false,
+            None => self.preparation.give_up(file),
+        }
+    }
+
     /// Whether a segment before the current one cannot be retired while the entries after `index` are kept.
     #[doc(hidden)]
     #[must_use]
@@ -629,6 +644,7 @@ impl Wal {
             self.preparation.cancel_preallocation(disk);
         }
         self.preparation.resume(self.flush_state(), disk);
+        self.preparation.forget_lost(disk);
         if !self.preparation.is_idle() {
             return;
         }

@@ -8,6 +8,7 @@
 //! - *Preallocate* a spare file: like making a segment, but under a spare name and only while no group is in flight. A new WAL
 //!   thus gets its files before the first client writes, which would otherwise compete with the zero-filling.
 //! - *Remove* a file: close it, unlink it, and fsync the directory.
+//! - *Forget* a file that another process has unlinked: close it, and fsync the directory. Another one is made when it is needed.
 //!
 //! If the next segment is too short for an entry, a longer spare file is preallocated before that segment is removed. The WAL thus
 //! never gives up space that it may not get back.
@@ -88,6 +89,8 @@ pub(super) struct Preparation {
     job: Option<Job>,
     ready: Option<PreparedSegment>,
     spares: Vec<Spare>,
+    /// Unlinked files that are still open.
+    lost: Vec<Spare>,
     /// Total number of files to create in advance. Set to 0 once the disk has been full.
     stock: usize,
     /// The disk was too full for a new segment.
@@ -108,6 +111,7 @@ impl Preparation {
             job: None,
             ready: None,
             spares: Vec::new(),
+            lost: Vec::new(),
             stock: options.stock,
             full: false,
             zeros: Zeros::default(),
@@ -206,7 +210,29 @@ impl Preparation {
     /// The open files other than the segments in use.
     pub(super) fn files(&self) -> impl Iterator<Item = FileHandle> {
         let ready = self.ready.as_ref().map(|ready| ready.file);
-        self.spares.iter().map(|spare| spare.file).chain(ready)
+        let spares = self.spares.iter().chain(&self.lost);
+        spares.map(|spare| spare.file).chain(ready)
+    }
+
+    /// Gives up a file that another process has unlinked. Returns false if it is not one of those that hold no records.
+    pub(super) fn give_up(&mut self, file: FileHandle) -> bool {
+        let ready = self.ready.take_if(|ready| ready.file == file);
+        self.lost.extend(ready.map(PreparedSegment::into_spare));
+        self.lost
+            .extend(self.spares.extract_if(.., |spare| spare.file == file));
+
+        // The file of a running job fails its rename, or is reported again when the job has ended.
+        let is_in_job = self.job.as_ref().is_some_and(|job| job.file == Some(file));
+        is_in_job || self.lost.iter().any(|lost| lost.file == file)
+    }
+
+    /// Starts closing a file that was given up, if no job is running.
+    pub(super) fn forget_lost(&mut self, disk: &mut dyn Disk) {
+        if self.job.is_none()
+            && let Some(lost) = self.lost.pop()
+        {
+            self.begin(Job::on(lost, Purpose::Forget, Step::Close, 0), disk);
+        }
     }
 
     pub(super) fn take_ready(&mut self) -> Option<PreparedSegment> {
@@ -214,8 +240,21 @@ impl Preparation {
     }
 
     /// Takes the next segment if it can hold `bytes` bytes. If it is too short, a longer one is prepared.
-    pub(super) fn take_ready_for(&mut self, bytes: u64) -> Option<PreparedSegment> {
+    pub(super) fn take_ready_for(
+        &mut self,
+        bytes: u64,
+        disk: &dyn Disk,
+    ) -> Option<PreparedSegment> {
         let bytes = bytes.min(self.sizing.longest);
+        // The periodic scan would be too late for the records that are about to be written to the file.
+        if let Some(ready) = self.ready.as_ref().filter(|ready| ready.bytes >= bytes)
+            && disk
+                .namespace()
+                .is_some_and(|names| names.is_lost(ready.file))
+        {
+            self.give_up(ready.file);
+        }
+
         let ready = self.ready.take_if(|ready| ready.bytes >= bytes);
         match &ready {
             Some(ready) if ready.bytes >= self.sizing.required => self.sizing.required = 0,
@@ -411,7 +450,7 @@ impl Preparation {
     /// Handles the current step's completion and starts the next step.
     ///
     /// # Errors
-    /// Any failure other than a full disk. Background work stops in that case.
+    /// Any failure other than a full disk or the loss of the job's file. Background work stops in that case.
     pub(super) fn on_completion(
         &mut self,
         completion: Completion,
@@ -433,6 +472,14 @@ impl Preparation {
             Ok(_) => {}
             // A failed close still closes the file.
             Err(_) if step == Step::Close => {}
+            Err(DiskError::NotFound { .. }) if step == Step::Remove => {}
+            Err(DiskError::NotFound { .. })
+                if matches!(step, Step::RenameToSpare | Step::RenameToSegment) =>
+            {
+                (job.purpose, job.step) = (Purpose::Forget, Step::Close);
+                self.begin(job, disk);
+                return Ok(None);
+            }
             Err(error) if error.is_no_space() => return Ok(self.no_space(job, disk)),
             Err(error) => return Err(error),
         }
@@ -480,6 +527,7 @@ impl Preparation {
                 job.path = segment_path(&self.directory, job.id);
                 Step::SyncSegmentName
             }
+            Step::Close if job.purpose == Purpose::Forget => Step::SyncRemoval,
             Step::Close => Step::Remove,
             Step::Remove => Step::SyncRemoval,
             Step::SyncSpareName | Step::SyncSegmentName | Step::SyncRemoval => return None,
@@ -559,7 +607,7 @@ impl Preparation {
                 (Purpose::Discard, Step::Close)
             }
             // Segments must be removed in order, so this job has to wait rather than be skipped.
-            (Purpose::Retire | Purpose::Remove | Purpose::Discard, _) => {
+            (Purpose::Retire | Purpose::Remove | Purpose::Discard | Purpose::Forget, _) => {
                 job.needs_space = true;
                 self.job = Some(job);
                 return Some(PreparationEvent::Full);

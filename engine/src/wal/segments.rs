@@ -137,6 +137,13 @@ impl Segments {
         old.map(|segment| segment.max_index).max()
     }
 
+    /// The highest entry index in the segments up to that of `file`, if that is a segment before the current one.
+    pub(super) fn max_index_through(&self, file: FileHandle) -> Option<u64> {
+        let old = self.list.iter().rev().skip(1);
+        let through = old.skip_while(|segment| segment.file != file);
+        through.map(|segment| segment.max_index).max()
+    }
+
     pub(super) fn get(&self, id: u64) -> Option<&Segment> {
         let first = self.list.front()?.id;
         self.list.get(usize::try_from(id.checked_sub(first)?).ok()?)

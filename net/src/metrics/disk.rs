@@ -2,7 +2,7 @@
 
 use super::waits::record_slow_wal_fsync;
 use super::{DurationHistogram, Gauge, PutTracePoint, adjust_gauge, observe, record_trace_point};
-use reeve_engine::disk::{Completion, Disk, Operation, Outcome};
+use reeve_engine::disk::{Completion, Disk, Namespace, Operation, Outcome};
 use std::{
     os::fd::{AsFd, BorrowedFd},
     sync::Arc,
@@ -128,5 +128,9 @@ impl Disk for TimedDisk {
 
     fn outstanding(&self) -> usize {
         self.disk.outstanding()
+    }
+
+    fn namespace(&self) -> Option<&Namespace> {
+        self.disk.namespace()
     }
 }

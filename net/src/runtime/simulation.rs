@@ -215,6 +215,13 @@ impl Disk for AnyDisk {
             AnyDisk::Simulated(disk) => disk.outstanding(),
         }
     }
+
+    fn namespace(&self) -> Option<&reeve_engine::disk::Namespace> {
+        match self {
+            AnyDisk::Real(disk) => disk.namespace(),
+            AnyDisk::Simulated(_) => None,
+        }
+    }
 }
 
 impl AsFd for AnyDisk {

@@ -43,6 +43,8 @@ mod leases;
 #[cfg(test)]
 mod list_append;
 #[cfg(test)]
+mod live_files;
+#[cfg(test)]
 mod members;
 #[cfg(test)]
 mod membership;

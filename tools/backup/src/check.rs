@@ -100,6 +100,31 @@ pub(crate) fn summarize(database: &Database<FileSource>) -> Result<Summary, Back
     }
 }
 
+/// The last revision of a snapshot, found without reading its history.
+pub(crate) fn revision(file: &File) -> Result<i64, BackupError> {
+    let file = file.try_clone().map_err(corrupt)?;
+    let length = file.metadata().map_err(corrupt)?.len();
+    let database = Database::open(FileSource { file, length }).map_err(corrupt)?;
+    let decode = |bytes: &[u8]| RevisionKey::decode(bytes).map_or(0, |revision| revision.main);
+
+    let mut revision = 1;
+    if let Some(history) = database.bucket(KEY.as_bytes()).map_err(corrupt)? {
+        let last = database.records(history).last_key().map_err(corrupt)?;
+        revision = revision.max(last.map_or(0, |key| decode(&key)));
+    }
+
+    // A compaction can remove the last revision if that is a delete.
+    if let Some(meta) = database.bucket(META.as_bytes()).map_err(corrupt)? {
+        let mut records = database.records(meta);
+        while let Some(record) = records.next().map_err(corrupt)? {
+            if record.key == SCHEDULED_COMPACTION {
+                revision = revision.max(decode(record.value));
+            }
+        }
+    }
+    Ok(revision)
+}
+
 pub(crate) fn corrupt(what: impl ToString) -> BackupError {
     BackupError::Damaged(what.to_string())
 }

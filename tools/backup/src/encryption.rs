@@ -1,8 +1,8 @@
 //! Encryption in the age format. The backup process holds only public keys.
 
-use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Seek as _, Write};
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::io::{self, BufReader, Read, Write};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The start of every age file.
@@ -80,25 +80,6 @@ impl Recipients {
         let mut writer = encryptor.wrap_output(output)?;
         io::copy(&mut plain, &mut writer)?;
         writer.finish()?.flush()
-    }
-
-    /// If there are recipients, replaces the staging file at `path` with the encryption of `plain`, which may be that file.
-    pub(crate) fn encrypt_to_path(&self, mut plain: File, path: &Path) -> io::Result<()> {
-        use std::os::unix::fs::OpenOptionsExt as _;
-        if self.is_empty() {
-            return Ok(());
-        }
-        plain.rewind()?;
-        match fs::remove_file(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed?,
-        }
-        let output = File::options()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(path)?;
-        self.encrypt(plain, output)
     }
 }
 

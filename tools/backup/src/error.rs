@@ -6,6 +6,16 @@ use std::path::{Path, PathBuf};
 /// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
+    /// The snapshot was stored, but its member could not confirm that it was current.
+    #[error(
+        "the snapshot may lack acknowledged writes: {doubt}. It was saved at {path}. To accept such a snapshot, pass --allow-stale"
+    )]
+    Stale {
+        /// The file's path or URL.
+        path: String,
+        /// The reason.
+        doubt: String,
+    },
     /// The snapshot could not be fetched from the cluster.
     #[error("failed to fetch a snapshot: {0}")]
     Snapshot(String),

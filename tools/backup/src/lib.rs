@@ -9,6 +9,7 @@ mod check;
 #[doc(hidden)]
 mod encryption;
 mod error;
+mod freshness;
 mod name;
 mod retention;
 mod s3;
@@ -22,10 +23,13 @@ pub use error::BackupError;
 pub use encryption::{Identities, KeyError, Recipients, is_encrypted_file};
 
 #[doc(hidden)]
-pub use {archive::Job, name::ClusterLabel, scheduled::run as run_for_cluster};
+pub use {archive::Job, name::ClusterLabel};
+
+pub use freshness::Freshness;
+pub use scheduled::{Fetched, run};
 
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The backup options.
@@ -48,24 +52,9 @@ pub struct Options {
     /// Directory for snapshots that are yet to be compressed, encrypted or uploaded; needs space for one snapshot [default: the destination, or for S3 a private temporary directory]
     #[arg(long)]
     pub work_dir: Option<PathBuf>,
-}
-
-/// Takes one backup, or runs the schedule. `fetch` writes a snapshot of the cluster to the given path. Different clusters can
-/// count as one here, so they must not share a destination.
-///
-/// # Errors
-/// [`BackupError`]. With a schedule, only setup errors are returned; failed backups are reported and retried.
-pub async fn run(
-    options: Options,
-    fetch: impl AsyncFn(&Path) -> Result<(), String>,
-) -> Result<(), BackupError> {
-    let cluster = ClusterLabel::default();
-    let fetch = async |path: &Path| {
-        fetch(path).await?;
-        let file = std::fs::File::open(path).map(|file| (cluster, file));
-        file.map_err(|error| BackupError::file(path, error).to_string())
-    };
-    scheduled::run(options, &Job::default(), async || Some(cluster), fetch).await
+    /// Accept a snapshot from a member that cannot confirm that its data is current, as during a loss of quorum
+    #[arg(long)]
+    pub allow_stale: bool,
 }
 
 fn print_stderr(text: &str) {

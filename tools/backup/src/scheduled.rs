@@ -6,27 +6,38 @@ use crate::name::{ClusterLabel, Name};
 use crate::retention::expired;
 use crate::schedule::{now_ms, retry_delay, until_due};
 use crate::storage::Storage;
-use crate::{BackupError, Options, print_stderr};
+use crate::{BackupError, Freshness, Options, print_stderr};
+use reeve_cli::AtomicFile;
 use std::fs::{self, DirBuilder, File};
-use std::io::{ErrorKind, Write as _};
+use std::io::{ErrorKind, Seek as _, Write};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use tempfile::{NamedTempFile, TempPath};
 
-/// The file name of a snapshot that is not yet verified.
+/// The file name of a snapshot that is not yet verified, on a file system that needs one.
 const STAGING_FILE: &str = ".reeve-backup";
 
 /// The lock file, held while a backup is being taken.
 const LOCK: &str = ".reeve-backup.lock";
 
-/// Takes one backup, or runs the schedule. `fetch` writes a snapshot to the given path, and returns the label of its cluster and
-/// the open file. If there are recipients, it may return a file without a name instead. A schedule calls `identify` once, to find
-/// the cluster's latest backup.
+/// The origin of a snapshot.
+#[derive(Clone, Debug)]
+pub struct Fetched {
+    /// The label of its cluster.
+    pub cluster: ClusterLabel,
+    /// What its member could confirm.
+    pub freshness: Freshness,
+}
+
+/// Takes one backup, or runs the schedule. `fetch` writes a snapshot. A schedule calls `identify` once, to find the cluster's
+/// latest backup.
+///
+/// # Errors
+/// [`BackupError`]. With a schedule, only setup errors are returned; failed backups are reported and retried.
 pub async fn run(
     options: Options,
     job: &Job,
     identify: impl AsyncFnOnce() -> Option<ClusterLabel>,
-    fetch: impl AsyncFn(&Path) -> Result<(ClusterLabel, File), String>,
+    fetch: impl AsyncFn(&mut dyn Write) -> Result<Fetched, String>,
 ) -> Result<(), BackupError> {
     let destination = Destination::open(&options).await?;
     let backup = async || destination.take_backup(job, &fetch).await;
@@ -68,7 +79,10 @@ struct Destination {
     storage: Storage,
     /// For a directory this is the directory itself, so that storing a backup is a rename.
     staging_directory: PathBuf,
+    /// The directory for a snapshot that is not yet encrypted.
+    download_directory: PathBuf,
     keep: Option<u32>,
+    allows_stale: bool,
 }
 
 impl Destination {
@@ -77,7 +91,8 @@ impl Destination {
         let storage = Storage::open(&options.place, endpoint, &options.s3_region).await?;
         let staging_directory = match storage.directory().or(options.work_dir.as_deref()) {
             Some(path) => {
-                fs::create_dir_all(path).map_err(|error| BackupError::file(path, error))?;
+                reeve_cli::create_private_directory(path)
+                    .map_err(|error| BackupError::file(path, error))?;
                 path.to_owned()
             }
             None => private_directory()?,
@@ -89,36 +104,80 @@ impl Destination {
         }
         Ok(Destination {
             storage,
+            download_directory: (options.work_dir.clone()).unwrap_or(staging_directory.clone()),
             staging_directory,
             keep: options.keep,
+            allows_stale: options.allow_stale,
         })
+    }
+
+    /// Fetches and verifies a snapshot, and encrypts it if there are recipients. It is stored here only if it is not acceptable.
+    async fn stage(
+        &self,
+        job: &Job,
+        fetch: &impl AsyncFn(&mut dyn Write) -> Result<Fetched, String>,
+    ) -> Result<(AtomicFile, ClusterLabel, check::Summary), BackupError> {
+        let local = |error| BackupError::file(&self.staging_directory, error);
+        let path = self.staging_directory.join(STAGING_FILE);
+        // A killed backup of release 0.7.0 leaves this file behind.
+        let _ = fs::remove_file(&path);
+        let mut staged = AtomicFile::new(&path).map_err(local)?;
+
+        let (fetched, mut plain) = if job.recipients.is_empty() {
+            let fetched = fetch(&mut staged).await.map_err(BackupError::Snapshot)?;
+            (fetched, staged.contents().map_err(local)?)
+        } else {
+            let directory = &self.download_directory;
+            let created = reeve_cli::create_private_directory(directory);
+            let plain = created.and_then(|()| tempfile::tempfile_in(directory));
+            let mut plain = plain.map_err(|error| BackupError::file(directory, error))?;
+            (
+                fetch(&mut plain).await.map_err(BackupError::Snapshot)?,
+                plain,
+            )
+        };
+        let found = check::summarize(&check::open(&plain, local)?)?;
+        if !job.recipients.is_empty() {
+            plain.rewind().map_err(local)?;
+            job.recipients.encrypt(&plain, &mut staged).map_err(local)?;
+        }
+
+        let cluster = fetched
+            .cluster
+            .with_snapshot_identity(found.lineage.identity);
+        match fetched.freshness.doubt(&plain)? {
+            Some(doubt) if self.allows_stale => print_stderr(&format!(
+                "Warning: the snapshot may lack acknowledged writes: {doubt}"
+            )),
+            Some(doubt) => {
+                // Under a backup's name, it would count as recent, and each retry would make `--keep` delete a better one.
+                let name = format!("unconfirmed-{:016x}.db", cluster.0);
+                let path = self.storage.path(&name);
+                self.storage.write_file(name, staged).await?;
+                return Err(BackupError::Stale { path, doubt });
+            }
+            None => {}
+        }
+        Ok((staged, cluster, found))
     }
 
     async fn take_backup(
         &self,
         job: &Job,
-        fetch: &impl AsyncFn(&Path) -> Result<(ClusterLabel, File), String>,
+        fetch: &impl AsyncFn(&mut dyn Write) -> Result<Fetched, String>,
     ) -> Result<(), BackupError> {
         let _lock = lock(&self.staging_directory)?;
-        let path = self.staging_directory.join(STAGING_FILE);
-        let local = |error| BackupError::file(&path, error);
-        // This removes the file when it is dropped.
-        let staged = TempPath::try_from_path(&path).map_err(local)?;
+        let local = |error| BackupError::file(&self.staging_directory, error);
         // Credentials that may only write cannot list.
         let list = async || Catalog::new(self.storage.list().await.unwrap_or_default());
         let before = list().await;
         let now = now_ms();
-        let (cluster, plain) = fetch(&path).await.map_err(BackupError::Snapshot)?;
-        let found = check::summarize(&check::open(&plain, local)?)?;
-        job.recipients
-            .encrypt_to_path(plain, &path)
-            .map_err(local)?;
+        let (mut staged, reported, found) = self.stage(job, fetch).await?;
 
         let mut name = Name {
             time_ms: now - now % 1000,
             revision: found.revision,
         };
-        let reported = cluster.with_snapshot_identity(found.lineage.identity);
         let cluster = before.label_for(reported, &job.endpoints, found.revision);
         // A copy's label is an inference: with the same endpoints, the original gets it too. Without a listing, no copy is detected.
         let may_be_copy = cluster != reported || before.clusters.is_empty();
@@ -127,9 +186,8 @@ impl Destination {
             name.time_ms += 1000;
         }
         let mut markers = before.missing_records(cluster.0, &found.lineage, &job.adoptions, now);
-        let open = || File::open(&path).map_err(local);
-        let (original, file) = (open()?, NamedTempFile::from_parts(open()?, staged));
-        self.storage.write_file(name.to_string(), file).await?;
+        let original = staged.contents().map_err(local)?;
+        self.storage.write_file(name.to_string(), staged).await?;
         let text = format!(
             "Backup saved at {}: revision {}, {} change{}, {} bytes\n",
             self.storage.path(name),
@@ -169,7 +227,7 @@ impl Destination {
         cluster: &ClusterLabel,
         may_be_copy: bool,
         created: &Name,
-        original: File,
+        mut original: File,
     ) -> Result<(), BackupError> {
         let Some(keep) = self.keep else {
             return Ok(());
@@ -191,6 +249,7 @@ impl Destination {
         let expired = expired(inherited.collect(), inventory.own(cluster), keep, created);
         let name = created.to_string();
         let local = |error| BackupError::file(&self.staging_directory, error);
+        original.rewind().map_err(local)?;
         let length = original.metadata().map_err(local)?.len();
         if !expired.is_empty()
             && self.storage.read_back(&name, original, length).await? != Some(true)

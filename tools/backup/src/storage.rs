@@ -5,12 +5,13 @@ use crate::s3::{Bucket, Settings};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt as _, stream};
+use reeve_cli::AtomicFile;
 use std::fs::{self, File};
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tempfile::NamedTempFile;
 
 /// The start of the names of files that are being written.
 const PARTIAL_PREFIX: &str = ".reeve-partial-";
@@ -53,10 +54,9 @@ async fn with_path<T: Send + 'static>(
 }
 
 /// Creates a file that only its owner can read, and that is removed when it is dropped.
-pub(crate) fn partial_file(directory: &Path) -> io::Result<NamedTempFile> {
-    tempfile::Builder::new()
-        .prefix(PARTIAL_PREFIX)
-        .tempfile_in(directory)
+pub(crate) fn partial_file(directory: &Path) -> io::Result<AtomicFile> {
+    let random = RandomState::new().hash_one(());
+    AtomicFile::new(&directory.join(format!("{PARTIAL_PREFIX}{random:016x}")))
 }
 
 /// Removes the partial files of killed processes. They take space but do no harm, so errors are ignored.
@@ -72,13 +72,6 @@ pub(crate) fn remove_abandoned_files(directory: &Path) {
             let _ = fs::remove_file(entry.path());
         }
     }
-}
-
-/// Fsyncs before the rename, so that after a power loss the file is either complete or absent.
-fn persist(file: NamedTempFile, directory: &Path, name: &str) -> io::Result<()> {
-    file.as_file().sync_all()?;
-    file.persist(directory.join(name))?;
-    File::open(directory)?.sync_all()
 }
 
 fn list_directory(directory: &Path) -> io::Result<Vec<(String, u64)>> {
@@ -218,7 +211,7 @@ impl Storage {
                 let write = move |directory: &Path| {
                     let mut file = partial_file(directory)?;
                     file.write_all(&bytes)?;
-                    persist(file, directory, &name)
+                    file.persist(&directory.join(name))
                 };
                 with_path(directory.clone(), write).await
             }
@@ -230,16 +223,20 @@ impl Storage {
     pub(crate) async fn write_file(
         &self,
         name: String,
-        file: NamedTempFile,
+        mut file: AtomicFile,
     ) -> Result<(), BackupError> {
         match &self.backend {
             Backend::Directory(directory) => {
                 with_path(directory.clone(), move |directory| {
-                    persist(file, directory, &name)
+                    file.persist(&directory.join(name))
                 })
                 .await
             }
-            Backend::Bucket(bucket) => bucket.write_file(&name, file.path()).await,
+            Backend::Bucket(bucket) => {
+                let contents = file.contents();
+                let contents = contents.map_err(|error| BackupError::file(name.as_ref(), error))?;
+                bucket.write_file(&name, &contents).await
+            }
         }
     }
 

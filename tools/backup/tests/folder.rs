@@ -4,9 +4,10 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use prost::Message as _;
 use reeve_api::journalpb::ClusterLineage;
-use reeve_backup::{BackupError, ClusterLabel, Job, Options, run, run_for_cluster};
+use reeve_backup::{BackupError, ClusterLabel, Fetched, Freshness, Job, Options};
 use reeve_bbolt::{FileWriter, schema};
 use std::cell::Cell;
+use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
@@ -51,7 +52,23 @@ fn options(directory: &Path) -> Options {
         s3_endpoint: None,
         s3_region: String::new(),
         work_dir: None,
+        allow_stale: false,
     }
+}
+
+fn current(cluster: ClusterLabel) -> Fetched {
+    let freshness = Freshness::Confirmed { revision: 1 };
+    Fetched { cluster, freshness }
+}
+
+/// Backs up a cluster with the default label.
+async fn run(
+    options: Options,
+    write: impl AsyncFn(&mut dyn Write) -> Result<(), String>,
+) -> Result<(), BackupError> {
+    let cluster = ClusterLabel::default();
+    let fetch = async |file: &mut dyn Write| write(file).await.map(|()| current(cluster));
+    reeve_backup::run(options, &Job::default(), async || Some(cluster), fetch).await
 }
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
@@ -82,13 +99,13 @@ fn a_snapshot_that_cannot_be_restored_leaves_nothing() {
     empty.extend_from_slice(digest(&SHA256, &empty.clone()).as_ref());
     for bytes in [&cut, &changed, &empty, &Vec::new()] {
         let fetch =
-            async |path: &Path| std::fs::write(path, bytes).map_err(|error| error.to_string());
+            async |file: &mut dyn Write| file.write_all(bytes).map_err(|error| error.to_string());
         let refused = block_on(run(options(&place), fetch)).unwrap_err();
         assert!(matches!(refused, BackupError::Damaged(_)), "{refused}");
         assert_eq!(names(&place), [""; 0]);
     }
-    let fails = async |path: &Path| {
-        std::fs::write(path, &good[..100]).unwrap();
+    let fails = async |file: &mut dyn Write| {
+        file.write_all(&good[..100]).unwrap();
         Err("connection lost".to_owned())
     };
     let refused = block_on(run(options(&place), fails)).unwrap_err();
@@ -104,12 +121,16 @@ fn backups_follow_the_schedule_and_retention() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("backup-mine.db"), "").unwrap();
     let count = Cell::new(0);
-    let fetch = async |path: &Path| {
+    let fetch = async |file: &mut dyn Write| {
         count.set(count.get() + 1);
         // A second process cannot take the lock.
-        let other = Box::pin(run(options(directory.path()), async |_: &Path| Ok(()))).await;
+        let other = Box::pin(run(options(directory.path()), async |_: &mut dyn Write| {
+            Ok(())
+        }))
+        .await;
         assert!(matches!(other, Err(BackupError::Busy(_))), "{other:?}");
-        std::fs::write(path, snapshot(count.get())).map_err(|error| error.to_string())
+        file.write_all(&snapshot(count.get()))
+            .map_err(|error| error.to_string())
     };
     let options = Options {
         every: Some(Duration::from_secs(1)),
@@ -139,11 +160,11 @@ fn backups_follow_the_schedule_and_retention() {
 
 async fn back_up(options: Options, cluster: u64, revision: i64) -> Result<(), BackupError> {
     let cluster = ClusterLabel(cluster);
-    let fetch = async |path: &Path| {
-        std::fs::write(path, snapshot(revision)).unwrap();
-        Ok((cluster, std::fs::File::open(path).unwrap()))
+    let fetch = async |file: &mut dyn Write| {
+        file.write_all(&snapshot(revision)).unwrap();
+        Ok(current(cluster))
     };
-    run_for_cluster(options, &Job::default(), async || Some(cluster), fetch).await
+    reeve_backup::run(options, &Job::default(), async || Some(cluster), fetch).await
 }
 
 fn revisions(directory: &Path) -> Vec<i64> {
@@ -198,11 +219,17 @@ fn a_clone_that_is_behind_does_not_lose_its_backups_to_the_original() {
             endpoints: vec![host.to_owned()],
             ..Job::default()
         };
-        let fetch = async |path: &Path| {
-            std::fs::write(path, snapshot(revision)).unwrap();
-            Ok((ClusterLabel(7 << 32), std::fs::File::open(path).unwrap()))
+        let fetch = async |file: &mut dyn Write| {
+            file.write_all(&snapshot(revision)).unwrap();
+            Ok(current(ClusterLabel(7 << 32)))
         };
-        block_on(run_for_cluster(options.clone(), &job, async || None, fetch)).unwrap();
+        block_on(reeve_backup::run(
+            options.clone(),
+            &job,
+            async || None,
+            fetch,
+        ))
+        .unwrap();
     }
     assert_eq!(revisions(directory.path()), [5, 11, 12, 20, 21]);
 }
@@ -275,12 +302,12 @@ fn clusters_behind_proxies_with_one_address_keep_their_backups_and_schedule() {
             every,
             ..options(directory.path())
         };
-        let fetch = async |path: &Path| {
+        let fetch = async |file: &mut dyn Write| {
             assert!(every.is_none(), "no backup is due");
-            std::fs::write(path, snapshot_of(identity, revision)).unwrap();
-            Ok((label, std::fs::File::open(path).unwrap()))
+            file.write_all(&snapshot_of(identity, revision)).unwrap();
+            Ok(current(label))
         };
-        run_for_cluster(options, &Job::default(), async || Some(label), fetch).await
+        reeve_backup::run(options, &Job::default(), async || Some(label), fetch).await
     };
     block_on(async {
         back_up(1, 10, None).await.unwrap();
@@ -316,4 +343,41 @@ fn a_sleeping_schedule_does_not_block_a_manual_backup() {
         }
     });
     assert_eq!(revisions(directory.path()), [1, 2, 3]);
+}
+
+/// The member was current, but a load balancer has sent the request for the snapshot to another one.
+#[test]
+fn a_stale_snapshot_is_kept_apart_unless_it_is_accepted() {
+    let directory = tempfile::tempdir().unwrap();
+    let back_up = |revision, allow_stale| {
+        let options = Options {
+            keep: Some(1),
+            allow_stale,
+            ..options(directory.path())
+        };
+        let fetch = async |file: &mut dyn Write| {
+            file.write_all(&snapshot(revision)).unwrap();
+            Ok(Fetched {
+                cluster: ClusterLabel(7),
+                freshness: Freshness::Confirmed { revision: 9 },
+            })
+        };
+        block_on(reeve_backup::run(
+            options,
+            &Job::default(),
+            async || None,
+            fetch,
+        ))
+    };
+    back_up(9, false).unwrap();
+
+    let refused = back_up(8, false).unwrap_err();
+    let BackupError::Stale { path, .. } = &refused else {
+        panic!("{refused}")
+    };
+    assert_eq!(std::fs::read(path).unwrap(), snapshot(8));
+    assert_eq!(revisions(directory.path()), [9]);
+
+    back_up(8, true).unwrap();
+    assert!(revisions(directory.path()).contains(&8));
 }

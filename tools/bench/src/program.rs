@@ -47,7 +47,7 @@ pub fn main() -> ExitCode {
     let must_finish = has_servers || matches!(invocation, Invocation::Record(_));
     for signal in [SIGINT, SIGTERM]
         .into_iter()
-        .chain((must_finish && !ignores_hangups()).then_some(SIGHUP))
+        .chain((must_finish && !reeve_cli::is_ignored(SIGHUP)).then_some(SIGHUP))
     {
         // A second signal terminates the process immediately, unless that would leave servers and their data behind, or a truncated trace.
         if !must_finish {
@@ -89,14 +89,6 @@ pub fn main() -> ExitCode {
             ExitCode::from(error.exit_code())
         }
     }
-}
-
-/// Whether the process runs under `nohup`, which a handler for SIGHUP would override.
-fn ignores_hangups() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & (1 << (SIGHUP - 1)) != 0)
 }
 
 const KUBERNETES: &str = "kubernetes";

@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
@@ -179,7 +180,10 @@ pub(crate) fn is_trace(path: &Path) -> bool {
 pub(crate) fn copy_changes(from: &Path, to: &Path, stop: &AtomicBool) -> BenchResult<()> {
     let failed = |error| TraceError::Io(error).in_file(to);
     let mut reader = Reader::open(from)?;
-    let mut writer = File::create(to)
+    let mut private = File::options();
+    private.write(true).create(true).truncate(true).mode(0o600);
+    let mut writer = private
+        .open(to)
         .and_then(FrameWriter::first)
         .map_err(failed)?;
     loop {

@@ -22,6 +22,27 @@ pub(crate) fn handle_as_init() {
     }
 }
 
+/// Removes unfinished output files before a signal ends the process. A command that calls [`take_over`] drops them instead.
+pub(crate) fn remove_files_on_signal() -> Result<(), Failure> {
+    let mut ending = reeve_cli::ending_signals();
+    ending.retain(|signal| !reeve_cli::is_ignored(*signal));
+    let mut signals = Signals::new(ending).map_err(|error| Failure::error(error.to_string()))?;
+    IS_UNHANDLED.store(false, Ordering::SeqCst);
+
+    let wait = move || {
+        let signal = signals.forever().next().unwrap_or(SIGTERM);
+        reeve_cli::remove_unfinished_files();
+        if std::process::id() != 1 {
+            let _ = signal_hook::low_level::emulate_default_handler(signal);
+        }
+        std::process::exit(128 + signal);
+    };
+    let thread = std::thread::Builder::new().spawn::<_, ()>(wait);
+    thread
+        .map(drop)
+        .map_err(|error| Failure::error(error.to_string()))
+}
+
 /// Leaves both signals to the caller for the rest of the process.
 pub(crate) fn take_over() -> Result<Signals, Failure> {
     let signals = Signals::new([SIGINT, SIGTERM]);

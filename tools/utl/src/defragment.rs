@@ -16,6 +16,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 pub(crate) fn defragment(data_dir: &Path, wal_dir: Option<&Path>) -> Result<String, Failure> {
     let files = MemberFiles::lock(data_dir, wal_dir)?;
     let path = files.pages.with_extension("defrag");
+    let unfinished = crate::interruption::RemovedOnSignal::install()?;
+    unfinished.uninterrupted(|paths| paths.push(path.clone()));
     let outcome = rewrite(&files, &path);
     if outcome.is_err() {
         // Remove the partial file, if any: the disk may be full, and no server would clean it up.

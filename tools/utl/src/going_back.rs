@@ -4,6 +4,8 @@
 //! or one that lags, and clients may write after it.
 
 use crate::failure::Failure;
+use crate::interruption::RemovedOnSignal;
+use crate::scratch::ScratchFile;
 use crate::snapshot_file::SnapshotFile;
 use reeve_api::etcdserverpb::alarm_request::AlarmAction;
 use reeve_api::etcdserverpb::{
@@ -12,7 +14,7 @@ use reeve_api::etcdserverpb::{
 use reeve_api::journalpb::{JournalRequest, journal_methods};
 use reeve_bbolt::schema;
 use reeve_cli::AtomicFile;
-use reeve_cli::client::{Client, Connection, describe_status, save_snapshot};
+use reeve_cli::client::{Client, Connection, describe_status, download_snapshot};
 use reeve_engine::members::MemberRecord;
 use reeve_import::Version;
 use reeve_import::export::write_for_version;
@@ -20,7 +22,7 @@ use reeve_import::layout::Layout;
 use reeve_import::rollback::{EMPTY_V2_WARNING, FREEZE_MEMBER_ID, export_member};
 use reeve_import::switch::size::is_near_quota;
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use tonic::{Code, Status};
 
 const OFFLINE: &str = "If the quorum is lost for good, stop a member that runs Reeve and pass its --data-dir instead of --from";
@@ -32,11 +34,12 @@ fn failed(status: Status) -> Failure {
     Failure::Source(describe_status(&status))
 }
 
-/// The snapshot file while it is unfinished, and a directory next to it for the database from which it is written.
+/// The snapshot file while it is unfinished, and a file next to it for the database from which it is written.
 struct Output<'a> {
     path: &'a Path,
     file: AtomicFile,
-    work: tempfile::TempDir,
+    database: ScratchFile,
+    _unfinished: RemovedOnSignal,
 }
 
 impl<'a> Output<'a> {
@@ -44,15 +47,15 @@ impl<'a> Output<'a> {
         if path.exists() {
             return Err(Failure::at(path, "the file exists: choose another name"));
         }
+        let unfinished = RemovedOnSignal::install()?;
         let file = AtomicFile::create(path).map_err(Failure::Source)?;
         let directory = path.parent().unwrap_or(Path::new("."));
-        let work = tempfile::tempdir_in(Path::new(".").join(directory));
-        let work = work.map_err(|error| Failure::at(directory, error))?;
-        Ok(Output { path, file, work })
-    }
-
-    fn database(&self) -> PathBuf {
-        self.work.path().join("db")
+        Ok(Output {
+            path,
+            file,
+            database: ScratchFile::create(&Path::new(".").join(directory))?,
+            _unfinished: unfinished,
+        })
     }
 
     /// Returns the snapshot's hash.
@@ -70,9 +73,10 @@ pub(crate) fn save_offline(
     output: &Path,
 ) -> Result<String, Failure> {
     let file = Output::create(output)?;
-    let exported = export_member(layout, version, &file.database())?;
+    let exported = export_member(layout, version, file.database.path());
+    let exported = exported.map_err(|failure| file.database.shown_as(output, failure))?;
     let (version, (term, index)) = (exported.version, exported.last_entry);
-    let database = SnapshotFile::open(&file.database())?;
+    let database = SnapshotFile::open(file.database.path())?;
     let hash = file.finish(&database, version)?;
     let mut text = format!(
         "wrote revision {} for etcd {version} to {}; etcd's --quota-backend-bytes must be more than {}\n",
@@ -117,7 +121,7 @@ pub(crate) fn save(
         let was_raised = is_frozen(&client).await?;
         let saved = async {
             alarm(&client, AlarmAction::Activate).await?;
-            let (snapshot, revision) = save_current(&client, &file.database()).await?;
+            let (snapshot, revision) = save_current(&client, &file.database).await?;
             Ok((revision, file.finish(&snapshot, version)?))
         };
         let (revision, hash) = match saved.await {
@@ -260,11 +264,15 @@ async fn revisions(client: &Client) -> Result<Revisions, Failure> {
 
 /// Downloads a snapshot of a frozen cluster, and checks that it has everything from before the freeze. No later change is
 /// acknowledged to a client. Leases still expire, so the cluster's revision may be higher by the end.
-async fn save_current(client: &Client, path: &Path) -> Result<(SnapshotFile, i64), Failure> {
+async fn save_current(
+    client: &Client,
+    scratch: &ScratchFile,
+) -> Result<(SnapshotFile, i64), Failure> {
     let (frozen, frozen_auth) = revisions(client).await?;
-    let saved = save_snapshot(&client.clone().without_timeout(), path, |_, _| {}).await;
-    saved.map_err(Failure::Source)?;
-    let file = SnapshotFile::open(path)?;
+    let unlimited = client.clone().without_timeout();
+    let saved = download_snapshot(&unlimited, &mut &scratch.file, |_, _| {}).await;
+    saved.map_err(|error| Failure::Source(error.to_string()))?;
+    let file = SnapshotFile::open(scratch.path())?;
     file.check_hash()?;
     let auth = file.value(schema::AUTH, schema::AUTH_REVISION)?;
     let auth = auth.and_then(|bytes| Some(u64::from_be_bytes(bytes.try_into().ok()?)));

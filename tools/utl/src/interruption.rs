@@ -1,7 +1,7 @@
-//! Removes unfinished output when SIGINT or SIGTERM ends the program, because it may hold decrypted data.
+//! Removes unfinished output when a signal ends the program, because it may hold decrypted data.
 
 use crate::failure::Failure;
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::SIGTERM;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,9 +17,9 @@ fn lock(paths: &Mutex<Vec<PathBuf>>) -> MutexGuard<'_, Vec<PathBuf>> {
 }
 
 impl RemovedOnSignal {
-    /// Takes over the two signals for the rest of the process.
+    /// Takes over the signals for the rest of the process.
     pub(crate) fn install() -> Result<Self, Failure> {
-        let signals = crate::signals::take_over(&[SIGINT, SIGTERM]);
+        let signals = crate::signals::take_over(&reeve_cli::ending_signals());
         let mut signals = signals
             .map_err(|error| Failure::Source(format!("failed to handle signals: {error}")))?;
         let paths: Arc<Mutex<Vec<PathBuf>>> = Arc::default();
@@ -33,6 +33,7 @@ impl RemovedOnSignal {
                     let _ = fs::remove_dir_all(path).or_else(|_| fs::remove_file(path));
                 }
             }
+            reeve_cli::remove_unfinished_files();
             std::process::exit(128 + signal);
         });
         Ok(RemovedOnSignal(paths))

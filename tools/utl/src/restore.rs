@@ -8,6 +8,7 @@ use crate::member_files::disk;
 use crate::new_revision::NewRevision;
 use crate::new_store::NewStore;
 use crate::options::{Restore, single_argument};
+use crate::page_file;
 use crate::point_in_time;
 use crate::snapshot_file::SnapshotFile;
 use reeve_datadir::NewDirectory;
@@ -97,7 +98,7 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
                 let staging = directory.staging();
                 fill(&point_in_time::convert(path, &options.backup, staging)?)
             }
-            None => fill(&convert(path, &directory)?),
+            None => fill_from_pages(path, &directory, fill),
         }
     })?;
     Ok(match rehearsal {
@@ -129,15 +130,18 @@ fn while_checking_hash<T>(
     })
 }
 
-/// Opens a copy of Reeve's `member/snap/db`, which is a page file, as a snapshot.
-fn convert(pages: &Path, directory: &NewDirectory) -> Result<SnapshotFile, Failure> {
-    let (file, revision) = database_file::convert(pages, directory.staging())?;
-    warn(&format!(
-        "{} ends at its last checkpoint, revision {revision}. Unless the member was stopped cleanly, later writes are only in its \
-         WAL: to keep them, copy the whole data directory and start it with --force-new-cluster",
-        pages.display()
-    ));
-    Ok(file)
+/// Fills the directory from Reeve's `member/snap/db`, which is a page file.
+fn fill_from_pages(
+    pages: &Path,
+    directory: &NewDirectory,
+    fill: impl FnOnce(&SnapshotFile) -> Result<Filled, Failure>,
+) -> Result<Filled, Failure> {
+    let converted = page_file::convert_with_wal(pages, directory.staging())?;
+    converted.warning.iter().for_each(|warning| warn(warning));
+
+    let mut filled = fill(&converted.file)?;
+    filled.report.insert_str(0, &converted.report);
+    Ok(filled)
 }
 
 fn warn(text: &str) {

@@ -13,10 +13,12 @@ use std::sync::Arc;
 
 use self::pool::{Job, ThreadPool};
 use self::task::{Task, TaskOutput};
-use super::open_file::{OpenFile, find, list, name};
+use super::open_file::{OpenFile, find, list};
 use super::reservation::Reservation;
 use super::transfer::{Direction, Transfer};
-use super::{Action, AlignedBuffer, Completion, Disk, DiskError, FileHandle, Operation, Outcome};
+use super::{
+    Action, AlignedBuffer, Completion, Disk, DiskError, FileHandle, Namespace, Operation, Outcome,
+};
 
 /// A disk that performs I/O on a thread pool.
 #[derive(Debug)]
@@ -24,6 +26,7 @@ pub struct ThreadDisk {
     // Must be dropped first: its drop waits for in-flight tasks.
     pool: ThreadPool,
     files: BTreeMap<u32, OpenFile>,
+    pub(super) namespace: Namespace,
     next_file: u32,
     finished: Vec<Completion>,
     /// Number of tasks in the pool.
@@ -55,6 +58,7 @@ impl ThreadDisk {
         Ok(Self {
             pool: ThreadPool::new()?,
             files: BTreeMap::new(),
+            namespace: Namespace::default(),
             next_file: 0,
             finished: Vec::new(),
             in_flight: 0,
@@ -110,6 +114,7 @@ impl ThreadDisk {
             Operation::Close { file } => {
                 let open = self.file(Action::Close, file)?;
                 self.files.remove(&file.0);
+                self.namespace.record_close(file);
                 // The last operation that uses the file closes it.
                 let Ok(descriptor) = Arc::try_unwrap(open.file) else {
                     return Err(done());
@@ -121,26 +126,26 @@ impl ThreadDisk {
             }
             Operation::List { path } => {
                 return Err(ImmediateResult {
-                    result: list(&path),
+                    result: list(&self.namespace, &path),
                     buffer: None,
                 });
             }
             Operation::Open { path, options } => Task::Open {
-                path: name(Action::Open, path)?.0,
+                at: self.namespace.locate(Action::Open, path)?,
                 options,
             },
             Operation::Rename { from, to } => Task::Rename {
-                from: name(Action::Rename, from)?.0,
-                to: name(Action::Rename, to)?.0,
+                from: self.namespace.begin_change(Action::Rename, from)?,
+                to: self.namespace.begin_change(Action::Rename, to)?,
             },
             Operation::Remove { path } => Task::Remove {
-                path: name(Action::Remove, path)?.0,
+                at: self.namespace.begin_change(Action::Remove, path)?,
             },
             Operation::CreateDirectory { path } => Task::CreateDirectory {
-                path: name(Action::CreateDirectory, path)?.0,
+                at: self.namespace.locate(Action::CreateDirectory, path)?,
             },
             Operation::SyncDirectory { path } => Task::SyncDirectory {
-                path: name(Action::SyncDirectory, path)?.0,
+                at: self.namespace.locate(Action::SyncDirectory, path)?,
             },
         })
     }
@@ -193,6 +198,9 @@ impl ThreadDisk {
                 let handle = FileHandle(self.next_file);
                 self.next_file += 1;
                 let direct = file.direct;
+                if let Task::Open { at, .. } = &task {
+                    self.namespace.record_open(handle, &file.file, at);
+                }
                 self.files.insert(handle.0, file);
                 Outcome::Opened {
                     file: handle,
@@ -202,28 +210,31 @@ impl ThreadDisk {
             }
         });
         match task {
-            Task::Transfer { transfer, .. } => Completion {
-                token,
-                result: result.map(|_| transfer.outcome()),
-                buffer: Some(transfer.buffer),
-            },
+            Task::Transfer { transfer, .. } => {
+                return Completion {
+                    token,
+                    result: result.map(|_| transfer.outcome()),
+                    buffer: Some(transfer.buffer),
+                };
+            }
             Task::Rename { from, to } => {
+                self.namespace.end_change(&from, Some(&to), result.is_ok());
                 if result.is_ok() {
                     // Use the new name in later error messages.
-                    let renamed = self.files.values_mut().filter(|file| file.path == from);
-                    renamed.for_each(|file| file.path = Arc::clone(&to));
-                }
-                Completion {
-                    token,
-                    result,
-                    buffer: None,
+                    let renamed = self
+                        .files
+                        .values_mut()
+                        .filter(|file| file.path == from.path);
+                    renamed.for_each(|file| file.path = Arc::clone(&to.path));
                 }
             }
-            _ => Completion {
-                token,
-                result,
-                buffer: None,
-            },
+            Task::Remove { at } => self.namespace.end_change(&at, None, result.is_ok()),
+            _ => {}
+        }
+        Completion {
+            token,
+            result,
+            buffer: None,
         }
     }
 

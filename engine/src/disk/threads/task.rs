@@ -1,13 +1,17 @@
 //! One disk operation, performed with blocking system calls on a pool thread.
 #![allow(unsafe_code)]
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, IntoRawFd};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustix::fs::{AtFlags, Mode, OFlags, mkdirat, openat, renameat, unlinkat};
+use rustix::io::retry_on_intr;
+
+use crate::disk::directory::Location;
 use crate::disk::open_file::{
     DIRECTORY_MODE, FILE_MODE, OpenFile, failure, has_large_sectors, open_flags, truncate,
 };
@@ -19,7 +23,7 @@ use crate::disk::{Action, DiskError, OpenOptions};
 #[derive(Debug)]
 pub(super) enum Task {
     Open {
-        path: Arc<Path>,
+        at: Location,
         options: OpenOptions,
     },
     Close {
@@ -43,17 +47,17 @@ pub(super) enum Task {
         length: u64,
     },
     Rename {
-        from: Arc<Path>,
-        to: Arc<Path>,
+        from: Location,
+        to: Location,
     },
     Remove {
-        path: Arc<Path>,
+        at: Location,
     },
     CreateDirectory {
-        path: Arc<Path>,
+        at: Location,
     },
     SyncDirectory {
-        path: Arc<Path>,
+        at: Location,
     },
 }
 
@@ -77,7 +81,7 @@ impl Task {
     /// Runs the task, blocking until it finishes.
     pub(super) fn run(&mut self) -> Result<TaskOutput, DiskError> {
         let (action, path, done) = match self {
-            Task::Open { path, options } => return open(path, *options),
+            Task::Open { at, options } => return open(at, *options),
             Task::Transfer { file, transfer } => {
                 let moved = run_transfer(file, transfer);
                 moved
@@ -95,35 +99,28 @@ impl Task {
             Task::Close { file, path } => (Action::Close, path, file.take().map_or(Ok(()), close)),
             Task::Sync { file } => (Action::Sync, &mut file.path, file.file.sync_data()),
             Task::Rename { from, to } => {
-                let renamed = retry_on_eintr(|| fs::rename(&**from, &**to));
-                (Action::Rename, from, renamed)
+                let rename = || renameat(from.directory(), &*from.name, to.directory(), &*to.name);
+                let renamed = retry_on_intr(rename).map_err(io::Error::from);
+                (Action::Rename, &mut from.path, renamed)
             }
-            Task::Remove { path } => {
-                let removed = retry_on_eintr(|| fs::remove_file(&**path));
-                (Action::Remove, path, removed)
+            Task::Remove { at } => {
+                let remove = || unlinkat(at.directory(), &*at.name, AtFlags::empty());
+                let removed = retry_on_intr(remove).map_err(io::Error::from);
+                (Action::Remove, &mut at.path, removed)
             }
-            Task::CreateDirectory { path } => {
-                let mut builder = fs::DirBuilder::new();
-                let made = retry_on_eintr(|| builder.mode(DIRECTORY_MODE).create(&**path));
-                (Action::CreateDirectory, path, made)
+            Task::CreateDirectory { at } => {
+                let mode = Mode::from_raw_mode(DIRECTORY_MODE);
+                let made = retry_on_intr(|| mkdirat(at.directory(), &*at.name, mode));
+                let made = made.map_err(io::Error::from);
+                (Action::CreateDirectory, &mut at.path, made)
             }
-            Task::SyncDirectory { path } => {
-                let flushed = sync_directory(path);
-                (Action::SyncDirectory, path, flushed)
+            Task::SyncDirectory { at } => {
+                let flushed = sync_directory(at);
+                (Action::SyncDirectory, &mut at.path, flushed)
             }
         };
         done.map_err(|error| failure(action, path, &error))?;
         Ok(TaskOutput::Done)
-    }
-}
-
-/// Retries on `EINTR`, which `std` does not do for path operations.
-fn retry_on_eintr(mut attempt: impl FnMut() -> io::Result<()>) -> io::Result<()> {
-    loop {
-        match attempt() {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            done => return done,
-        }
     }
 }
 
@@ -136,13 +133,17 @@ fn return_code(result: io::Result<usize>) -> i32 {
     }
 }
 
-fn open(path: &Arc<Path>, options: OpenOptions) -> Result<TaskOutput, DiskError> {
+fn open_at(at: &Location, flags: OFlags) -> io::Result<File> {
+    let mode = Mode::from_raw_mode(FILE_MODE);
+    let opened = retry_on_intr(|| openat(at.directory(), &*at.name, flags, mode));
+    Ok(File::from(opened?))
+}
+
+fn open(at: &Location, options: OpenOptions) -> Result<TaskOutput, DiskError> {
+    let path = &at.path;
     let attempt = |direct| {
-        let mut builder = fs::OpenOptions::new();
-        builder.read(true).write(options.write).mode(FILE_MODE);
-        builder
-            .custom_flags(open_flags(options, direct))
-            .open(&**path)
+        let flags = open_flags(options, direct).cast_unsigned();
+        open_at(at, OFlags::from_bits_retain(flags))
     };
     let mut direct = options.direct;
     let mut opened = attempt(direct);
@@ -255,12 +256,8 @@ fn reserve(file: &OpenFile, offset: u64, length: u64) -> i32 {
     }
 }
 
-fn sync_directory(path: &Path) -> io::Result<()> {
-    let mut builder = fs::OpenOptions::new();
-    let directory = builder
-        .read(true)
-        .custom_flags(libc::O_DIRECTORY)
-        .open(path)?;
+fn sync_directory(at: &Location) -> io::Result<()> {
+    let directory = open_at(at, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC)?;
     match directory.sync_all() {
         // Some file systems return EINVAL for fsync on a directory. There is no way to force their directory entries to disk.
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),

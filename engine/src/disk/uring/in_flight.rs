@@ -1,6 +1,5 @@
 //! The state machine of an in-flight io_uring operation: the requests of each step, and how their results are handled.
 
-use std::ffi::CString;
 use std::fs::File;
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::path::Path;
@@ -9,6 +8,7 @@ use std::sync::Arc;
 use io_uring::squeue::{Entry, Flags};
 use io_uring::{opcode, types};
 
+use crate::disk::directory::Location;
 use crate::disk::open_file::{DIRECTORY_MODE, FILE_MODE, OpenFile, has_large_sectors, open_flags};
 use crate::disk::reservation::{Reservation, is_unsupported};
 use crate::disk::transfer::{Direction, Effect, Progress, Request, Transfer, is_transient};
@@ -17,6 +17,12 @@ use crate::disk::{Action, AlignedBuffer, DiskError, FileHandle, OpenOptions, Out
 impl OpenFile {
     fn fd(&self) -> types::Fd {
         types::Fd(self.file.as_raw_fd())
+    }
+}
+
+impl Location {
+    fn fd(&self) -> types::Fd {
+        types::Fd(self.directory().as_raw_fd())
     }
 }
 
@@ -59,22 +65,17 @@ pub(super) enum Task {
         length: u64,
     },
     Rename {
-        from: Arc<Path>,
-        from_name: CString,
-        to: Arc<Path>,
-        to_name: CString,
+        from: Location,
+        to: Location,
     },
     Remove {
-        path: Arc<Path>,
-        name: CString,
+        at: Location,
     },
     CreateDirectory {
-        path: Arc<Path>,
-        name: CString,
+        at: Location,
     },
     SyncDirectory {
-        path: Arc<Path>,
-        name: CString,
+        at: Location,
         descriptor: Option<OwnedFd>,
     },
 }
@@ -82,8 +83,7 @@ pub(super) enum Task {
 /// An open followed by `statx` for the length. It starts over without `O_DIRECT` if either step shows that direct I/O cannot be used.
 #[derive(Debug)]
 pub(super) struct OpenTask {
-    pub(super) path: Arc<Path>,
-    pub(super) name: CString,
+    pub(super) at: Location,
     pub(super) options: OpenOptions,
     pub(super) direct: bool,
     pub(super) descriptor: Option<OwnedFd>,
@@ -101,12 +101,11 @@ pub(super) enum StepResult {
 }
 
 impl OpenTask {
-    pub(super) fn new(path: Arc<Path>, name: CString, options: OpenOptions) -> Self {
+    pub(super) fn new(at: Location, options: OpenOptions) -> Self {
         // SAFETY: statx is a C struct of integers, so all zeros is a valid value.
         let status = Box::new(unsafe { std::mem::zeroed::<libc::statx>() });
         Self {
-            path,
-            name,
+            at,
             options,
             direct: options.direct,
             descriptor: None,
@@ -126,7 +125,7 @@ impl OpenTask {
             .mask(libc::STATX_SIZE | libc::STATX_DIOALIGN)
             .build();
         }
-        opcode::OpenAt::new(types::Fd(libc::AT_FDCWD), self.name.as_ptr())
+        opcode::OpenAt::new(self.at.fd(), self.at.name.as_ptr())
             .flags(open_flags(self.options, self.direct))
             .mode(FILE_MODE)
             .build()
@@ -140,7 +139,7 @@ impl OpenTask {
         if result < 0 {
             return StepResult::Finished(Err(DiskError::from_errno(
                 Action::Open,
-                &self.path,
+                &self.at.path,
                 -result,
             )));
         }
@@ -155,7 +154,7 @@ impl OpenTask {
         }
         let file = OpenFile {
             file: Arc::new(File::from(descriptor)),
-            path: Arc::clone(&self.path),
+            path: Arc::clone(&self.at.path),
             direct: self.direct,
         };
         StepResult::Opened {
@@ -257,7 +256,7 @@ impl InFlightOp {
 impl Task {
     fn describe(&self) -> (Action, &Path) {
         match self {
-            Self::Open(open) => (Action::Open, &open.path),
+            Self::Open(open) => (Action::Open, &open.at.path),
             Self::Close { path, .. } => (Action::Close, path),
             Self::Transfer { file, transfer } => match transfer.direction() {
                 Direction::Read => (Action::Read, &file.path),
@@ -266,10 +265,10 @@ impl Task {
             Self::Sync { file } => (Action::Sync, &file.path),
             Self::Allocate { file, .. } => (Action::Allocate, &file.path),
             Self::Truncate { file, .. } => (Action::Truncate, &file.path),
-            Self::Rename { from, .. } => (Action::Rename, from),
-            Self::Remove { path, .. } => (Action::Remove, path),
-            Self::CreateDirectory { path, .. } => (Action::CreateDirectory, path),
-            Self::SyncDirectory { path, .. } => (Action::SyncDirectory, path),
+            Self::Rename { from, .. } => (Action::Rename, &from.path),
+            Self::Remove { at } => (Action::Remove, &at.path),
+            Self::CreateDirectory { at } => (Action::CreateDirectory, &at.path),
+            Self::SyncDirectory { at, .. } => (Action::SyncDirectory, &at.path),
         }
     }
 
@@ -357,7 +356,6 @@ fn sync_entry(file: &OpenFile, flags: types::FsyncFlags) -> Entry {
 }
 
 fn single_entry(task: &mut Task) -> Entry {
-    let cwd = types::Fd(libc::AT_FDCWD);
     match task {
         Task::Open(open) => open.entry(),
         Task::Close { fd, .. } => opcode::Close::new(types::Fd(*fd)).build(),
@@ -369,11 +367,11 @@ fn single_entry(task: &mut Task) -> Entry {
                 .build()
         }
         Task::Truncate { file, length } => opcode::Ftruncate::new(file.fd(), *length).build(),
-        Task::Rename {
-            from_name, to_name, ..
-        } => opcode::RenameAt::new(cwd, from_name.as_ptr(), cwd, to_name.as_ptr()).build(),
-        Task::Remove { name, .. } => opcode::UnlinkAt::new(cwd, name.as_ptr()).build(),
-        Task::CreateDirectory { name, .. } => opcode::MkDirAt::new(cwd, name.as_ptr())
+        Task::Rename { from, to } => {
+            opcode::RenameAt::new(from.fd(), from.name.as_ptr(), to.fd(), to.name.as_ptr()).build()
+        }
+        Task::Remove { at } => opcode::UnlinkAt::new(at.fd(), at.name.as_ptr()).build(),
+        Task::CreateDirectory { at } => opcode::MkDirAt::new(at.fd(), at.name.as_ptr())
             .mode(DIRECTORY_MODE)
             .build(),
         Task::SyncDirectory {
@@ -381,10 +379,9 @@ fn single_entry(task: &mut Task) -> Entry {
             ..
         } => opcode::Fsync::new(types::Fd(descriptor.as_raw_fd())).build(),
         Task::SyncDirectory {
-            name,
+            at,
             descriptor: None,
-            ..
-        } => opcode::OpenAt::new(cwd, name.as_ptr())
+        } => opcode::OpenAt::new(at.fd(), at.name.as_ptr())
             .flags(libc::O_RDONLY | libc::O_DIRECTORY | libc::O_CLOEXEC)
             .build(),
     }

@@ -23,10 +23,10 @@ use io_uring::{IoUring, Probe, opcode};
 
 use self::in_flight::{InFlightOp, OpenTask, StepResult, Task};
 use self::link_tracker::LinkTracker;
-use super::open_file::{OpenFile, find, list, name, truncate};
+use super::open_file::{OpenFile, find, list, truncate};
 use super::reservation::Reservation;
 use super::transfer::{Direction, Transfer, Unflushed};
-use super::{Action, Completion, Disk, DiskError, FileHandle, Operation, Outcome};
+use super::{Action, Completion, Disk, DiskError, FileHandle, Namespace, Operation, Outcome};
 
 pub use unavailable::{MINIMUM_LINUX_VERSION, UringUnavailable};
 
@@ -45,6 +45,7 @@ pub struct UringDisk {
     pending_requests: usize,
     link_tracker: LinkTracker,
     files: BTreeMap<u32, OpenFile>,
+    pub(super) namespace: Namespace,
     /// Unsynced changes of the files that can use `RWF_DSYNC`.
     unflushed: BTreeMap<u32, Unflushed>,
     non_fua: dsync::NonFuaDevices,
@@ -89,6 +90,7 @@ impl UringDisk {
             pending_requests: 0,
             link_tracker: LinkTracker::default(),
             files: BTreeMap::new(),
+            namespace: Namespace::default(),
             unflushed: BTreeMap::new(),
             non_fua: dsync::NonFuaDevices::default(),
             next_file: 0,
@@ -173,6 +175,7 @@ impl UringDisk {
                     return Err(refuse(error));
                 };
                 self.unflushed.remove(&file.0);
+                self.namespace.record_close(file);
                 match Task::close(open) {
                     Some(task) => task,
                     None => {
@@ -187,11 +190,11 @@ impl UringDisk {
             Operation::List { path } => {
                 return Err(Completion {
                     token,
-                    result: list(&path),
+                    result: list(&self.namespace, &path),
                     buffer: None,
                 });
             }
-            other => path_task(other).map_err(refuse)?,
+            other => path_task(&self.namespace, other).map_err(refuse)?,
         };
         self.launch(InFlightOp::new(token, task, effect));
         Ok(())
@@ -381,10 +384,20 @@ impl UringDisk {
                 return;
             }
             StepResult::Finished(result) => {
-                if let (Ok(_), Task::Rename { from, to, .. }) = (&result, &op.task) {
-                    // Use the new name in later error messages.
-                    let renamed = self.files.values_mut().filter(|file| file.path == *from);
-                    renamed.for_each(|file| file.path = Arc::clone(to));
+                match &op.task {
+                    Task::Rename { from, to } => {
+                        self.namespace.end_change(from, Some(to), result.is_ok());
+                        if result.is_ok() {
+                            // Use the new name in later error messages.
+                            let renamed = self
+                                .files
+                                .values_mut()
+                                .filter(|file| file.path == from.path);
+                            renamed.for_each(|file| file.path = Arc::clone(&to.path));
+                        }
+                    }
+                    Task::Remove { at } => self.namespace.end_change(at, None, result.is_ok()),
+                    _ => {}
                 }
                 result
             }
@@ -392,6 +405,9 @@ impl UringDisk {
                 let handle = FileHandle(self.next_file);
                 self.next_file += 1;
                 let direct = file.direct;
+                if let Task::Open(open) = &op.task {
+                    self.namespace.record_open(handle, &file.file, &open.at);
+                }
                 self.track_file(handle, &file);
                 self.files.insert(handle.0, file);
                 Ok(Outcome::Opened {
@@ -529,38 +545,26 @@ fn check_operations(probe: &Probe) -> Result<(), UringUnavailable> {
 }
 
 /// The task for an operation that takes paths rather than a handle.
-fn path_task(operation: Operation) -> Result<Task, DiskError> {
+fn path_task(namespace: &Namespace, operation: Operation) -> Result<Task, DiskError> {
     Ok(match operation {
-        Operation::Open { path, options } => {
-            let (path, name) = name(Action::Open, path)?;
-            Task::Open(OpenTask::new(path, name, options))
-        }
-        Operation::Rename { from, to } => {
-            let (from, from_name) = name(Action::Rename, from)?;
-            let (to, to_name) = name(Action::Rename, to)?;
-            Task::Rename {
-                from,
-                from_name,
-                to,
-                to_name,
-            }
-        }
-        Operation::Remove { path } => {
-            let (path, name) = name(Action::Remove, path)?;
-            Task::Remove { path, name }
-        }
-        Operation::CreateDirectory { path } => {
-            let (path, name) = name(Action::CreateDirectory, path)?;
-            Task::CreateDirectory { path, name }
-        }
-        Operation::SyncDirectory { path } => {
-            let (path, name) = name(Action::SyncDirectory, path)?;
-            Task::SyncDirectory {
-                path,
-                name,
-                descriptor: None,
-            }
-        }
+        Operation::Open { path, options } => Task::Open(OpenTask::new(
+            namespace.locate(Action::Open, path)?,
+            options,
+        )),
+        Operation::Rename { from, to } => Task::Rename {
+            from: namespace.begin_change(Action::Rename, from)?,
+            to: namespace.begin_change(Action::Rename, to)?,
+        },
+        Operation::Remove { path } => Task::Remove {
+            at: namespace.begin_change(Action::Remove, path)?,
+        },
+        Operation::CreateDirectory { path } => Task::CreateDirectory {
+            at: namespace.locate(Action::CreateDirectory, path)?,
+        },
+        Operation::SyncDirectory { path } => Task::SyncDirectory {
+            at: namespace.locate(Action::SyncDirectory, path)?,
+            descriptor: None,
+        },
         other => unreachable!("expected a path operation, got {other:?}"),
     })
 }

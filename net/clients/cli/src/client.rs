@@ -8,6 +8,4 @@ pub use reeve_client::{
     Address, Client, ConnectError, Connection, UNLIMITED, describe_io_error, describe_status,
     insecure_tls_config, is_unavailable,
 };
-pub use snapshot::save_snapshot;
-#[doc(hidden)]
-pub use snapshot::{SnapshotError, try_save_snapshot};
+pub use snapshot::{SnapshotError, download_snapshot, save_snapshot};

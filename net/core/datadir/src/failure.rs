@@ -54,7 +54,7 @@ impl Failure {
         // The engine's errors may already start with the path; do not repeat it.
         let path_prefix = format!("{}: ", path.display());
         Failure::At {
-            path: path.to_path_buf(),
+            path: reeve_engine::disk::shown_path(path),
             what: what.strip_prefix(&path_prefix).unwrap_or(&what).to_owned(),
         }
     }

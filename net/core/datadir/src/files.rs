@@ -11,6 +11,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+pub use reeve_engine::disk::shown_path;
+
 /// Adds the path to an I/O error.
 pub fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
     move |error| Failure::at(path, error)

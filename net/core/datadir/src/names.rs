@@ -141,6 +141,6 @@ pub fn is_reeve_segment(name: &str) -> bool {
 }
 
 /// Whether a file name is that of a complete Reeve segment. Nothing was acknowledged from a spare or partial one.
-pub(crate) fn holds_records(name: &str) -> bool {
+pub fn holds_records(name: &str) -> bool {
     name.ends_with(".wal") && etcd_segment_name(name).is_none()
 }

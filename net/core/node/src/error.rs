@@ -27,6 +27,16 @@ pub enum NodeError {
     /// A write to the page file failed. Acknowledged writes are safe in the WAL.
     #[error("page file: {0}")]
     PageFile(#[from] DiskError),
+    /// Another process has deleted, moved or replaced a file with the member's data.
+    #[error(
+        "{} was deleted, moved or replaced while this member was using it. If it was moved, put it back. Otherwise rebuild the \
+         member, or restore a backup",
+        path.display()
+    )]
+    Lost {
+        /// The path at which the file was.
+        path: std::path::PathBuf,
+    },
     /// A record in the store is invalid.
     #[error("page file: {0}")]
     BadRecord(String),

@@ -1,7 +1,7 @@
 //! Converts between etcd's and Reeve's data files, for the server and for `reeveutl`.
 //!
 //! - [`etcd`] reads the files of a stopped etcd member, and [`contents`] copies its database into a [`new_store`].
-//! - [`export`] writes a store as an etcd database.
+//! - [`export`] writes a store as an etcd database, and [`wal_replay`] adds its WAL to it first.
 //! - [`switch`] migrates a data directory to Reeve in place, and [`rollback`] converts it back.
 //! - [`election`] chooses the member whose data the migrated cluster starts from, and [`origin`] records the result.
 //! - [`access`] lists the requests that etcd refused and Reeve would accept.
@@ -29,6 +29,7 @@ pub mod switch;
 mod term;
 mod version;
 pub mod volume;
+pub mod wal_replay;
 
 pub use reeve_datadir::{failure, layout};
 #[doc(hidden)]

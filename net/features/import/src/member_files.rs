@@ -12,7 +12,7 @@ use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
 use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::mvcc::State;
 use reeve_engine::pages::{MappedSource, PageAccessError};
-use reeve_engine::wal::{AppendError, Identity, Recovered, Wal, WalOptions};
+use reeve_engine::wal::{AppendError, Identity, Recovered, Wal, WalError, WalOptions};
 use reeve_node::{recover_page_files, usable_checkpoints};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -36,6 +36,16 @@ fn wal_options(directory: &Path, identity: Identity) -> WalOptions {
         segment_bytes: Volume::of(directory).segment_bytes(DEFAULT_REQUEST_BYTES),
         ..WalOptions::new(identity)
     }
+}
+
+/// Opens the WAL in `directory`, whichever member it belongs to. `None` if there is none.
+pub(crate) fn open_wal(
+    disk: &mut FileDisk,
+    directory: &Path,
+) -> Result<Option<Recovered>, WalError> {
+    let identity = Wal::peek(disk, directory)?;
+    let open = |identity| Wal::open(disk, directory, wal_options(directory, identity));
+    identity.map(open).transpose()
 }
 
 /// Creates the disk I/O backend, which uses io_uring if the system allows it.
@@ -110,11 +120,7 @@ impl MemberFiles {
 
     /// Opens the WAL as the server does at startup, reading and verifying all of it.
     pub fn open_log(&self, disk: &mut FileDisk) -> Result<Recovered, Failure> {
-        let with_path = |error: &dyn std::fmt::Display| Failure::at(&self.log, error);
-        let identity = Wal::peek(disk, &self.log).map_err(|error| with_path(&error))?;
-        let identity: Identity = identity.ok_or_else(|| with_path(&"no WAL found"))?;
-        let options = wal_options(&self.log, identity);
-        let opened = Wal::open(disk, &self.log, options).map_err(|error| with_path(&error));
+        let opened = open_wal(disk, &self.log).map_err(|error| Failure::at(&self.log, error));
         // Recovery from a crash can create a segment.
         for name in files::names(&self.log)?
             .iter()
@@ -122,7 +128,7 @@ impl MemberFiles {
         {
             files::copy_owner(&self.pages, &self.log.join(name));
         }
-        opened
+        opened?.ok_or_else(|| Failure::at(&self.log, "no WAL found"))
     }
 
     /// Opens the page file as the server does. Fails unless the WAL continues its newest readable checkpoint.

@@ -9,16 +9,13 @@ use crate::member_files::{MemberFiles, disk};
 use crate::new_store::NewStore;
 use crate::switch::Switch;
 use crate::version::Version;
+use crate::wal_replay::{load_members, replay};
 use reeve_datadir::layout::Kind;
 use reeve_datadir::names::{DATABASE, FENCED, FIRST_ETCD_SEGMENT, Layout, ROLLBACK_DRAFT};
-use reeve_engine::apply::Applier;
 use reeve_engine::command::RangeRequest;
-use reeve_engine::disk::FileDisk;
-use reeve_engine::members::{MemberRecord, MemberTable, save_member};
+use reeve_engine::members::{MemberRecord, MemberTable};
 use reeve_engine::mvcc::{Budget, RangeTask, Step};
-use reeve_engine::wal::{Identity, Replay, Wal};
-use reeve_node::last_known_others;
-use reeve_raft::EntryKind;
+use reeve_engine::wal::Identity;
 use std::path::Path;
 
 /// The member ID of the NOSPACE alarm with which `reeveutl rollback --from` freezes a cluster. While that alarm is active, members
@@ -169,15 +166,7 @@ fn export(
     let (identity, applied) = (wal.identity(), opened.checkpoint.applied_index);
     let mut store = NewStore::of(&mut store_disk, &member.pages, opened);
     store.keep_checkpoints();
-    // No member has the ID 0, so this one is among the others.
-    let latest = last_known_others(
-        0,
-        store.read(MemberTable::load)?,
-        applied,
-        &mut wal,
-        &mut wal_disk,
-    );
-    let latest = latest.map_err(|error| Failure::at(&member.log, error))?;
+    let latest = load_members(&mut store, (&mut wal, &mut wal_disk), &member.log)?;
     if latest.is_empty() {
         return refuse("this member has not received the cluster's data: use another member");
     }
@@ -187,12 +176,9 @@ fn export(
              --from` or, without a quorum, by adding --output-snapshot, and restore it on every member. Nothing was changed",
         );
     }
-    // The commands in the WAL name the members that were added after the checkpoint.
-    for record in &latest {
-        store.change(|store| save_member(store, record))?;
-    }
+    let last = wal.last_index();
     let (applier, has_membership_change) =
-        replay(&mut store, (&mut wal, &mut wal_disk), applied, &member.log)?;
+        replay(&mut store, (&mut wal, &mut wal_disk), last, &member.log)?;
     if is_in_place && has_membership_change {
         return refuse(
             "the WAL has a membership change after the last checkpoint: start Reeve, stop it with SIGTERM and run this command again",
@@ -215,41 +201,6 @@ fn export(
         has_v2_keys: has_v2_keys(&mut store)?,
         identity,
     })
-}
-
-/// Applies the commands after the index `applied`. Also returns whether there were membership changes, which it skips.
-fn replay(
-    store: &mut NewStore<'_>,
-    (wal, disk): (&mut Wal, &mut FileDisk),
-    applied: u64,
-    wal_path: &Path,
-) -> Result<(Applier, bool), Failure> {
-    let mut applier = store.read(Applier::open)?;
-    let (mut replay, mut has_membership_change) = (Replay::new(applied + 1), false);
-    loop {
-        let batch = replay.next_batch(wal, disk);
-        let batch = batch.map_err(|error| Failure::at(wal_path, error))?;
-        if batch.is_empty() {
-            store.change(|store| applier.save(store))?;
-            return Ok((applier, has_membership_change));
-        }
-        for entry in batch {
-            match EntryKind::from_byte(entry.kind) {
-                Some(EntryKind::Command) => {
-                    store.apply(&mut applier, (entry.index, entry.term), &entry.data)?;
-                }
-                Some(kind) => {
-                    has_membership_change |= kind == EntryKind::Configuration;
-                    applier.skip(entry.index, entry.term);
-                }
-                None => {
-                    let what =
-                        "an entry was written by a newer release: use that release's reeveutl";
-                    return Err(Failure::at(wal_path, what));
-                }
-            }
-        }
-    }
 }
 
 fn has_v2_keys(store: &mut NewStore<'_>) -> Result<bool, Failure> {

@@ -5,6 +5,7 @@ use super::line::Level;
 use super::rotated_file::{RotatedFile, Rotation};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 /// Lines that are written together.
@@ -57,6 +58,8 @@ impl Output {
             (path, None) => OpenOptions::new()
                 .append(true)
                 .create(true)
+                // Lines about requests name keys.
+                .mode(0o600)
                 .open(path)
                 .map(Output::File),
         };

@@ -59,7 +59,7 @@ pub(crate) fn record_origin(member: &Path) {
     if let Err(error) = record(&path) {
         crate::warn!(
             "failed to record the origin of the data directory",
-            "path" => path.display().to_string(),
+            "path" => reeve_datadir::files::shown_path(&path).display().to_string(),
             "error" => DisplayValue(error),
         );
     }

@@ -104,7 +104,7 @@ impl Member {
             files: directory.share(),
             identity,
             bootstrap,
-            joining: JoiningMember::find(directory.member(), &config),
+            joining: JoiningMember::find(directory.opened_member(), &config),
             credentials,
             authentication,
             settings,
@@ -258,9 +258,9 @@ impl Member {
         Ok(task)
     }
 
-    /// The `member` directory.
+    /// The `member` directory that was opened, wherever it is now. Messages show `self.files.member()` instead.
     fn directory(&self) -> &Path {
-        self.files.member()
+        self.files.opened_member()
     }
 }
 

@@ -5,6 +5,7 @@ use super::lock::{Locks, await_release, unusable};
 use super::old_layout;
 use reeve_datadir::layout::{Layout, MEMBER_LOCK, WAL_LOCK, has_wal};
 use reeve_datadir::{DataDirectoryError, Refusal, Start, files};
+use reeve_engine::disk::{Directory, Namespace};
 use std::path::{Path, PathBuf};
 
 /// A data directory, locked until this is dropped and the last write has completed.
@@ -14,6 +15,8 @@ pub struct DataDirectory {
     pages: PathBuf,
     write_ahead_log: PathBuf,
     locks: Locks,
+    /// `member`, and the directories of the page file and the WAL. A simulated member has none.
+    opened: Vec<Directory>,
 }
 
 impl DataDirectory {
@@ -53,7 +56,11 @@ impl DataDirectory {
         }
         warn_of_copy_on_write([page_directory, &write_ahead_log, &pages]);
         locks.take(&write_ahead_log.join(WAL_LOCK))?;
+
+        let paths = [layout.member(), page_directory, &write_ahead_log];
+        let opened = paths.map(|path| Directory::open(path).map_err(unusable(path)));
         Ok(Self {
+            opened: opened.into_iter().collect::<Result<_, _>>()?,
             layout,
             pages,
             write_ahead_log,
@@ -70,6 +77,7 @@ impl DataDirectory {
             write_ahead_log: layout.etcd_wal(),
             layout,
             locks: Locks::default(),
+            opened: Vec::new(),
         }
     }
 
@@ -103,6 +111,27 @@ impl DataDirectory {
         &self.layout
     }
 
+    /// A path that leads to the opened `member` directory even after that has been moved. It is valid while `self` exists.
+    pub(crate) fn opened_member(&self) -> &Path {
+        (self.opened.first()).map_or(self.member(), Directory::handle_path)
+    }
+
+    /// The layout below [`DataDirectory::opened_member`].
+    pub(crate) fn opened_layout(&self) -> Layout {
+        let member = self.opened_member().to_owned();
+        Layout::of_member(member, self.layout.wal_dir.as_deref())
+    }
+
+    /// A namespace in which a disk reaches only the opened directories.
+    pub(crate) fn namespace(&self) -> Namespace {
+        Namespace::new(self.opened.clone())
+    }
+
+    /// Whether a directory has been moved or deleted, so that its path may lead to other data.
+    pub(crate) fn is_displaced(&self) -> bool {
+        self.opened.iter().any(Directory::is_displaced)
+    }
+
     /// The path of the page file.
     #[must_use]
     pub fn pages(&self) -> PathBuf {
@@ -122,6 +151,15 @@ impl DataDirectory {
             pages: self.pages.clone(),
             write_ahead_log: self.write_ahead_log.clone(),
             locks: self.locks.clone(),
+            opened: self.opened.clone(),
+        }
+    }
+
+    /// Another handle, which keeps the directories open but not locked.
+    pub(crate) fn share_unlocked(&self) -> Self {
+        DataDirectory {
+            locks: Locks::default(),
+            ..self.share()
         }
     }
 

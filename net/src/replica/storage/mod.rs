@@ -4,6 +4,7 @@
 mod cache_size;
 mod data_directory;
 mod fatal_error;
+mod file_watch;
 mod lock;
 mod log_size;
 mod old_layout;
@@ -22,9 +23,8 @@ pub(crate) use cache_size::{
 };
 #[doc(hidden)]
 pub use fatal_error::FatalError;
+pub(crate) use file_watch::FileWatch;
 pub(crate) use log_size::padding_bytes;
 pub(crate) use old_layout::{ClusterHistory, allow_downgrade};
-pub(crate) use open::{
-    CLUSTER_LOG_CACHE_BYTES, LOG_CACHE_BYTES, MappedPageFiles, REBUILD, Storage, open_storage,
-};
+pub(crate) use open::{CLUSTER_LOG_CACHE_BYTES, LOG_CACHE_BYTES, REBUILD, Storage, open_storage};
 pub(crate) use small_volume::fit_checkpoints;

@@ -3,6 +3,7 @@
 //! `reeve_datadir` has the file operations, in its module `conversion`. A member can be downgraded until its cluster agrees on a command
 //! format that the earlier release does not know, so the directory stays compatible with that release for the same time.
 
+use super::data_directory::DataDirectory;
 use super::fatal_error::FatalError;
 use bytes::Bytes;
 use reeve_datadir::files;
@@ -57,16 +58,21 @@ impl ClusterHistory<'_> {
 /// # Errors
 /// The operator may have deleted `member/snap` and `member/wal`, but the data was elsewhere.
 pub(crate) fn allow_downgrade(
-    layout: &Layout,
+    directory: &DataDirectory,
     cluster: ClusterHistory<'_>,
     current_format: impl Fn() -> Option<u64> + Send + 'static,
 ) -> Result<(), FatalError> {
+    let layout = directory.opened_layout();
     let is_upgraded = cluster.agreed_format > LAST_FORMAT_WITHOUT_MARKERS;
     // Without this file, a directory whose cluster has a later format cannot be told from one whose markers were deleted.
     let (state, never_marked) = (layout.inspect(), layout.member().join(NEVER_MARKED));
     let result = if state.lacks_markers() {
         if (is_upgraded || cluster.is_upgraded_in_wal()) && !never_marked.exists() {
-            return Err(state.deleted_marker("snap/db").into());
+            return Err(directory
+                .layout()
+                .inspect()
+                .deleted_marker("snap/db")
+                .into());
         }
         if cluster.has_peers && !is_upgraded {
             files::replace(&never_marked, b"")
@@ -79,11 +85,11 @@ pub(crate) fn allow_downgrade(
     } else if !cluster.has_peers {
         state.remove_downgrade_links().run()
     } else if state.has_downgrade_links() {
-        let layout = layout.clone();
+        let directory = directory.share_unlocked();
         // Removing the last link to a large file takes too long for a reactor.
         let thread = std::thread::Builder::new().name("downgrade-links".to_owned());
         let spawned = thread.spawn(crate::runtime::scope::awaited(move || {
-            maintain_links(&layout, current_format)
+            maintain_links(&directory.opened_layout(), current_format)
         }));
         return spawned.map(drop).map_err(|error| error.to_string().into());
     } else {

@@ -1,7 +1,7 @@
 //! Opens the WAL and the page file. Selects a checkpoint from which the WAL can be replayed.
 
 use super::cache_size::{page_cache_bytes, recovered_bytes};
-use super::lock::Locks;
+use super::data_directory::DataDirectory;
 use super::small_volume::volume_of;
 use super::warm_up::warm_up_in_background;
 use crate::config::Config;
@@ -10,7 +10,7 @@ use crate::metrics::process::open_file_limit;
 pub(crate) use reeve_datadir::REBUILD_ADVICE as REBUILD;
 use reeve_datadir::layout::has_wal;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
-use reeve_engine::disk::{Disk, DiskError, DiskUnavailable, OptionalFsync};
+use reeve_engine::disk::{Disk, DiskError, DiskUnavailable, Namespace, OptionalFsync};
 use reeve_engine::pages::{
     CheckpointSummary, Corruption, MappedSource, OpenError, PAGE_BYTES, PageSource,
     create_page_file, newest_applied,
@@ -113,27 +113,31 @@ pub(crate) struct Storage {
     pub(crate) disk: TimedDisk,
     pub(crate) log: Recovered,
     pub(crate) store: OpenedStore,
+    pub(crate) page_files: MappedPageFiles,
 }
 
 /// Opens the WAL and the page file, or creates them for a new member. Blocks.
 pub(crate) fn open_storage(
     config: &Config,
-    pages: &Path,
-    wal_directory: &Path,
-    locks: &Locks,
+    directory: &DataDirectory,
     identity: Identity,
     log_cache_bytes: usize,
 ) -> Result<Storage, StorageError> {
+    let (pages, wal_directory) = (&directory.pages(), directory.write_ahead_log());
+    let namespace = directory.namespace();
+
     // This is checked before the WAL is opened, which would create an empty one next to the data.
-    let pages_exist = pages.exists();
-    if pages_exist && !has_wal(wal_directory) {
+    let pages_exist = namespace.handle_path(pages).exists();
+    if pages_exist && !has_wal(&namespace.handle_path(wal_directory)) {
         return Err(StorageError::Missing {
             missing: wal_directory.to_path_buf(),
             there: pages.to_path_buf(),
         });
     }
 
-    let mut disk = OptionalFsync::new(config.io.start(&locks.files())?);
+    let mut disk = config.io.start(&directory.locks().files())?;
+    disk.set_namespace(namespace.clone());
+    let mut disk = OptionalFsync::new(disk);
     if config.unsafe_no_fsync {
         disk.disable_fsync();
     }
@@ -172,13 +176,23 @@ pub(crate) fn open_storage(
         create_page_file(&mut disk, pages, [identity.cluster_id, identity.member_id])?;
     }
 
-    let store = open_pages(&mut disk, pages, &log.wal, identity)?;
+    let page_files = MappedPageFiles {
+        pages: pages.clone(),
+        wal: wal_directory.to_owned(),
+        namespace,
+    };
+    let store = open_pages(&mut disk, &page_files, &log.wal, identity)?;
     if store.store.used_bytes() <= FULL_VERIFY_MAX_BYTES {
         verify_all_pages(&store.store, pages)?;
     } else {
         warm_up_in_background(&store.store, disk.wal_writes());
     }
-    Ok(Storage { disk, log, store })
+    Ok(Storage {
+        disk,
+        log,
+        store,
+        page_files,
+    })
 }
 
 fn verify_all_pages(store: &Store, path: &Path) -> Result<(), StorageError> {
@@ -213,8 +227,9 @@ fn sizes(pages: &Path) -> StoreOptions {
 /// The page file, and the new page files that are built next to it from snapshots.
 #[derive(Debug)]
 pub(crate) struct MappedPageFiles {
-    pub(crate) pages: PathBuf,
-    pub(crate) wal: PathBuf,
+    pages: PathBuf,
+    wal: PathBuf,
+    namespace: Namespace,
 }
 
 impl PageFiles for MappedPageFiles {
@@ -223,15 +238,16 @@ impl PageFiles for MappedPageFiles {
     }
 
     fn sizes(&self) -> StoreOptions {
-        sizes(&self.pages)
+        sizes(&self.namespace.handle_path(&self.pages))
     }
 
     fn source(&self, path: &Path) -> io::Result<Box<dyn PageSource>> {
-        Ok(Box::new(map(path)?))
+        Ok(Box::new(map(&self.namespace.handle_path(path))?))
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        let free = [&self.pages, &self.wal].map(|path| reeve_datadir::files::free_bytes(path));
+        let paths = [&self.pages, &self.wal].map(|path| self.namespace.handle_path(path));
+        let free = paths.map(|path| reeve_datadir::files::free_bytes(&path));
         let free = free.into_iter().flatten().min()?;
         Some(usable_by_wal(free, open_file_limit()))
     }
@@ -245,15 +261,18 @@ fn usable_by_wal(free_bytes: u64, descriptors: u64) -> u64 {
 /// Opens the newest checkpoint that belongs to this member and from which `wal` can be replayed.
 fn open_pages(
     disk: &mut impl Disk,
-    path: &Path,
+    files: &MappedPageFiles,
     wal: &Wal,
     identity: Identity,
 ) -> Result<OpenedStore, StorageError> {
-    let source = map(path).map_err(|source| StorageError::Unmappable {
-        path: path.to_path_buf(),
-        source,
-    })?;
-    let options = sizes(path);
+    let path = files.path();
+    let source = files
+        .source(path)
+        .map_err(|source| StorageError::Unmappable {
+            path: path.to_path_buf(),
+            source,
+        })?;
+    let options = files.sizes();
 
     let mut foreign_identity = None;
     let mut is_usable = usable_checkpoints(wal);
@@ -264,7 +283,7 @@ fn open_pages(
         }
         is_usable(summary)
     };
-    let opened = Store::open(disk, path, Box::new(source), &options, usable);
+    let opened = Store::open(disk, path, source, &options, usable);
 
     // Another member's page file is intact, so it must not be reported as corrupt.
     if let (Err(_), Some([cluster, found])) = (&opened, foreign_identity) {

@@ -103,6 +103,27 @@ fn during_an_import() {
     }
 }
 
+#[test]
+fn after_a_snapshot_was_saved() {
+    let test = "after_a_snapshot_was_saved";
+    let _permit = scheduler::shared();
+    let Some(reevectl) = programs::built_program("reevectl") else {
+        return;
+    };
+    let mut random = Random::with_logged_seed(test);
+    let source = Launch::under_test().start();
+    let endpoint = format!("--endpoints={}", source.endpoint());
+    for mut disk in disks(test) {
+        let file = disk.data_dir().with_file_name("backup.db");
+        execute(&reevectl, &[&endpoint, "snapshot", "save"], &[&file]).expect("no snapshot");
+        let saved = std::fs::read(&file).expect("no file");
+
+        disk.power_on(&mut random);
+        let file = disk.data_dir().with_file_name("backup.db");
+        assert!(std::fs::read(file).is_ok_and(|found| found == saved));
+    }
+}
+
 /// A restore that reported success is durable. One that did not can be run again.
 #[test]
 fn during_a_restore() {

@@ -67,6 +67,7 @@ async fn writer_with_keys(directory: &Path, recipients: Recipients) -> Writer {
         s3_endpoint: None,
         s3_region: String::new(),
         work_dir: None,
+        allow_stale: false,
     };
     Writer::open(
         &options,

@@ -18,9 +18,8 @@ use prost::Message as _;
 use reeve_api::journalpb::{ClockChange, ClusterLineage};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -71,10 +70,7 @@ impl Writer {
         let download_directory = options.work_dir.clone();
         let download_directory = download_directory.unwrap_or_else(|| staging_directory.clone());
         for directory in [&staging_directory, &download_directory] {
-            let created = DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(directory);
+            let created = reeve_cli::create_private_directory(directory);
             // The archiver must start on a full destination, to delete what has expired.
             if let Err(error) = created.and_then(|()| storage::partial_file(directory))
                 && !matches!(

@@ -12,9 +12,8 @@ use object_store::multipart::MultipartStore as _;
 use object_store::path::Path as Key;
 use object_store::{Error, ObjectStore as _, ObjectStoreExt as _, PutPayload};
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{Read as _, Seek as _};
 use std::ops::Range;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use settings::Settings;
@@ -176,9 +175,9 @@ impl Bucket {
     }
 
     /// Uploads a file of any size, and checks the size of the object.
-    pub(crate) async fn write_file(&self, name: &str, path: &Path) -> Result<(), BackupError> {
+    pub(crate) async fn write_file(&self, name: &str, file: &File) -> Result<(), BackupError> {
         let key = self.key(name);
-        let upload = async |store: &AmazonS3| self.upload(store, path, &key).await;
+        let upload = async |store: &AmazonS3| self.upload(store, file, &key).await;
         let length = self.with_fallback(upload).await?;
         let stored = self
             .stored_size(name)
@@ -195,14 +194,20 @@ impl Bucket {
     }
 
     /// Returns the number of bytes uploaded.
-    async fn upload(&self, store: &AmazonS3, path: &Path, key: &Key) -> Result<u64, UploadError> {
-        let unreadable = |error| UploadError::Read(BackupError::file(path, error));
-        let file = File::open(path).map_err(unreadable)?;
+    async fn upload(
+        &self,
+        store: &AmazonS3,
+        mut file: &File,
+        key: &Key,
+    ) -> Result<u64, UploadError> {
+        let name = key.to_string();
+        let unreadable = |error| UploadError::Read(BackupError::file(name.as_ref(), error));
+        file.rewind().map_err(unreadable)?;
         let length = file.metadata().map_err(unreadable)?.len();
         let next_part = || {
             let mut part =
                 Vec::with_capacity(usize::try_from(length.min(self.part_bytes)).unwrap_or(0));
-            let read = (&file).take(self.part_bytes).read_to_end(&mut part);
+            let read = file.take(self.part_bytes).read_to_end(&mut part);
             read.map(|_| PutPayload::from(part)).map_err(unreadable)
         };
         if length <= self.part_bytes {

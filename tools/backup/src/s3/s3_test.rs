@@ -62,7 +62,7 @@ fn contents(size: usize) -> Vec<u8> {
 async fn upload(bucket: &Bucket, size: usize) -> Result<(), BackupError> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, contents(size)).unwrap();
-    bucket.write_file(&name(size), file.path()).await
+    bucket.write_file(&name(size), file.as_file()).await
 }
 
 async fn assert_uploads(mock: &Mock, bucket: &Bucket) {

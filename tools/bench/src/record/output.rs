@@ -131,7 +131,6 @@ impl Output {
         spool.rewind()?;
         io::copy(&mut spool, &mut file)?;
         file.sync_all()?;
-        self.path.keep()?;
-        Ok(())
+        reeve_cli::sync_parent(&self.path.keep()?)
     }
 }

@@ -37,6 +37,11 @@ pub(super) async fn run(context: &Context, backup: Backup) -> Result<(), Failure
         adoptions: backup.adopt.clone(),
         endpoints: context.globals.endpoints.clone(),
     };
+    if backup.continuous && options.allow_stale {
+        return Err(Failure::arguments(
+            "--allow-stale does not apply to --continuous",
+        ));
+    }
     if backup.continuous {
         return continuous::run(context, &backup, options, job).await;
     }

@@ -68,6 +68,7 @@ pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Fai
             Err(ExportError::Failure(failure)) => Err(failure),
         };
     };
+    crate::signals::remove_files_on_signal()?;
     let mut file = AtomicFile::create(path).map_err(Failure::file)?;
     let counts = exporter.run(&mut file).await.map_err(|stop| match stop {
         ExportError::Output(error) => Failure::file(file.named(&error)),

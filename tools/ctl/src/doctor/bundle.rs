@@ -17,6 +17,7 @@ pub(super) fn write(
     report: &Text,
     json: &str,
 ) -> Result<(), String> {
+    crate::signals::remove_files_on_signal().map_err(|failure| failure.text)?;
     let mut file = AtomicFile::create(path)?;
     let written = archive(&mut file, cluster_state, report, json);
     written.map_err(|error| file.named(&error))?;

@@ -387,7 +387,12 @@ pub(crate) enum AlarmCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
     /// Saves a snapshot of a member's store to a file
-    Save { args: Vec<String> },
+    Save {
+        args: Vec<String>,
+        /// Accept a snapshot from a member that cannot confirm that its data is current, as during a loss of quorum
+        #[arg(long)]
+        allow_stale: bool,
+    },
     /// Verifies a snapshot and prints its hash, revision, record count and size
     Status {
         /// Path to the snapshot file

@@ -58,9 +58,9 @@ pub(super) fn download(
         let status = client.call_decoded(maintenance_methods::STATUS, &request);
         let status: Option<pb::StatusResponse> = status.await.ok();
         let header = status.and_then(|status| status.header);
-        let saved = save_snapshot(&client.without_timeout(), path, |_, _| {}).await;
+        let saved = save_snapshot(&client.without_timeout(), path).await;
         saved
-            .map(|_| header.map(|header| header.cluster_id))
+            .map(|()| header.map(|header| header.cluster_id))
             .map_err(|what| format!("cannot download a snapshot: {what}"))
     })
 }

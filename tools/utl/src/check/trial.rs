@@ -11,7 +11,6 @@ use crate::snapshot_file::SnapshotFile;
 use reeve_cli::human_bytes;
 use reeve_import::contents::import_database;
 use reeve_import::switch::size::used_bytes;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -27,7 +26,8 @@ pub(super) struct Trial(TempDir);
 impl Trial {
     pub(super) fn new() -> Result<Self, Failure> {
         let failed = |error: std::io::Error| no_scratch_space(&std::env::temp_dir(), &error);
-        let mut signals = crate::signals::take_over(&[SIGHUP, SIGINT, SIGTERM]).map_err(failed)?;
+        let mut signals =
+            crate::signals::take_over(&reeve_cli::ending_signals()).map_err(failed)?;
         let directory = tempfile::Builder::new()
             .prefix("reeve-check-")
             .permissions(Permissions::from_mode(0o700))

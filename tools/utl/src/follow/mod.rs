@@ -32,8 +32,8 @@ use changes::{Changes, WatchUpdate};
 use copy::CopiedStore;
 use cut_over::VerifiedState;
 use record::MigrationRecord;
+use reeve_datadir::NewDirectory;
 use reeve_datadir::names::MIGRATING;
-use reeve_datadir::{NewDirectory, files};
 use reeve_engine::disk::FileDisk;
 use report::Report;
 use source::{FollowError, Source};
@@ -188,8 +188,6 @@ impl Staging {
         if earlier.is_none() {
             record.write(directory.staging())?;
         }
-        // Remove the partial download of a killed attempt. It can be large, and nothing else would clean it up.
-        let _ = std::fs::remove_file(directory.staging().join("etcd.snapshot.part"));
         Ok(Staging {
             directory,
             cluster: record.cluster,
@@ -211,9 +209,8 @@ impl Staging {
         let path = self.snapshot();
         if !path.exists() {
             report.info("fetching a snapshot");
+            // The snapshot's presence marks the import as incomplete, so it is durable before the import starts.
             source.snapshot(&path).await?;
-            // The snapshot's presence marks the import as incomplete, so it must be durable before the import starts.
-            files::sync_parent(&path)?;
         }
         let opened = SnapshotFile::open(&path);
         let checked = opened.and_then(|file| file.check_hash().map(|()| file));

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use reeve_api::etcdserverpb::{
     self as pb, auth_methods, cluster_methods, kv_methods, lease_methods, maintenance_methods,
 };
-use reeve_cli::client::{Client, Connection, SnapshotError, describe_status, try_save_snapshot};
+use reeve_cli::client::{Client, Connection, SnapshotError, describe_status, save_snapshot};
 use reeve_cli::join_all;
 use reeve_engine::auth::AuthState;
 use reeve_engine::lease::LeaseRow;
@@ -258,8 +258,8 @@ impl Source {
     /// Downloads a snapshot into a file.
     pub(super) async fn snapshot(&self, path: &Path) -> Result<(), FollowError> {
         let client = self.client.clone().without_timeout();
-        match try_save_snapshot(&client, path, |_, _| {}).await {
-            Ok(_) => Ok(()),
+        match save_snapshot(&client, path).await {
+            Ok(()) => Ok(()),
             Err(SnapshotError::Transfer(status)) => Err(status.into()),
             Err(SnapshotError::File(what)) => {
                 Err(Failure::Source(format!("failed to save the snapshot: {what}")).into())

@@ -5,6 +5,7 @@ mod replay;
 use crate::failure::Failure;
 use crate::interruption::RemovedOnSignal;
 use crate::options::BackupOptions;
+use crate::scratch::work_directory;
 use crate::snapshot_file::SnapshotFile;
 use aws_lc_rs::digest::{Context, SHA256};
 use reeve_backup::archive::{Archive, ArchiveError, Target, describe_time};
@@ -15,6 +16,7 @@ use reeve_import::member_files::disk;
 use replay::Replay;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
@@ -72,11 +74,7 @@ pub(crate) fn write_snapshot(
     let work = removable_work_directory(parent.unwrap_or(Path::new(".")), &unfinished)?;
     let built = build(source, options, work.path())?;
     let has_hash = SnapshotFile::open(&built)?.database.has_hash();
-    let create = |paths: &mut Vec<PathBuf>| {
-        paths.push(output.with_added_extension("part"));
-        AtomicFile::create(output)
-    };
-    let mut file = unfinished.uninterrupted(create).map_err(Failure::Source)?;
+    let mut file = AtomicFile::create(output).map_err(Failure::Source)?;
     let copied = copy_with_hash(&built, &mut file, has_hash);
     copied.map_err(|error| Failure::at(output, error))?;
     file.finish().map_err(Failure::Source)?;
@@ -111,16 +109,6 @@ pub(crate) fn removable_work_directory(
     })
 }
 
-fn work_directory(parent: &Path) -> Result<TempDir, Failure> {
-    use std::os::unix::fs::PermissionsExt as _;
-    let private = fs::Permissions::from_mode(0o700);
-    let created = tempfile::Builder::new()
-        .prefix(".reeve-restore-")
-        .permissions(private)
-        .tempdir_in(parent);
-    created.map_err(|error| Failure::at(parent, error))
-}
-
 fn report(text: &str) {
     let _ = writeln!(io::stderr(), "{text}");
 }
@@ -132,7 +120,11 @@ fn archive_failure(error: ArchiveError) -> Failure {
 /// Returns the path of the resulting database in `work`.
 fn build(source: &Path, options: &BackupOptions, work: &Path) -> Result<PathBuf, Failure> {
     let base = work.join("base.db");
-    let mut file = File::create_new(&base).map_err(|error| Failure::at(&base, error))?;
+    let mut private = File::options();
+    private.read(true).write(true).create_new(true).mode(0o600);
+    let mut file = private
+        .open(&base)
+        .map_err(|error| Failure::at(&base, error))?;
     if !is_archive(source) {
         let identities = Identities::load(&options.read.identity)
             .map_err(|error| Failure::Source(error.to_string()))?;

@@ -21,6 +21,7 @@ mod iops_limit;
 mod jump;
 mod leases;
 mod log_io;
+mod lost_files;
 mod members;
 mod progress;
 mod publisher;
@@ -191,8 +192,9 @@ impl<D: Disk> Node<D> {
         (turn.work_left, turn.work_later) = (false, false);
         // The phases must keep this order. Each one documents the order of its own steps.
         //
-        // 1. A fenced member must not send or acknowledge anything.
+        // 1. A member that is fenced, or has lost a file, must not send or acknowledge anything.
         self.corruption_checks.check_fence(self.options.member_id)?;
+        self.check_files()?;
         // 2. Input comes before replication, so that all its entries share one group commit.
         self.feed_raft(now_ms, turn)?;
         // 3. Requests come before background work, which would add to their latency.

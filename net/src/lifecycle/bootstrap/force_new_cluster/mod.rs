@@ -105,7 +105,7 @@ pub(crate) fn should_apply(
         Ok(Start::IgnoreFlag) => crate::warn!(
             "--force-new-cluster is ignored, because it already took effect or was set when this member's data was created: remove \
              it. To force a new cluster, first delete the marker file",
-            "marker" => directory.join(FORCED).display().to_string(),
+            "marker" => reeve_datadir::files::shown_path(&directory.join(FORCED)).display().to_string(),
         ),
         Ok(Start::Force) => crate::warn!(
             "--force-new-cluster: removing all other members to form a single-member cluster. Remove the flag after this start"

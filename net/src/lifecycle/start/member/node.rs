@@ -6,9 +6,9 @@ use crate::lifecycle::bootstrap::{command_format, has_origin, is_first_start_her
 use crate::metrics::TimedDisk;
 use crate::replica::sequencer::Pager;
 use crate::replica::storage::{
-    CLUSTER_LOG_CACHE_BYTES, ClusterHistory, FatalError, LOG_CACHE_BYTES, MappedPageFiles,
-    StorageError, allow_downgrade, dirty_page_bytes, fit_checkpoints, memory_limit, open_storage,
-    padding_bytes, recovered_bytes,
+    CLUSTER_LOG_CACHE_BYTES, ClusterHistory, FatalError, LOG_CACHE_BYTES, StorageError,
+    allow_downgrade, dirty_page_bytes, fit_checkpoints, memory_limit, open_storage, padding_bytes,
+    recovered_bytes,
 };
 use crate::runtime::log::DisplayValue;
 use reeve_engine::origin::LogOrigin;
@@ -97,14 +97,8 @@ impl Member {
             cluster_id: self.identity.cluster,
             member_id: self.identity.member,
         };
-        let mut storage = open_storage(
-            &self.config,
-            &self.files.pages(),
-            self.files.write_ahead_log(),
-            &self.files.locks(),
-            identity,
-            self.log_cache_bytes(),
-        )?;
+        let mut storage =
+            open_storage(&self.config, &self.files, identity, self.log_cache_bytes())?;
 
         self.record_wal(storage.log.created)?;
         storage.log.notices.iter().for_each(log_notice);
@@ -131,10 +125,7 @@ impl Member {
             storage.disk,
             storage.log,
             storage.store,
-            Box::new(MappedPageFiles {
-                pages: self.files.pages(),
-                wal: self.files.write_ahead_log().to_owned(),
-            }),
+            Box::new(storage.page_files),
         );
         let mut started = started.map_err(|error| self.node_failure(error))?;
 
@@ -224,7 +215,7 @@ impl Member {
         };
         let published = Arc::downgrade(&self.published);
         let current_format = move || Some(published.upgrade()?.agreed_format());
-        allow_downgrade(self.files.layout(), cluster, current_format)
+        allow_downgrade(&self.files, cluster, current_format)
     }
 
     fn warn_of_unreadable_meta_page(&self, store: &reeve_engine::btree::OpenedStore) {

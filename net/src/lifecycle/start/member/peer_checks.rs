@@ -33,7 +33,9 @@ impl Member {
         &self,
         storage: &mut Storage,
     ) -> Result<bool, ForceError> {
-        let Storage { disk, log, store } = storage;
+        let Storage {
+            disk, log, store, ..
+        } = storage;
         let client = PeerClient {
             // Peers without a leader respond only after their request timeout.
             timeout: self.settings.timeout + Duration::from_secs(1),

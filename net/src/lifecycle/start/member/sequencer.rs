@@ -11,12 +11,13 @@ use crate::replica::peer::{HttpHandler, LinkOptions, Links, PeerPort};
 use crate::replica::sequencer::{
     EventRing, Sequencer, SequencerSetup, StoreReplacements, report_own_removal,
 };
-use crate::replica::storage::{FatalError, memory_limit};
+use crate::replica::storage::{FatalError, FileWatch, memory_limit};
 use crate::runtime::log::{DisplayValue, RepeatedLines};
 use crate::runtime::reactor::{self, Capacity, NameResolver, Stop, StopSignal, mailbox};
 use crate::services::log_slow_entry;
 use reeve_datadir::files;
 use reeve_datadir::names::FENCED;
+use reeve_engine::disk::Disk as _;
 use reeve_node::{FOUNDING_TERM, NodeError};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -92,6 +93,7 @@ impl Member {
         if !self.config.settings().detect_iops_limit {
             node.ignore_iops_limit();
         }
+        let watch = node.disk().namespace().cloned().map(FileWatch::start);
         let (links, port) = self.start_links(http);
         if node.consensus().last_point().term > FOUNDING_TERM {
             links.note_return();
@@ -126,7 +128,7 @@ impl Member {
             published: Arc::clone(&self.published),
             events,
             pager,
-            page_file: self.files.pages(),
+            page_file: self.files.namespace().handle_path(&self.files.pages()),
             replacements,
             links,
             authentication: Arc::clone(&self.authentication),
@@ -141,12 +143,13 @@ impl Member {
             },
             known_members: self.bootstrap.peers.clone(),
         };
-        let sequencer = Sequencer::new(node, setup);
-        let sequencer = sequencer.map_err(|error| SetupError::Sequencer { error })?;
+        let failed = |error| SetupError::Sequencer { error };
+        let sequencer = Sequencer::new(node, setup).map_err(failed)?;
+        let watch = watch.transpose().map_err(failed)?;
         let (member, stop) = (Arc::clone(self), own.stop.clone());
         let task = async move {
             member.drive(sequencer, &stop).await;
-            drop((port, guard));
+            drop((port, guard, watch));
         };
         Ok((reactor::spawn(task).detach(), accesses))
     }
@@ -170,7 +173,8 @@ impl Member {
         self.fence_if_diverged(error);
 
         let error = FatalError::of_node(error, &self.files.pages());
-        let cause = if error.needs_repair() {
+        // A repair would work on whatever is at the configured path now.
+        let cause = if error.needs_repair() && !self.files.is_displaced() {
             Stop::Corrupt
         } else {
             Stop::Failed
@@ -222,7 +226,7 @@ impl Member {
 
     pub(super) fn report_removal(&self) {
         report_own_removal(self.identity.member);
-        crate::warn!(Refusal::Removed.to_string(), "member-dir" => self.directory());
+        crate::warn!(Refusal::Removed.to_string(), "member-dir" => self.files.member());
     }
 
     /// Fences a member that has diverged from its peers, so that it never serves this data again.

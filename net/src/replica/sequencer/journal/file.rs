@@ -7,10 +7,11 @@ use super::timeline::{Change, Sample};
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message as _;
 use reeve_datadir::names::JOURNAL;
+use reeve_engine::disk::Directory;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
@@ -93,10 +94,12 @@ fn write(path: &Path, saved: &Saved, replaces: bool) -> io::Result<()> {
 
 impl JournalFile {
     pub(super) fn start(member: &Path) -> io::Result<Self> {
-        let path: PathBuf = member.join(JOURNAL);
+        // The thread can outlive the caller's handle of the directory.
+        let member = Directory::open(member)?;
         let (frames, received) = sync_channel::<(Saved, bool)>(QUEUED_FRAMES);
         let thread = std::thread::Builder::new().name("reeve-journal".to_owned());
         let thread = thread.spawn(crate::runtime::scope::inherit(move || {
+            let path = member.handle_path().join(JOURNAL);
             let mut has_failed = false;
             for (saved, replaces) in received {
                 // A frame after a lost one would hide the gap.
@@ -106,7 +109,7 @@ impl JournalFile {
                     if let Err(error) = result {
                         crate::warn!(
                             "failed to save the times of revisions; undo --to-time will not know them after a restart",
-                            "path" => path.display().to_string(),
+                            "path" => reeve_datadir::files::shown_path(&path).display().to_string(),
                             "error" => error.to_string(),
                         );
                     }

@@ -1,6 +1,6 @@
 //! Tracks how long disk operations have been outstanding, whichever component has submitted them.
 
-use reeve_engine::disk::{Completion, Disk, Operation};
+use reeve_engine::disk::{Completion, Disk, Namespace, Operation};
 
 /// The outstanding operations with one token.
 #[derive(Debug)]
@@ -73,5 +73,9 @@ impl<D: Disk> Disk for WatchedDisk<D> {
 
     fn outstanding(&self) -> usize {
         self.inner.outstanding()
+    }
+
+    fn namespace(&self) -> Option<&Namespace> {
+        self.inner.namespace()
     }
 }
