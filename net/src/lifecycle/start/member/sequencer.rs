@@ -7,6 +7,7 @@ use super::{Member, random};
 use crate::config::REEVE_VERSION;
 use crate::lifecycle::bootstrap::force_new_cluster::{Refusal, markers};
 use crate::lifecycle::start::launch::ReactorSetup;
+use crate::metrics::TimedDisk;
 use crate::replica::peer::{HttpHandler, LinkOptions, Links, PeerPort};
 use crate::replica::sequencer::{
     EventRing, Sequencer, SequencerSetup, StoreReplacements, report_own_removal,
@@ -18,7 +19,7 @@ use crate::services::log_slow_entry;
 use reeve_datadir::files;
 use reeve_datadir::names::FENCED;
 use reeve_engine::disk::Disk as _;
-use reeve_node::{FOUNDING_TERM, NodeError};
+use reeve_node::{FOUNDING_TERM, Node, NodeError};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -71,14 +72,8 @@ impl Member {
         (links, port)
     }
 
-    /// Spawns the sequencer. Returns its task, which completes when the WAL has been sealed, and each reactor's access to the node.
-    pub(super) fn run_sequencer(
-        self: &Arc<Self>,
-        recovered: Recovered,
-        own: &ReactorSetup,
-        http: HttpHandler,
-    ) -> Result<(reactor::Detached<()>, Vec<NodeAccess>), SetupError> {
-        let (mut node, pager) = (recovered.started.node, recovered.pager);
+    /// Applies the settings that a node takes after its start.
+    fn configure_node(&self, node: &mut Node<TimedDisk>) {
         if self.config.initial_election_tick_advance && node.members().voters().len() != 1 {
             // Fast-forward to the first election. A new cluster has no leader, and in a running cluster the peers reject the vote
             // request and keep their leader.
@@ -93,6 +88,17 @@ impl Member {
         if !self.config.settings().detect_iops_limit {
             node.ignore_iops_limit();
         }
+    }
+
+    /// Spawns the sequencer. Returns its task, which completes when the WAL has been sealed, and each reactor's access to the node.
+    pub(super) fn run_sequencer(
+        self: &Arc<Self>,
+        recovered: Recovered,
+        own: &ReactorSetup,
+        http: HttpHandler,
+    ) -> Result<(reactor::Detached<()>, Vec<NodeAccess>), SetupError> {
+        let (mut node, pager) = (recovered.started.node, recovered.pager);
+        self.configure_node(&mut node);
         let watch = node.disk().namespace().cloned().map(FileWatch::start);
         let (links, port) = self.start_links(http);
         if node.consensus().last_point().term > FOUNDING_TERM {
