@@ -5,6 +5,7 @@ mod certificates;
 mod http;
 mod limits;
 mod survey;
+mod watchers;
 
 pub(crate) use certificates::own as own_certificates;
 pub(crate) use http::Http;
@@ -81,6 +82,7 @@ async fn inspect(
     };
     let mut cluster_state = survey::survey(context, client, pages).await?;
     limits::read(context, &mut cluster_state).await;
+    watchers::read(context, &mut cluster_state).await;
 
     // Without a leader, the request would only time out.
     let identity = if cluster_state.has_leader() {

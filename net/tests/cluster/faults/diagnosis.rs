@@ -67,6 +67,13 @@ fn await_no_finding(cluster: &Cluster) {
     );
 }
 
+/// The arguments of the first `reevectl` command in the findings.
+fn advised_command(findings: &str) -> &str {
+    let mut quoted = findings.split('`');
+    let command = quoted.find_map(|text| text.strip_prefix("reevectl "));
+    command.expect("no command")
+}
+
 /// The first line of the log that contains all these texts.
 fn find_line(server: &Server, texts: &[&str]) -> Option<Value> {
     let mut lines = server.stderr.lines_so_far().into_iter();
@@ -126,6 +133,24 @@ fn stuck_call(server: &Server, path: &str, request: &[u8]) -> Connection {
         1,
         &http2::message(request),
     ));
+    connection
+}
+
+fn watch_request() -> pb::WatchCreateRequest {
+    pb::WatchCreateRequest {
+        key: "busy".into(),
+        start_revision: 1,
+        ..Default::default()
+    }
+}
+
+/// A watch whose client reads only the confirmation.
+fn stuck_watch(server: &Server) -> Connection {
+    let request = pb::WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(watch_request())),
+    };
+    let mut connection = stuck_call(server, watch_methods::WATCH, &request.encode_to_vec());
+    while connection.frame(TIMEOUT).0 != http2::DATA {}
     connection
 }
 
@@ -260,22 +285,13 @@ fn a_watcher_that_stops_reading_is_named_and_so_is_its_cancellation() {
     }
     let cluster = Plan::new(3).stable_leader().start();
     let [stuck, healthy] = [0, 1].map(|member| &cluster.members[member]);
-    let create = pb::WatchCreateRequest {
-        key: "busy".into(),
-        start_revision: 1,
-        ..Default::default()
-    };
-    let request = pb::WatchRequest {
-        request_union: Some(RequestUnion::CreateRequest(create.clone())),
-    };
-    let mut connection = stuck_call(stuck, watch_methods::WATCH, &request.encode_to_vec());
-    while connection.frame(TIMEOUT).0 != http2::DATA {}
+    let mut connection = stuck_watch(stuck);
     let revision = overwrite(stuck, "busy", MEGABYTE, 12).expect("a put failed");
 
     // The twin starts just as far behind, but it reads.
     run(async {
         let mut client = Client::connect(&healthy.endpoint()).await;
-        let mut watch = WatchStream::begin(&mut client, create).await;
+        let mut watch = WatchStream::begin(&mut client, watch_request()).await;
         let mut events = 0;
         while events < 12 {
             events += watch.next().await.response.events.len();
@@ -283,11 +299,8 @@ fn a_watcher_that_stops_reading_is_named_and_so_is_its_cancellation() {
     });
     let line = await_line(stuck, &["a watcher lags", "\"key\":\"busy\""]);
     let address = line["remote"].as_str().expect("no address");
-    let found = await_finding(&cluster, " on m1 lag");
-    assert!(
-        address.starts_with("127.0.0.1:") && !found.contains(" on m2 lag"),
-        "{found}"
-    );
+    let found = await_finding(&cluster, &format!("a watcher of {address} on m1 lags"));
+    assert!(!found.contains(" on m2 lag"), "{found}");
 
     reevectl(&[stuck.endpoint()], &format!("compaction {revision}"));
     read_until_logged(
@@ -296,6 +309,25 @@ fn a_watcher_that_stops_reading_is_named_and_so_is_its_cancellation() {
         &["canceled a lagging watcher", address],
     );
     await_no_finding(&cluster);
+}
+
+#[test]
+fn the_advice_for_a_lagging_watcher_works() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("the_advice_for_a_lagging_watcher_works") {
+        return;
+    }
+    let cluster = Plan::new(1).start();
+    let server = &cluster.members[0];
+    let _connection = stuck_watch(server);
+    overwrite(server, "busy", MEGABYTE, 12).expect("a put failed");
+
+    let found = await_finding(&cluster, "a watcher of 127.0.0.1:");
+    let close = format!("{} --yes", advised_command(&found));
+    let output = reevectl(&cluster.endpoints(), &close);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    await_line(server, &["a lagging watch stream was closed"]);
+    assert_eq!(server.metric("reeve_lagging_watch_streams"), 0);
 }
 
 #[test]
@@ -351,10 +383,7 @@ fn the_advice_for_a_history_that_fills_the_quota_works() {
         "{found}"
     );
 
-    let mut commands = found
-        .split('`')
-        .filter_map(|text| text.strip_prefix("reevectl "));
-    let output = reevectl(&cluster.endpoints(), commands.next().expect("no command"));
+    let output = reevectl(&cluster.endpoints(), advised_command(&found));
     assert_eq!(output.code, Some(0), "{output:?}");
     await_no_finding(&cluster);
     put(1).expect("a put failed");
@@ -398,6 +427,7 @@ fn reeves_own_tools_cause_no_warnings() {
     for command in [
         "doctor",
         "top --clients -n 1 --interval 100ms",
+        "client list",
         "defrag",
         "endpoint hashkv",
         "compaction --physical 2",

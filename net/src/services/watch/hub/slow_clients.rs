@@ -27,12 +27,12 @@ enum Lag {
 }
 
 impl Lag {
-    /// The next state of a stream that is `revisions` behind. `is_full` means that it waits for its client, and not for the store.
-    fn next(self, revisions: i64, is_full: bool, now: Instant) -> Lag {
+    /// The next state of a stream that is `revisions` behind. `is_congested` means that it waits for its client, and not for the store.
+    fn next(self, revisions: i64, is_congested: bool, now: Instant) -> Lag {
         match self {
             Lag::Observed(_, since) if now < since + PATIENCE => self,
             Lag::Observed(before, _) if revisions < before => Lag::Observed(revisions, now),
-            Lag::Observed(..) if is_full => Lag::Reported,
+            Lag::Observed(..) if is_congested => Lag::Reported,
             Lag::Observed(..) | Lag::Reported => self,
         }
     }
@@ -149,7 +149,8 @@ impl Hub {
 
             let revisions = current + 1 - oldest.next_revision;
             let lag = (slow.streams.entry(*number)).or_insert(Lag::Observed(revisions, now));
-            let before = std::mem::replace(lag, lag.next(revisions, stream.sink.is_full(), now));
+            let before =
+                std::mem::replace(lag, lag.next(revisions, stream.sink.is_congested(), now));
             if before != Lag::Reported && *lag == Lag::Reported {
                 adjust_gauge(Gauge::LaggingWatchStreams, 1);
                 let message = "a watcher lags: its client reads too slowly, or not at all";
@@ -164,12 +165,12 @@ mod tests {
     use super::*;
 
     /// The second in which a stream with this lag in each second is first reported.
-    fn reported_at(lag_at: fn(i64) -> i64, is_full: bool) -> Option<i64> {
+    fn reported_at(lag_at: fn(i64) -> i64, is_congested: bool) -> Option<i64> {
         let start = Instant::now();
         let mut lag = Lag::Observed(lag_at(0), start);
         (0..100_i64).find(|second| {
             let now = start + Duration::from_secs(second.unsigned_abs());
-            lag = lag.next(lag_at(*second), is_full, now);
+            lag = lag.next(lag_at(*second), is_congested, now);
             lag == Lag::Reported
         })
     }
