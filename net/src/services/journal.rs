@@ -4,6 +4,7 @@ use crate::protocols::grpc::{Code, RequestContext, Router, Status};
 use crate::replica::auth::Proposer;
 use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::reactor::Priority;
+use bytes::Bytes;
 use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_api::journalpb::{
     JournalRequest, JournalResponse, LineageRequest, LineageResponse, RevisionAtRequest,
@@ -31,8 +32,8 @@ pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
         revision_at(Rc::clone(&lookup_handle), request)
     });
     let times_handle = Rc::clone(handle);
-    router.unary_message(journal_methods::REVISION_TIMES, move |_, request| {
-        revision_times(Rc::clone(&times_handle), request)
+    router.unary_message(journal_methods::REVISION_TIMES, move |context, request| {
+        revision_times(Rc::clone(&times_handle), context, request)
     });
     let lineage_handle = Rc::clone(handle);
     router.unary_message(lineage_methods::GET, move |_, _: LineageRequest| {
@@ -82,14 +83,26 @@ async fn revision_at(
 
 async fn revision_times(
     handle: Rc<SequencerHandle>,
+    context: RequestContext,
     request: RevisionTimesRequest,
 ) -> Result<RevisionTimesResponse, Status> {
     if request.revisions.len() > MAX_REVISIONS {
         let text = "too many revisions: the limit is 1000";
         return Err(Status::new(Code::InvalidArgument, text));
     }
+    let header = Some(current_header(&handle).await?);
+
+    // Only root may list the users.
+    let mut users = handle.published.journal.revision_users(&request.revisions);
+    if handle.require(&context, &[Need::Root]).await.is_err() {
+        let caller = handle.access.identify(&context, &handle.published.auth())?;
+        let others = users.iter_mut().filter(|user| **user != caller.user);
+        others.for_each(Bytes::clear);
+    }
+
     Ok(RevisionTimesResponse {
-        header: Some(current_header(&handle).await?),
+        header,
+        users,
         times_ms: handle.published.journal.revision_times(&request.revisions),
         cluster_identity: handle.published.journal.cluster_identity(),
     })

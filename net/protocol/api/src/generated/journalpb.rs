@@ -230,6 +230,9 @@ pub struct RevisionTimesResponse {
     /// As in `JournalResponse`.
     #[prost(uint64, tag = "3")]
     pub cluster_identity: u64,
+    /// The user who wrote each revision, or empty if that is unknown. Callers without the root role get only their own name.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub users: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LineageRequest {}

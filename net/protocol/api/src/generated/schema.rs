@@ -945,6 +945,7 @@ pub static JOURNALPB_REVISIONTIMESRESPONSE: Message = Message { name: "journalpb
     Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_list: false, oneof: None },
     Field { number: 2, name: "times_ms", json_name: "timesMs", kind: Kind::Int64, is_list: true, oneof: None },
     Field { number: 3, name: "cluster_identity", json_name: "clusterIdentity", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 4, name: "users", json_name: "users", kind: Kind::Bytes, is_list: true, oneof: None },
 ] };
 /// `journalpb.LineageRequest`
 pub static JOURNALPB_LINEAGEREQUEST: Message = Message { name: "journalpb.LineageRequest", fields: &[

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::journalpb::Entry;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The unit in which memory is allocated and freed.
 const CHUNK_BYTES: usize = 4096;
@@ -14,6 +14,7 @@ const MAX_READ_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 struct Chunk {
     first_index: u64,
+    last_revision: i64,
     /// Length-delimited entries.
     bytes: Vec<u8>,
 }
@@ -38,6 +39,13 @@ impl EncodedEntries {
         let mut bytes = Bytes::from(self.bytes);
         let entries = std::iter::from_fn(|| Entry::decode_length_delimited(&mut bytes).ok());
         entries.skip(self.skip).take(self.limit).collect()
+    }
+
+    /// The user of each revision that one of the entries wrote.
+    pub(super) fn users(self) -> BTreeMap<i64, Bytes> {
+        let entries = self.decode().into_iter();
+        let writes = entries.filter(|entry| entry.key_changes_hash != 0);
+        writes.map(|entry| (entry.revision, entry.user)).collect()
     }
 }
 
@@ -68,10 +76,14 @@ impl Entries {
         if self.chunks.back().is_none_or(is_full) {
             let bytes = Vec::with_capacity(needed.max(CHUNK_BYTES));
             self.allocated_bytes += bytes.capacity();
-            let first_index = entry.index;
-            self.chunks.push_back(Chunk { first_index, bytes });
+            self.chunks.push_back(Chunk {
+                first_index: entry.index,
+                last_revision: entry.revision,
+                bytes,
+            });
         }
         if let Some(chunk) = self.chunks.back_mut() {
+            chunk.last_revision = entry.revision;
             // Encoding into a `Vec` cannot fail.
             let _ = entry.encode_length_delimited(&mut chunk.bytes);
         }
@@ -82,6 +94,22 @@ impl Entries {
         while self.allocated_bytes > limit && self.chunks.len() > 1 {
             let oldest = self.chunks.pop_front();
             self.allocated_bytes -= oldest.map_or(0, |chunk| chunk.bytes.capacity());
+        }
+    }
+
+    /// The entries that wrote these revisions, if they are here, and their neighbors.
+    pub(super) fn around(&self, revisions: &[i64]) -> EncodedEntries {
+        let chunk_of = |revision: &i64| {
+            let ends_earlier = |chunk: &Chunk| chunk.last_revision < *revision;
+            self.chunks.partition_point(ends_earlier)
+        };
+        let numbers: BTreeSet<usize> = revisions.iter().map(chunk_of).collect();
+        let chunks = numbers.iter().filter_map(|number| self.chunks.get(*number));
+        let chunks: Vec<&[u8]> = chunks.map(|chunk| &chunk.bytes[..]).collect();
+        EncodedEntries {
+            bytes: chunks.concat(),
+            skip: 0,
+            limit: usize::MAX,
         }
     }
 
@@ -136,6 +164,24 @@ mod tests {
         assert_eq!(indexes(&entries, 5000, 400), [5000]);
         for missing in [1, 5001, u64::MAX] {
             assert!(indexes(&entries, missing, 400).is_empty());
+        }
+    }
+
+    #[test]
+    fn a_revision_has_the_user_of_the_entry_that_changed_keys() {
+        let mut entries = Entries::default();
+        for index in 0..3000_u64 {
+            entries.push(&Entry {
+                index,
+                revision: index.cast_signed() / 3,
+                key_changes_hash: u64::from(index.is_multiple_of(3)),
+                user: index.to_string().into(),
+                ..Entry::default()
+            });
+        }
+        for revision in 0..1000 {
+            let users = entries.around(&[revision, 5000]).users();
+            assert_eq!(users[&revision], (3 * revision).to_string());
         }
     }
 

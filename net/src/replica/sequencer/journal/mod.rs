@@ -12,6 +12,7 @@ pub(super) use wall_clock::WallClock;
 pub(crate) use wall_clock::system_time_ms;
 
 use crate::metrics::TimedDisk;
+use bytes::Bytes;
 use entries::Entries;
 use file::{JournalFile, Saved};
 use log_clock::{LocalTime, LogClock};
@@ -363,6 +364,15 @@ impl Journal {
         times.map(Option::unwrap_or_default).collect()
     }
 
+    /// The user who wrote each revision; empty if there was none, or the entry is no longer in the journal.
+    pub(crate) fn revision_users(&self, revisions: &[i64]) -> Vec<Bytes> {
+        // The sequencer must not wait for the decoding.
+        let encoded = self.lock().entries.around(revisions);
+        let users = encoded.users();
+        let user = |revision| users.get(revision).cloned().unwrap_or_default();
+        revisions.iter().map(user).collect()
+    }
+
     pub(crate) fn cluster_identity(&self) -> u64 {
         self.lock().cluster_identity
     }
@@ -394,7 +404,7 @@ mod tests {
                 digest: 0,
                 revision: index.cast_signed(),
                 key_changes_hash: 0,
-                user: bytes::Bytes::new(),
+                user: Bytes::new(),
                 command: None,
             };
             journal.lock().add(&applied, local_time(), false);
