@@ -3,8 +3,12 @@
 mod access;
 mod archive;
 mod audit;
+mod authors;
 mod backup;
+mod backup_source;
 mod buffered_watch;
+mod bursts;
+mod changes;
 mod check;
 mod client_admin;
 mod clients;
@@ -90,7 +94,8 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
             while_open(clients::clients(context, &options)).await
         }
         Command::Top(options) => while_open(rates::rates(context, &options)).await,
-        Command::History { args } => history::history(context, &args).await,
+        Command::History(options) if options.prefix => changes::run(context, &options).await,
+        Command::History(options) => history::history(context, &options.args).await,
         Command::Doctor(options) => crate::doctor::doctor(context, &options).await,
         Command::Console(options) => crate::console::serve(context, &options).await,
         Command::Cp(options) => copy::copy(context, options).await,

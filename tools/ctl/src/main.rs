@@ -17,6 +17,7 @@ mod pipe;
 mod program_name;
 mod progress;
 mod response;
+mod revisions;
 mod signals;
 mod supervisor;
 mod ttl;

@@ -14,7 +14,8 @@ mod usage;
 pub(crate) use client_admin::{ClientCommand, ClientOrder, LimitClient, ListClients, LogLevel};
 pub(crate) use offline::Restore;
 pub(crate) use recovery::{
-    Adopt, Audit, Backup, BackupCheck, BackupCommand, ExpiredLeases, LiveLeases, Time, Undo,
+    Adopt, Audit, Backup, BackupCheck, BackupCommand, ExpiredLeases, History, LiveLeases,
+    RevisionsArgument, Time, Undo,
 };
 pub(crate) use usage::{suggest_commands, usage_error};
 

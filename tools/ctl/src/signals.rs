@@ -50,3 +50,34 @@ pub(crate) fn take_over() -> Result<Signals, Failure> {
     IS_UNHANDLED.store(false, Ordering::SeqCst);
     Ok(signals)
 }
+
+/// While it exists, the first signal only asks the command to stop. Any other signal ends the program.
+pub(crate) struct StopRequest {
+    may_defer: Arc<AtomicBool>,
+}
+
+impl StopRequest {
+    pub(crate) fn listen() -> Result<Self, Failure> {
+        let mut signals = take_over()?;
+        let may_defer = Arc::new(AtomicBool::new(true));
+        let shared = Arc::clone(&may_defer);
+        std::thread::spawn(move || {
+            for signal in signals.forever() {
+                if !shared.swap(false, Ordering::SeqCst) {
+                    std::process::exit(128 + signal);
+                }
+            }
+        });
+        Ok(StopRequest { may_defer })
+    }
+
+    pub(crate) fn has_arrived(&self) -> bool {
+        !self.may_defer.load(Ordering::SeqCst)
+    }
+}
+
+impl Drop for StopRequest {
+    fn drop(&mut self) {
+        self.may_defer.store(false, Ordering::SeqCst);
+    }
+}

@@ -4,6 +4,7 @@
 //! files are immutable and have unique names, and a file is deleted only after a file that contains it has been stored, or when
 //! it has expired. A reader that finds a file missing lists the archive again.
 
+mod backups;
 mod block;
 mod catalog;
 mod change;
@@ -37,6 +38,7 @@ mod lineage_test;
 mod verify_test;
 
 pub use crate::schedule::parse_period;
+pub use backups::BackupFile;
 pub use catalog::{Catalog, Cluster, History, Target};
 pub use change::{Change, Position};
 pub use consent::Adoption;

@@ -284,6 +284,11 @@ impl<'a> ChangeReader<'a> {
         self.position
     }
 
+    /// Makes the reader pass its target, and stop at the end of the history. Call it before [`ChangeReader::next`].
+    pub fn continue_to_end(&mut self) {
+        self.point = Point::new(Target::Latest);
+    }
+
     /// The time from which the changes are complete. Call it before [`ChangeReader::next`].
     pub async fn start_time_ms(&self) -> Result<i64, ArchiveError> {
         let mut reader = ChangeReader::new(

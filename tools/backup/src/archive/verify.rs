@@ -1,5 +1,6 @@
 //! Rehearses a restore. It replays the changes on a model of the cluster, and compares the result with each later snapshot.
 
+use super::backups::temporary_file;
 use super::catalog::{Cluster, History, Target};
 use super::change::{Change, Position};
 use super::error::{ArchiveError, FileProblem};
@@ -8,10 +9,7 @@ use super::reader::{Archive, ChangeReader};
 use super::selection::Point;
 use super::snapshot::Snapshot;
 use super::state::State;
-use crate::{BackupError, is_encrypted_file};
-use futures_util::TryStreamExt as _;
 use std::fs::File;
-use std::io::{Seek as _, Write as _};
 use std::path::Path;
 
 /// Something that can be restored.
@@ -129,18 +127,7 @@ impl Archive {
         bytes: u64,
         work_directory: &Path,
     ) -> Result<Verified, ArchiveError> {
-        let local = |error| BackupError::file(work_directory, error);
-        let mut copy = temporary_file(work_directory)?;
-        let mut parts = std::pin::pin!(self.storage.read_exactly(name, 0..bytes));
-        while let Some(part) = parts.try_next().await? {
-            copy.write_all(&part).map_err(local)?;
-        }
-        if is_encrypted_file(&copy) {
-            copy.rewind().map_err(local)?;
-            let encrypted = std::mem::replace(&mut copy, temporary_file(work_directory)?);
-            let decrypted = self.identities.decrypt(encrypted, &mut copy);
-            decrypted.map_err(|error| self.storage.file_error(name, error.into()))?;
-        }
+        let copy = self.download_backup(name, bytes, work_directory).await?;
         let position = Snapshot::open(&copy).and_then(|snapshot| snapshot.position());
         let position =
             position.map_err(|error| self.storage.file_error(name, FileProblem::corrupt(error)))?;
@@ -149,8 +136,4 @@ impl Archive {
             revision: position.revision,
         })
     }
-}
-
-fn temporary_file(directory: &Path) -> Result<File, BackupError> {
-    tempfile::tempfile_in(directory).map_err(|error| BackupError::file(directory, error))
 }

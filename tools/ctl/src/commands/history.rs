@@ -1,5 +1,6 @@
 //! `history`: prints the uncompacted versions of a key and the differences between them.
 
+use super::authors::{Author, Authors};
 use super::past_events::{PastEvents, Replayed};
 use super::{Context, single_argument};
 use crate::client::{BULK_RETRY_TIMEOUT, Client};
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_api::lease_to_hex;
 use reeve_api::mvccpb::{Event, KeyValue, event::EventType};
+use reeve_backup::archive::format_time;
 use similar::{ChangeTag, TextDiff};
 use std::time::Duration;
 
@@ -51,14 +53,17 @@ pub(super) async fn history(context: &Context, args: &[String]) -> Result<(), Fa
             found => found?,
         };
         if let Some(kv) = kv {
-            printer.put(kv);
+            let mut authors = Authors::default();
+            let revision = kv.mod_revision;
+            authors.look_up(&client, [revision].into_iter()).await;
+            printer.put(kv, &authors.get(revision));
         }
         from = compacted + 1;
     }
 
     match printer.count {
         0 => Err(Failure::error(format!(
-            "no history found for {}",
+            "no history found for {}. --prefix lists the changes of all keys that start with it",
             readable(&key)
         ))),
         _ => Ok(()),
@@ -125,10 +130,15 @@ async fn print_changes(
             }
         };
 
+        let revision_of = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+        let mut authors = Authors::default();
+        authors
+            .look_up(client, events.iter().map(revision_of))
+            .await;
         for event in events {
-            let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+            let revision = revision_of(&event);
             if revision <= last {
-                printer.event(event);
+                printer.event(event, &authors.get(revision));
             }
         }
     }
@@ -143,25 +153,25 @@ struct Printer {
 }
 
 impl Printer {
-    fn event(&mut self, event: Event) {
+    fn event(&mut self, event: Event, author: &Author) {
         let is_put = event.r#type() == EventType::Put;
         let kv = event.kv.unwrap_or_default();
         if is_put {
-            return self.put(kv);
+            return self.put(kv, author);
         }
         self.count += 1;
         self.before = None;
         let revision = kv.mod_revision;
         match self.format {
-            Format::Json => print(format!("{{\"revision\":{revision},\"type\":\"DELETE\"}}")),
-            _ => print(format!("revision {revision}: deleted")),
+            Format::Json => print(json_start(revision, "DELETE", author).to_string()),
+            _ => print(format!("revision {revision}{author}: deleted")),
         }
     }
 
-    fn put(&mut self, kv: KeyValue) {
+    fn put(&mut self, kv: KeyValue, author: &Author) {
         self.count += 1;
         if self.format == Format::Json {
-            print(json(&kv));
+            print(json(&kv, author));
             return;
         }
         let (revision, version) = (kv.mod_revision, kv.version);
@@ -177,7 +187,7 @@ impl Printer {
         let before = self.before.replace(kv.value.clone());
         let (what, changes) = self.changes(before.as_deref(), &kv.value);
         text.line(format!(
-            "revision {revision}, version {version}: {bytes}{what}{lease}"
+            "revision {revision}{author}, version {version}: {bytes}{what}{lease}"
         ));
         text.0.extend(changes.0);
         text.print();
@@ -226,10 +236,20 @@ fn as_text(value: &[u8]) -> Option<&str> {
     chunks.all(is_printable).then_some(text)
 }
 
-fn json(kv: &KeyValue) -> String {
-    let object = OrderedObject::default()
-        .with("revision", kv.mod_revision)
-        .with("type", "\"PUT\"")
+/// The fields that puts and deletes share.
+fn json_start(revision: i64, kind: &str, author: &Author) -> OrderedObject {
+    let mut object = OrderedObject::default().with("revision", revision);
+    if let Some(time_ms) = author.time_ms {
+        object = object.with("time", escaped(&format_time(time_ms).into()));
+    }
+    if let Some(user) = &author.user {
+        object = object.with("user", escaped(&readable(user).into()));
+    }
+    object.with("type", escaped(&kind.into()))
+}
+
+fn json(kv: &KeyValue, author: &Author) -> String {
+    let object = json_start(kv.mod_revision, "PUT", author)
         .with("version", kv.version)
         .with("lease", format!("\"{}\"", lease_to_hex(kv.lease)));
     let object = match std::str::from_utf8(&kv.value) {

@@ -73,7 +73,7 @@ pub(crate) enum Command {
     },
     /// Takes verified backups: once, on a schedule or continuously
     Backup(super::Backup),
-    /// Puts keys back to an earlier state, as new writes
+    /// Reverts some revisions, or puts keys back to an earlier state, as new writes
     Undo(super::Undo),
     /// Prints the changes in a continuous backup, with their time and user
     Audit(super::Audit),
@@ -130,8 +130,8 @@ pub(crate) enum Command {
     },
     /// Changes the log level of all members for a time (requires the root role)
     LogLevel(super::LogLevel),
-    /// Shows the uncompacted versions of a key and the differences between them
-    History { args: Vec<String> },
+    /// Shows the versions of a key and their differences, or the recent changes under a prefix
+    History(super::History),
     /// Checks all members for problems and suggests fixes
     Doctor(Doctor),
     /// Serves the web console for this cluster on 127.0.0.1

@@ -1,5 +1,6 @@
 //! The commands for backups and undo.
 
+use crate::revisions::Revisions;
 use clap::{Args, Subcommand, ValueEnum};
 use reeve_backup::ClusterLabel;
 use reeve_backup::archive::{Adoption, ReadOptions, S3Options, parse_period, parse_time};
@@ -16,6 +17,26 @@ impl std::str::FromStr for Time {
 
     fn from_str(text: &str) -> Result<Self, String> {
         parse_time(text).map(Time)
+    }
+}
+
+/// A set of revisions, or `@FILE` with one. A long set would exceed the system's limit for an argument.
+#[derive(Clone, Debug)]
+pub(crate) struct RevisionsArgument {
+    pub(crate) text: String,
+    pub(crate) set: Revisions,
+}
+
+impl std::str::FromStr for RevisionsArgument {
+    type Err = Box<dyn std::error::Error + Send + Sync>;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let set = match text.strip_prefix('@') {
+            Some(path) => std::fs::read_to_string(path)?.parse()?,
+            None => text.parse()?,
+        };
+        let text = text.to_owned();
+        Ok(RevisionsArgument { text, set })
     }
 }
 
@@ -119,13 +140,16 @@ pub(crate) struct Undo {
     /// Treat the arguments as whole keys instead of prefixes
     #[arg(long)]
     pub(crate) exact: bool,
+    /// Revert only these revisions and keep later writes, such as 1042 or 1041-1100,1102; @FILE reads them from a file
+    #[arg(long, value_name = "SET", conflicts_with_all = ["to_time", "to_revision", "previewed_at"])]
+    pub(crate) revisions: Option<RevisionsArgument>,
     /// Time to go back to: RFC 3339, local time ("2026-12-30 14:32" or 14:32), or a duration before now (10m)
     #[arg(long, value_name = "TIME", conflicts_with = "to_revision")]
     pub(crate) to_time: Option<Time>,
     /// Revision to go back to
     #[arg(long, value_name = "REVISION")]
     pub(crate) to_revision: Option<i64>,
-    /// Read the earlier state from this continuous backup (a directory, or s3://BUCKET/PREFIX) instead of the cluster's history
+    /// Read the earlier state from this backup (a directory, a snapshot file, or s3://BUCKET/PREFIX) instead of the cluster's history
     #[arg(long, value_name = "PLACE")]
     pub(crate) from: Option<String>,
     #[command(flatten)]
@@ -160,6 +184,22 @@ pub(crate) struct Undo {
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub(crate) yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct History {
+    pub(crate) args: Vec<String>,
+    /// List the changes under this prefix, newest first, with the revisions for `undo`
+    #[arg(long)]
+    pub(crate) prefix: bool,
+    /// With --prefix: the maximum number of lines; 0 lists all
+    #[arg(long, default_value_t = 50)]
+    pub(crate) limit: usize,
+    /// With --prefix: read this backup (a directory, a snapshot file, or s3://BUCKET/PREFIX) instead of the cluster's history
+    #[arg(long, value_name = "PLACE", requires = "prefix")]
+    pub(crate) from: Option<String>,
+    #[command(flatten)]
+    pub(crate) read: ReadOptions,
 }
 
 #[derive(Debug, Args)]

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::authpb::Permission;
+use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::{
     self as pb, auth_methods, kv_methods, lease_methods, maintenance_methods,
 };
@@ -102,6 +103,38 @@ impl Store {
             prev_kv: false,
         };
         self.call::<()>(kv_methods::DELETE_RANGE, &request);
+    }
+
+    /// Writes keys in one revision, and returns it. A key without a value and a lease is deleted.
+    pub fn write<'a>(
+        &self,
+        keys: impl IntoIterator<Item = (String, Option<(&'a str, i64)>)>,
+    ) -> i64 {
+        let operation = |(key, state): (String, Option<(&str, i64)>)| pb::RequestOp {
+            request: Some(match state {
+                Some((value, lease)) => Request::RequestPut(pb::PutRequest {
+                    key: key.into(),
+                    value: value.to_owned().into(),
+                    lease,
+                    ..Default::default()
+                }),
+                None => Request::RequestDeleteRange(pb::DeleteRangeRequest {
+                    key: key.into(),
+                    ..Default::default()
+                }),
+            }),
+        };
+        let request = pb::TxnRequest {
+            success: keys.into_iter().map(operation).collect(),
+            ..Default::default()
+        };
+        let response: pb::TxnResponse = self.call(kv_methods::TXN, &request);
+        response.header.unwrap().revision
+    }
+
+    pub fn revision(&self) -> i64 {
+        let status: pb::StatusResponse = self.call(maintenance_methods::STATUS, &());
+        status.header.unwrap().revision
     }
 
     pub fn grant(&self, ttl: i64) -> i64 {

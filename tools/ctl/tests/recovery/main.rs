@@ -17,6 +17,8 @@ mod long_commands;
 mod oracle;
 mod random;
 mod released;
+mod revert;
+mod revert_random;
 mod s3;
 mod slips;
 mod status;

@@ -14,7 +14,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 /// The command that follows `label` in an undo's output.
-fn printed_command(server: &Server, output: &str, label: &str) -> Command {
+pub fn printed_command(server: &Server, output: &str, label: &str) -> Command {
     let line = output
         .lines()
         .find_map(|line| line.split_once(label))
@@ -507,6 +507,9 @@ fn the_commands_of_the_guide_work() {
     let commands: Vec<&str> = lines
         .filter_map(|line| line.strip_prefix("reevectl "))
         .collect();
+    // `revert.rs` runs the commands that name revisions or list them.
+    let is_own = |line: &&str| !line.starts_with("history") && !line.contains("--revisions");
+    let commands = Vec::from_iter(commands.into_iter().filter(is_own));
     assert_eq!(commands.len(), 4);
     for line in commands {
         store.put("app/config", "good");

@@ -117,7 +117,10 @@ fn history_shows_all_versions() {
         server.ctl("put k one\ntwo\n");
         server.ctl("put other 1");
         server.run_with_stdin(&["put", "k"], b"\xff");
-        let output = server.ctl("history k");
+        // Only Reeve knows the times.
+        let time = regex::Regex::new(r#" at \S+Z|"time":"[^"]+","#).unwrap();
+        let history = |line| time.replace_all(&server.ctl(line), "").into_owned();
+        let output = history("history k");
         let expected = "revision 2, version 1: 3 bytes\n+one\n\
                         revision 3, version 2: 3 bytes\n-one\n+two\n\
                         revision 4: deleted\n\
@@ -126,7 +129,7 @@ fn history_shows_all_versions() {
         assert_eq!(output, expected);
         // Of the compacted history, only the last state remains.
         server.ctl("compaction 3");
-        let output = server.ctl("history k -w json");
+        let output = history("history k -w json");
         let lines: Vec<&str> = output.lines().collect();
         let first =
             r#"{"revision":3,"type":"PUT","version":2,"lease":"0000000000000000","value":"two"}"#;

@@ -1,6 +1,8 @@
 //! Writes a plan. Every write is conditional on the key's revision in the preview, so a request can safely be repeated.
 
+use super::lookup::{MAX_BATCH_KEYS, exceeds_limit};
 use super::object::Object;
+use super::replay::{Kinds, versions};
 use super::step::{Skip, Step};
 use crate::client::Client;
 use crate::failure::Failure;
@@ -8,27 +10,34 @@ use crate::go_text::readable;
 use crate::options::ExpiredLeases;
 use crate::output::print;
 use crate::progress::{Progress, Unit};
+use crate::revisions::Revisions;
+use crate::signals::StopRequest;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::response_op::Response;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_api::mvccpb::KeyValue;
+use reeve_cli::counted;
 use std::collections::{HashSet, VecDeque};
+use std::ops::RangeInclusive;
 use tonic::{Code, Status};
 
-/// The limits of one transaction, which are within the server's default limits. Lower limits on the server are detected.
-const MAX_BATCH_KEYS: usize = 128;
+/// The size of one transaction, which is within the server's default limit. A lower limit is detected.
 const MAX_BATCH_BYTES: usize = 512 << 10;
 
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) restored: Vec<Step>,
     pub(super) skipped: HashSet<Bytes>,
+    /// The revisions that this undo wrote.
+    pub(super) revisions: Revisions,
+    /// A transaction had no response, so `revisions` may lack one.
+    pub(super) is_unconfirmed: bool,
 }
 
 impl Outcome {
-    fn skip(&mut self, step: Step, reason: &Skip) {
+    pub(super) fn skip(&mut self, step: Step, reason: &Skip) {
         print(format!("  skipped {}: {reason}", readable(&step.key)));
         self.skipped.insert(step.key);
     }
@@ -37,12 +46,19 @@ impl Outcome {
 pub(super) async fn apply(
     client: &Client,
     steps: Vec<Step>,
+    previewed_at: i64,
     expired: ExpiredLeases,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
     let progress = Progress::new("Restoring", Unit::Keys, Some(steps.len() as u64));
     let (mut queue, mut max_keys) = (VecDeque::from(steps), MAX_BATCH_KEYS);
+    let stop = StopRequest::listen()?;
     while let Some(first) = queue.pop_front() {
+        if stop.has_arrived() {
+            let left = counted(queue.len() + 1, "key");
+            return Err(Failure::interrupted(format!("stopped with {left} left")));
+        }
+
         // A step with needs is alone in its batch.
         if let Some(key) = first
             .needs
@@ -54,16 +70,11 @@ pub(super) async fn apply(
             continue;
         }
         let batch = next_batch(first, &mut queue, max_keys);
-        let request = transaction(&batch);
-        let retry = match client
-            .call_with_retry(kv_methods::TXN, &request, usize::MAX)
-            .await
-        {
+        let retry = match write(client, &batch, previewed_at, outcome).await? {
             Ok(response) => {
                 max_keys = (max_keys + max_keys.div_ceil(8)).min(MAX_BATCH_KEYS);
-                settle(batch, response.read()?, outcome)?
+                settle(batch, response, outcome)?
             }
-            Err(status) if !is_caused_by_keys(&status) => return Err(status.into()),
             // Halving finds the server's limit, or the key that it rejects.
             Err(_) if batch.len() > 1 => {
                 max_keys = batch.len() / 2;
@@ -83,12 +94,62 @@ pub(super) async fn apply(
     Ok(())
 }
 
+/// Sends a batch and records its revision. The inner error is a rejection because of the batch's keys.
+async fn write(
+    client: &Client,
+    batch: &[Step],
+    previewed_at: i64,
+    outcome: &mut Outcome,
+) -> Result<Result<pb::TxnResponse, Status>, Failure> {
+    let (request, mut attempts) = (transaction(batch), 0);
+    let attempt = async || {
+        attempts += 1;
+        client.try_call(kv_methods::TXN, &request).await
+    };
+    let response: pb::TxnResponse = match client.inner().retry(attempt).await {
+        Ok(response) => response.read()?,
+        Err(status) if is_caused_by_keys(&status) => return Ok(Err(status)),
+        Err(status) => {
+            outcome.is_unconfirmed |= attempts > 1;
+            return Err(status.into());
+        }
+    };
+
+    let revision = response.header.unwrap_or_default().revision;
+    if response.succeeded {
+        outcome.revisions.insert(revision);
+    } else if attempts > 1 {
+        match find_lost_write(client, batch, previewed_at + 1..=revision).await {
+            Some(found) => found
+                .into_iter()
+                .for_each(|own| outcome.revisions.insert(own)),
+            None => outcome.is_unconfirmed = true,
+        }
+    }
+    Ok(Ok(response))
+}
+
+/// Whether, and in which revision, an attempt without a response was applied. It would be the first write of its keys after the
+/// preview. `None` if the history cannot be read.
+async fn find_lost_write(
+    client: &Client,
+    batch: &[Step],
+    revisions: RangeInclusive<i64>,
+) -> Option<Option<i64>> {
+    let (step, mut first) = (batch.first()?, None);
+    let visit = |kv: &KeyValue| {
+        let is_own = step.is_done(Some(kv).filter(|kv| kv.version > 0));
+        first.get_or_insert(is_own.then_some(kv.mod_revision));
+        Ok(())
+    };
+    let range = (step.key.clone(), Bytes::new());
+    let read = versions(client, range, &revisions, Kinds::PutsAndDeletes, visit).await;
+    (read == Ok(None)).then(|| first.flatten())
+}
+
 /// Whether a transaction with fewer or other keys may succeed.
 fn is_caused_by_keys(status: &Status) -> bool {
-    let limits = ["too many operations", "too large", "larger than max"];
-    status.code() == Code::PermissionDenied
-        || is_lease_missing(status)
-        || limits.iter().any(|text| status.message().contains(text))
+    status.code() == Code::PermissionDenied || is_lease_missing(status) || exceeds_limit(status)
 }
 
 fn is_lease_missing(status: &Status) -> bool {

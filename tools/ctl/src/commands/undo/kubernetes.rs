@@ -62,7 +62,7 @@ pub(super) struct Namespace {
     pub(super) name: String,
     /// The key of the Namespace object.
     pub(super) key: Bytes,
-    root: Root,
+    pub(super) root: Root,
 }
 
 impl Namespace {

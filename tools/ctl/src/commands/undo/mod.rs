@@ -1,9 +1,13 @@
-//! `undo`: puts keys of a live cluster back to an earlier state, as new writes.
+//! `undo`: reverts some revisions of a live cluster, or rewinds keys to an earlier state. Both are new writes.
 
 mod admission;
 mod apply;
+mod backup;
 mod collector;
+mod command_line;
 mod kubernetes;
+mod lookup;
+mod mistake;
 mod object;
 mod owners;
 mod past;
@@ -11,25 +15,43 @@ mod plan;
 mod preview;
 mod replay;
 mod scope;
+mod state;
 mod step;
 mod time;
+mod trace;
 mod verify;
 
 use super::Context;
 use crate::client::{BULK_RETRY_TIMEOUT, Client};
 use crate::failure::Failure;
-use crate::go_text::is_printable;
-use crate::options::{ExpiredLeases, LiveLeases, Time, Undo};
+use crate::options::{RevisionsArgument, Time, Undo};
 use crate::output::{print, print_stderr};
+use apply::Outcome;
+use backup::Backup;
+use command_line::{command, source_flags};
 use kubernetes::Root;
+use mistake::Mistake;
 use past::Past;
 use plan::Plan;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
-use reeve_backup::archive::describe_time;
+use reeve_api::mvccpb::KeyValue;
+use reeve_backup::archive::{Target, describe_time};
 use reeve_cli::counted;
+use replay::Kinds;
 use scope::Scope;
+use std::collections::HashSet;
 use std::io::Write as _;
-use step::Skip;
+use step::{Skip, Step};
+
+/// A plan that has been printed.
+struct Preview {
+    plan: Plan,
+    /// The revision with which the plan compares.
+    revision: i64,
+    /// The flags that make a new plan for the same goal, and those that continue this one.
+    repeat_flags: Vec<String>,
+    resume_flags: Vec<String>,
+}
 
 pub(super) async fn run(context: &Context, options: &Undo) -> Result<(), Failure> {
     let scope = Scope::new(options)?;
@@ -37,27 +59,101 @@ pub(super) async fn run(context: &Context, options: &Undo) -> Result<(), Failure
         print(format!("--to-time is {}", describe_time(time_ms)));
     }
     let (client, _) = context.connect_retrying(BULK_RETRY_TIMEOUT).await?;
-    // Not every request of the search for a time is retried, so the cluster must be up before it begins.
-    current_revision(&client, &scope).await?;
-    let past = Past::load(context, &client, &scope, options).await?;
-    let previewed_at = match options.previewed_at {
-        Some(revision) => revision,
-        None => current_revision(&client, &scope).await?,
+
+    let preview = match &options.revisions {
+        Some(selected) => preview_revert(context, &client, &scope, selected, options).await?,
+        None => preview_rewind(context, &client, &scope, options).await?,
     };
-    let source = source_flags(options, &past);
-    let origin = past
-        .history
-        .map_or_else(String::new, |history| format!(" of history {history}"));
-    print(format!(
-        "Comparing revision {}{origin} with revision {previewed_at}",
-        past.revision
-    ));
-    let plan = Plan::new(&client, &scope, past, previewed_at, options).await;
-    let plan = plan.map_err(|failure| explain_compaction(failure, options, &source))?;
-    preview::print(&plan, options.dry_run);
     if options.dry_run {
         return Ok(());
     }
+    execute(&client, &scope, preview, options).await
+}
+
+async fn preview_rewind(
+    context: &Context,
+    client: &Client,
+    scope: &Scope,
+    options: &Undo,
+) -> Result<Preview, Failure> {
+    // Not every request of the search for a time is retried, so the cluster must be up before it begins.
+    current_revision(client, scope).await?;
+    let past = Past::load(context, client, scope, options).await?;
+    let revision = match options.previewed_at {
+        Some(revision) => revision,
+        None => current_revision(client, scope).await?,
+    };
+
+    let target = format!("--to-revision={}", past.revision);
+    let flags = source_flags(options, target, past.history.clone());
+    let history = past.history.as_ref();
+    let origin = history.map_or_else(String::new, |history| format!(" of history {history}"));
+    print(format!(
+        "Comparing revision {}{origin} with revision {revision}",
+        past.revision
+    ));
+
+    let plan = Plan::rewind(client, scope, past, revision, options).await;
+    let plan = plan.map_err(|failure| explain_compaction(failure, options, &flags))?;
+    preview::print_rewind(client, &plan, options).await;
+    Ok(Preview {
+        plan,
+        revision,
+        resume_flags: [flags.clone(), vec![format!("--previewed-at={revision}")]].concat(),
+        repeat_flags: flags,
+    })
+}
+
+async fn preview_revert(
+    context: &Context,
+    client: &Client,
+    scope: &Scope,
+    argument: &RevisionsArgument,
+    options: &Undo,
+) -> Result<Preview, Failure> {
+    let (selected, before) = (&argument.set, argument.set.first() - 1);
+    let backup = match &options.from {
+        Some(place) => {
+            let source = (place.as_str(), Target::Revision(before.max(1)));
+            Some(Backup::open(context, client, scope, source, options).await?)
+        }
+        None => None,
+    };
+    let revision = current_revision(client, scope).await?;
+    if selected.last() > revision {
+        return Err(Failure::error(format!(
+            "revision {} does not exist yet: the current revision is {revision}",
+            selected.last()
+        )));
+    }
+
+    let mut mistake = match &backup {
+        Some(backup) => Mistake::from_backup(client, scope, backup, selected, revision).await?,
+        None => Mistake::from_cluster(client, scope, selected, revision).await?,
+    };
+    let may_be_foreign = backup.as_ref().is_some_and(|backup| backup.may_be_foreign);
+    let before = (!may_be_foreign).then_some(before);
+    let plan = Plan::revert(client, &mut mistake, before, revision, options).await?;
+    preview::print_revert(client, &plan, mistake, options).await;
+
+    // The writes of an interrupted revert are later writes too, so the same command continues it.
+    let target = format!("--revisions={}", argument.text);
+    let flags = source_flags(options, target, backup.and_then(|backup| backup.history));
+    Ok(Preview {
+        plan,
+        revision,
+        resume_flags: flags.clone(),
+        repeat_flags: flags,
+    })
+}
+
+async fn execute(
+    client: &Client,
+    scope: &Scope,
+    preview: Preview,
+    options: &Undo,
+) -> Result<(), Failure> {
+    let plan = preview.plan;
     warn_of_live_leases(&plan);
     // The flags ask to skip keys because of their leases, so those are no failure.
     let is_failure =
@@ -66,36 +162,84 @@ pub(super) async fn run(context: &Context, options: &Undo) -> Result<(), Failure
     if plan.steps.is_empty() {
         return exit_status(unsafe_steps, 0);
     }
+
     if !options.yes {
         confirm()?;
     }
     let root = Root::new(&options.kubernetes_prefix);
-    if let Some(refusal) = plan.precondition.check(&client, &root).await? {
+    if let Some(refusal) = plan.precondition.check(client, &root).await? {
         return Err(Failure::error(format!(
             "{refusal}. Nothing was changed. To repeat this undo: {}",
-            command(options, source)
+            command(options, preview.repeat_flags)
         )));
     }
-    let resume = [source, vec![format!("--previewed-at={previewed_at}")]].concat();
     print(format!(
         "If this is interrupted, resume it with: {}",
-        command(options, resume)
+        command(options, preview.resume_flags)
     ));
-    let mut outcome = apply::Outcome::default();
-    let result = apply::apply(&client, plan.steps, options.expired_leases, &mut outcome).await;
+
+    let (mut steps, mut outcome) = (plan.steps, Outcome::default());
+    if options.revisions.is_some() {
+        skip_deleted_since(client, scope, preview.revision, &mut steps, &mut outcome).await?;
+    }
+    let expired = options.expired_leases;
+    let result = apply::apply(client, steps, preview.revision, expired, &mut outcome).await;
+    report(&outcome, options);
+    result?;
+
+    verify::wait_for_controllers(&outcome.restored, options.verify_after.0).await;
+    let lost = verify::count_lost(client, &outcome.restored).await?;
+    exit_status(unsafe_steps + outcome.skipped.len(), lost)
+}
+
+/// A transaction cannot detect that a missing key was created and deleted again while the user read the preview.
+async fn skip_deleted_since(
+    client: &Client,
+    scope: &Scope,
+    previewed_at: i64,
+    steps: &mut Vec<Step>,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let mut deleted = HashSet::new();
+    let since = previewed_at + 1..=current_revision(client, scope).await?;
+    let note = |kv: &KeyValue| {
+        deleted.insert(kv.key.clone());
+        Ok(())
+    };
+    if scope
+        .versions(client, since, Kinds::Deletes, note)
+        .await?
+        .is_some()
+    {
+        print_stderr(
+            "Warning: the changes since the preview have been compacted, so a key that was created and deleted since then may come back",
+        );
+    }
+
+    let is_deleted = |step: &mut Step| step.previewed_revision == 0 && deleted.contains(&step.key);
+    for step in steps.extract_if(.., is_deleted) {
+        outcome.skip(step, &Skip::Changed);
+    }
+    Ok(())
+}
+
+fn report(outcome: &Outcome, options: &Undo) {
     print(format!(
         "Restored {}",
         counted(outcome.restored.len(), "key")
     ));
-    print(format!(
-        "To undo this undo: {}",
-        command(options, vec![format!("--to-revision={previewed_at}")])
-    ));
-    result?;
-    verify::wait_for_controllers(&outcome.restored, options.verify_after.0).await;
-    let revision = current_revision(&client, &scope).await?;
-    let lost = verify::count_lost(&client, &scope, revision, &outcome.restored).await?;
-    exit_status(unsafe_steps + outcome.skipped.len(), lost)
+    if !outcome.revisions.is_empty() {
+        let flag = format!("--revisions={}", outcome.revisions);
+        print(format!(
+            "To undo this undo: {}",
+            command(options, vec![flag])
+        ));
+    }
+    if outcome.is_unconfirmed {
+        print_stderr(
+            "Warning: a write had no response, and may have been applied too. `reevectl history PREFIX --prefix` lists it",
+        );
+    }
 }
 
 /// Without the revision of the preview, a key that was deleted since cannot be told from one that is still to be restored.
@@ -171,94 +315,4 @@ pub(super) fn confirm() -> Result<(), Failure> {
     }
     print_stderr("Nothing was changed. Pass --yes to apply the changes without being asked.");
     Err(Failure::silent(1))
-}
-
-/// The flags that select the same earlier state again.
-fn source_flags(options: &Undo, past: &Past) -> Vec<String> {
-    let mut flags = vec![format!("--to-revision={}", past.revision)];
-    let history = past.history.map(|history| history.to_string());
-    let read = &options.read;
-    for (flag, value) in [
-        ("from", &options.from),
-        ("history", &history),
-        ("s3-endpoint", &read.s3.s3_endpoint),
-        ("s3-region", &read.s3.s3_region),
-    ] {
-        flags.extend(value.iter().map(|value| format!("--{flag}={value}")));
-    }
-    flags.extend(
-        read.identity
-            .iter()
-            .map(|path| format!("--identity={}", path.display())),
-    );
-    if options.expired_leases == ExpiredLeases::Detach {
-        flags.push("--expired-leases=detach".to_owned());
-    }
-    flags
-}
-
-/// An `undo` command for the same keys. It has no connection flags, which may contain a password.
-fn command(options: &Undo, mut words: Vec<String>) -> String {
-    if let Some(name) = &options.kubernetes_namespace {
-        words.push(format!("--kubernetes-namespace={name}"));
-    }
-    if options.kubernetes_prefix != "/registry" {
-        words.push(format!("--kubernetes-prefix={}", options.kubernetes_prefix));
-    }
-    for (is_set, flag) in [
-        (options.exact, "--exact"),
-        (
-            options.live_leases == LiveLeases::Restore,
-            "--live-leases=restore",
-        ),
-        (
-            options.ignore_garbage_collector,
-            "--ignore-garbage-collector",
-        ),
-    ] {
-        words.extend(is_set.then(|| flag.to_owned()));
-    }
-    let assumed = options.assume_encryption_key.iter();
-    words.extend(assumed.map(|key| format!("--assume-encryption-key={key}")));
-    if options
-        .prefixes
-        .iter()
-        .any(|prefix| prefix.starts_with('-'))
-    {
-        words.push("--".to_owned());
-    }
-    let words: Vec<String> = words
-        .iter()
-        .chain(&options.prefixes)
-        .map(|word| shell_quoted(word))
-        .collect();
-    format!("reevectl undo {}", words.join(" "))
-}
-
-fn shell_quoted(word: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:=@,+".contains(&byte);
-    if !word.is_empty() && word.bytes().all(is_plain) {
-        word.to_owned()
-    } else if is_printable(word) {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    } else {
-        format!("$'{}'", word.as_bytes().escape_ascii())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn printed_commands_are_safe_to_paste() {
-        for (word, quoted) in [
-            ("app/a-1", "app/a-1"),
-            ("", "''"),
-            ("$(id) it's", r"'$(id) it'\''s'"),
-            ("a\n'\u{1b}", r"$'a\n\'\x1b'"),
-        ] {
-            assert_eq!(shell_quoted(word), quoted);
-        }
-    }
 }

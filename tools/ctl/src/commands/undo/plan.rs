@@ -3,22 +3,30 @@
 use super::admission::remove_inadmissible;
 use super::collector::Precondition;
 use super::kubernetes::Root;
+use super::lookup::read_keys;
+use super::mistake::Mistake;
 use super::object::Object;
 use super::owners;
 use super::past::Past;
 use super::scope::Scope;
+use super::state::State;
 use super::step::{Skip, Step};
+use super::trace::Later;
 use crate::client::Client;
 use crate::failure::Failure;
+use crate::go_text::quoted;
 use crate::options::{ExpiredLeases, LiveLeases, Undo};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, lease_methods};
 use reeve_api::mvccpb::KeyValue;
-use reeve_cli::join_all;
+use reeve_cli::{counted, join_all};
 use std::collections::BTreeSet;
 
 /// The number of leases that are looked up at once.
 const CONCURRENT_LOOKUPS: usize = 64;
+
+/// How much of a value the preview shows.
+const EXCERPT_BYTES: usize = 40;
 
 /// Kubernetes' Lease objects are its locks and leader elections.
 const LEASE_OBJECTS: &str = "leases/";
@@ -27,6 +35,8 @@ const LEASE_OBJECTS: &str = "leases/";
 pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     pub(super) unchanged: u64,
+    /// The keys that a later write has changed again.
+    pub(super) kept: Vec<(Bytes, Later)>,
     pub(super) skipped: Vec<(Bytes, Skip)>,
     pub(super) precondition: Precondition,
 }
@@ -38,29 +48,98 @@ struct Rules<'a> {
     ended_leases: BTreeSet<i64>,
 }
 
+impl<'a> Rules<'a> {
+    async fn new(client: &Client, earlier: &State, options: &'a Undo) -> Result<Self, Failure> {
+        Ok(Rules {
+            options,
+            root: Root::new(&options.kubernetes_prefix),
+            ended_leases: ended_leases(client, earlier.keys.values()).await?,
+        })
+    }
+}
+
 impl Plan {
-    pub(super) async fn new(
+    /// Puts every key of the scope back to the earlier state, from its state at `revision`.
+    pub(super) async fn rewind(
         client: &Client,
         scope: &Scope,
         past: Past,
         revision: i64,
         options: &Undo,
     ) -> Result<Self, Failure> {
-        let rules = Rules {
-            options,
-            root: Root::new(&options.kubernetes_prefix),
-            ended_leases: ended_leases(client, past.keys.values()).await?,
-        };
-        let (mut plan, mut earlier) = (Plan::default(), past.keys);
+        let rules = Rules::new(client, &past.state, options).await?;
+        let (mut plan, mut earlier) = (Plan::default(), past.state.keys);
         let compare = |current: KeyValue| {
             let key = Bytes::copy_from_slice(&current.key);
-            plan.add(key, earlier.remove(&current.key), Some(&current), &rules);
+            plan.add(
+                key,
+                earlier.remove(&current.key),
+                Some(&current),
+                None,
+                &rules,
+            );
             Ok(())
         };
         scope.read(client, revision, compare).await?;
         for (key, kv) in earlier {
-            plan.add(key, Some(kv), None, &rules);
+            plan.add(key, Some(kv), None, None, &rules);
         }
+
+        let earlier_revision = (!past.may_be_foreign).then_some(past.revision);
+        plan.check_objects(client, earlier_revision, revision, &rules)
+            .await
+    }
+
+    /// Puts back the keys of a mistake that no other write has changed up to `revision`.
+    pub(super) async fn revert(
+        client: &Client,
+        mistake: &mut Mistake,
+        earlier_revision: Option<i64>,
+        revision: i64,
+        options: &Undo,
+    ) -> Result<Self, Failure> {
+        let rules = Rules::new(client, &mistake.earlier, options).await?;
+        let mut plan = Plan::default();
+        let unknown = mistake.unknown.drain(..);
+        plan.skipped
+            .extend(unknown.map(|key| (key, Skip::UnknownValue)));
+
+        let mut traces = std::mem::take(&mut mistake.traces.0);
+        let earlier = &mut mistake.earlier.keys;
+        let keys = Vec::from_iter(traces.keys().map(|key| (key.clone(), revision)));
+        let compare = |current: KeyValue| {
+            if let Some((key, trace)) = traces.remove_entry(&current.key) {
+                let later = trace.later(Some(&current));
+                plan.add(
+                    key,
+                    earlier.remove(&current.key),
+                    Some(&current),
+                    later,
+                    &rules,
+                );
+            }
+            Ok(())
+        };
+        read_keys(client, &keys, compare).await?;
+        for (key, trace) in traces {
+            let earlier = earlier.remove(&key);
+            plan.add(key, earlier, None, trace.later(None), &rules);
+        }
+
+        plan.kept.sort_by(|a, b| a.0.cmp(&b.0));
+        plan.check_objects(client, earlier_revision, revision, &rules)
+            .await
+    }
+
+    /// Applies the rules for Kubernetes objects, and orders the steps. A state of another cluster has no `earlier_revision`.
+    async fn check_objects(
+        mut self,
+        client: &Client,
+        earlier_revision: Option<i64>,
+        revision: i64,
+        rules: &Rules<'_>,
+    ) -> Result<Self, Failure> {
+        let (plan, options) = (&mut self, rules.options);
         let (steps, root) = (&mut plan.steps, &rules.root);
         steps.sort_by(|a, b| a.key.cmp(&b.key));
         let assumed = &options.assume_encryption_key;
@@ -68,11 +147,7 @@ impl Plan {
             .extend(remove_inadmissible(client, root, assumed, steps).await?);
         if !options.ignore_garbage_collector {
             // Any object may be newer than a state of another cluster.
-            let earlier_revision = if past.may_be_foreign {
-                0
-            } else {
-                past.revision
-            };
+            let earlier_revision = earlier_revision.unwrap_or(0);
             let mut untouched =
                 owners::read_untouched(client, root, earlier_revision, revision, steps).await?;
             plan.skipped
@@ -80,7 +155,7 @@ impl Plan {
             plan.precondition = owners::precondition(steps, &untouched, root);
         }
         owners::order(steps, root);
-        Ok(plan)
+        Ok(self)
     }
 
     fn add(
@@ -88,6 +163,7 @@ impl Plan {
         key: Bytes,
         earlier: Option<KeyValue>,
         current: Option<&KeyValue>,
+        later: Option<Later>,
         rules: &Rules<'_>,
     ) {
         let mut step = Step {
@@ -98,15 +174,21 @@ impl Plan {
         };
         let has_ended = |kv: &KeyValue| rules.ended_leases.contains(&kv.lease);
         if let Some(kv) = step.earlier.as_mut().filter(|kv| has_ended(kv)) {
-            if rules.options.expired_leases == ExpiredLeases::Skip {
+            if rules.options.expired_leases == ExpiredLeases::Skip && later.is_none() {
                 return self.skipped.push((step.key, Skip::EndedLease));
             }
             (kv.lease, step.is_detached) = (0, true);
         }
+
+        // The later write may be that of an interrupted undo, which needs no mention.
         if step.is_done(current) {
             self.unchanged += 1;
             return;
         }
+        if let Some(later) = later {
+            return self.kept.push((step.key, later));
+        }
+
         // Deleting a held lock lets a second client take it, and putting back a released one blocks all other clients.
         let has_live_lease = step.earlier.iter().chain(current).any(|kv| kv.lease != 0)
             || (current.is_some() && rules.root.contains(&step.key, LEASE_OBJECTS));
@@ -118,7 +200,19 @@ impl Plan {
         step.current = current.and_then(object);
         step.needs_own_revision =
             rules.root.contains(&step.key, "") || step.restored.is_some() || step.current.is_some();
+        let describe = |kv: &KeyValue| describe_value(&kv.value, step.needs_own_revision);
+        step.replaced = current.map(describe).unwrap_or_default();
         self.steps.push(step);
+    }
+}
+
+/// The start of a value. A Kubernetes object is binary and may be a Secret, so only its size is shown.
+fn describe_value(value: &[u8], is_object: bool) -> String {
+    let size = counted(value.len(), "byte");
+    match value.get(..EXCERPT_BYTES) {
+        _ if is_object => size,
+        Some(start) if start.len() < value.len() => format!("{}... ({size})", quoted(start)),
+        _ => quoted(value),
     }
 }
 

@@ -4,8 +4,37 @@ use crate::client::Client;
 use crate::commands::past_events::{PastEvents, Replayed, Unconfirmed};
 use crate::failure::Failure;
 use crate::output::print_stderr;
-use reeve_api::etcdserverpb as pb;
-use reeve_api::mvccpb::Event;
+use bytes::Bytes;
+use reeve_api::etcdserverpb::{self as pb, watch_create_request::FilterType};
+use reeve_api::mvccpb::{Event, KeyValue};
+use std::ops::RangeInclusive;
+
+/// Visits the events of a watch up to `revision`, and possibly some later ones. If events have been compacted, it stops and returns
+/// the compact revision.
+async fn follow(
+    client: &Client,
+    request: pb::WatchCreateRequest,
+    revision: i64,
+    mut visit: impl FnMut(&Event) -> Result<(), Failure>,
+) -> Result<Option<i64>, Failure> {
+    let mut past = PastEvents::new(client, request, revision);
+    loop {
+        match past.next().await? {
+            Replayed::Events(events) => events.iter().try_for_each(&mut visit)?,
+            Replayed::Compacted(compact_revision) => return Ok(Some(compact_revision)),
+            Replayed::CaughtUp => return Ok(None),
+            Replayed::Silent(reason @ Unconfirmed::OldRelease) => {
+                print_stderr(&format!("Warning: {reason}"));
+                return Ok(None);
+            }
+            Replayed::Silent(reason @ Unconfirmed::Proxy) => {
+                return Err(Failure::error(format!(
+                    "{reason}: pass a member as --endpoints"
+                )));
+            }
+        }
+    }
+}
 
 /// Folds the events of a watch up to `revision`, and possibly some later ones. Starts again at the compact revision
 /// if events have been compacted. Returns the result and the first revision that it covers.
@@ -15,27 +44,49 @@ pub(super) async fn replay<T: Default>(
     revision: i64,
     observe: impl Fn(&mut T, &Event),
 ) -> Result<(T, i64), Failure> {
-    let mut past = PastEvents::new(client, request.clone(), revision);
-    let mut state = T::default();
     loop {
-        match past.next().await? {
-            Replayed::Events(events) => events.iter().for_each(|event| observe(&mut state, event)),
-            Replayed::Compacted(compact_revision) => {
-                request.start_revision = compact_revision;
-                past = PastEvents::new(client, request.clone(), revision);
-                state = T::default();
-            }
-            Replayed::CaughtUp => break,
-            Replayed::Silent(reason @ Unconfirmed::OldRelease) => {
-                print_stderr(&format!("Warning: {reason}"));
-                break;
-            }
-            Replayed::Silent(reason @ Unconfirmed::Proxy) => {
-                return Err(Failure::error(format!(
-                    "{reason}: pass a member as --endpoints"
-                )));
-            }
+        let mut state = T::default();
+        let visit = |event: &Event| {
+            observe(&mut state, event);
+            Ok(())
+        };
+        match follow(client, request.clone(), revision, visit).await? {
+            Some(compact_revision) => request.start_revision = compact_revision,
+            None => return Ok((state, request.start_revision)),
         }
     }
-    Ok((state, request.start_revision))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kinds {
+    PutsAndDeletes,
+    Deletes,
+}
+
+/// Visits the versions that `revisions` wrote in a key range, oldest first. A delete has version 0. If some have been compacted, it
+/// stops and returns the compact revision.
+pub(super) async fn versions(
+    client: &Client,
+    (key, range_end): (Bytes, Bytes),
+    revisions: &RangeInclusive<i64>,
+    kinds: Kinds,
+    mut visit: impl FnMut(&KeyValue) -> Result<(), Failure>,
+) -> Result<Option<i64>, Failure> {
+    if revisions.is_empty() {
+        return Ok(None);
+    }
+
+    let no_puts = (kinds == Kinds::Deletes).then_some(FilterType::Noput as i32);
+    let request = pb::WatchCreateRequest {
+        key,
+        range_end,
+        start_revision: *revisions.start(),
+        filters: Vec::from_iter(no_puts),
+        ..pb::WatchCreateRequest::default()
+    };
+    let visit = |event: &Event| match &event.kv {
+        Some(kv) if revisions.contains(&kv.mod_revision) => visit(kv),
+        _ => Ok(()),
+    };
+    follow(client, request, *revisions.end(), visit).await
 }

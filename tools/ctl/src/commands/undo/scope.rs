@@ -1,6 +1,7 @@
 //! The keys that an undo covers.
 
 use super::kubernetes::Namespace;
+use super::replay::{Kinds, versions};
 use crate::client::Client;
 use crate::commands::pages::Pages;
 use crate::failure::Failure;
@@ -8,6 +9,8 @@ use crate::key_range::interval;
 use crate::options::Undo;
 use bytes::Bytes;
 use reeve_api::mvccpb::KeyValue;
+use std::ops::RangeInclusive;
+use std::path::Path;
 
 pub(super) enum Scope {
     /// Sorted prefixes, none of which starts with another.
@@ -36,8 +39,14 @@ impl Scope {
                 name,
             )?));
         }
-        if options.to_time.is_none() && options.to_revision.is_none() {
-            return Err(Failure::arguments("undo needs --to-time or --to-revision"));
+        let has_target = options.revisions.is_some()
+            || options.to_time.is_some()
+            || options.to_revision.is_some()
+            || options.from.iter().any(|place| Path::new(place).is_file());
+        if !has_target {
+            return Err(Failure::arguments(
+                "undo needs --revisions, which `reevectl history PREFIX --prefix` lists, or else --to-time or --to-revision",
+            ));
         }
         let mut arguments = options.prefixes.clone();
         arguments.sort();
@@ -68,6 +77,41 @@ impl Scope {
         }
     }
 
+    /// Disjoint key ranges that contain the scope at any revision.
+    fn bounds(&self) -> Vec<(Bytes, Bytes)> {
+        match self {
+            Scope::Prefixes(prefixes) => prefixes
+                .iter()
+                .map(|prefix| interval(prefix, true, false))
+                .collect(),
+            Scope::Keys(keys) => keys.iter().map(|key| interval(key, false, false)).collect(),
+            Scope::Namespace(namespace) => vec![namespace.root.range()],
+        }
+    }
+
+    /// As [`versions`], for the scope's keys. Only the versions of each key are in order.
+    pub(super) async fn versions(
+        &self,
+        client: &Client,
+        revisions: RangeInclusive<i64>,
+        kinds: Kinds,
+        mut visit: impl FnMut(&KeyValue) -> Result<(), Failure>,
+    ) -> Result<Option<i64>, Failure> {
+        for range in self.bounds() {
+            let visit = |kv: &KeyValue| {
+                if self.contains(&kv.key) {
+                    visit(kv)?;
+                }
+                Ok(())
+            };
+            let compacted = versions(client, range, &revisions, kinds, visit).await?;
+            if compacted.is_some() {
+                return Ok(compacted);
+            }
+        }
+        Ok(None)
+    }
+
     /// Visits the scope's keys as of a revision.
     pub(super) async fn read(
         &self,
@@ -76,11 +120,7 @@ impl Scope {
         mut visit: impl FnMut(KeyValue) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let ranges = match self {
-            Scope::Prefixes(prefixes) => prefixes
-                .iter()
-                .map(|prefix| interval(prefix, true, false))
-                .collect(),
-            Scope::Keys(keys) => keys.iter().map(|key| interval(key, false, false)).collect(),
+            Scope::Prefixes(_) | Scope::Keys(_) => self.bounds(),
             Scope::Namespace(namespace) => namespace.ranges(client, revision).await?,
         };
         for range in ranges {

@@ -27,6 +27,8 @@ pub(super) struct Step {
     pub(super) key: Bytes,
     /// The key's mod revision in the preview; 0 if it did not exist.
     pub(super) previewed_revision: i64,
+    /// What the preview shows of the value that the step overwrites or deletes.
+    pub(super) replaced: String,
     /// `None` deletes the key.
     pub(super) earlier: Option<KeyValue>,
     /// The key is restored without its lease, which has ended.
@@ -86,6 +88,8 @@ pub(super) enum Skip {
     UnknownKey(String),
     #[error("its {} now belongs to {}", .0, readable(.1))]
     AddressTaken(Address, Bytes),
+    #[error("its earlier value is neither in the backup nor in the cluster's history")]
+    UnknownValue,
     #[error("it changed after the preview")]
     Changed,
     #[error("it depends on {}, which was skipped", readable(.0))]

@@ -13,7 +13,7 @@ use reeve_backup::archive::format_time;
 use reeve_cli::join_all;
 use tonic::{Code, Status};
 
-pub(super) const USE_ARCHIVE: &str = "use --from with a continuous backup";
+pub(super) const USE_ARCHIVE: &str = "use --from with a backup";
 
 /// A time such as `10m` is read from this host's clock, and looked up by the cluster's. A server that records no times is not checked.
 pub(super) async fn warn_if_clock_is_ahead(client: &Client, revision: i64) {

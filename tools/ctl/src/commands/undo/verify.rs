@@ -1,7 +1,7 @@
 //! Checks that the restored keys still exist.
 
+use super::lookup::read_keys;
 use super::object::Object;
-use super::scope::Scope;
 use super::step::Step;
 use crate::client::Client;
 use crate::failure::Failure;
@@ -22,13 +22,8 @@ pub(super) async fn wait_for_controllers(restored: &[Step], delay: Duration) {
     }
 }
 
-/// Prints and counts the restored keys that are deleted, terminating or replaced by another object at `revision`.
-pub(super) async fn count_lost(
-    client: &Client,
-    scope: &Scope,
-    revision: i64,
-    restored: &[Step],
-) -> Result<usize, Failure> {
+/// Prints and counts the restored keys that are deleted, terminating or replaced by another object.
+pub(super) async fn count_lost(client: &Client, restored: &[Step]) -> Result<usize, Failure> {
     let should_stay = |step: &&Step| {
         step.earlier.as_ref().is_some_and(|kv| kv.lease == 0)
             && !step
@@ -40,6 +35,7 @@ pub(super) async fn count_lost(
     let mut lost: BTreeMap<&Bytes, Option<&Object>> = expected
         .map(|step| (&step.key, step.restored.as_ref()))
         .collect();
+    let keys = Vec::from_iter(lost.keys().map(|key| (Bytes::clone(key), 0)));
     let visit = |kv: KeyValue| {
         let is_kept = |written: &Object| {
             // kube-apiserver may have encrypted or decrypted the object with its next write.
@@ -56,7 +52,7 @@ pub(super) async fn count_lost(
         }
         Ok(())
     };
-    scope.read(client, revision, visit).await?;
+    read_keys(client, &keys, visit).await?;
     for key in lost.keys() {
         print(format!("  deleted again: {}", readable(key)));
     }

@@ -107,7 +107,11 @@ impl BulkJobs {
                 job.line
             );
             if let Some(undisturbed) = job.undisturbed {
-                assert_eq!(output.stdout, undisturbed, "{} {}", site.prefix, job.line);
+                // A member that restarts may forget who wrote a revision, and when.
+                let author = regex::Regex::new(r" at \S+Z| by \w+").unwrap();
+                let [found, expected] =
+                    [&output.stdout, &undisturbed].map(|text| author.replace_all(text, ""));
+                assert_eq!(found, expected, "{} {}", site.prefix, job.line);
             }
         }
 
