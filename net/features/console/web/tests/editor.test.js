@@ -80,6 +80,9 @@ test('Esc closes an unchanged editor, and asks before it drops a draft', async (
   await ui.click('Keep editing');
   assert.equal(await ui.field('Value').inputValue(), 'draft');
   await ui.button('Cancel').dblclick();
+  assert.equal(await ui.field('Value').inputValue(), 'draft');
+  // Firefox's driver sends two single clicks, and the second one lands on "Keep editing".
+  if (await ui.button('Cancel').count()) await ui.click('Cancel');
   await ui.submit('Discard changes');
   assert.equal(await member.text('/escape'), 'base');
 });
