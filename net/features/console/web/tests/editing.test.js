@@ -171,11 +171,14 @@ test('undo restores a prefix and a deleted key, but not a key that changes after
   await ui.sees('does not know the revision at that time', 'dialog');
   await ui.field('Or to this revision').fill(revision);
   await ui.sees('Will be deleted (1)/undo/addednew', 'dialog');
+  assert.match(await ui.text('dialog'), /Will be changed.*Revision \d+ · .*\d\d:\d\d:\d\d.*Will be created/);
   await put('/undo/busy', 'newest');
   await ui.attempt('Restore 4 keys');
   await ui.sees('Not restored: 1 key. /undo/busy: It changed after the preview.', 'dialog');
   const values = await Promise.all(['changed', 'deleted', 'busy'].map((key) => member.text(`/undo/${key}`)));
   assert.deepEqual([values, await count('/undo')], [['old', 'old', 'newest'], 3]);
+  await ui.sees('newest → old', 'dialog');
+  await ui.repeatEverything('Restore 1 key');
   await ui.click('Cancel');
 
   await ui.go('#/keys?key=/undo/added');

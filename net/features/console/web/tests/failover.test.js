@@ -59,6 +59,30 @@ test('an import continues through a leader change and a lost response, and count
   assert.equal(count, '300');
 });
 
+test('an undo continues through a leader change and a lost response, and knows its own revisions', async (t) => {
+  const [leader, follower] = await roles();
+  const count = async () => (await follower.call('kv/range', { key: base64('/un/'), range_end: base64('/un0') })).count;
+  await until(() => follower.put('/un/0', '').catch(() => false));
+  await follower.fill(300, (index) => [`/un/${index}`, 'x']);
+  const ui = await open(t, `${follower.console}#/keys?prefix=/un/`);
+  await ui.sees('300 keys', 'header');
+  await ui.click('Delete');
+  await ui.submit('Delete 300 keys');
+  const first = await holdNext(ui, 'kv/txn');
+  await ui.takeToast('Undo');
+  const route = await first();
+  const later = await holdNext(ui, 'kv/txn', 2);
+  await route.fetch();
+  await route.abort();
+  await killLeaderDuring(t, later, leader);
+  await ui.sees('Restored 300 keys.', '.toast');
+  assert.equal(await count(), '300');
+
+  await ui.takeToast('Undo');
+  await ui.submit('Restore 300 keys');
+  assert.equal(await count(), undefined);
+});
+
 test('Cluster stops calling the cluster healthy when the serving member dies', async (t) => {
   const [, follower] = await roles();
   const ui = await open(t, `${follower.console}#/cluster`);

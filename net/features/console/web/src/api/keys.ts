@@ -46,7 +46,7 @@ export interface Listing {
   total: number;
 }
 
-const toKeyValue = (wire: WireKeyValue): KeyValue => ({
+export const toKeyValue = (wire: WireKeyValue): KeyValue => ({
   key: atob(wire.key),
   value: atob(wire.value ?? ''),
   created: Number(wire.create_revision),
@@ -68,6 +68,9 @@ export async function readRange(request: object, signal?: AbortSignal) {
 export async function getKey(key: Bytes, options: { revision?: number; keys_only?: boolean } = {}) {
   return (await readRange({ key: btoa(key), ...options })).kvs[0];
 }
+
+/** The member's revision. It is read with a key of the range, because the user may have no permission for others. */
+export const currentRevision = async ({ start }: Range) => (await readRange({ key: btoa(start), count_only: true })).revision;
 
 /** The keys of some ranges at one revision, in pages whose length adapts to the size of the keys and values. */
 export async function* readPages(ranges: Range[], options: { revision?: number; keys_only?: boolean }, signal: AbortSignal) {

@@ -1,21 +1,20 @@
-// Puts a range of keys back to an earlier revision, and converts between revisions and times.
+// Plans a revert of some revisions, or a rewind of a range of keys, by the same rules as `reevectl undo`.
 import { t } from '../i18n';
 import type { Bytes } from '../values/bytes';
 import { readIdentity } from '../values/kubernetes';
-import { type KeyValue, type WireKeyValue, deleteKey, readRange, saveKey } from './keys';
+import { type Author, UndoError, revisionAuthors } from './journal';
+import { type KeyValue, currentRevision, readPages, readRange, toKeyValue } from './keys';
 import { getLease } from './leases';
-import { type Range, wireRange } from './ranges';
-import { ApiError, Code, call, hasCode } from './transport';
+import { type Range, keyRange, wireRange } from './ranges';
+import { type Revisions, parseRevisions } from './revisions';
+import { Code, hasCode } from './transport';
+import { type WireEvent, replay } from './watch';
 
-/** The page holds both states of the range in memory. */
+/** The page holds both states of the keys in memory. */
 export const MAX_KEYS = 5000;
 export const MAX_BYTES = 64 << 20;
-const PAGE_KEYS = 50;
 
-/** The most revisions that the server looks up in one request. */
-const MAX_REVISIONS = 1000;
-
-/** A key whose earlier state differs from its current one. At least one of them exists. */
+/** The earlier and the current state of a key. */
 export interface Step {
   key: Bytes;
   earlier?: KeyValue;
@@ -23,100 +22,150 @@ export interface Step {
 }
 
 export interface Plan {
-  revision: number;
+  /** The flag of `reevectl undo` for the same goal. */
+  flag: string;
+  isRewind: boolean;
   previewedAt: number;
   steps: Step[];
   unchanged: number;
+  /** Keys that a later write has changed again. */
+  kept: Step[];
   /** Keys that are not restored, because their lease has ended. */
   endedLeases: Step[];
   /** Keys with a live lease, now or in their earlier state. They may be locks, so they are restored only on request. */
   liveLeases: Step[];
+  /** Of the reverted revisions, or of the values that a rewind destroys. */
+  authors: Map<number, Author>;
 }
 
-/** An expected reason why there is no plan. Its message is for the user. */
-export class UndoError extends Error {}
+export const isSameState = (one?: KeyValue, other?: KeyValue) => one?.value === other?.value && one?.lease === other?.lease;
 
-/** Clocks that differ by at most this much count as equal. */
-const CLOCK_TOLERANCE_MS = 1000;
+/** The state of a key after an event. */
+export const stateAfter = ({ type, kv }: WireEvent) => (type === 'DELETE' ? undefined : toKeyValue(kv));
 
-export async function revisionAt(time: number): Promise<number> {
-  type Response = { revision?: string; may_be_stale?: boolean; candidates?: string[]; now_ms?: string };
-  const lookUp = (time_ms: number) => call<Response>('v3/journal/revision-at', { time_ms });
-  const sent = Date.now();
-  const { revision, may_be_stale, candidates, now_ms } = await lookUp(time);
-  // The member read its clock at some moment during the request.
-  const clusterNow = Number(now_ms ?? sent);
-  const offset = clusterNow - Math.max(sent, Math.min(clusterNow, Date.now()));
-  if (candidates?.length) {
-    const revisions = candidates.join(', ');
-    throw new UndoError(t('The clock showed this time more than once. Enter one of these revisions: {revisions}', { revisions }));
-  }
-  if (!revision) throw new UndoError(t('This member does not know the revision at that time.'));
-  if (Math.abs(offset) > CLOCK_TOLERANCE_MS && (await lookUp(time + offset)).revision !== revision) {
-    const values = { revision, seconds: Math.round(Math.abs(offset) / 1000) };
-    throw new UndoError(
-      t(
-        "The cluster's clock differs from yours by {seconds} s, and showed this time at revision {revision}. Enter a revision.",
-        values,
-      ),
-    );
-  }
-  if (may_be_stale) {
-    throw new UndoError(
-      t('This member was at revision {revision} at that time, but may have missed later writes. Enter a revision.', { revision }),
-    );
-  }
-  return Number(revision);
+function checkSize(keys: number, bytes: number) {
+  if (keys > MAX_KEYS || bytes > MAX_BYTES) throw new UndoError(t('This is too much data for the console. Use reevectl undo.'));
 }
 
-/** The times of those revisions that the member knows. */
-export async function revisionTimes(revisions: number[]): Promise<Map<number, number>> {
-  const request = { revisions: revisions.slice(0, MAX_REVISIONS) };
-  const { times_ms = [] } = await call<{ times_ms?: string[] }>('v3/journal/revision-times', request);
-  return new Map(revisions.map((revision, index) => [revision, Number(times_ms[index] ?? 0)]));
+const compacted = (revision: number) =>
+  new UndoError(t('Revision {revision} has been compacted. Use reevectl undo --from with a backup.', { revision }));
+
+async function countKeys(range: Range, revision: number) {
+  const { count } = await readRange({ ...wireRange(range), revision, count_only: true }).catch((error: unknown) => {
+    throw hasCode(error, Code.OutOfRange) ? compacted(revision) : error;
+  });
+  return count;
 }
 
-async function readAll(range: Range, revision: number): Promise<Map<Bytes, KeyValue>> {
-  const keys = new Map<Bytes, KeyValue>();
-  for (let [start, bytes] = [range.start, 0]; ;) {
-    const { kvs, more, count } = await readRange({ ...wireRange({ ...range, start }), revision, limit: PAGE_KEYS });
-    for (const kv of kvs) {
-      keys.set(kv.key, kv);
-      [start, bytes] = [`${kv.key}\0`, bytes + kv.value.length];
-    }
-    if (count > MAX_KEYS || bytes > MAX_BYTES)
-      throw new UndoError(t('This is too much data for the console. Use reevectl undo.'));
-    if (!more) return keys;
+/** One state of the keys. */
+class State extends Map<Bytes, KeyValue> {
+  private bytes = 0;
+
+  put(key: Bytes, kv?: KeyValue) {
+    this.bytes += (kv?.value.length ?? 0) - (this.get(key)?.value.length ?? 0);
+    if (kv) this.set(key, kv);
+    else this.delete(key);
+    checkSize(this.size, this.bytes);
+  }
+
+  async read(ranges: Range[], revision: number, signal: AbortSignal) {
+    for await (const page of readPages(ranges, { revision }, signal)) page.forEach((kv) => this.put(kv.key, kv));
   }
 }
 
 /** Kubernetes' Lease objects are its locks and leader elections. */
 const isLeaseObject = (kv?: KeyValue) => Boolean(kv && /^\/[^/]+\/leases\//.test(kv.key) && readIdentity(kv.value));
 
-export async function planUndo(range: Range, revision: number): Promise<Plan> {
-  const previewedAt = (await readRange({ ...wireRange(range), count_only: true })).revision;
-  if (revision > previewedAt) throw new UndoError(t('The current revision is {revision}.', { revision: previewedAt }));
-  const [before, now] = await Promise.all([readAll(range, revision), readAll(range, previewedAt)]).catch((error: unknown) => {
-    if (!hasCode(error, Code.OutOfRange)) throw error;
-    throw new UndoError(
-      t('Revision {revision} has been compacted. Use reevectl undo --from with a continuous backup.', { revision }),
-    );
-  });
-  const plan: Plan = { revision, previewedAt, steps: [], unchanged: 0, endedLeases: [], liveLeases: [] };
+async function classify(keys: Iterable<Bytes>, before: State, now: State, isKept?: (key: Bytes) => boolean) {
+  const groups = { steps: [] as Step[], kept: [] as Step[], endedLeases: [] as Step[], liveLeases: [] as Step[], unchanged: 0 };
   const isAlive = new Map<string, boolean>();
-  for (const key of [...new Set([...before.keys(), ...now.keys()])].sort()) {
-    const [earlier, current] = [before.get(key), now.get(key)];
-    if (earlier?.value === current?.value && earlier?.lease === current?.lease) {
-      plan.unchanged++;
+  for (const key of [...new Set(keys)].sort()) {
+    const step = { key, earlier: before.get(key), current: now.get(key) };
+    if (isSameState(step.earlier, step.current)) {
+      groups.unchanged++;
       continue;
     }
-    const lease = earlier?.lease;
+
+    const lease = step.earlier?.lease;
     if (lease && !isAlive.has(lease)) isAlive.set(lease, (await getLease(lease)).expires !== undefined);
-    if (lease && !isAlive.get(lease)) plan.endedLeases.push({ key, earlier, current });
-    else if (lease || current?.lease || isLeaseObject(current)) plan.liveLeases.push({ key, earlier, current });
-    else plan.steps.push({ key, earlier, current });
+    if (isKept?.(key)) groups.kept.push(step);
+    else if (lease && !isAlive.get(lease)) groups.endedLeases.push(step);
+    else if (lease || step.current?.lease || isLeaseObject(step.current)) groups.liveLeases.push(step);
+    else groups.steps.push(step);
   }
-  return plan;
+  return groups;
+}
+
+async function previewRevision(range: Range, needed: number) {
+  const revision = await currentRevision(range);
+  if (needed > revision) throw new UndoError(t('The current revision is {revision}.', { revision }));
+  return revision;
+}
+
+export async function planRewind(range: Range, revision: number, signal: AbortSignal): Promise<Plan> {
+  const previewedAt = await previewRevision(range, revision);
+  checkSize(Math.max(await countKeys(range, revision), await countKeys(range, previewedAt)), 0);
+  const [before, now] = [new State(), new State()];
+  await Promise.all([before.read([range], revision, signal), now.read([range], previewedAt, signal)]);
+
+  const groups = await classify([...before.keys(), ...now.keys()], before, now);
+  const written = [...groups.steps, ...groups.liveLeases].flatMap(({ current }) => current?.modified ?? []);
+  const authors = await revisionAuthors([...new Set(written)]);
+  return { ...groups, flag: `--to-revision=${revision}`, isRewind: true, previewedAt, authors };
+}
+
+/** The last unbroken run of reverted changes of a key. */
+interface Trace {
+  /** The revision with the state to go back to; undefined if the run created the key. */
+  before?: number;
+  hasLaterWrite: boolean;
+}
+
+async function traceKeys(range: Range, revisions: Revisions, previewedAt: number, signal: AbortSignal) {
+  const [traces, now, reverted] = [new Map<Bytes, Trace>(), new State(), new Set<number>()];
+  const observe = (event: WireEvent) => {
+    const [key, revision] = [atob(event.kv.key), Number(event.kv.mod_revision)];
+    const trace = traces.get(key);
+    if (revisions.some(([first, last]) => first <= revision && revision <= last)) {
+      const before = event.kv.version === '1' ? undefined : revision - 1;
+      if (!trace || trace.hasLaterWrite) traces.set(key, { before, hasLaterWrite: false });
+      reverted.add(revision);
+    } else if (trace) trace.hasLaterWrite = true;
+    else return;
+    checkSize(traces.size, 0);
+    now.put(key, stateAfter(event));
+  };
+
+  const first = Math.min(...revisions.map(([first]) => first));
+  await countKeys(keyRange(range.start), first - 1);
+  if (await replay(range, first, previewedAt, observe, signal)) throw compacted(first);
+  return { traces, now, reverted };
+}
+
+async function readEarlier(traces: Map<Bytes, Trace>, signal: AbortSignal) {
+  const keysAt = new Map<number, Bytes[]>();
+  for (const [key, { before }] of traces) if (before) (keysAt.get(before) ?? keysAt.set(before, []).get(before))?.push(key);
+
+  const state = new State();
+  for (const [revision, keys] of keysAt) {
+    // The keys of a range delete have no others between them, so a few pages hold them all.
+    const span = { start: keys.sort()[0] ?? '', end: `${keys.at(-1)}\0` };
+    const isDense = keys.length > 1 && (await countKeys(span, revision)) === keys.length;
+    await state.read(isDense ? [span] : keys.map(keyRange), revision, signal);
+  }
+  return state;
+}
+
+export async function planRevert(range: Range, text: string, signal: AbortSignal): Promise<Plan> {
+  const revisions = parseRevisions(text);
+  if (!revisions) throw new UndoError(t('Enter revisions such as 1042 or 1041-1100,1102.'));
+  const previewedAt = await previewRevision(range, Math.max(...revisions.map(([, last]) => last)));
+  const { traces, now, reverted } = await traceKeys(range, revisions, previewedAt, signal);
+
+  const isKept = (key: Bytes) => Boolean(traces.get(key)?.hasLaterWrite);
+  const groups = await classify(traces.keys(), await readEarlier(traces, signal), now, isKept);
+  const authors = await revisionAuthors([...reverted]);
+  return { ...groups, flag: `--revisions=${text.replace(/\s/g, '')}`, isRewind: false, previewedAt, authors };
 }
 
 /**
@@ -128,28 +177,4 @@ export function changesOwnership({ earlier, current }: Step): boolean {
   if (restored === 'unreadable' || replaced === 'unreadable') return true;
   if (!replaced) return Boolean(restored?.owners.length);
   return replaced.isTerminating || restored?.uid !== replaced.uid || restored.owners.join() !== replaced.owners.join();
-}
-
-/** Gives each key its own revision, as Kubernetes requires. Returns the keys that are not restored, with the reasons. */
-export async function applyUndo(range: Range, steps: Step[], signal: AbortSignal): Promise<Map<Bytes, string>> {
-  const failures = new Map<Bytes, string>();
-  for (const { key, earlier, current } of steps) {
-    signal.throwIfAborted();
-    try {
-      const outcome = earlier ? await saveKey(key, current?.modified ?? 0, earlier) : current && (await deleteKey(current));
-      if (!outcome?.succeeded) failures.set(key, t('It changed after the preview.'));
-    } catch (error) {
-      if (!(error instanceof ApiError) || error.isDisconnected || error.needsLogin) throw error;
-      failures.set(key, error.message);
-    }
-  }
-  // This read is linearizable, because it must see the writes above.
-  const request = { ...wireRange(range), keys_only: true, limit: 4 * MAX_KEYS };
-  const { kvs = [] } = await call<{ kvs?: WireKeyValue[] }>('v3/kv/range', request);
-  const remaining = new Set(kvs.map((kv) => atob(kv.key)));
-  for (const { key, earlier } of steps) {
-    const isLost = earlier && !earlier.lease && !failures.has(key) && !remaining.has(key);
-    if (isLost) failures.set(key, t('Another client deleted it again.'));
-  }
-  return failures;
 }

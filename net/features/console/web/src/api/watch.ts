@@ -137,17 +137,28 @@ export async function watchPrefix(prefix: Bytes, observer: Observer, signal: Abo
   }
 }
 
+/** Delivers the events of the revisions `first` to `last`, oldest first. If some are compacted, it stops and returns the compact revision. */
+export async function replay(
+  range: Range,
+  first: number,
+  last: number,
+  onEvent: (event: WireEvent) => void,
+  signal: AbortSignal,
+) {
+  if (first > last) return undefined;
+  const requests = [{ create_request: { ...wireRange(range), start_revision: first } }, { progress_request: {} }];
+  for await (const response of responses(requests, signal, REPLAY_SILENCE_MS)) {
+    if (response.compact_revision) return Number(response.compact_revision);
+    const events = response.events ?? [];
+    events.filter(({ kv }) => Number(kv.mod_revision) <= last).forEach(onEvent);
+    if (Number(events.at(-1)?.kv.mod_revision) >= last || isProgress(response)) break;
+  }
+  return undefined;
+}
+
 /** The uncompacted events of a key before the revision `until`, oldest first. Returns whether earlier ones may have been compacted. */
 export async function replayKey(key: Bytes, until: number, onEvent: (event: WireEvent) => void, signal: AbortSignal, from = 1) {
-  const requests = [{ create_request: { key: btoa(key), start_revision: from } }, { progress_request: {} }];
-  let next = from;
-  for await (const response of responses(requests, signal, REPLAY_SILENCE_MS)) {
-    if (response.compact_revision) next = Number(response.compact_revision);
-    const events = response.events ?? [];
-    const earlier = events.filter(({ kv }) => Number(kv.mod_revision) < until);
-    earlier.forEach(onEvent);
-    if (next > from || earlier.length < events.length || isProgress(response)) break;
-  }
-  if (next > from) await replayKey(key, until, onEvent, signal, next);
-  return next > from;
+  const compacted = await replay(keyRange(key), from, until - 1, onEvent, signal);
+  if (compacted) await replayKey(key, until, onEvent, signal, compacted);
+  return Boolean(compacted);
 }

@@ -9,6 +9,17 @@ export const formatKeys = (count: number) => (count === 1 ? t('1 key') : t('{cou
 export const formatRate = (rate: number) => `${rate < 10 ? Number(rate.toFixed(1)) : formatCount(rate)}/s`;
 export const formatClock = (time: number) => new Date(time).toTimeString().slice(0, 8);
 export const formatDate = (time: number) => new Date(time).toLocaleDateString(language.value, { dateStyle: 'medium' });
+export const formatTime = (time: number) => `${formatDate(time)} ${formatClock(time)}`;
+
+/** As in "300 deleted". */
+export function formatChanges({ created, updated, deleted }: Record<'created' | 'updated' | 'deleted', number>): string {
+  const parts = [
+    created && t('{count} created', { count: formatCount(created) }),
+    updated && t('{count} updated', { count: formatCount(updated) }),
+    deleted && t('{count} deleted', { count: formatCount(deleted) }),
+  ];
+  return parts.filter(Boolean).join(', ');
+}
 
 export function formatBytes(bytes: number): string {
   const units = ['B', 'kB', 'MB', 'GB', 'TB', 'PB', 'EB'];

@@ -112,6 +112,10 @@ interface DialogProps {
   review?: { of: unknown; label: string };
   /** Set by an editor, which stays editable during its action: whether closing it would lose text. */
   hasDraft?: boolean;
+  /** The user has already chosen the action, so it starts once, as soon as it is enabled. */
+  startsItself?: boolean;
+  /** Shown above the buttons, however long the content is. */
+  status?: ComponentChildren;
   /** Returning false keeps the dialog open, and so does an error. `signal` aborts when the user chooses Stop. */
   onSubmit?: (signal: AbortSignal) => Promise<unknown>;
   children: ComponentChildren;
@@ -145,7 +149,8 @@ function useAction(onSubmit: DialogProps['onSubmit']) {
   return { ...state, canStop: running.current?.signal.aborted === false, start, stop, close };
 }
 
-export function Dialog({ title, action, danger, wide, disabled, review, hasDraft, onSubmit, children }: DialogProps) {
+export function Dialog(props: DialogProps) {
+  const { title, action, danger, wide, disabled, review, hasDraft, startsItself, status, onSubmit, children } = props;
   const form = useRef<HTMLFormElement>(null);
   const { isBusy = false, error, canStop, start, stop, close } = useAction(onSubmit);
   const [reviewed, setReviewed] = useState<unknown>();
@@ -153,6 +158,13 @@ export function Dialog({ title, action, danger, wide, disabled, review, hasDraft
   const [asksToDiscard, setAsksToDiscard] = useState(false);
   const isBlocked = isBusy || disabled || asksToDiscard || (review && review.of !== reviewed);
   useUnloadWarning(isBusy || Boolean(hasDraft));
+
+  const hasStarted = useRef(false);
+  useLayoutEffect(() => {
+    if (!startsItself || isBlocked || hasStarted.current) return;
+    hasStarted.current = true;
+    void start();
+  });
 
   const leave = (asksFirst?: boolean) => (canStop ? stop() : asksFirst ? setAsksToDiscard(true) : close());
   const submit = (event: Event) => {
@@ -176,6 +188,7 @@ export function Dialog({ title, action, danger, wide, disabled, review, hasDraft
         <fieldset class="dialog-body" disabled={isBusy && hasDraft === undefined} onInput={onInput}>
           {children}
         </fieldset>
+        {status}
         {error && <Notice tone="bad">{error}</Notice>}
         {asksToDiscard ? (
           <footer key="discard" {...deliberate}>

@@ -4,7 +4,7 @@ import { folderOf, keyRange, prefixRange } from '../api/ranges';
 import { generation, mayRead } from '../api/session';
 import { claimStream, holdsStream } from '../api/streams';
 import { loginRequired } from '../api/transport';
-import { revisionTimes } from '../api/undo';
+import { revisionTimes } from '../api/journal';
 import { type Cursor, type Observer, type WireEvent, watchPrefix } from '../api/watch';
 import { keyLabel } from '../ui/controls';
 import { useStore } from '../ui/store';

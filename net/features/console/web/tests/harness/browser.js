@@ -99,6 +99,10 @@ class Console {
     return this.button(name).first().click();
   }
 
+  takeToast(action) {
+    return this.button(action, this.page.locator('.toast')).click();
+  }
+
   follow(name) {
     return this.page.getByRole('link', { name, exact: true }).last().click();
   }

@@ -11,8 +11,6 @@ import { KeyList } from '../../ui/key-list';
 import { Notice } from '../../ui/states';
 import type { Bytes } from '../../values/bytes';
 
-export const PREVIEW_KEYS = 100;
-
 export function Export({ prefix, total }: { prefix: Bytes; total: number }) {
   const [done, setDone] = useState<number>();
   const run = async (signal: AbortSignal) => download('export.jsonl', await exportPrefix(prefix, setDone, signal));

@@ -4,7 +4,7 @@ import { explain } from '../../api/errors';
 import { type History as Versions, getEarlierHistory, getHistory } from '../../api/history';
 import { getKey, getPrevious } from '../../api/keys';
 import { Code, hasCode } from '../../api/transport';
-import { revisionTimes } from '../../api/undo';
+import { revisionTimes } from '../../api/journal';
 import { t } from '../../i18n';
 import { formatClock, formatDate } from '../../i18n/format';
 import { Diff, ShowMore } from '../../ui/code';

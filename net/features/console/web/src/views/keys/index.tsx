@@ -40,7 +40,11 @@ export function KeysView({ params }: { params: Params }) {
         <Tree root={search} selected={selected} onSelect={select} />
       </aside>
       <div class="page">
-        {key === undefined ? <PrefixDetail prefix={folder} /> : <KeyDetail key={key} name={key} params={params} />}
+        {key === undefined ? (
+          <PrefixDetail prefix={folder} params={params} />
+        ) : (
+          <KeyDetail key={key} name={key} params={params} />
+        )}
       </div>
     </div>
   );

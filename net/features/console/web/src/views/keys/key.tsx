@@ -79,7 +79,9 @@ export function KeyDetail({ name, params }: { name: Bytes; params: Params }) {
           <Button
             icon="back"
             label={t('Undo')}
-            onClick={() => openDialog(<Undo range={keyRange(name)} revision={shownChange && shownChange - 1} />)}
+            onClick={() =>
+              openDialog(<Undo range={keyRange(name)} given={shownChange ? { revision: `${shownChange - 1}` } : undefined} />)
+            }
           />
         )}
         {kv && mayWrite(keyRange(name)) && (

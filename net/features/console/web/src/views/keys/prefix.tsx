@@ -8,10 +8,11 @@ import { Breadcrumbs, Button, Card, KeyText, Meter, PageHeader, Table } from '..
 import { openDialog } from '../../ui/dialog';
 import { Icon } from '../../ui/icon';
 import { useLoad } from '../../ui/load';
-import { link } from '../../ui/router';
+import { type Params, link } from '../../ui/router';
 import { Await, Empty } from '../../ui/states';
 import type { Bytes } from '../../values/bytes';
 import { Export, Import } from './bulk';
+import { RecentChanges } from './changes';
 import { DeletePrefix } from './delete';
 import { Editor } from './editor';
 import { Undo } from './undo';
@@ -60,9 +61,15 @@ function Contents({ prefix, listing }: { prefix: Bytes; listing: Listing }) {
   );
 }
 
-export function PrefixDetail({ prefix }: { prefix: Bytes }) {
+export function PrefixDetail({ prefix, params }: { prefix: Bytes; params: Params }) {
   const loaded = useLoad(prefix, () => listChildren(prefix, SHOWN_ENTRIES));
   const total = loaded.data?.total;
+  const showsChanges = params.tab === 'changes';
+  const tab = (name: string | undefined, label: string) => (
+    <a href={link('keys', { ...params, tab: name })} aria-current={showsChanges === Boolean(name)}>
+      {label}
+    </a>
+  );
   return (
     <>
       {prefix && <Breadcrumbs path={prefix} href={prefixLink} />}
@@ -92,7 +99,15 @@ export function PrefixDetail({ prefix }: { prefix: Bytes }) {
           />
         )}
       </PageHeader>
-      <Await loaded={loaded}>{(listing) => <Contents prefix={prefix} listing={listing} />}</Await>
+      <nav class="tabs">
+        {tab(undefined, t('Contents'))}
+        {tab('changes', t('Recent changes'))}
+      </nav>
+      {showsChanges ? (
+        <RecentChanges key={prefix} prefix={prefix} />
+      ) : (
+        <Await loaded={loaded}>{(listing) => <Contents prefix={prefix} listing={listing} />}</Await>
+      )}
     </>
   );
 }

@@ -1,142 +1,164 @@
-// The dialog that puts a key or a prefix back to an earlier time or revision.
-import { useState } from 'preact/hooks';
+// The dialog that reverts some revisions of a key or a prefix, or puts it back to an earlier time or revision.
+import { useMemo, useState } from 'preact/hooks';
+import type { Burst } from '../../api/bursts';
+import { type Changes, recentChanges } from '../../api/changes';
+import { explain } from '../../api/errors';
+import { UndoError, revisionAt } from '../../api/journal';
 import type { Range } from '../../api/ranges';
-import { type Plan, type Step, UndoError, applyUndo, changesOwnership, planUndo, revisionAt } from '../../api/undo';
+import { Restoration } from '../../api/restore';
+import { formatRevisions } from '../../api/revisions';
+import { type Plan, changesOwnership, planRevert, planRewind } from '../../api/undo';
 import { t } from '../../i18n';
-import { formatCount, formatKeys } from '../../i18n/format';
-import { Diff } from '../../ui/code';
-import { KeyText } from '../../ui/controls';
-import { Dialog, Field, toast } from '../../ui/dialog';
+import { formatChanges, formatKeys, formatTime } from '../../i18n/format';
+import { Progress } from '../../ui/controls';
+import { Dialog, Field, Select, openDialog, toast } from '../../ui/dialog';
 import { useLoad } from '../../ui/load';
 import { Await, Notice } from '../../ui/states';
-import { escapeBytes, plainText, visible } from '../../values/bytes';
-import { MASK, isSecret } from '../../values/kubernetes';
-import { PREVIEW_KEYS } from './bulk';
+import { escapeBytes } from '../../values/bytes';
+import { UndoPreview } from './undo-preview';
 
-const EXCERPT_CHARACTERS = 60;
 const SHOWN_FAILURES = 3;
+const OFFERED_CHANGES = 50;
 
-const isMasked = ({ key, earlier, current }: Step) => [earlier, current].some((kv) => kv && isSecret(key, kv.value));
-
-function excerpt(step: Step): string {
-  if (isMasked(step)) return MASK;
-  const shorten = (value: string) => {
-    const text = plainText(value)?.slice(0, EXCERPT_CHARACTERS + 1) ?? escapeBytes(value.slice(0, EXCERPT_CHARACTERS + 1));
-    return text.length > EXCERPT_CHARACTERS ? `${visible(text.slice(0, EXCERPT_CHARACTERS))}…` : visible(text) || '""';
-  };
-  return [step.current, step.earlier].flatMap((kv) => (kv ? [shorten(kv.value)] : [])).join(' → ');
+/** The text of one of the dialog's fields. */
+interface Target {
+  revisions?: string;
+  time?: string;
+  revision?: string;
 }
 
-function Row({ step, isFirstOpen }: { step: Step; isFirstOpen: boolean }) {
-  const [isOpen, setOpen] = useState(isFirstOpen);
-  return (
-    <details open={isOpen} onToggle={(event) => setOpen(event.currentTarget.open)}>
-      <summary>
-        <KeyText bytes={step.key} />
-        <code class="muted">{excerpt(step)}</code>
-      </summary>
-      {isOpen && !isMasked(step) && <Diff before={step.current?.value ?? ''} after={step.earlier?.value ?? ''} />}
-    </details>
-  );
+async function plan(range: Range, { revisions, time, revision }: Target, signal: AbortSignal): Promise<Plan | null> {
+  if (revisions) return planRevert(range, revisions, signal);
+  if (time) return planRewind(range, await revisionAt(new Date(time).getTime()), signal);
+  return Number(revision) >= 1 ? planRewind(range, Number(revision), signal) : null;
 }
 
-function Changes({ plan, steps, restoresLeases }: { plan: Plan; steps: Step[]; restoresLeases: boolean }) {
-  const { revision, previewedAt, unchanged } = plan;
-  const created = steps.filter((step) => !step.current);
-  const changed = steps.filter((step) => step.current && step.earlier);
-  const deleted = steps.filter((step) => !step.earlier);
-  const groups = [
-    [t('Will be created'), created],
-    [t('Will be changed'), changed],
-    [t('Will be deleted'), deleted],
-    [t('Skipped, because of a live lease'), restoresLeases ? [] : plan.liveLeases],
-    [t('Skipped, because the lease has ended'), plan.endedLeases],
-  ] as const;
-  const counts = { created: created.length, changed: changed.length, deleted: deleted.length, unchanged };
+const describe = (burst: Burst) =>
+  [burst.time && formatTime(burst.time), burst.user, formatChanges(burst)].filter(Boolean).join(' · ');
+
+function TargetFields({ target, bursts, onTarget }: { target: Target; bursts: Burst[]; onTarget: (target: Target) => void }) {
+  const options = bursts.slice(0, OFFERED_CHANGES).map((burst): [string, string] => [burst.revisions, describe(burst)]);
+  const revert = (revisions: string) => onTarget({ revisions });
   return (
     <>
-      {steps.some(changesOwnership) ? (
-        <Notice tone="warn">
-          {t('Kubernetes could delete objects after this undo. Use reevectl undo, which checks their owners:')}{' '}
-          <code>--to-revision={revision}</code>
-        </Notice>
-      ) : (
-        <Notice>
-          {steps.length
-            ? t('This goes back to revision {revision}. To revert it, undo to revision {previewedAt}.', { revision, previewedAt })
-            : t('There is nothing to undo.')}
-        </Notice>
-      )}
-      <p>{t('{created} to create, {changed} to change, {deleted} to delete, {unchanged} unchanged', counts)}</p>
-      {groups.map(
-        ([title, group]) =>
-          group.length > 0 && (
-            <div class="card preview" key={title}>
-              <h3>{`${title} (${formatCount(group.length)})`}</h3>
-              {group.slice(0, PREVIEW_KEYS).map((step) => (
-                <Row key={step.key} step={step} isFirstOpen={steps.length === 1 && steps[0] === step} />
-              ))}
-              {group.length > PREVIEW_KEYS && (
-                <p class="more">{t('and {count} more', { count: formatCount(group.length - PREVIEW_KEYS) })}</p>
-              )}
-            </div>
-          ),
-      )}
-    </>
-  );
-}
-
-export function Undo({ range, revision }: { range: Range; revision?: number }) {
-  const [target, setTarget] = useState({ time: '', revision: revision ? `${revision}` : '' });
-  const [restoresLeases, setRestoresLeases] = useState(false);
-  const loaded = useLoad<Plan | null>(target, async () => {
-    if (target.time) return planUndo(range, await revisionAt(new Date(target.time).getTime()));
-    return Number(target.revision) >= 1 ? planUndo(range, Number(target.revision)) : null;
-  });
-  const plan = loaded.error ? null : loaded.data;
-  const steps = plan ? [...plan.steps, ...(restoresLeases ? plan.liveLeases : [])] : [];
-  const undo = async (signal: AbortSignal) => {
-    const failures = [...(await applyUndo(range, steps, signal))];
-    const reasons = failures.slice(0, SHOWN_FAILURES).map(([key, reason]) => `${escapeBytes(key)}: ${reason}`);
-    if (failures.length)
-      throw new Error([t('Not restored: {keys}.', { keys: formatKeys(failures.length) }), ...reasons].join(' '));
-    toast(t('Restored'));
-  };
-  return (
-    <Dialog
-      title={t('Undo')}
-      action={t('Restore {keys}', { keys: formatKeys(steps.length) })}
-      wide
-      disabled={!steps.length || steps.some(changesOwnership)}
-      onSubmit={undo}
-    >
+      <div class="field-row">
+        {options.length > 0 && (
+          <Select label={t('Revert this change')} value={target.revisions ?? ''} options={options} onValue={revert} />
+        )}
+        <Field label={t('Revisions to revert')} value={target.revisions ?? ''} onValue={revert} />
+      </div>
       <div class="field-row">
         <Field
           label={t('Go back to this time')}
           type="datetime-local"
           step={1}
-          value={target.time}
-          onValue={(time) => setTarget({ time, revision: '' })}
+          value={target.time ?? ''}
+          onValue={(time) => onTarget({ time })}
         />
         <Field
           label={t('Or to this revision')}
           type="number"
           min={1}
-          value={target.revision}
-          onValue={(text) => setTarget({ time: '', revision: text })}
+          value={target.revision ?? ''}
+          onValue={(revision) => onTarget({ revision })}
         />
       </div>
-      {Boolean(plan?.liveLeases.length) && (
+    </>
+  );
+}
+
+function interruption({ restored, unconfirmed }: Restoration, reason: string) {
+  const state = t('{reason} Restored so far: {keys}. Restore continues with the rest.', {
+    reason,
+    keys: formatKeys(restored.size),
+  });
+  const doubt =
+    unconfirmed.size &&
+    t('The write of {keys} had no response, and may have been applied.', { keys: formatKeys(unconfirmed.size) });
+  return new Error([state, doubt].filter(Boolean).join(' '));
+}
+
+/** Announces the result, and offers to undo it. Throws if keys were not restored. */
+function conclude(range: Range, { restored, failures, revisions }: Restoration, kept: number) {
+  const own = formatRevisions(revisions);
+  const summary = [
+    t('Restored {keys}.', { keys: formatKeys(restored.size) }),
+    kept && t('Kept {keys} that a later write changed.', { keys: formatKeys(kept) }),
+  ];
+  const undo = { label: t('Undo'), run: () => openDialog(<Undo range={range} given={{ revisions: own }} />) };
+  if (restored.size) toast(summary.filter(Boolean).join(' '), own ? undo : undefined);
+
+  const reasons = [...failures].slice(0, SHOWN_FAILURES).map(([key, reason]) => `${escapeBytes(key)}: ${reason}`);
+  if (failures.size) throw new Error([t('Not restored: {keys}.', { keys: formatKeys(failures.size) }), ...reasons].join(' '));
+}
+
+interface UndoProps {
+  range: Range;
+  /** Without it, the dialog offers the latest change. */
+  given?: Target;
+  /** The user has already asked for this undo. It starts by itself, unless it would overwrite or skip something. */
+  isRequested?: boolean;
+}
+
+export function Undo({ range, given, isRequested }: UndoProps) {
+  const [chosen, setChosen] = useState(given);
+  const [restoresLeases, setRestoresLeases] = useState(false);
+  const [progress, setProgress] = useState<{ done: number; total: number }>();
+  // The list must not change by itself, because its first entry is the default.
+  const recent = useLoad<Changes | null>(range, async (shown, signal) =>
+    given ? null : (shown ?? recentChanges(range, signal)),
+  );
+  const bursts = recent.data?.bursts ?? [];
+  const target = chosen ?? { revisions: bursts[0]?.revisions };
+  const identity = JSON.stringify(target);
+  const loaded = useLoad<Plan | null>(identity, (_, signal) => plan(range, target, signal));
+  const restoration = useMemo(() => new Restoration(range), [identity]);
+
+  const found = loaded.error ? null : loaded.data;
+  const steps = found ? [...found.steps, ...(restoresLeases ? found.liveLeases : [])] : [];
+  const destroys = steps.some((step) => step.current);
+  const skips = Boolean(found?.liveLeases.length || found?.endedLeases.length);
+  // The plan is renewed after an interruption. A rewind then includes values that the user has not seen.
+  const firstPreview = useMemo(() => found?.previewedAt ?? 0, [identity, Boolean(loaded.data)]);
+  const newest = Math.max(0, ...steps.map((step) => step.current?.modified ?? 0));
+  const review = newest > firstPreview ? { of: newest, label: t('I have reviewed the new list') } : undefined;
+  const undo = async (signal: AbortSignal) => {
+    const report = (done: number) => setProgress({ done, total: steps.length });
+    report(0);
+    await restoration
+      .run(steps, found?.previewedAt ?? 0, report, signal)
+      .catch((error: unknown) => {
+        throw interruption(restoration, error === signal.reason ? t('Stopped.') : explain(error));
+      })
+      .finally(() => setProgress(undefined));
+    conclude(range, restoration, found?.kept.length ?? 0);
+  };
+
+  return (
+    <Dialog
+      title={t('Undo')}
+      action={t('Restore {keys}', { keys: formatKeys(steps.length) })}
+      wide
+      danger={destroys}
+      disabled={!steps.length || steps.some(changesOwnership)}
+      review={review}
+      startsItself={isRequested && chosen === given && !destroys && !skips}
+      status={progress && <Progress {...progress} />}
+      onSubmit={undo}
+    >
+      <TargetFields target={target} bursts={bursts} onTarget={setChosen} />
+      {Boolean(found?.liveLeases.length) && (
         <label class="checkbox">
           <input type="checkbox" checked={restoresLeases} onChange={(event) => setRestoresLeases(event.currentTarget.checked)} />
           {t('Also restore keys with a live lease, which clients may hold as locks')}
         </label>
       )}
+      {!chosen && <Await loaded={recent}>{() => !bursts.length && <Notice>{t('No recent changes')}</Notice>}</Await>}
       {loaded.error instanceof UndoError ? (
         <Notice tone="warn">{loaded.error.message}</Notice>
       ) : (
         <Await loaded={loaded}>
-          {(found) => found && <Changes plan={found} steps={steps} restoresLeases={restoresLeases} />}
+          {(each) => each && <UndoPreview plan={each} steps={steps} restoresLeases={restoresLeases} />}
         </Await>
       )}
     </Dialog>

@@ -1,0 +1,143 @@
+// Finding a mistake, and reverting only that.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, test } from 'node:test';
+import { buildSync } from 'esbuild';
+import { holdNext, open, shutDown } from './harness/browser.js';
+import { base64, enableAuth, startCluster } from './harness/cluster.js';
+
+const cases = JSON.parse(readFileSync(join(import.meta.dirname, '../../../../../tools/ctl/tests/undo_cases.json'), 'utf8'));
+
+let member;
+
+before(async () => ([member] = await startCluster({ flags: ['--console=write'] })));
+after(shutDown);
+
+const folderRange = (folder) => ({ key: base64(`${folder}/`), range_end: base64(`${folder}0`) });
+
+async function contents(folder) {
+  const { kvs = [] } = await member.call('kv/range', folderRange(folder));
+  return Object.fromEntries(kvs.map(({ key, value = '' }) => [atob(key).slice(folder.length + 1), atob(value)]));
+}
+
+/** Returns the revision of each entry. */
+async function play(folder, history) {
+  const grant = async () => (await member.call('lease/grant', { TTL: 3600 })).ID;
+  const leases = { live: await grant(), ended: await grant() };
+  const operation = ([name, state]) => {
+    const [key, [value, lease]] = [base64(`${folder}/${name}`), [state].flat()];
+    return value === null
+      ? { request_delete_range: { key } }
+      : { request_put: { key, value: base64(value), lease: leases[lease] } };
+  };
+  const revisions = [];
+  for (const entry of history)
+    revisions.push((await member.call('kv/txn', { success: Object.entries(entry).map(operation) })).header.revision);
+  await member.call('lease/revoke', { ID: leases.ended });
+  return revisions;
+}
+
+test('the planner passes the cases that it shares with reevectl undo', async (t) => {
+  const ui = await open(t, member.console);
+  for (const [index, { name, history, revert, rewind, after: expected, kept }] of cases.plans.entries()) {
+    const folder = `/case-${index}`;
+    const revisions = await play(folder, history);
+    await ui.go(`#/keys?prefix=${folder}/`);
+    await ui.sees(`${folder}/`, 'h1');
+    await ui.click('Undo');
+    // An invalid entry clears the preview of the latest change.
+    await ui.field('Revisions to revert').fill('x');
+    await ui.sees('Enter revisions such as', 'dialog');
+    if (revert) await ui.field('Revisions to revert').fill(revert.map((entry) => revisions[entry]).join());
+    else await ui.field('Or to this revision').fill(revisions[rewind]);
+    await ui.sees('to create', 'dialog');
+
+    const listed = await ui.texts('[aria-label^=Kept] .key');
+    assert.equal(listed.join('\n'), kept.map((key) => `${folder}/${key}`).join('\n'), name);
+    await ui.submit((await ui.text('dialog')).includes('nothing to undo') ? 'Cancel' : /^Restore/);
+    assert.deepEqual(await contents(folder), expected, name);
+  }
+});
+
+test('bursts pass the cases that they share with reevectl history', async () => {
+  const entryPoints = [join(import.meta.dirname, '../src/api/bursts.ts')];
+  const [bundle] = buildSync({ entryPoints, bundle: true, format: 'esm', write: false }).outputFiles;
+  const { toBursts } = await import(`data:text/javascript;base64,${base64(bundle.contents)}`);
+  for (const { name, changes, lines } of cases.bursts) {
+    const bursts = toBursts(changes.map((change) => ({ created: 0, updated: 0, deleted: 0, ...change })));
+    assert.deepEqual(
+      bursts.map((burst) => burst.revisions),
+      lines,
+      name,
+    );
+  }
+});
+
+test('one click undoes a delete, and keeps what others wrote since', async (t) => {
+  await member.fill(3, (index) => [`/click/${index}`, 'old']);
+  const ui = await open(t, `${member.console}#/keys?prefix=/click/`);
+  await ui.sees('3 keys', 'header');
+  await ui.click('Delete');
+  await ui.submit('Delete 3 keys');
+  for (const key of ['1', 'new']) await member.put(`/click/${key}`, 'theirs');
+  await ui.takeToast('Undo');
+  await ui.sees('Restored 2 keys. Kept 1 key that a later write changed.', '.toast');
+  assert.deepEqual(await contents('/click'), { 0: 'old', 1: 'theirs', 2: 'old', new: 'theirs' });
+
+  await ui.takeToast('Undo');
+  await ui.sees('Will be deleted (2)', 'dialog');
+  await ui.submit('Restore 2 keys');
+  assert.deepEqual(await contents('/click'), { 1: 'theirs', new: 'theirs' });
+
+  await ui.go('#/keys?key=/click/new');
+  await ui.sees('theirs', '.code');
+  await ui.click('Delete');
+  await ui.submit('Delete');
+  await ui.takeToast('Undo');
+  await ui.sees('Restored 1 key.', '.toast');
+  assert.equal(await member.text('/click/new'), 'theirs');
+});
+
+test('Undo opens with the delete, shows its progress, and says how far it got when it is stopped', async (t) => {
+  await member.fill(300, (index) => [`/large/${index}`, 'old']);
+  await member.call('kv/deleterange', folderRange('/large'));
+  const ui = await open(t, `${member.console}#/keys?prefix=/large/`);
+  await ui.click('Undo');
+  await ui.sees('300 to create', 'dialog');
+  await member.put('/large/99', 'short-lived');
+  await member.call('kv/deleterange', { key: base64('/large/99') });
+
+  const held = await holdNext(ui, 'kv/txn', 2);
+  await ui.attempt('Restore 300 keys');
+  await held();
+  await ui.sees('129 / 300', 'dialog .gauge');
+  assert.ok(await ui.isOnScreen(ui.dialog.locator('.gauge .meter')));
+  await ui.click('Stop');
+  await ui.sees(/Stopped. Restored so far: 128 keys.*64 keys had no response/, 'dialog');
+  assert.equal(Object.keys(await contents('/large')).length, 128);
+
+  await ui.submit('Restore 171 keys');
+  await ui.sees('Restored 299 keys. Kept 1 key', '.toast');
+  assert.equal(await member.get('/large/99'), undefined);
+});
+
+test('a prefix shows its recent changes with their users, and reverts one', async (t) => {
+  const [own] = await startCluster({ flags: ['--console=write'] });
+  await own.fill(30, (index) => [`/app/${index}`, 'old']);
+  enableAuth(own);
+  const deleted = JSON.parse(own.ctl('--user=alice:alice-password', 'del', '--prefix', '/app/', '-w=json')).header.revision;
+  own.ctl('--user=root:root-password', 'put', '/app/7', 'later');
+  const ui = await open(t, `${own.console}#/keys?prefix=/app/`);
+  await ui.logIn('root');
+  await ui.follow('Recent changes');
+  await ui.sees(/\d\d:\d\d:\d\droot1 created\/app\/7/, 'tbody tr:first-child');
+  await ui.sees(`alice30 deleted/app/0 …${deleted}`, 'tr');
+  await ui.sees('Unknown30 created', 'tr');
+
+  await ui.button('Revert', ui.page.locator('tr', { hasText: 'alice' })).click();
+  await ui.sees(/reverts the writes of alice.*later write changed them \(1\)\/app\/7/, 'dialog');
+  await ui.submit('Restore 29 keys');
+  await ui.sees(/root(29|30) created/, 'tbody tr:first-child');
+  assert.equal(own.ctl('--user=root:root-password', 'get', '/app/7', '--print-value-only'), 'later\n');
+});
