@@ -155,7 +155,7 @@ impl Clients {
             lease => (lease, 1),
         };
 
-        let mut next = Some(first).filter(|_| !query.is_usage_only);
+        let mut next = (!query.is_usage_only).then_some(first);
         while let Some(first) = next {
             let (renewals, rest) = self.directory.renewals(first, count);
             next = rest.filter(|_| query.lease == 0);
@@ -266,8 +266,8 @@ impl Clients {
         let requested = copy(tally.prefixes.heaviest());
         let open = calls.iter().map(|call| &call.key);
         let watched = watchers.iter().map(|watcher| &watcher.key);
-        let prefixes = std::iter::once(&requested).chain(open).chain(watched);
-        let prefix = prefixes.into_iter().find(|key| !key.is_empty());
+        let mut prefixes = std::iter::once(&requested).chain(open).chain(watched);
+        let prefix = prefixes.find(|key| !key.is_empty());
         connection.prefix = prefix.cloned().unwrap_or_default();
 
         if query.details {

@@ -4,6 +4,7 @@ use super::{ROOT, Site, list_request, watch_over_websocket, watch_request};
 use crate::servers::TIMEOUT;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
+use reeve_testing::http1::Http;
 use reeve_testing::wait::until_ok;
 use reeve_testing::wait_until;
 use reeve_testing::watch::WatchStream;
@@ -122,6 +123,20 @@ fn a_client_that_floods_a_key_is_found_and_slowed_down() {
     );
 }
 
+/// Watches `/events/` over HTTP and over a WebSocket, and reads no event.
+fn watch_through_gateway(site: &Site, user: &str) -> [Http; 2] {
+    let token = site.token(0, user);
+    let create = r#"{"create_request":{"key":"L2V2ZW50cy8=","range_end":"L2V2ZW50czA="}}"#;
+    let (mut over_http, mut over_websocket) = (site.http(0), site.http(0));
+    let head = format!(
+        "POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nAuthorization: {token}\r\nUser-Agent: gateway"
+    );
+    over_http
+        .send(format!("{head}\r\nContent-Length: {}\r\n\r\n{create}", create.len()).as_bytes());
+    watch_over_websocket(&mut over_websocket, &token, create);
+    [over_http, over_websocket]
+}
+
 #[test]
 fn watchers_that_stop_reading_are_found_and_closed() {
     let site = Site::start(1, &[]).with_users(&["stuck", "healthy"]);
@@ -132,15 +147,7 @@ fn watchers_that_stop_reading_are_found_and_closed() {
     };
     let (_over_grpc, mut healthy) = (begin("stuck"), begin("healthy"));
 
-    let token = site.token(0, "stuck");
-    let create = r#"{"create_request":{"key":"L2V2ZW50cy8=","range_end":"L2V2ZW50czA="}}"#;
-    let (mut over_http, mut over_websocket) = (site.http(0), site.http(0));
-    let head = format!(
-        "POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nAuthorization: {token}\r\nUser-Agent: gateway"
-    );
-    over_http
-        .send(format!("{head}\r\nContent-Length: {}\r\n\r\n{create}", create.len()).as_bytes());
-    watch_over_websocket(&mut over_websocket, &token, create);
+    let _over_gateway = watch_through_gateway(&site, "stuck");
 
     let watchers = |key: &str| {
         let list = site.json(&format!(
