@@ -8,6 +8,7 @@ import { formatBytes, formatCount, formatDuration, formatLatency, formatRate } f
 import { Button, Card, Table } from '../../ui/controls';
 import { openDialog } from '../../ui/dialog';
 import { link } from '../../ui/router';
+import { visible } from '../../values/bytes';
 import { LiftLimit } from './actions';
 import { ClientLink, KeyRange, Name, hostOf, kindOf } from './parts';
 
@@ -26,11 +27,13 @@ function ConnectionRow({ address = '', users = [], common_name, usage = {}, ...r
   const rate = (total = '0') => Number(total) / row.seconds;
   const host = hostOf(address);
   return (
-    <tr>
+    <tr class="connection-row">
       <td>
         <ClientLink client={{ address: host }} />
-        <a href={link('clients', { address })}>{address.slice(host.length)}</a>
-        <div class="muted">
+        <a class="key" href={link('clients', { address })}>
+          {address.slice(host.length)}
+        </a>
+        <div class="muted agent" title={visible(row.user_agent ?? '')}>
           <Name text={row.user_agent ?? ''} />
         </div>
       </td>
@@ -47,7 +50,7 @@ function ConnectionRow({ address = '', users = [], common_name, usage = {}, ...r
       <td>
         <Name text={row.member} />
       </td>
-      <td class="grow">
+      <td class="prefix">
         <KeyRange start={row.prefix} />
       </td>
       <td class="number">{row.closed ? t('Closed') : age(row.age_milliseconds)}</td>
