@@ -13,6 +13,7 @@ mod authorization;
 mod bad_input;
 #[cfg(test)]
 mod browsers;
+#[cfg(test)]
 mod client_tls;
 #[cfg(test)]
 mod clients;

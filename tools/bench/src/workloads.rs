@@ -57,14 +57,11 @@ impl Plan {
             Workload::Put(run) => Self::single("put", run, entry("put")),
             Workload::Delete(run) => Self::single("delete", run, entry("delete")),
             Workload::Cas(run) => Self::single("cas", run, entry("cas")),
-            Workload::Get { run, read } => Self::single(
-                "get",
-                run,
-                OperationEntry {
-                    consistency: Some(read.consistency.clone()),
-                    ..entry("get")
-                },
-            ),
+            Workload::Get { run, read } => {
+                let mut get = entry("get");
+                get.consistency = Some(read.consistency.clone());
+                Self::single("get", run, get)
+            }
             Workload::Range { .. } | Workload::Pages { .. } => Self::read_plan(workload, revision),
             Workload::TxnPut { run, txn_ops } => Self::single(
                 "txn-put",
@@ -101,11 +98,10 @@ impl Plan {
             Workload::Lock { run, names } => Self::contention(Contest::Lock, run, *names),
             Workload::Election { run, names } => Self::contention(Contest::Election, run, *names),
             Workload::ConnStorm(run) => Self::storm(run),
-            Workload::Kubernetes(run) => of_file(
-                "kubernetes",
-                run,
-                mix_file::kubernetes(&run.data.key_prefix)?,
-            ),
+            Workload::Kubernetes(run) => {
+                let file = mix_file::kubernetes(&run.data.key_prefix)?;
+                of_file("kubernetes", run, file)
+            }
             Workload::Ycsb { run, workload } => {
                 let name = format!("ycsb-{workload:?}").to_lowercase();
                 of_text(&name, run, mix_file::ycsb(*workload))
