@@ -11,6 +11,7 @@
 
 #[cfg(test)]
 mod abandoned_renewals;
+#[cfg(test)]
 mod authorization;
 #[cfg(test)]
 mod bad_input;
@@ -56,6 +57,7 @@ mod origin;
 mod peer_http;
 #[cfg(test)]
 mod peer_secret;
+#[cfg(test)]
 mod peer_tls;
 #[cfg(test)]
 mod power_loss;

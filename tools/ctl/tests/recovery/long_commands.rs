@@ -290,12 +290,10 @@ fn a_write_only_mirror_repeats_deletions_and_waits_for_a_quorum() {
     );
     mirror.next_stdout_line(|line| line == "1");
 
-    members[1..].iter_mut().for_each(|member| _ = member.kill());
+    members[1..].iter_mut().for_each(Server::kill);
     store.put("a/new", "1");
     mirror.wait_for_log("waiting for the server");
-    members[1..]
-        .iter_mut()
-        .for_each(|member| _ = member.restart());
+    members[1..].iter_mut().for_each(Server::restart);
 
     mirror.next_stdout_line(|line| line == "2");
     assert_eq!(Store::new(&members[0]).contents(), ["a/new=1"]);

@@ -150,10 +150,8 @@ fn watchers_that_stop_reading_are_found_and_closed() {
     let _over_gateway = watch_through_gateway(&site, "stuck");
 
     let watchers = |key: &str| {
-        let list = site.json(&format!(
-            "client list --interval=100ms --sort=lag --watching={key}"
-        ));
-        list["connections"].as_array().unwrap().clone()
+        let list = format!("client list --interval=100ms --sort=lag --watching={key}");
+        site.json(&list)["connections"].as_array().unwrap().clone()
     };
     wait_until!(
         TIMEOUT,
@@ -195,21 +193,15 @@ fn watchers_that_stop_reading_are_found_and_closed() {
     assert!(preview.stderr.contains("users (healthy, "), "{preview:?}");
     assert_eq!((preview.code, watchers("/events/a").len()), (Some(1), 4));
 
-    assert_eq!(
-        site.json("client close --name=stuck --yes")["connections"],
-        3
-    );
+    let closed = site.json("client close --name=stuck --yes");
+    assert_eq!(closed["connections"], 3);
     wait_until!(
         TIMEOUT,
         site.json("client show --name=stuck")["connections"] == json!([]),
         "a connection stayed open"
     );
-    assert_eq!(
-        site.members[0]
-            .process
-            .metric("etcd_debugging_mvcc_watcher_total"),
-        1
-    );
+    let member = &site.members[0].process;
+    assert_eq!(member.metric("etcd_debugging_mvcc_watcher_total"), 1);
     site.put(&writer, "/events/last").unwrap();
     site.runtime.block_on(healthy.next());
 }
