@@ -33,6 +33,8 @@ pub trait Host {
     fn memory_limit(&self) -> u64;
     /// The highest command format that the process can read.
     fn command_format(&self) -> u64;
+    /// Replaces the precision of lease checkpoints, which is longer than a simulated lease.
+    fn lease_checkpoint_precision_ms(&self) -> Option<u64>;
     /// Never called.
     #[deprecated(note = "deletes are applied in log order")]
     #[allow(deprecated)]

@@ -327,6 +327,9 @@ impl Member {
             if !(self.id + self.incarnation).is_multiple_of(4) {
                 node.enable_lease_checkpoints();
             }
+        } else if !options.seed.is_multiple_of(7) {
+            // The server's default, under which these leases are too short for checkpoints.
+            node.enable_lease_checkpoints();
         }
         node.set_leader_rank(options.rank_of(self.id));
         if follows_load {

@@ -8,10 +8,12 @@ use crate::lifecycle::start::launch::{SimulatedProcess, reactor_count};
 use crate::metrics::TimedDisk;
 use crate::replica::sequencer::Pager;
 use crate::replica::storage::{DataDirectory, FatalError};
+use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::simulation::{AnyDisk, Host};
 use crate::runtime::tls::Credentials;
+use reeve_engine::jump::Jump;
 use reeve_engine::wal::Identity;
-use reeve_node::Node;
+use reeve_node::{Node, force_with_jump};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -45,10 +47,20 @@ impl Member {
             member_id: self.identity.member,
         };
         let mut options = self.node_options();
-        let storage = host.open_storage(identity, &mut options)?;
+        let mut storage = host.open_storage(identity, &mut options)?;
         let store = &storage.store.store;
         let pager = Pager::start(store.space(), 0).map_err(|error| error.to_string())?;
-        let disk = TimedDisk::new(AnyDisk::Simulated(storage.disk));
+        let mut disk = TimedDisk::new(AnyDisk::Simulated(storage.disk));
+        let failure = |error| FatalError::of_node(&error, &self.files.pages());
+
+        if options.force_new_cluster {
+            let wal = &mut storage.log.wal;
+            if is_planted(Bug::JumpByFixedAmount) && self.config.settings().bump_amount.is_none() {
+                force_with_jump(Jump::By(1_000_000_000), wal, store, &mut disk).map_err(failure)?;
+            }
+            self.record_jump(wal, store, &mut disk).map_err(failure)?;
+        }
+
         let started = Node::start(
             options,
             disk,
@@ -56,14 +68,12 @@ impl Member {
             storage.store,
             storage.page_files,
         );
-        let mut started =
-            started.map_err(|error| FatalError::of_node(&error, &self.files.pages()))?;
+        let mut started = started.map_err(failure)?;
         let response_limit = crate::runtime::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
         started.node.follow_load(self.config.log_retention());
-        if self.config.feature_gates.lease_checkpoint() {
-            // The simulated leases last only seconds.
-            started.node.set_lease_checkpoint_precision(1000);
+        if let Some(precision_ms) = host.lease_checkpoint_precision_ms() {
+            started.node.set_lease_checkpoint_precision(precision_ms);
         }
         host.store_opened(started.node.reader());
         Ok(Recovered {

@@ -29,12 +29,9 @@ pub fn explain_revisions(
     is_exempt: impl Fn(&Event) -> bool,
 ) -> Result<Causes, Violation> {
     let mut causes = Causes::default();
-    for revision in 0..=ledger.revision() {
-        let Some(recorded) = ledger.get(revision).filter(|one| !one.is_explained) else {
-            continue;
-        };
+    for (revision, recorded) in ledger.since(0) {
         let events = &recorded.events;
-        if events.iter().all(&is_exempt) {
+        if recorded.is_explained || events.iter().all(&is_exempt) {
             continue;
         }
         let explains = |(before, request): &(StateAtRequest, TxnRequest)| {

@@ -44,7 +44,12 @@ pub(crate) struct Revision {
 /// The revisions that any member has applied.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    revisions: Vec<Revision>,
+    /// The revisions that have events. A revision jump leaves a gap.
+    revisions: BTreeMap<i64, Revision>,
+    /// The target of the revision jump, once the recovered cluster has made it.
+    jumped_to: Option<i64>,
+    /// The next store whose compact revision is ahead of the ledger has jumped there.
+    awaits_jump: bool,
     /// Each key's versions with their revisions, oldest first. `None` is a deletion.
     keys: BTreeMap<Bytes, Vec<(i64, Option<KeyValue>)>>,
     /// While this is set, new revisions are not recorded.
@@ -55,19 +60,22 @@ impl Ledger {
     /// The highest revision that any member has applied.
     #[must_use]
     pub fn revision(&self) -> i64 {
-        FIRST_REVISION + self.revisions.len() as i64
+        let last = self.revisions.keys().next_back().copied();
+        last.max(self.jumped_to).unwrap_or(FIRST_REVISION)
     }
 
-    fn index(revision: i64) -> Option<usize> {
-        usize::try_from(revision - FIRST_REVISION - 1).ok()
+    /// The revisions with events from `first` on, in order.
+    pub(crate) fn since(&self, first: i64) -> impl Iterator<Item = (i64, &Revision)> {
+        let revisions = self.revisions.range(first..);
+        revisions.map(|(number, revision)| (*number, revision))
     }
 
     pub(crate) fn get(&self, revision: i64) -> Option<&Revision> {
-        self.revisions.get(Self::index(revision)?)
+        self.revisions.get(&revision)
     }
 
     pub(crate) fn get_mut(&mut self, revision: i64) -> Option<&mut Revision> {
-        self.revisions.get_mut(Self::index(revision)?)
+        self.revisions.get_mut(&revision)
     }
 
     /// The last moment before any member had applied `revision`. A change that was acknowledged by then precedes the revision.
@@ -84,7 +92,12 @@ impl Ledger {
     pub fn follow(&mut self, reader: &Reader, now: u64) -> Result<i64, String> {
         let space = reader.space();
         let state = space.with_pages(|| State::load(&reader.view()));
-        let last = state.map_err(|error| error.to_string())?.revision;
+        let state = state.map_err(|error| error.to_string())?;
+        if self.awaits_jump && state.compacted > self.revision() {
+            (self.awaits_jump, self.jumped_to) = (false, Some(state.compacted));
+        }
+
+        let last = state.revision;
         if last <= self.revision() || self.is_frozen {
             return Ok(last);
         }
@@ -142,11 +155,12 @@ impl Ledger {
 
     fn record(&mut self, revision: i64, mut event: Event, now: u64) -> Result<(), String> {
         if revision == self.revision() + 1 {
-            self.revisions.push(Revision {
+            let new = Revision {
                 applied_at: now,
                 events: Vec::new(),
                 is_explained: false,
-            });
+            };
+            self.revisions.insert(revision, new);
         }
         let pair = event.kv.clone().unwrap_or_default();
         let versions = self.keys.entry(pair.key.clone()).or_default();
@@ -184,11 +198,16 @@ impl Ledger {
 
     /// Forgets the revisions after `revision`, as a restore from a backup does.
     pub fn truncate(&mut self, revision: i64) {
-        self.revisions
-            .truncate(Self::index(revision + 1).unwrap_or(0));
+        self.revisions.retain(|at, _| *at <= revision);
+        self.jumped_to.take_if(|target| *target > revision);
         for versions in self.keys.values_mut() {
             versions.retain(|(at, _)| *at <= revision);
         }
+    }
+
+    /// Accepts one revision jump, which changes no key.
+    pub fn allow_jump(&mut self) {
+        self.awaits_jump = true;
     }
 }
 

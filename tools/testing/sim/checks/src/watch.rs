@@ -23,8 +23,9 @@ impl WatchCursor {
     /// The events up to revision `last` that the watcher has not received.
     fn pending<'a>(&'a self, ledger: &'a Ledger, last: i64) -> impl Iterator<Item = &'a Event> {
         let request = &self.request;
-        let revisions = (request.start_revision..=last).flat_map(|revision| ledger.get(revision));
-        let events = revisions.flat_map(|revision| &revision.events);
+        let revisions = ledger.since(request.start_revision);
+        let revisions = revisions.take_while(move |(number, _)| *number <= last);
+        let events = revisions.flat_map(|(_, revision)| &revision.events);
         // The filters NOPUT and NODELETE have the same numbers as the event types that they remove.
         events.filter(|event| {
             let is_watched = |key: &[u8]| contains(&request.key, &request.range_end, key);

@@ -118,6 +118,17 @@ pub(crate) struct Workload {
     pub(crate) abandoned_watchers: usize,
 }
 
+/// The members' use of lease checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeaseCheckpoints {
+    /// The feature gate is turned off.
+    Off,
+    /// The server's default, under which the simulated leases are too short for checkpoints.
+    Default,
+    /// The default with a precision of one second, so that all leases get checkpoints.
+    Scaled,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) voters: usize,
@@ -128,11 +139,12 @@ pub(crate) struct Options {
     pub(crate) faults: Vec<Fault>,
     /// How long the clients run and faults are injected.
     pub(crate) duration: u64,
-    /// Whether the members have the feature gate `LeaseCheckpoint`.
-    pub(crate) has_lease_checkpoints: bool,
+    pub(crate) lease_checkpoints: LeaseCheckpoints,
     /// Determines the leader ranks, if the members have any.
     pub(crate) rank_seed: Option<u64>,
-    /// Whether the run ends with a restore from a disk snapshot.
+    /// Whether the run ends with [forced clusters](crate::recovery::forced) on copies of a disk.
+    pub(crate) forces_clusters: bool,
+    /// Whether the run may instead end with [restores](crate::recovery::restored) of a snapshot file.
     pub(crate) restores: bool,
     /// Whether the run may instead end with an [outage that empties a minority](crate::lost_disks).
     pub(crate) loses_disks: bool,
@@ -159,6 +171,10 @@ pub enum SeedProperty {
     Crashes,
     /// The run ends with an outage, after which a minority starts on empty disks.
     EmptiedMembers,
+    /// The run ends with clusters that are forced from a copy of one disk of several.
+    ForcedJumps,
+    /// The run ends with restores of a snapshot file.
+    Restores,
     /// Checkpoints are rare, so a restart replays many entries.
     LongReplays,
     /// Members can fall behind far enough to need a snapshot.
@@ -229,9 +245,10 @@ impl Options {
             workload,
             faults,
             duration: pick(&[5000, 6000, 9000]) * MILLISECOND,
-            has_lease_checkpoints: false,
+            lease_checkpoints: LeaseCheckpoints::Default,
             rank_seed: None,
-            restores: chance(15),
+            forces_clusters: chance(15),
+            restores: false,
             loses_disks: false,
             checks_liveness: false,
             permanent_fault: 0,
@@ -260,10 +277,14 @@ impl Options {
                 ..self.workload
             },
             duration: between(0, if has_temporary_faults { 4 } else { 1 } * SECOND),
+            forces_clusters: false,
             restores: false,
             loses_disks: false,
             // A renewal that resets a checkpoint needs working disks.
-            has_lease_checkpoints: false,
+            lease_checkpoints: match self.lease_checkpoints {
+                LeaseCheckpoints::Scaled => LeaseCheckpoints::Default,
+                other => other,
+            },
             checks_liveness: true,
             permanent_fault: seed,
             ..self
@@ -296,7 +317,14 @@ impl Options {
                 self.faults.contains(&Fault::Kill) || self.faults.contains(&Fault::PowerLoss)
             }
             SeedProperty::EmptiedMembers => {
-                self.loses_disks && !self.restores && self.voters > 1 && self.faults.len() > 1
+                self.loses_disks
+                    && !self.forces_clusters
+                    && self.voters > 1
+                    && self.faults.len() > 1
+            }
+            SeedProperty::ForcedJumps => self.forces_clusters && self.voters > 1,
+            SeedProperty::Restores => {
+                self.restores && !self.forces_clusters && self.faults.len() > 1
             }
             SeedProperty::LongReplays => self.storage.snapshot_count >= 10_000,
             SeedProperty::Partitions => self.faults.contains(&Fault::Partition),

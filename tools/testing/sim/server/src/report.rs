@@ -13,6 +13,8 @@ pub enum Check {
     Linearizability,
     /// Watch events are complete, ordered, unique and atomic, and progress notifications are correct.
     Watch,
+    /// After a recovery, no revision is issued again, and earlier watchers are cancelled as compacted.
+    Recovery,
     /// A lease lasts at least as long as its renewals promise, and expires once they stop.
     Lease,
     /// A lock has one holder at a time.

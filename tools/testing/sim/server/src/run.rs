@@ -1,6 +1,6 @@
 //! Runs seeds, each on a thread of its own.
 
-use crate::options::{Options, SeedProperty};
+use crate::options::{LeaseCheckpoints, Options, SeedProperty};
 use crate::report::{self, Check, Finding, Summary, fail};
 use crate::world::World;
 use crate::{random, scenario, scheduler};
@@ -92,7 +92,12 @@ impl Run {
 
     fn draw_options(&self, planted: Planted) -> Options {
         let mut options = Options::draw(planted);
-        options.has_lease_checkpoints = self.seed % 5 == 4;
+        options.lease_checkpoints = match self.seed % 7 {
+            0 => LeaseCheckpoints::Off,
+            1 | 3 | 5 => LeaseCheckpoints::Default,
+            _ => LeaseCheckpoints::Scaled,
+        };
+        options.restores = self.seed % 3 == 2;
         options.loses_disks = self.seed % 3 == 1;
         options.rank_seed = (self.seed % 5 == 3).then_some(self.seed);
         if let Some(reactors) = self.reactors {

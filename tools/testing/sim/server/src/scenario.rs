@@ -4,13 +4,13 @@ use crate::checks::{User, ZONES};
 use crate::clients::{
     Client, auth, bulk, demanding, flood, get_all, kv, leases, operator, put, watches,
 };
-use crate::options::{Fault, SeedProperty};
+use crate::options::{Fault, LeaseCheckpoints, SeedProperty};
 use crate::platform::Machine;
 use crate::random::{chance, pick};
 use crate::report::{self, Check, fail};
 use crate::scheduler::{self, MILLISECOND, SECOND, now, sleep, spawn, timeout};
 use crate::world::{Phase, World};
-use crate::{faults, liveness, lost_disks, restore};
+use crate::{faults, liveness, lost_disks, recovery};
 use async_task::Task;
 use reeve_engine::command::COMMAND_FORMAT;
 use std::rc::Rc;
@@ -47,8 +47,8 @@ pub(crate) async fn run(world: Rc<World>) {
     let first_term = world.term.get();
     let (clients, watchers) = (start_clients(&world), start_watchers(&world));
     let backup = options
-        .restores
-        .then(|| spawn(restore::take_backup(Rc::clone(&world))));
+        .forces_clusters
+        .then(|| spawn(recovery::forced::take_backup(Rc::clone(&world))));
     let faults = inject_faults(&world).await;
     let injected = faults.len() as u64;
 
@@ -77,8 +77,23 @@ pub(crate) async fn run(world: Rc<World>) {
     if let Some(backup) = backup
         && let Some(backup) = backup.await
     {
-        let restore = restore::restore(&world, backup);
-        require(available, RECOVERY_TIMEOUT, "the restored cluster", restore).await;
+        let forced = recovery::forced::run(&world, backup);
+        require(
+            available,
+            2 * RECOVERY_TIMEOUT,
+            "the forced clusters",
+            forced,
+        )
+        .await;
+    } else if options.has(SeedProperty::Restores) {
+        let restored = recovery::restored::run(&world);
+        require(
+            available,
+            2 * RECOVERY_TIMEOUT,
+            "the restored clusters",
+            restored,
+        )
+        .await;
     } else if options.has(SeedProperty::EmptiedMembers) && !world.had_corruption() {
         let outage = lost_disks::run(&world);
         require(
@@ -142,7 +157,7 @@ async fn inject_faults(world: &Rc<World>) -> Vec<Task<()>> {
 async fn start(world: &Rc<World>) {
     let options = &world.options;
     let upgrades = options.faults.contains(&Fault::Upgrade);
-    let format = COMMAND_FORMAT - u64::from(!options.has_lease_checkpoints);
+    let format = COMMAND_FORMAT - u64::from(options.lease_checkpoints == LeaseCheckpoints::Off);
     world.bootstrap_cluster(format - u64::from(upgrades));
     if options.storage.has_auto_compaction {
         world.history.borrow_mut().compaction_requested = i64::MAX;
@@ -222,7 +237,7 @@ pub(crate) async fn use_every_member(world: &Rc<World>) {
 }
 
 /// Checks the whole keyspace on each member.
-async fn read_every_member(world: &Rc<World>) {
+pub(crate) async fn read_every_member(world: &Rc<World>) {
     for machine in world.machines() {
         let client = Client::new(world, User::Root).on(&machine);
         client.retry_until_success(get_all).await;

@@ -59,11 +59,9 @@ impl World {
 
     /// Creates and starts the initial members.
     pub(crate) fn bootstrap_cluster(&self, format: u64) {
-        let record = |number: usize| MemberRecord {
-            name: format!("m{number}"),
-            peer_urls: vec![peer_url(number)],
+        let record = |number| MemberRecord {
             format,
-            ..MemberRecord::bare(number as u64)
+            ..initial_member(number)
         };
         let founders: Vec<MemberRecord> = (1..=self.options.voters).map(record).collect();
         for founder in &founders {
@@ -143,6 +141,15 @@ impl World {
     /// A positive number that no other call returns, for values and for the IDs of leases and watchers.
     pub(crate) fn unique_id(&self) -> i64 {
         self.next_id.replace(self.next_id.get() + 1)
+    }
+}
+
+/// The record of the machine with this number in a cluster that is bootstrapped or restored.
+pub(crate) fn initial_member(number: usize) -> MemberRecord {
+    MemberRecord {
+        name: format!("m{number}"),
+        peer_urls: vec![peer_url(number)],
+        ..MemberRecord::bare(number as u64)
     }
 }
 

@@ -10,8 +10,9 @@
 mod round_trips;
 
 use reeve_server_sim::SeedProperty::{
-    Auth, Compactions, Crashes, EmptiedMembers, LargeValues, Latency, Leases, Locks, LongReplays,
-    ManyKeys, ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, SlowReaders, Snapshots, Watches,
+    Auth, Compactions, Crashes, EmptiedMembers, ForcedJumps, LargeValues, Latency, Leases, Locks,
+    LongReplays, ManyKeys, ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, Restores,
+    SlowReaders, Snapshots, Watches,
 };
 use reeve_server_sim::{
     Check, FAULT_NAMES, Run, SeedProperty, Summary, permanent_fault_names, run_seeds,
@@ -33,10 +34,14 @@ const EXPECTED_EVENTS: &[&str] = &[
     "auth errors",
     "bursts",
     "compactions",
+    "crashes after a jump",
+    "crashes before a jump",
     "elections",
+    "forced jumps",
     "hashes compared",
     "invalid tokens tried",
     "large puts next to hoarding clients",
+    "late restored members",
     "lease expiries checked",
     "leases renewed",
     "leases with many keys",
@@ -54,6 +59,7 @@ const EXPECTED_EVENTS: &[&str] = &[
     "unread streams",
     "watch events checked",
     "watchers compacted",
+    "watchers from before a recovery",
     "writes in doubt that were applied",
 ];
 
@@ -191,6 +197,17 @@ fn the_loss_of_a_minority_of_the_disks_loses_no_write() {
     assert!(total.of("outages with lost disks") > 0);
 }
 
+#[test]
+fn repeated_recoveries_issue_no_revision_again() {
+    for (property, event) in [(ForcedJumps, "forced jumps"), (Restores, "restores")] {
+        let mut total = Summary::default();
+        for run in runs_with(&[property]).take(size(1, 2, 6)) {
+            total.add(&run_expecting_success(&run));
+        }
+        assert!(total.of(event) > 1, "{event}");
+    }
+}
+
 /// Checks that one of the first [`SEEDS_PER_BUG`] seeds fails one of `checks` with a planted bug. To save time, only the seeds with
 /// `properties` are run, and `likely_seed` first: if a test becomes slow, use the seed that it prints. That seed must also pass without
 /// the bug, so that the real bug would fail the tests too.
@@ -281,4 +298,5 @@ planted! {
     catch_up_without_prev_kv: Watch, [Watches];
     compacted_watcher_dropped: Watch, [Watches, Compactions];
     emptied_peer_accepted: Linearizability, [EmptiedMembers];
+    jump_by_fixed_amount: Recovery, [ForcedJumps];
 }

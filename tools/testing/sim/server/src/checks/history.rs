@@ -29,6 +29,8 @@ pub(crate) struct History {
     /// The highest revision that may have been compacted, and the highest whose compaction has been acknowledged.
     pub(crate) compaction_requested: i64,
     pub(crate) compaction_acknowledged: i64,
+    /// The highest revision of the clusters that a recovery with a jump has replaced.
+    pub(crate) issued_before_recovery: i64,
     /// The writes that got no definite response. Each may take effect at any later time.
     in_doubt: Vec<(Invocation, TxnRequest)>,
 }
@@ -79,6 +81,14 @@ impl History {
     ) {
         report::count("KV responses checked");
         let revision = response.header.map_or(0, |header| header.revision);
+        let issued = self.issued_before_recovery;
+        if revision <= issued {
+            return fail!(
+                Recovery,
+                "a response has revision {revision}, but those up to {issued} were issued before the recovery"
+            );
+        }
+
         let mut since = invocation.time;
         if is_serializable(request) {
             // A serializable read is authorized against the same, possibly old, state that it reads.
@@ -92,6 +102,14 @@ impl History {
             request,
             response,
         ));
+    }
+
+    /// Prepares for a cluster that starts with the state at `revision`, and must jump past all revisions so far.
+    pub(crate) fn expect_jump_from(&mut self, revision: i64) {
+        let ledger = &mut *self.ledger.borrow_mut();
+        self.issued_before_recovery = self.issued_before_recovery.max(ledger.revision());
+        ledger.truncate(revision);
+        ledger.allow_jump();
     }
 
     /// Records a successful grant or renewal whose request was sent at `sent_at`.

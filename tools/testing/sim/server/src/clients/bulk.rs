@@ -29,7 +29,7 @@ pub(crate) async fn run(world: Rc<World>) {
         match between(0, 3) {
             0 => list_in_pages(&client).await,
             1 => delete_to_the_end(&client).await,
-            2 if std::mem::take(&mut wants_snapshot) => save_snapshot(&world).await,
+            2 if std::mem::take(&mut wants_snapshot) => drop(save_snapshot(&world).await),
             _ => compare_hashes(&world).await,
         }
     }
@@ -116,7 +116,8 @@ async fn compare_hashes(world: &Rc<World>) {
     }
 }
 
-async fn save_snapshot(world: &Rc<World>) {
+/// Downloads and checks a snapshot file from a random member.
+pub(crate) async fn save_snapshot(world: &Rc<World>) -> Option<Vec<u8>> {
     let client = Client::new(world, User::Root).with_timeout(20 * SECOND);
     let download = async {
         let call = client.open(maintenance_methods::SNAPSHOT).await?;
@@ -127,8 +128,10 @@ async fn save_snapshot(world: &Rc<World>) {
         }
         Ok::<_, Failure>(file)
     };
-    match client.within_timeout(download).await {
-        Ok(file) => check_snapshot(&world.history.borrow().ledger.borrow(), &file),
-        Err(failure) => _ = client.check_expected_error("a snapshot", &failure, &[OUTDATED]),
-    }
+    let check_error =
+        |failure: &Failure| _ = client.check_expected_error("a snapshot", failure, &[OUTDATED]);
+    let outcome = client.within_timeout(download).await;
+    let file = outcome.inspect_err(check_error).ok()?;
+    check_snapshot(&world.history.borrow().ledger.borrow(), &file);
+    Some(file)
 }

@@ -15,4 +15,4 @@ pub(crate) mod timed;
 pub(crate) mod watches;
 
 pub(crate) use client::Client;
-pub(crate) use requests::{get_all, put};
+pub(crate) use requests::{get_all, get_all_serializable, put};

@@ -130,6 +130,14 @@ pub(crate) fn get_all() -> TxnRequest {
     get(all_zones())
 }
 
+/// A read of all zones that the member serves from its own state.
+pub(crate) fn get_all_serializable() -> TxnRequest {
+    txn([Request::RequestRange(pb::RangeRequest {
+        serializable: true,
+        ..range_request(all_zones())
+    })])
+}
+
 /// A put of a small value to the first key of `zone`.
 pub(crate) fn put(world: &World, zone: u8) -> TxnRequest {
     let request = put_request(key(zone, 0), value(world, 10));

@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::connection::{Call, Failure, RESET_IN_LARGE_MESSAGE};
-use super::requests::{get, random_range, recent_revision};
+use super::requests::{all_zones, get, random_range, recent_revision};
 use crate::checks::Watcher;
 use crate::random::{self, between, chance, pick};
 use crate::report::{self, fail};
@@ -170,6 +170,44 @@ impl WatchClient {
         let ledger = history.ledger.borrow();
         let mut watchers = self.watchers.values();
         watchers.all(|watcher| watcher.has_caught_up(&ledger))
+    }
+}
+
+/// Resumes a watcher that had reached `seen` before a recovery. Returns once it is cancelled as compacted, upon which a client
+/// reads its keys again.
+pub(crate) async fn resume_after_recovery(client: Client, seen: i64) {
+    let request = pb::WatchCreateRequest {
+        start_revision: seen + 1,
+        ..create_request(all_zones())
+    };
+    let first_response = async || {
+        let call = client.open(watch_methods::WATCH).await?;
+        send(&call, RequestUnion::CreateRequest(request.clone()));
+        loop {
+            match call.next::<pb::WatchResponse>().await? {
+                Some(response) if response.created && !response.canceled => {}
+                response => return Ok(response.unwrap_or_default()),
+            }
+        }
+    };
+
+    loop {
+        match client.within_timeout(first_response()).await {
+            Ok(response) if response.canceled && response.compact_revision > seen + 1 => {
+                return report::count("watchers from before a recovery");
+            }
+            Ok(response) if response.cancel_reason.is_empty() => {
+                let (events, compacted) = (response.events.len(), response.compact_revision);
+                return fail!(
+                    Recovery,
+                    "a watcher that had seen revision {seen} got {events} events and the compact revision {compacted}"
+                );
+            }
+            // The token has expired.
+            Ok(_) => drop(client.token.take()),
+            Err(failure) => client.recover(&failure),
+        }
+        sleep(50 * MILLISECOND).await;
     }
 }
 

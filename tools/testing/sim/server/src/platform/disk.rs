@@ -7,7 +7,7 @@ use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::disk::simulated::{self, Delay, IoOutcome, Request};
 use reeve_engine::disk::{Action, Completion, Disk, Operation, SimulatedDevice, SimulatedDisk};
 use reeve_engine::pages::{SimulatedSource, create_page_file};
-use reeve_engine::wal::{Identity, Wal, WalOptions};
+use reeve_engine::wal::{Identity, Recovered, Wal, WalError, WalOptions};
 use reeve_net::simulation::Storage;
 use reeve_node::{NodeOptions, SimulatedPageFiles, recover_page_files, usable_checkpoints};
 use reeve_sim_interpose::outside;
@@ -16,10 +16,10 @@ use std::path::Path;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-const PAGES: &str = "/pages";
+pub(super) const PAGES: &str = "/pages";
 const WAL: &str = "/wal";
 /// The address space for the page file.
-const MAX_FILE_BYTES: u64 = 1 << 30;
+pub(super) const MAX_FILE_BYTES: u64 = 1 << 30;
 /// The errno value of EIO.
 const INPUT_OUTPUT_ERROR: i32 = 5;
 
@@ -204,24 +204,14 @@ impl Drive {
             drive: Rc::clone(self),
         };
         let (pages, device) = (Path::new(PAGES), self.device.clone());
-        let wal = WalOptions {
-            segment_bytes: options.storage.segment_bytes,
-            stock: 1,
-            cache_bytes: node.log_cache_bytes,
-            ..WalOptions::new(identity)
-        };
-        let shortest = wal.segment_bytes / 4;
-        let log = Wal::open_elastic(&mut disk, Path::new(WAL), wal, shortest).map_err(text)?;
+        let log = open_wal(&mut disk, options, identity, node.log_cache_bytes).map_err(text)?;
         recover_page_files(&mut disk, &log.wal, pages).map_err(text)?;
         if device.file_number(pages).is_none() {
             let ids = [identity.cluster_id, identity.member_id];
             create_page_file(&mut disk, pages, ids).map_err(text)?;
         }
         let source = SimulatedSource::new(&device, PAGES.into(), MAX_FILE_BYTES).map_err(text)?;
-        let sizes = StoreOptions {
-            reserve_bytes: 1 << 20,
-            cache_bytes: options.storage.cache_bytes,
-        };
+        let sizes = store_sizes(options);
         let usable = usable_checkpoints(&log.wal);
         let store = Store::open(&mut disk, pages, Box::new(source), &sizes, usable);
         Ok(Storage {
@@ -235,6 +225,29 @@ impl Drive {
                 sizes,
             }),
         })
+    }
+}
+
+pub(super) fn open_wal(
+    disk: &mut impl Disk,
+    options: &Options,
+    identity: Identity,
+    cache_bytes: usize,
+) -> Result<Recovered, WalError> {
+    let wal = WalOptions {
+        segment_bytes: options.storage.segment_bytes,
+        stock: 1,
+        cache_bytes,
+        ..WalOptions::new(identity)
+    };
+    let shortest = wal.segment_bytes / 4;
+    Wal::open_elastic(disk, Path::new(WAL), wal, shortest)
+}
+
+pub(super) fn store_sizes(options: &Options) -> StoreOptions {
+    StoreOptions {
+        reserve_bytes: 1 << 20,
+        cache_bytes: options.storage.cache_bytes,
     }
 }
 

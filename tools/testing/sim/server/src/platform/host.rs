@@ -1,6 +1,7 @@
 //! The system interface of a server process, implemented by its machine.
 
 use super::machine::{Machine, address_of, machine_at};
+use crate::options::LeaseCheckpoints;
 use crate::random;
 use crate::scheduler::{self, MICROSECOND};
 use reeve_engine::btree::Reader;
@@ -44,6 +45,10 @@ impl Host for Machine {
 
     fn command_format(&self) -> u64 {
         self.format.get()
+    }
+
+    fn lease_checkpoint_precision_ms(&self) -> Option<u64> {
+        (self.options().lease_checkpoints == LeaseCheckpoints::Scaled).then_some(1000)
     }
 
     fn poll_stop_signal(&self, context: &mut Context<'_>) -> Poll<i32> {

@@ -2,7 +2,7 @@
 
 use super::disk::{Drive, Hang};
 use super::network::Network;
-use crate::options::{Options, TOKEN_TTL};
+use crate::options::{LeaseCheckpoints, Options, TOKEN_TTL};
 use crate::random;
 use crate::report::{self, fail};
 use crate::scheduler::{self, MICROSECOND, MILLISECOND, SECOND, now};
@@ -30,6 +30,8 @@ const FIXED_MEMORY_BYTES: u64 = 32 << 20;
 /// About the CPU time of an iteration of the event loop, besides the time that passes at its yield points.
 const TURN_TIME: u64 = 50 * MICROSECOND;
 const NEVER: u64 = u64::MAX;
+/// 2027-01-01T00:00:00Z. The target of a revision jump depends on the date.
+const FIRST_DAY: u64 = 1_798_761_600 * SECOND;
 
 /// The address of a machine, in a range that is reserved for documentation (RFC 5737).
 pub(super) fn address_of(machine: usize) -> IpAddr {
@@ -73,6 +75,8 @@ pub(crate) struct Machine {
     /// The command format that the next process supports.
     pub(crate) format: Cell<u64>,
     pub(crate) forces_new_cluster: Cell<bool>,
+    /// `--force-new-cluster-bump-amount`.
+    pub(crate) bump_amount: Cell<Option<u64>>,
     /// The number of times that the process has started.
     pub(crate) starts: Cell<u64>,
     /// The process never starts again.
@@ -118,6 +122,7 @@ impl Machine {
             drive: Drive::new(device, hardware),
             format: Cell::new(format),
             forces_new_cluster: Cell::default(),
+            bump_amount: Cell::default(),
             starts: Cell::default(),
             is_retired: Cell::default(),
             is_emptied: Cell::default(),
@@ -156,7 +161,8 @@ impl Machine {
 
     /// Sets this thread's clock to the machine's time. Machine N starts at N o'clock, which identifies its log lines.
     pub(super) fn set_clock(&self) {
-        set_time(self.number as u64 * 3600 * SECOND + now() + now() / self.drift);
+        let start = FIRST_DAY + self.number as u64 * 3600 * SECOND;
+        set_time(start + now() + now() / self.drift);
     }
 
     fn config(&self) -> Config {
@@ -191,13 +197,14 @@ impl Machine {
     /// The settings that have no field in [`Config`].
     fn config_from_flags(&self) -> Config {
         let options = self.options();
-        let flags = [
-            format!("--leader-rank={}", options.rank_of(self.number)),
-            format!(
-                "--feature-gates=LeaseCheckpoint={}",
-                options.has_lease_checkpoints
-            ),
-        ];
+        let mut flags = vec![format!("--leader-rank={}", options.rank_of(self.number))];
+        if options.lease_checkpoints == LeaseCheckpoints::Off {
+            flags.push("--feature-gates=LeaseCheckpoint=false".to_owned());
+        }
+        if let Some(amount) = self.bump_amount.get() {
+            flags.push(format!("--force-new-cluster-bump-amount={amount}"));
+        }
+
         let Ok(config::Outcome::Run(loaded)) = config::load(&flags, &Default::default()) else {
             unreachable!("invalid flags: {flags:?}");
         };
