@@ -83,7 +83,7 @@ bugs! {
     /// A member that has lost its disk replicates and votes under its old ID.
     EmptiedPeerAccepted = "emptied-peer-accepted",
     /// A forced cluster jumps by a fixed amount, so a second one from the same data repeats its revisions.
-    #[cfg_attr(not(feature = "simulation"), expect(dead_code, reason = "planted in the simulated start"))]
+    #[cfg(feature = "simulation")]
     JumpByFixedAmount = "jump-by-fixed-amount",
 }
 

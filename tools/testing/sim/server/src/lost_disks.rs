@@ -1,10 +1,10 @@
 //! An outage in which a minority loses its disks, while another minority lags. All members then start with their usual flags.
 
 use crate::checks::{User, ZONES};
+use crate::clients::kv::use_every_member;
 use crate::clients::{Client, get_all, put};
 use crate::random::{self, between, chance};
 use crate::report;
-use crate::scenario::use_every_member;
 use crate::scheduler::{self, SECOND, spawn};
 use crate::world::World;
 use std::rc::Rc;

@@ -4,12 +4,12 @@
 //! and all computation less than one fsync, so the duration of a request determines both counts.
 
 use crate::checks::User;
+use crate::clients::kv::use_every_member;
 use crate::clients::{Client, auth, operator, timed};
 use crate::options::{Hardware, Options, Storage};
 use crate::platform::Machine;
 use crate::report::{Finding, fail};
 use crate::run::Run;
-use crate::scenario::use_every_member;
 use crate::scheduler::{MILLISECOND, SECOND, sleep, spawn, timeout};
 use crate::world::World;
 use reeve_engine::command::COMMAND_FORMAT;

@@ -1,9 +1,8 @@
 //! The phases of one run: start the cluster, run the clients under faults, let the cluster recover, and check the final state.
 
-use crate::checks::{User, ZONES};
-use crate::clients::{
-    Client, auth, bulk, demanding, flood, get_all, kv, leases, operator, put, watches,
-};
+use crate::checks::User;
+use crate::clients::kv::{read_every_member, use_every_member};
+use crate::clients::{Client, auth, bulk, demanding, flood, kv, leases, operator, watches};
 use crate::options::{Fault, LeaseCheckpoints, SeedProperty};
 use crate::platform::Machine;
 use crate::random::{chance, pick};
@@ -226,22 +225,6 @@ fn start_watchers(world: &Rc<World>) -> Vec<Task<()>> {
         watchers.push(spawn(watches::run(demanding::slow_client(world))));
     }
     watchers
-}
-
-/// Waits until a write has succeeded through each member.
-pub(crate) async fn use_every_member(world: &Rc<World>) {
-    for machine in world.machines() {
-        let client = Client::new(world, User::Root).on(&machine);
-        client.retry_until_success(|| put(world, ZONES[0])).await;
-    }
-}
-
-/// Checks the whole keyspace on each member.
-pub(crate) async fn read_every_member(world: &Rc<World>) {
-    for machine in world.machines() {
-        let client = Client::new(world, User::Root).on(&machine);
-        client.retry_until_success(get_all).await;
-    }
 }
 
 /// Checks that the leader does not change without faults, and that link resets cause no election storm.

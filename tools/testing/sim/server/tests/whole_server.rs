@@ -163,7 +163,11 @@ fn guarantees_hold_on_further_seeds() {
 #[test]
 fn a_seed_replays_identically() {
     let mut traces = Vec::new();
-    for properties in [[Auth, Snapshots, Watches], [Locks, Leases, SlowReaders]] {
+    for properties in [
+        [Auth, Snapshots, Watches],
+        [Locks, Leases, SlowReaders],
+        [Restores, Crashes, Latency],
+    ] {
         let run = runs_with(&properties).next().unwrap();
         let summary = run_expecting_success(&run);
         assert_eq!(

@@ -2,7 +2,7 @@
 
 use super::client::{Client, ErrorOutcome};
 use super::connection::Failure;
-use super::requests::{key, put_request, random_request, txn, value};
+use super::requests::{get_all, key, put, put_request, random_request, txn, value};
 use crate::checks::{Invocation, User, ZONES};
 use crate::random::{between, chance};
 use crate::scheduler::{self, MILLISECOND, sleep};
@@ -144,6 +144,22 @@ pub(crate) async fn preload(world: &Rc<World>) {
             let puts = || txn(numbers.iter().map(put).map(Request::RequestPut));
             client.retry_until_success(puts).await;
         }
+    }
+}
+
+/// Waits until a write has succeeded through each member.
+pub(crate) async fn use_every_member(world: &Rc<World>) {
+    for machine in world.machines() {
+        let client = Client::new(world, User::Root).on(&machine);
+        client.retry_until_success(|| put(world, ZONES[0])).await;
+    }
+}
+
+/// Checks the whole keyspace on each member.
+pub(crate) async fn read_every_member(world: &Rc<World>) {
+    for machine in world.machines() {
+        let client = Client::new(world, User::Root).on(&machine);
+        client.retry_until_success(get_all).await;
     }
 }
 

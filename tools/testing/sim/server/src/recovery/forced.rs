@@ -2,11 +2,11 @@
 
 use super::{REPETITIONS, lose_cluster, resume_watchers};
 use crate::checks::{User, ZONES};
+use crate::clients::kv::read_every_member;
 use crate::clients::{Client, operator, put};
 use crate::platform::Machine;
 use crate::random::between;
 use crate::report;
-use crate::scenario::read_every_member;
 use crate::scheduler::{self, MILLISECOND, sleep};
 use crate::world::World;
 use reeve_engine::command::COMMAND_FORMAT;

@@ -2,11 +2,11 @@
 
 use super::{REPETITIONS, lose_cluster, resume_watchers};
 use crate::checks::User;
+use crate::clients::kv::{read_every_member, use_every_member};
 use crate::clients::{Client, bulk, get_all_serializable};
 use crate::platform::{Machine, restore_disk};
 use crate::random::{between, chance, pick};
 use crate::report::{self, fail};
-use crate::scenario::{read_every_member, use_every_member};
 use crate::scheduler::{self, MILLISECOND, sleep, spawn};
 use crate::world::{World, initial_member, joining};
 use reeve_engine::command::COMMAND_FORMAT;
