@@ -1,6 +1,10 @@
 //! A progress bar for long operations, shown only on a terminal.
 
+use crate::output::print_stderr;
 use indicatif::{ProgressBar, ProgressStyle};
+
+/// A shorter operation logs no progress.
+const MIN_LOGGED_TOTAL: u64 = 1000;
 
 /// The unit of progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +42,17 @@ impl Progress {
 
     pub(crate) fn set(&self, count: u64) {
         self.0.set_position(count);
+    }
+
+    /// Where the bar is hidden, as in the log of a job, this prints a line for each tenth instead.
+    pub(crate) fn set_and_log(&self, count: u64) {
+        let total = self.0.length().filter(|total| *total >= MIN_LOGGED_TOTAL);
+        if let Some(total) = total.filter(|_| self.0.is_hidden())
+            && count * 10 / total > self.0.position() * 10 / total
+        {
+            print_stderr(&format!("{}: {count} of {total}", self.0.message()));
+        }
+        self.set(count);
     }
 
     pub(crate) fn add(&self, count: u64) {

@@ -51,7 +51,7 @@ impl Counts {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Burst {
     pub(super) revisions: Revisions,
     pub(super) first: Author,
@@ -60,28 +60,100 @@ pub(super) struct Burst {
 }
 
 impl Burst {
-    fn is_continued_by(&self, revision: i64, time_ms: Option<i64>) -> bool {
-        match (self.last_time_ms, time_ms) {
+    fn is_continued_by(&self, next: &Burst) -> bool {
+        match (self.last_time_ms, next.first.time_ms) {
             (Some(last), Some(next)) => last.abs_diff(next) <= MAX_PAUSE_MS,
-            (None, None) => revision == self.revisions.last() + 1,
+            (None, None) => next.revisions.first() == self.revisions.last() + 1,
             _ => false,
         }
     }
+
+    fn append(&mut self, next: &Burst) {
+        for revision in next.revisions.iter() {
+            self.revisions.insert(revision);
+        }
+        self.last_time_ms = next.last_time_ms;
+        self.counts.merge(&next.counts);
+    }
+
+    fn length(&self) -> usize {
+        self.revisions.iter().count()
+    }
 }
 
-/// Only revisions of the same series join. Deletes stay apart from puts, also where the users are unknown.
-#[derive(PartialEq, Eq, Hash)]
-struct Series {
-    user: Option<Bytes>,
-    has_puts: bool,
-    has_deletes: bool,
+/// One user's bursts that later revisions may continue, oldest first.
+///
+/// The puts before a delete may have created its keys, and those after it may be its repair, so they stay apart from it. Puts between
+/// the deletes of one burst are turns of the same loop.
+#[derive(Default)]
+struct OpenBursts {
+    leading_puts: Option<Burst>,
+    deletes: Option<Burst>,
+    puts: Option<Burst>,
+    /// The most revisions between two of the deletes.
+    longest_turn: usize,
+}
+
+impl OpenBursts {
+    /// Returns the bursts that the change ends.
+    fn add(&mut self, change: Burst) -> Vec<Burst> {
+        let has_deletes = change.counts.deleted > 0;
+        match (&mut self.deletes, &mut self.puts) {
+            (Some(deletes), puts) if has_deletes && deletes.is_continued_by(&change) => {
+                if let Some(turn) = puts.take() {
+                    self.longest_turn = self.longest_turn.max(turn.length());
+                    deletes.append(&turn);
+                }
+                deletes.append(&change);
+            }
+            _ if has_deletes => {
+                let ended = self.end_deletes();
+                (self.leading_puts, self.deletes) = (self.puts.take(), Some(change));
+                return ended;
+            }
+            (_, Some(puts)) if puts.is_continued_by(&change) => puts.append(&change),
+            (_, Some(_)) => {
+                let ended = self.end();
+                self.puts = Some(change);
+                return ended;
+            }
+            (_, None) => self.puts = Some(change),
+        }
+        Vec::new()
+    }
+
+    /// A loop may begin or end with puts. They belong to it if there are no more of them than in its other turns.
+    fn end_deletes(&mut self) -> Vec<Burst> {
+        let Some(mut burst) = self.deletes.take() else {
+            return Vec::new();
+        };
+        let longest_turn = std::mem::take(&mut self.longest_turn);
+        let is_turn = |puts: &Burst| puts.length() <= longest_turn;
+
+        let begins = |puts: &mut Burst| is_turn(puts) && puts.is_continued_by(&burst);
+        if let Some(mut first) = self.leading_puts.take_if(begins) {
+            first.append(&burst);
+            burst = first;
+        }
+        let ends = |puts: &mut Burst| is_turn(puts) && burst.is_continued_by(puts);
+        if let Some(last) = self.puts.take_if(ends) {
+            burst.append(&last);
+        }
+        Vec::from_iter(self.leading_puts.take().into_iter().chain([burst]))
+    }
+
+    fn end(&mut self) -> Vec<Burst> {
+        let mut ended = self.end_deletes();
+        ended.extend(self.puts.take());
+        ended
+    }
 }
 
 /// The latest bursts of a history.
 pub(super) struct Bursts {
     limit: usize,
-    /// The bursts that later revisions may continue. Those of several users can be interleaved.
-    open: HashMap<Series, Burst>,
+    /// By user, because the bursts of several users can be interleaved.
+    open: HashMap<Option<Bytes>, OpenBursts>,
     /// By their last revision.
     closed: BTreeMap<i64, Burst>,
     omitted: u64,
@@ -97,42 +169,23 @@ impl Bursts {
         }
     }
 
-    /// Revisions must be added in ascending order.
-    pub(super) fn add(&mut self, revision: i64, author: Author, counts: &Counts) {
-        let series = Series {
-            user: author.user.clone(),
-            has_puts: counts.created + counts.updated > 0,
-            has_deletes: counts.deleted > 0,
-        };
-        let time_ms = author.time_ms;
-        let mut burst = match self.open.remove(&series) {
-            Some(burst) if burst.is_continued_by(revision, time_ms) => burst,
-            ended => {
-                ended.into_iter().for_each(|burst| self.close(burst));
-                if series.has_deletes {
-                    self.close_puts(series.user.clone());
-                }
-                Burst {
-                    first: author,
-                    ..Burst::default()
-                }
-            }
-        };
-
-        burst.revisions.insert(revision);
-        burst.last_time_ms = time_ms;
-        burst.counts.merge(counts);
-        self.open.insert(series, burst);
+    /// An empty list with the same limit.
+    pub(super) fn empty(&self) -> Self {
+        Bursts::new(self.limit)
     }
 
-    /// The puts after a delete may be its repair, so they do not join the puts before it.
-    fn close_puts(&mut self, user: Option<Bytes>) {
-        let series = Series {
-            user,
-            has_puts: true,
-            has_deletes: false,
+    /// Revisions must be added in ascending order.
+    pub(super) fn add(&mut self, revision: i64, author: Author, counts: &Counts) {
+        let open = self.open.entry(author.user.clone()).or_default();
+        let mut change = Burst {
+            revisions: Revisions::default(),
+            last_time_ms: author.time_ms,
+            first: author,
+            counts: counts.clone(),
         };
-        if let Some(burst) = self.open.remove(&series) {
+        change.revisions.insert(revision);
+
+        for burst in open.add(change) {
             self.close(burst);
         }
     }
@@ -147,7 +200,8 @@ impl Bursts {
 
     /// The bursts, newest first, and the number of older ones beyond the limit.
     pub(super) fn finish(mut self) -> (Vec<Burst>, u64) {
-        for burst in std::mem::take(&mut self.open).into_values() {
+        let open = std::mem::take(&mut self.open).into_values();
+        for burst in open.flat_map(|mut own| own.end()) {
             self.close(burst);
         }
         (self.closed.into_values().rev().collect(), self.omitted)

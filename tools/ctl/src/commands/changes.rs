@@ -14,7 +14,9 @@ use crate::output::{Text, print_stderr};
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_api::mvccpb::KeyValue;
 use reeve_backup::ClusterLabel;
-use reeve_backup::archive::{self, Archive, ArchiveError, BackupFile, Target, format_time};
+use reeve_backup::archive::{
+    self, Archive, ArchiveError, BackupFile, SnapshotBackup, Target, format_time,
+};
 use reeve_cli::counted;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -138,23 +140,40 @@ async fn read_backup(
     options: &History,
     bursts: &mut Bursts,
 ) -> Result<(), Failure> {
-    match BackupSource::open(place, &options.read, Target::Latest, 0).await? {
+    let end = end_of_wanted_history(place, options).await;
+    match BackupSource::open(place, &options.read, end.unwrap_or(Target::Latest), 0).await? {
         BackupSource::Continuous(archive, history) => {
             read_archive(&archive, &history, prefix, bursts).await
         }
-        BackupSource::File(file) => read_snapshot(&file, prefix, bursts),
-        BackupSource::Snapshots(archive, backups) => {
+        BackupSource::File(file) => {
+            let mut pending = Pending::new();
+            read_snapshot(&file, prefix, file.revision, &mut pending)?;
+            add_without_authors(&pending, bursts);
+            Ok(())
+        }
+        BackupSource::Snapshots(archive, mut backups) => {
             let only = ClusterLabel(backups[0].identity);
             let only = Some(only).filter(|only| backups.iter().all(|own| own.is_of(*only)));
             let cluster = wanted_cluster(&options.read).or(only);
-            let newest = cluster.and_then(|cluster| backups.iter().rfind(|own| own.is_of(cluster)));
-            let newest = newest.ok_or_else(|| {
-                let choices = cluster_choices(&backups);
-                Failure::error(format!("select the backups of one cluster with {choices}"))
-            })?;
-            read_snapshot(&archive.fetch_backup(newest).await?, prefix, bursts)
+            let choices = cluster_choices(&backups);
+            backups.retain(|own| cluster.is_some_and(|cluster| own.is_of(cluster)));
+            if backups.is_empty() {
+                let text = format!("select the backups of one cluster with {choices}");
+                return Err(Failure::error(text));
+            }
+            read_snapshots(&archive, backups, prefix, bursts).await
         }
     }
+}
+
+/// The history that `--history` names may be from before a restore, and then lacks the latest state. Opening it reports any error.
+async fn end_of_wanted_history(place: &str, options: &History) -> Option<Target> {
+    let wanted = options.read.history.as_deref()?;
+    let archive = Archive::open(place, &options.read).await.ok()?;
+    let catalog = archive.catalog().await.ok()?;
+    let histories = catalog.matching(Some(wanted)).ok()?;
+    let last = histories.iter().map(|history| history.end.revision).max();
+    last.map(Target::Revision)
 }
 
 /// Reads all histories of the cluster to which `latest` belongs.
@@ -196,22 +215,80 @@ async fn read_archive(
     }
 
     print_stderr(&format!("The backup ends with {}.", latest.end));
+    let histories = catalog.histories.iter();
+    let mut others = BTreeMap::from_iter(histories.map(|other| (other.cluster_key(), other)));
+    others.remove(&latest.cluster_key());
+    for other in others.values() {
+        print_stderr(&format!(
+            "It also has another cluster, or this one before or after a restore, up to {}: pass --history={}",
+            other.end, other.id
+        ));
+    }
     Ok(())
 }
 
-fn read_snapshot(file: &BackupFile, prefix: &str, bursts: &mut Bursts) -> Result<(), Failure> {
+/// A snapshot lacks the changes that were compacted before it. So this goes back through the earlier ones, until the list is full.
+async fn read_snapshots(
+    archive: &Archive,
+    mut backups: Vec<SnapshotBackup>,
+    prefix: &str,
+    bursts: &mut Bursts,
+) -> Result<(), Failure> {
+    backups.sort_by_key(|backup| backup.revision);
+    backups.dedup_by_key(|backup| backup.revision);
+    let mut last_unread = backups.last().map_or(0, |backup| backup.revision);
     let mut pending = Pending::new();
+    loop {
+        // Of the backups that reach a revision, the oldest goes back furthest.
+        backups.truncate(backups.partition_point(|backup| backup.revision < last_unread) + 1);
+        let Some(backup) = backups.pop() else {
+            break;
+        };
+        let file = match archive.fetch_backup(&backup).await {
+            Err(error) if !pending.is_empty() => {
+                print_stderr(&format!("Warning: {}", Failure::from(error).text));
+                break;
+            }
+            file => file?,
+        };
+
+        if file.revision < last_unread {
+            print_stderr(&format!(
+                "Warning: no backup has the changes of revisions {} to {last_unread}",
+                file.revision + 1
+            ));
+        }
+        read_snapshot(&file, prefix, last_unread, &mut pending)?;
+        last_unread = last_unread.min(file.compacted);
+
+        let mut so_far = bursts.empty();
+        add_without_authors(&pending, &mut so_far);
+        let (_, omitted) = so_far.finish();
+        if omitted > 0 || last_unread <= 1 {
+            break;
+        }
+    }
+
+    add_without_authors(&pending, bursts);
+    Ok(())
+}
+
+/// Counts the snapshot's changes up to the revision `last`.
+fn read_snapshot(
+    file: &BackupFile,
+    prefix: &str,
+    last: i64,
+    pending: &mut Pending,
+) -> Result<(), Failure> {
+    let revisions = file.compacted + 1..=last;
     let visit = |kv: KeyValue| {
-        if kv.mod_revision > file.compacted && kv.key.starts_with(prefix.as_bytes()) {
-            count(&mut pending, &kv);
+        if revisions.contains(&kv.mod_revision) && kv.key.starts_with(prefix.as_bytes()) {
+            count(pending, &kv);
         }
     };
     let visited = file.snapshot.each_version(visit);
     visited.map_err(ArchiveError::from)?;
 
-    for (revision, counts) in pending {
-        bursts.add(revision, Author::default(), &counts);
-    }
     print_stderr(&format!(
         "{} has the changes after revision {} and up to revision {}, without times and users.",
         readable(file.file.as_bytes()),
@@ -219,6 +296,12 @@ fn read_snapshot(file: &BackupFile, prefix: &str, bursts: &mut Bursts) -> Result
         file.revision
     ));
     Ok(())
+}
+
+fn add_without_authors(pending: &Pending, bursts: &mut Bursts) {
+    for (revision, counts) in pending {
+        bursts.add(*revision, Author::default(), counts);
+    }
 }
 
 fn describe_counts(counts: &Counts) -> String {

@@ -52,6 +52,11 @@ fn backups_history_and_undo_work_on_both_sides_of_a_bump() {
         assert_contains(&fails(undo(&[&target])), &["--from"]);
     }
     let (from, history) = (&archive.place, old_history);
+    let list = ["history", "app/", "--prefix", "--from", from];
+    let flag = format!("--history={history}");
+    assert_contains(&succeeds(reevectl([], &list)), &["app/other", &flag]);
+    let earlier = succeeds(reevectl([], &[&list[..], &[flag.as_str()]].concat()));
+    assert_contains(&earlier, &["app/key"]);
     succeeds(undo(&[
         "--to-time",
         &good_time,

@@ -380,6 +380,52 @@ fn snapshot_backups_from_before_and_after_a_mistake_revert_it() {
 }
 
 #[test]
+fn history_finds_a_mistake_that_only_an_earlier_snapshot_backup_has() {
+    if !has_programs() {
+        return;
+    }
+    let (server, place) = (launch().start(), directory());
+    let (store, backups) = (Store::new(&server), Archive::at(place.path()));
+    let back_up = || succeeds(reevectl([&server], &["backup", &backups.place]));
+    let list = || reevectl([], &["history", "app/", "--from", &backups.place]);
+    fill(&store, 5);
+    let mistake = make_mistake(&store);
+    back_up();
+    store.put("other", "");
+    store.compact(mistake + 1);
+    back_up();
+    let lost = store.put("app/lost", "");
+    store.compact(lost);
+    let latest = store.put("app/latest", "");
+    back_up();
+
+    let lines = lines_of(list());
+    let counts = |line: &Value| serde_json::json!([line["created"], line["deleted"]]);
+    let expected = serde_json::json!([[1, 0], [2, 0], [0, 5], [5, 0]]);
+    assert_eq!(Value::from_iter(lines.iter().map(counts)), expected);
+    assert_eq!(lines[0]["revisions"], latest.to_string());
+    assert_eq!(lines[2]["revisions"], mistake.to_string());
+    let gap = format!("no backup has the changes of revisions {lost} to {lost}");
+    assert_contains(&output_of(list().arg("--prefix")).stderr, &[&gap]);
+}
+
+#[test]
+fn a_large_revert_reports_its_progress_without_a_terminal() {
+    if !has_programs() {
+        return;
+    }
+    let server = launch().start();
+    let store = Store::new(&server);
+    for (keys, is_large) in [(300, false), (1280, true)] {
+        let mistake = fill(&store, keys) + 1;
+        store.delete_prefix("app/");
+        let undo = format!("undo app/ --yes --revisions={mistake}");
+        let output = succeeds(ctl(&server, &undo));
+        assert_eq!(output.contains("Restoring: 256 of "), is_large, "{output}");
+    }
+}
+
+#[test]
 fn a_rewind_reads_a_snapshot_backup_of_its_own_cluster() {
     if !has_programs() {
         return;

@@ -60,10 +60,41 @@ test('the planner passes the cases that it shares with reevectl undo', async (t)
   }
 });
 
-test('bursts pass the cases that they share with reevectl history', async () => {
+function importBursts() {
   const entryPoints = [join(import.meta.dirname, '../src/api/bursts.ts')];
   const [bundle] = buildSync({ entryPoints, bundle: true, format: 'esm', write: false }).outputFiles;
-  const { toBursts } = await import(`data:text/javascript;base64,${base64(bundle.contents)}`);
+  return import(`data:text/javascript;base64,${base64(bundle.contents)}`);
+}
+
+test('a burst that may have begun before the search is not listed in part', async () => {
+  const { completeBursts, toBursts } = await importBursts();
+  const change = (revision, time) => ({ revision, time, created: 0, updated: 0, deleted: 1 });
+  const bursts = toBursts([change(11, 5000), change(12, 6000), change(13, 9000)]);
+  const listed = (time) => completeBursts(bursts, { revision: 10, time }).map((burst) => burst.revisions);
+  assert.deepEqual(listed(3000), ['13']);
+  assert.deepEqual(listed(2999), ['13', '11-12']);
+});
+
+test('a delete whose response is lost says that it may have been applied, and Undo finds it', async (t) => {
+  await member.fill(2, (index) => [`/lost/${index}`, 'old']);
+  const ui = await open(t, `${member.console}#/keys?prefix=/lost/`);
+  await ui.sees('2 keys', 'header');
+  await ui.click('Delete');
+  const held = await holdNext(ui, 'kv/txn');
+  await ui.attempt('Delete 2 keys');
+  const route = await held();
+  await route.fetch();
+  await route.abort();
+  await ui.sees('may have applied it', 'dialog');
+
+  await ui.submit('Cancel');
+  await ui.click('Undo');
+  await ui.submit('Restore 2 keys');
+  assert.deepEqual(await contents('/lost'), { 0: 'old', 1: 'old' });
+});
+
+test('bursts pass the cases that they share with reevectl history', async () => {
+  const { toBursts } = await importBursts();
   for (const { name, changes, lines } of cases.bursts) {
     const bursts = toBursts(changes.map((change) => ({ created: 0, updated: 0, deleted: 0, ...change })));
     assert.deepEqual(

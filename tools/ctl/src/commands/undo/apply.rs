@@ -89,7 +89,7 @@ pub(super) async fn apply(
             .into_iter()
             .rev()
             .for_each(|step| queue.push_front(step));
-        progress.set((outcome.restored.len() + outcome.skipped.len()) as u64);
+        progress.set_and_log((outcome.restored.len() + outcome.skipped.len()) as u64);
     }
     Ok(())
 }

@@ -57,9 +57,10 @@ impl Backup {
                 Contents::Continuous(archive, own)
             }
             BackupSource::Snapshots(archive, all) => {
-                let own = own_backups(context, client, all, options).await?;
+                let (own, others) = split_by_cluster(context, client, all, options).await?;
                 let is_revert = options.revisions.is_some();
-                Contents::Snapshot(select_snapshot(&archive, &own, target, is_revert).await?)
+                let file = select_snapshot(&archive, &own, target, is_revert).await?;
+                Contents::Snapshot(file.ok_or_else(|| no_snapshot(target, &others))?)
             }
             BackupSource::File(file) => {
                 check_file(&file, identity, target, options)?;
@@ -255,23 +256,32 @@ fn check_file(
     Ok(())
 }
 
-async fn own_backups(
+/// The backups of the wanted cluster by revision, and the others.
+async fn split_by_cluster(
     context: &Context,
     client: &Client,
     mut backups: Vec<SnapshotBackup>,
     options: &Undo,
-) -> Result<Vec<SnapshotBackup>, Failure> {
+) -> Result<(Vec<SnapshotBackup>, Vec<SnapshotBackup>), Failure> {
     let cluster = match wanted_cluster(&options.read) {
         Some(cluster) => cluster,
         None => label(context, client).await?,
     };
-    let choices = cluster_choices(&backups);
-    backups.retain(|backup| backup.is_of(cluster));
     backups.sort_by_key(|backup| backup.revision);
-    if backups.is_empty() {
-        return Err(Failure::error(format!("{OTHER_CLUSTER} {choices}")));
+    Ok(backups
+        .into_iter()
+        .partition(|backup| backup.is_of(cluster)))
+}
+
+fn no_snapshot(target: Target, others: &[SnapshotBackup]) -> Failure {
+    let text = format!("no snapshot backup of this cluster holds {target}, or an earlier state");
+    if others.is_empty() {
+        return Failure::error(text);
     }
-    Ok(backups)
+    Failure::error(format!(
+        "{text}. To use those of another cluster, or of this one before it was restored, pass {}",
+        cluster_choices(others)
+    ))
 }
 
 /// The backup that holds the state at the target, or else the last one before it.
@@ -280,7 +290,7 @@ async fn select_snapshot(
     backups: &[SnapshotBackup],
     target: Target,
     is_revert: bool,
-) -> Result<BackupFile, Failure> {
+) -> Result<Option<BackupFile>, Failure> {
     if let Target::Revision(revision) = target {
         let later = backups.partition_point(|backup| backup.revision < revision);
         // A revert takes the newest one, which shows the most later deletes. For a rewind, all are alike.
@@ -290,7 +300,7 @@ async fn select_snapshot(
             backups.len().min(later + 1)
         };
         if let Some(file) = newest_holding(archive, &backups[later..end], revision).await? {
-            return Ok(file);
+            return Ok(Some(file));
         }
     }
 
@@ -300,8 +310,7 @@ async fn select_snapshot(
         Target::Time(time_ms) => backup.time_ms <= time_ms,
     };
     let Some(earlier) = backups.iter().rfind(is_earlier) else {
-        let text = format!("no snapshot backup holds {target}, or an earlier state");
-        return Err(Failure::error(text));
+        return Ok(None);
     };
     if matches!(target, Target::Time(_)) {
         print(format!(
@@ -309,7 +318,7 @@ async fn select_snapshot(
             format_time(earlier.time_ms)
         ));
     }
-    Ok(archive.fetch_backup(earlier).await?)
+    Ok(Some(archive.fetch_backup(earlier).await?))
 }
 
 /// The newest backup from which no compaction has removed the revision. Only a download shows that, so this bisects, and begins with

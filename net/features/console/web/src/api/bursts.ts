@@ -15,37 +15,72 @@ export interface Change {
   key: string;
 }
 
+type Moment = Pick<Change, 'revision' | 'time'>;
+
 /** The revision and the time are those of its last change. */
 export interface Burst extends Change {
   revisions: string;
+  start: Moment;
 }
 
-const seriesOf = (user: string | undefined, hasPuts: boolean, hasDeletes: boolean) => JSON.stringify([user, hasPuts, hasDeletes]);
-
-function continues(last: Change, next: Change) {
+function continues(last?: Moment, next?: Moment) {
+  if (!last || !next) return false;
   if (last.time !== undefined && next.time !== undefined) return Math.abs(next.time - last.time) <= MAX_PAUSE_MS;
   return last.time === next.time && next.revision === last.revision + 1;
 }
 
+/**
+ * Splits one user's changes. The puts before a delete may have created its keys, and those after it may be its repair, so they
+ * stay apart from it. Puts between the deletes of one burst are turns of the same loop.
+ */
+function split(changes: Change[]): Change[][] {
+  const [runs, puts] = [[] as Change[][], [] as Change[]];
+  let [leadingPuts, deletes, longestTurn] = [[] as Change[], [] as Change[], 0];
+  // A loop may begin or end with puts. They belong to it if there are no more of them than in its other turns.
+  const endDeletes = () => {
+    const begins = leadingPuts.length <= longestTurn && continues(leadingPuts.at(-1), deletes[0]);
+    const ends = puts.length <= longestTurn && continues(deletes.at(-1), puts[0]);
+    runs.push([...(begins ? leadingPuts.splice(0) : []), ...deletes, ...(ends ? puts.splice(0) : [])], leadingPuts);
+    [leadingPuts, deletes, longestTurn] = [[], [], 0];
+  };
+
+  for (const change of changes) {
+    if (!change.deleted) {
+      if (puts.length && !continues(puts.at(-1), change)) {
+        endDeletes();
+        runs.push(puts.splice(0));
+      }
+      puts.push(change);
+    } else if (continues(deletes.at(-1), change)) {
+      longestTurn = Math.max(longestTurn, puts.length);
+      for (const each of [...puts.splice(0), change]) deletes.push(each);
+    } else {
+      endDeletes();
+      [leadingPuts, deletes] = [puts.splice(0), [change]];
+    }
+  }
+  endDeletes();
+  return [...runs, puts];
+}
+
+function summarize(run: Change[]): Burst[] {
+  const [start, last] = [run[0], run.at(-1)];
+  if (!start || !last) return [];
+  const sum = (count: 'created' | 'updated' | 'deleted') => run.reduce((total, change) => total + change[count], 0);
+  const counts = { created: sum('created'), updated: sum('updated'), deleted: sum('deleted') };
+  return [{ ...last, ...counts, key: start.key, start, revisions: formatRevisions(run.map(({ revision }) => revision)) }];
+}
+
 /** Newest first. */
 export function toBursts(changes: Change[]): Burst[] {
-  type Run = { sum: Change; revisions: number[] };
-  const [runs, open] = [[] as Run[], new Map<string, Run>()];
-  for (const change of changes.toSorted((a, b) => a.revision - b.revision)) {
-    // Deletes stay apart from puts, also where the users are unknown.
-    const series = seriesOf(change.user, change.created + change.updated > 0, change.deleted > 0);
-    let run = open.get(series);
-    if (!run || !continues(run.sum, change)) {
-      runs.push((run = { sum: { ...change, created: 0, updated: 0, deleted: 0 }, revisions: [] }));
-      open.set(series, run);
-      // The puts after a delete may be its repair, so they do not join the puts before it.
-      if (change.deleted) open.delete(seriesOf(change.user, true, false));
-    }
+  const sorted = changes.toSorted((a, b) => a.revision - b.revision);
+  const users = [...new Set(sorted.map(({ user }) => user))];
+  const runs = users.flatMap((user) => split(sorted.filter((change) => change.user === user)));
+  return runs.flatMap(summarize).sort((a, b) => b.revision - a.revision);
+}
 
-    for (const count of ['created', 'updated', 'deleted'] as const) run.sum[count] += change[count];
-    [run.sum.revision, run.sum.time] = [change.revision, change.time];
-    run.revisions.push(change.revision);
-  }
-  const bursts = runs.map(({ sum, revisions }) => ({ ...sum, revisions: formatRevisions(revisions) }));
-  return bursts.sort((a, b) => b.revision - a.revision);
+/** The newest bursts, without the first one that may have begun at or before `unsearched`, and without those after it. */
+export function completeBursts(bursts: Burst[], unsearched: Moment): Burst[] {
+  const cut = bursts.findIndex(({ start }) => continues(unsearched, start));
+  return cut < 0 ? bursts : bursts.slice(0, cut);
 }

@@ -1,5 +1,5 @@
 // The recent changes in a range of keys.
-import { type Burst, type Change, toBursts } from './bursts';
+import { type Burst, type Change, completeBursts, toBursts } from './bursts';
 import { revisionAuthors } from './journal';
 import { currentRevision } from './keys';
 import { type Range, clip } from './ranges';
@@ -42,9 +42,14 @@ export async function recentChanges(range: Range, signal: AbortSignal, depth = F
   const [changes, first] = await search(readable.length ? readable : [range], wanted, last, signal);
 
   const isCompacted = first > wanted;
-  const authors = await revisionAuthors(changes.map(({ revision }) => revision));
+  const authors = await revisionAuthors([first - 1, ...changes.map(({ revision }) => revision)]);
   const bursts = toBursts(changes.map((change) => ({ ...change, ...authors.get(change.revision) })));
-  // The oldest burst may have begun before the search, which matters unless many others follow it.
-  const searchesOn = first > 1 && !isCompacted && depth < MAX_AUTOMATIC_DEPTH && bursts.length < ENOUGH_BURSTS;
-  return searchesOn ? recentChanges(range, signal, depth * DEPTH_FACTOR) : { bursts, depth, first, isCompacted };
+  if (first === 1 || isCompacted) return { bursts, depth, first, isCompacted };
+
+  // Reverting a burst that began before the search would leave a part of it in place.
+  const complete = completeBursts(bursts, { revision: first - 1, ...authors.get(first - 1) });
+  if (complete.length >= ENOUGH_BURSTS) {
+    return { bursts: complete, depth, first: (bursts[complete.length]?.revision ?? first - 1) + 1, isCompacted };
+  }
+  return depth < MAX_AUTOMATIC_DEPTH ? recentChanges(range, signal, depth * DEPTH_FACTOR) : { bursts, depth, first, isCompacted };
 }

@@ -298,6 +298,8 @@ export const chinese = {
   'The TTL is too long. Enter at most 9,000,000,000 seconds.': 'TTL 过长。请输入不超过 9,000,000,000 的秒数。',
   'The clock showed this time more than once. Enter one of these revisions: {revisions}':
     '时钟曾多次显示该时间。请输入以下修订版本之一：{revisions}',
+  'The cluster did not confirm this delete, but may have applied it. Close this dialog to check. Undo can revert it.':
+    '集群未确认此次删除，但删除可能已经生效。请关闭此对话框查看。可以通过“撤销”恢复。',
   'The cluster did not confirm this save. Your input is kept, and it is safe to save again.':
     '集群未确认这次保存。你的输入已保留，可以放心地再次保存。',
   'The cluster did not respond. Check that the member is running, and try again.':

@@ -1,6 +1,7 @@
 // The dialogs that delete a key or a prefix.
 import { type KeyValue, deleteKey, deletePrefix, readPages, readRange } from '../../api/keys';
 import { keyRange, prefixRange, wireRange } from '../../api/ranges';
+import { ApiError } from '../../api/transport';
 import { MAX_BYTES, MAX_KEYS, changesOwnership } from '../../api/undo';
 import { t } from '../../i18n';
 import { formatCount, formatKeys } from '../../i18n/format';
@@ -27,9 +28,16 @@ function UndoOutlook({ obstacle }: { obstacle?: string }) {
   return <p class="muted">{t('Undo can restore this until the history is compacted.')}</p>;
 }
 
+function explainUnconfirmed(error: unknown): never {
+  if (!(error instanceof ApiError && error.isDisconnected)) throw error;
+  throw new Error(
+    t('The cluster did not confirm this delete, but may have applied it. Close this dialog to check. Undo can revert it.'),
+  );
+}
+
 export function DeleteKey({ kv }: { kv: KeyValue }) {
   const remove = async (signal: AbortSignal) => {
-    const outcome = await deleteKey(kv, signal);
+    const outcome = await deleteKey(kv, signal).catch(explainUnconfirmed);
     if (!outcome.succeeded) {
       const conflict = conflictText({ cause: outcome.current ? 'written' : 'deleted', current: outcome.current });
       throw new Error(`${conflict} ${t('Close this dialog to see the current state.')}`);
@@ -85,7 +93,7 @@ export function DeletePrefix({ prefix }: { prefix: Bytes }) {
   const { loaded, review, renew } = usePreview((signal) => previewDelete(prefix, signal));
   const { revision = 0, count = 0 } = loaded.data ?? {};
   const remove = async (signal: AbortSignal) => {
-    const deleted = await deletePrefix(prefix, revision, signal);
+    const deleted = await deletePrefix(prefix, revision, signal).catch(explainUnconfirmed);
     if (deleted) announceDelete({ range: prefixRange(prefix), ...deleted });
     else renew();
     return Boolean(deleted);
