@@ -146,6 +146,44 @@ fn unread_json_responses_count_against_the_budget() {
     fixture.finish();
 }
 
+fn read_until(http: &mut Http, end: &str) -> String {
+    let mut text = String::new();
+    while !text.ends_with(end) {
+        text.push(http.take(1)[0].into());
+    }
+    text
+}
+
+fn read_chunk(http: &mut Http) -> Vec<u8> {
+    let length = usize::from_str_radix(read_until(http, "\r\n").trim(), 16);
+    let chunk = http.take(length.expect("invalid chunk length"));
+    http.take(2);
+    chunk
+}
+
+#[test]
+fn an_event_stays_one_chunk_although_its_copies_exceed_the_budget() {
+    const WATCHERS: usize = 40;
+    let fixture = Fixture::new("large JSON event");
+    let create = format!(r#"{{"create_request":{}}}"#, range_of_everything());
+    let watchers = (0..WATCHERS).map(|_| {
+        let mut http = Http::connect(&fixture.server.endpoint());
+        http.set_timeout(std::time::Duration::from_secs(300));
+        http.send((request_head("/v3/watch", create.len()) + &create).as_bytes());
+        read_until(&mut http, "\r\n\r\n");
+        read_chunk(&mut http);
+        thread::spawn(move || read_chunk(&mut http))
+    });
+    let watchers = Vec::from_iter(watchers);
+
+    run(async { load(&mut fixture.client().await, 1, 1_000_000).await });
+    for watcher in watchers {
+        let chunk = watcher.join().expect("a watcher failed");
+        assert!(chunk.ends_with(b"\n"), "a chunk of {} bytes", chunk.len());
+    }
+    fixture.finish();
+}
+
 #[test]
 fn a_large_websocket_message_is_sent_in_fragments() {
     const KEYS: u64 = 8;

@@ -4,14 +4,19 @@ use super::call::{ResponseEvent, ResponseReceiver, piece_bytes};
 use super::json::{JsonWriter, to_json, write_text};
 use crate::protocols::grpc::{Code, Status};
 use crate::protocols::http::{BodyAborted, Response};
-use crate::runtime::budget::{Charge, budget};
-use futures_lite::Stream;
+use crate::runtime::budget::{Charge, UNRESERVED_BYTES, budget};
+use crate::runtime::reactor;
+use futures_lite::{Stream, future};
 use reeve_api::schema::Message;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 const JSON: &str = "application/json";
+
+/// How long a line waits for memory before it is split. Clients that do not read can keep the memory for minutes.
+const LINE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The HTTP response for a unary method.
 pub(super) async fn unary(receiver: ResponseReceiver, descriptor: &'static Message) -> Response {
@@ -102,6 +107,11 @@ struct Messages {
     has_ended: bool,
     text: Vec<u8>,
     text_charge: Charge,
+    /// The wait for the memory of the current line.
+    reserving: Option<Pin<Box<dyn Future<Output = Option<Charge>>>>>,
+    reserved_bytes: usize,
+    /// Zero after a wait has timed out, so that a lasting shortage does not delay every line.
+    line_timeout: Duration,
 }
 
 impl Messages {
@@ -119,6 +129,9 @@ impl Messages {
             has_ended: false,
             text: Vec::new(),
             text_charge: budget().responses.charge(),
+            reserving: None,
+            reserved_bytes: 0,
+            line_timeout: LINE_TIMEOUT,
         };
         // `Begin` cannot fail.
         let _ = messages.handle_event(ResponseEvent::Begin(length));
@@ -126,10 +139,42 @@ impl Messages {
     }
 
     /// etcd sends each line as one HTTP chunk, and some clients parse each chunk as one message. A chunk starts with its length, so
-    /// it must be in memory as a whole. A line is therefore split if it takes half of the budget for responses, or that is used up.
+    /// it must be in memory as a whole. A line is therefore split if it takes half of the budget for responses, or if it outgrows
+    /// its reservation while that budget is used up.
     fn keeps_lines_whole(&self) -> bool {
         let pool = &budget().responses;
-        self.lines && self.text.len() < pool.limit() / 2 && !pool.is_exhausted()
+        let has_memory = self.text.len() <= self.reserved_bytes || !pool.is_exhausted();
+        self.lines && self.text.len() < pool.limit() / 2 && has_memory
+    }
+
+    /// Makes long lines take turns, because one large event for many watchers would otherwise use up the budget.
+    fn reserve_line(&mut self, length: usize) {
+        let pool = &budget().responses;
+        // This allows for base64 and the names of the fields.
+        let bytes = length.saturating_mul(2).min(pool.limit() / 2);
+        if bytes > UNRESERVED_BYTES {
+            let timeout = self.line_timeout;
+            let granted = async move { Some(pool.reserve(bytes).await) };
+            let timed_out = async move {
+                reactor::sleep(timeout).await;
+                None
+            };
+            self.reserving = Some(Box::pin(future::or(granted, timed_out)));
+        }
+    }
+
+    fn poll_reservation(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(reserving) = &mut self.reserving {
+            match ready!(reserving.as_mut().poll(cx)) {
+                Some(charge) => {
+                    (self.reserved_bytes, self.line_timeout) = (charge.bytes(), LINE_TIMEOUT);
+                    self.text_charge = charge;
+                }
+                None => self.line_timeout = Duration::ZERO,
+            }
+            self.reserving = None;
+        }
+        Poll::Ready(())
     }
 
     /// Whether the text must be sent before more is converted.
@@ -141,6 +186,7 @@ impl Messages {
     fn begin(&mut self, length: usize) {
         if self.lines {
             self.text.extend_from_slice(b"{\"result\":");
+            self.reserve_line(length);
         }
         self.current = Some((JsonWriter::new(self.descriptor), length));
     }
@@ -187,6 +233,7 @@ impl Stream for Messages {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
+            ready!(self.poll_reservation(cx));
             let Poll::Ready(event) = self.receiver.poll_next(cx) else {
                 if self.text.is_empty() || self.lines {
                     return Poll::Pending;
@@ -197,11 +244,12 @@ impl Stream for Messages {
                 self.has_ended = true;
                 return Poll::Ready(Some(Err(error)));
             }
-            let length = self.text.len();
+            let length = self.text.len().max(self.reserved_bytes);
             self.text_charge.set(length);
         }
 
         self.text_charge.set(0);
+        self.reserved_bytes = 0;
         let text = std::mem::take(&mut self.text);
         Poll::Ready((!text.is_empty()).then_some(Ok(text)))
     }
