@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 /// The volume that the image declares.
 const VOLUME: &str = "var/lib/reeve";
 const VOLUME_DATA: &str = "var/lib/reeve/data";
+const WORKDIR: &str = "var/lib/etcd";
 const BITNAMI_VOLUME: &str = "bitnami/etcd";
 const BITNAMI_DATA: &str = "bitnami/etcd/data";
 
@@ -19,7 +20,7 @@ const USUAL_PLACES: [&str; 6] = [
     BITNAMI_VOLUME,
     VOLUME_DATA,
     VOLUME,
-    "var/lib/etcd",
+    WORKDIR,
     "etcd-data",
 ];
 
@@ -65,7 +66,8 @@ pub(super) fn place_data(config: &mut Config, root: &Path) -> io::Result<()> {
     let mut places = USUAL_PLACES.map(|place| root.join(place)).to_vec();
     // Several members may share one volume, each with a directory that it names.
     if is_default {
-        places.extend([&workdir, root].into_iter().flat_map(default_directories));
+        places.extend(entries(&root.join(VOLUME)).chain(entries(&root.join(WORKDIR))));
+        places.extend(with_extension(&workdir, "etcd").chain(with_extension(root, "etcd")));
     }
     match places.into_iter().find(|place| has_data(place)) {
         Some(place) if !has_data(&data) => Err(io::Error::other(DataElsewhere(place, data))),
@@ -81,17 +83,16 @@ fn has_data(directory: &Path) -> bool {
         || with_extension(&member.join(WAL), "wal").next().is_some()
 }
 
-fn default_directories(parent: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    with_extension(parent, "etcd")
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path())
 }
 
 fn with_extension(
     directory: &Path,
     extension: &'static str,
 ) -> impl Iterator<Item = PathBuf> + use<> {
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let paths = entries.map(|entry| entry.path());
-    paths.filter(move |path| path.extension().is_some_and(|found| found == extension))
+    entries(directory).filter(move |path| path.extension().is_some_and(|found| found == extension))
 }
 
 /// Whether `path` is, or would be created, on another mount than the image's own files.

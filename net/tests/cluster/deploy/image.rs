@@ -173,6 +173,19 @@ fn the_image_serves_no_other_cluster_in_place_of_a_snapshot() {
 }
 
 #[test]
+fn the_image_serves_no_empty_store_next_to_a_directory_on_its_volume() {
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
+    let snap = folder.path().join("var/lib/reeve/mine/member/snap");
+    std::fs::create_dir_all(&snap).expect("failed to create the directory");
+    std::fs::write(snap.join("db"), "").expect("failed to write the file");
+
+    let exit = start_script(folder.path(), &[("ETCD_DATA_DIR", "")]).run_until_exit();
+    let refusal = "mine/ holds a member's data";
+    assert!(exit.stderr.contains(refusal), "{}", exit.stderr);
+}
+
+#[test]
 fn the_image_drops_no_setting_and_no_data_of_bitnamis() {
     let _permit = scheduler::shared();
     if !programs::only_for_reeve("the_image_drops_no_setting_and_no_data_of_bitnamis") {

@@ -91,6 +91,8 @@ fn the_command_etcd_serves_no_empty_store_next_to_data() {
     for (mount_point, flags) in [
         ("/etcd-data", &[][..]),
         ("/default.etcd", &["--name=renamed"]),
+        ("/var/lib/reeve/default.etcd", &[]),
+        ("/var/lib/etcd/data", &[]),
         ("/bitnami/etcd/data", &["--data-dir=other"]),
     ] {
         let refusal = format!("{mount_point} holds a member's data");
