@@ -79,8 +79,11 @@ pub(super) fn is_exempt(path: &str, request: &[u8]) -> bool {
     match path {
         lease_methods::LEASE_KEEP_ALIVE | auth::AUTHENTICATE => true,
 
-        // `endpoint health` reads this key, and lists the alarms.
-        kv_methods::RANGE => key_range(path, request) == Some((b"health", b"")),
+        // `endpoint health` and the proxy read the first key, and the probes of kube-apiserver the second.
+        kv_methods::RANGE => matches!(
+            key_range(path, request),
+            Some((b"health" | b"/registry/health", b""))
+        ),
         maintenance_methods::ALARM | maintenance_methods::STATUS => true,
         health_methods::CHECK | health_methods::LIST | health_methods::WATCH => true,
 

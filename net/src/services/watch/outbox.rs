@@ -103,6 +103,11 @@ impl Sink {
         }
     }
 
+    /// Whether the receiver itself is too slow, and is not held back by an operator's limit.
+    pub(super) fn reads_too_slowly(&self) -> bool {
+        self.is_congested() && !matches!(self, Sink::Client(outbox) if outbox.sink.is_held())
+    }
+
     /// Arranges for the hub to be woken once the client has read enough.
     pub(super) fn wake_hub_when_read(&self) {
         if let Sink::Client(outbox) = self {

@@ -22,6 +22,13 @@ pub(super) async fn survey(
     let response =
         response.map_err(|failure| failure.with_context("no endpoint returned the member list"))?;
     let list: pb::MemberListResponse = response.read()?;
+    // A proxy lists itself, without an ID. It would look like a cluster that has lost its quorum.
+    if list.members.iter().any(|member| member.id == 0) {
+        return Err(Failure::error(
+            "the endpoint is a gRPC proxy, which hides the members: pass the URL of a member in --endpoints",
+        ));
+    }
+
     // Prefer the configured endpoints, because advertised URLs may be unreachable from here, as with containers.
     let mut configured = Vec::new();
     for endpoint in &context.globals.endpoints {

@@ -122,13 +122,11 @@ fn health(outcome: Result<(), String>) -> Response<Body> {
 
 /// Checks that the cluster serves a read.
 async fn check_read(proxy: &Proxy) -> Result<(), String> {
-    let mut request = RangeRequest {
-        key: "a".into(),
+    // No limit on a client applies to this key. It needs no namespace, because the response is dropped.
+    let request = RangeRequest {
+        key: "health".into(),
         ..RangeRequest::default()
     };
-    proxy
-        .namespace
-        .add_to_range(&mut request.key, &mut request.range_end);
     let call = Call::internal(kv_methods::RANGE).retryable();
     let response = proxy.cluster.unary(&call, request.encode_to_vec().into());
     match timeout(READ_TIMEOUT, response).await {

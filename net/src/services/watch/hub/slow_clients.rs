@@ -27,7 +27,7 @@ enum Lag {
 }
 
 impl Lag {
-    /// The next state of a stream that is `revisions` behind. `is_congested` means that it waits for its client, and not for the store.
+    /// The next state of a stream that is `revisions` behind. `is_congested` means that it waits for its client, and not for the store or a limit.
     fn next(self, revisions: i64, is_congested: bool, now: Instant) -> Lag {
         match self {
             Lag::Observed(_, since) if now < since + PATIENCE => self,
@@ -149,8 +149,8 @@ impl Hub {
 
             let revisions = current + 1 - oldest.next_revision;
             let lag = (slow.streams.entry(*number)).or_insert(Lag::Observed(revisions, now));
-            let before =
-                std::mem::replace(lag, lag.next(revisions, stream.sink.is_congested(), now));
+            let next = lag.next(revisions, stream.sink.reads_too_slowly(), now);
+            let before = std::mem::replace(lag, next);
             if before != Lag::Reported && *lag == Lag::Reported {
                 adjust_gauge(Gauge::LaggingWatchStreams, 1);
                 let message = "a watcher lags: its client reads too slowly, or not at all";

@@ -5,12 +5,14 @@ use crate::servers::{TIMEOUT, run_command};
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, lease_methods};
 use reeve_api::health::health_methods;
+use reeve_testing::command::{Running, isolated};
 use reeve_testing::grpc::Client;
-use reeve_testing::wait_until;
+use reeve_testing::http1::Http;
 use reeve_testing::watch::WatchStream;
+use reeve_testing::{ports, programs, wait_until};
 use serde_json::json;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tonic::Code;
 
 /// Renews a lease on a new stream, and returns its TTL.
@@ -53,6 +55,12 @@ fn renewals_logins_health_checks_and_the_operator_pass_a_full_queue() {
     let check = client.call_raw(health_methods::CHECK, Default::default());
     site.runtime.block_on(check).unwrap();
     site.ctl("endpoint health");
+    site.runtime
+        .block_on(client.get(b"/registry/health"))
+        .unwrap();
+    site.runtime
+        .block_on(client.get(b"/app/health"))
+        .unwrap_err();
     assert_eq!(site.http(0).request("GET", "/health", &[], "").status, 200);
 
     // Both renewers are remembered, although the first has disconnected.
@@ -135,6 +143,11 @@ fn a_limit_on_bytes_paces_responses_and_the_events_of_open_watches() {
         first["lag"] == 2
     });
 
+    // A client that does not read is reported after 3 s. This one is not to blame.
+    std::thread::sleep(Duration::from_secs(4));
+    let member = &site.members[0].process;
+    assert_eq!(member.metric("reeve_lagging_watch_streams"), 0);
+
     let started_at = Instant::now();
     site.ctl("client limit --name=app --bytes=400kB");
     let mut events = 0;
@@ -148,6 +161,35 @@ fn a_limit_on_bytes_paces_responses_and_the_events_of_open_watches() {
     assert!(
         count as f64 <= 2.0 + 2.0 * seconds,
         "{count} lists in {seconds} s"
+    );
+}
+
+#[test]
+fn a_limited_proxy_stays_healthy_and_doctor_does_not_take_it_for_a_cluster() {
+    let site = Site::start(1, &[]);
+    let address = format!("127.0.0.1:{}", ports::free());
+    let mut command = isolated(programs::under_test());
+    command.args(["grpc-proxy", "start", "--namespace=/app/"]);
+    command.args([
+        "--listen-addr",
+        &address,
+        "--advertise-client-url",
+        &address,
+    ]);
+    command.args(["--endpoints", &site.members[0].process.endpoint()]);
+    let proxy = Running::start(&mut command);
+    proxy.wait_for_log("started gRPC proxy");
+
+    site.members[0].ctl("client limit --address=127.0.0.1 --requests=0");
+    let health = || Http::connect(&address).request("GET", "/health", &[], "");
+    wait_until!(TIMEOUT, health().status == 200, "{}", health().body);
+
+    let mut doctor = isolated(env!("CARGO_BIN_EXE_reevectl"));
+    doctor.args(["--command-timeout=60s", "--endpoints", &address, "doctor"]);
+    let output = run_command(doctor, b"");
+    assert!(
+        output.stdout.is_empty() && output.stderr.contains("is a gRPC proxy"),
+        "{output:?}"
     );
 }
 
