@@ -6,9 +6,11 @@ mod access;
 mod cause;
 mod entries;
 mod stages;
+mod streamed;
 
 pub(super) use access::{Visibility, log_request};
 pub(crate) use entries::log_slow_entry;
+pub(super) use streamed::StreamTimer;
 
 use crate::metrics::{self, Count};
 use crate::protocols::grpc::{CallOutcome, SlowCall, SlowCalls, decode};
@@ -118,7 +120,7 @@ impl Stats {
             CallOutcome::Pieces(_) | CallOutcome::Failure(_) => None,
         };
         let (request_count, response_count) = match call.context.path() {
-            kv_methods::RANGE => (0, message.map_or(0, range_count)),
+            kv_methods::RANGE | kv_methods::RANGE_STREAM => (0, message.map_or(0, range_count)),
             kv_methods::PUT => (1, 0),
             kv_methods::DELETE_RANGE => (0, message.map_or(0, deleted_count)),
             kv_methods::TXN => (message.map_or(0, operation_count), 0),
@@ -189,7 +191,9 @@ fn content(path: &str, request: &Bytes) -> String {
     let mut text = String::new();
     let request = request.clone();
     match path {
-        kv_methods::RANGE => range(&decode(request).unwrap_or_default(), &mut text),
+        kv_methods::RANGE | kv_methods::RANGE_STREAM => {
+            range(&decode(request).unwrap_or_default(), &mut text)
+        }
         kv_methods::PUT => put(&decode(request).unwrap_or_default(), &mut text),
         kv_methods::DELETE_RANGE => delete(&decode(request).unwrap_or_default(), &mut text),
         kv_methods::TXN => txn(&decode(request).unwrap_or_default(), &mut text),

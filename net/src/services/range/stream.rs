@@ -9,6 +9,7 @@ use crate::protocols::grpc::{RequestContext, RequestStream, ResponseSink, Status
 use crate::replica::sequencer::SequencerHandle;
 use crate::services::pinned_read::PinnedRead;
 use crate::services::require_leader::check_leader;
+use crate::services::slow::StreamTimer;
 use crate::services::stream_guard::StreamGuard;
 use crate::services::{convert, encode};
 use reeve_api::etcdserverpb as pb;
@@ -16,6 +17,8 @@ use reeve_engine::auth::Need;
 use reeve_engine::command::check;
 use reeve_engine::mvcc::RangeSummary;
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
 
 /// The number of key-values in the first message. The number doubles with each message, up to [`RECORDS_PER_SLICE`].
@@ -28,7 +31,8 @@ pub(super) async fn range_stream(
     sink: ResponseSink,
 ) -> Result<(), Status> {
     check_leader(&handle, &context)?;
-    let request: pb::RangeRequest = decode(requests.single().await?)?;
+    let message = requests.single().await?;
+    let request: pb::RangeRequest = decode(message.clone())?;
     let converted = convert::range(&request);
     check::range(&converted)?;
     if !converted.is_default_order() {
@@ -41,15 +45,19 @@ pub(super) async fn range_stream(
             "RangeStream does not support revision filters",
         ));
     }
+
+    let timer = StreamTimer::start(&handle, &context, message);
     if !request.serializable {
-        handle.linearizable().await.map_err(Status::from)?;
+        let linearizable = timer.read_index_wait.time(handle.linearizable());
+        linearizable.await.map_err(Status::from)?;
     }
     let guard = StreamGuard::new(&handle, &context).await?;
     let read = PinnedRead::new(&handle);
     let needs = [Need::Read(converted.interval())];
     let revision = authorize(&handle, &context, &read, &needs).await?;
     let range = FoundRange::new(converted, None).at_revision(revision);
-    send(&guard, &needs, &read, range, &sink).await
+    let sent = pin!(send(&guard, &needs, &read, range, &sink, &timer));
+    timer.with_page_waits(sent).await
 }
 
 async fn send(
@@ -58,8 +66,13 @@ async fn send(
     read: &PinnedRead,
     mut range: FoundRange<'_>,
     sink: &ResponseSink,
+    timer: &StreamTimer<'_>,
 ) -> Result<(), Status> {
     let handle = &guard.handle;
+    // An allowance also waits for the turns of other requests, which are not the client's time.
+    let until_read =
+        || read.wait_for_client(timer.client_wait.time(poll_fn(|cx| sink.poll_ready(cx))));
+
     let mut chunks = Chunks::new(handle.settings.request_bytes / 2);
     loop {
         let (mut missing, summary) = chunks.next(read, &mut range).await?;
@@ -68,15 +81,19 @@ async fn send(
             encode::put_range_summary(&handle.header(summary.revision), summary, &mut tail);
         }
         let head = encode::range_stream_head(missing + tail.len());
-        sink.begin(head.len() + missing + tail.len(), head)?;
+        let length = head.len() + missing + tail.len();
+        timer.record_message(length);
+        sink.begin(length, head)?;
         while missing > 0 {
+            until_read().await?;
             let allowance = read.wait_for_client(sink.allowance()).await?;
             let piece = range.next_piece(read, allowance, missing).await?;
             missing -= piece.len();
             sink.push_piece(piece)?;
         }
         if summary.is_some() {
-            return Ok(sink.push_piece(tail.into())?);
+            sink.push_piece(tail.into())?;
+            return Ok(until_read().await?);
         }
         // An error can reach the client only between two messages.
         guard.require(needs).await?;

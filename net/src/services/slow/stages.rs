@@ -81,7 +81,7 @@ enum Kind {
 impl Kind {
     fn of(path: &str, is_local: bool) -> Self {
         match path {
-            kv_methods::RANGE => Kind::Read,
+            kv_methods::RANGE | kv_methods::RANGE_STREAM => Kind::Read,
             kv_methods::TXN if is_local => Kind::Read,
             kv_methods::TXN
             | kv_methods::PUT
@@ -202,7 +202,7 @@ impl Steps {
 pub(super) fn log_trace(call: &SlowCall<'_>, stats: &Stats, steps: &Steps) {
     static NUMBER: AtomicU32 = AtomicU32::new(1);
     let operation = match call.context.path() {
-        kv_methods::RANGE => "range",
+        kv_methods::RANGE | kv_methods::RANGE_STREAM => "range",
         kv_methods::PUT => "put",
         kv_methods::DELETE_RANGE => "delete_range",
         kv_methods::TXN => "transaction",

@@ -254,17 +254,21 @@ fn a_response_is_timed_until_the_client_has_read_it() {
     }
     let server = Launch::under_test().start();
     // The first response is queued whole, and the second is produced in pieces.
-    for (key, bytes) in [("queued", 100_000), ("pieces", MEGABYTE)] {
+    for (method, key, bytes) in [
+        (kv_methods::RANGE, "queued", 100_000),
+        (kv_methods::RANGE, "pieces", MEGABYTE),
+        (kv_methods::RANGE_STREAM, "streamed", MEGABYTE),
+    ] {
         overwrite(&server, key, bytes, 1).expect("a put failed");
         let request = pb::RangeRequest {
             key: key.into(),
             ..Default::default()
         };
-        let mut connection = stuck_call(&server, kv_methods::RANGE, &request.encode_to_vec());
+        let mut connection = stuck_call(&server, method, &request.encode_to_vec());
         while connection.frame(TIMEOUT).0 != http2::DATA {}
         std::thread::sleep(2 * DELAY);
 
-        let texts = ["request stats", "KV/Range", key];
+        let texts = ["request stats", method, key];
         assert_eq!(find_line(&server, &texts), None);
         read_until_logged(&mut connection, &server, &texts);
         await_line(
