@@ -368,7 +368,13 @@ impl Pipeline {
         warm_entries: &mut usize,
     ) -> Result<Option<Pause>, NodeError> {
         let has_yielded = std::mem::take(&mut self.has_yielded);
+        // The host revokes tokens after the turn. Until then they are valid, so the root must not show any later write.
+        let revokes_tokens = matches!(
+            self.token_changes.last(),
+            Some(TokenChange::RevokedOf(_) | TokenChange::AllRevoked)
+        );
         let must_yield = has_yielded
+            || revokes_tokens
             || limits.entries == 0
             || limits.budget.left() == 0
             || limits

@@ -14,6 +14,7 @@ mod nearly_full_disk;
 mod pace;
 mod page_file;
 mod responses;
+mod tokens;
 mod wal_space;
 mod write_back;
 
