@@ -114,7 +114,7 @@ pub(super) async fn dial(
             connect(&addresses, options.local_address, end).await?
         };
         let stream = if url.is_secure() {
-            tls_handshake(socket, url, direction, options).await?
+            tls_handshake(socket, url, options).await?
         } else {
             TransportStream::plain(socket)
         };
@@ -127,14 +127,10 @@ pub(super) async fn dial(
 async fn tls_handshake(
     socket: Rc<Socket>,
     url: &Url,
-    direction: Direction,
     options: &LinkOptions,
 ) -> Result<TransportStream, DialError> {
     let (credentials, target) = (Arc::clone(&options.credentials), url.clone());
-    let session = reactor::spawn_blocking(move || match direction {
-        Direction::Forward => credentials.client_session(&target),
-        Direction::Reverse => credentials.reverse_session(&target),
-    });
+    let session = reactor::spawn_blocking(move || credentials.client_session(&target));
     let session = session.await.map_err(DialError::Credentials)?;
     let stream = TlsStream::connected(socket, session);
     stream.handshake().await?;
@@ -237,9 +233,7 @@ async fn exchange_hello(
     stream.write_all(&output.to_vec()).await?;
 
     let stream = Rc::new(stream);
-    if matches!(direction, Direction::Reverse) {
-        stream.close_when_revoked(&links.options.credentials);
-    }
+    stream.close_when_revoked(&links.options.credentials);
     let response = read_response(&stream, hello, direction, links).await;
     if let Err(DialError::Refused(refusal)) = &response
         && let Some(proof) = proof::answer(&links.options.credentials, refusal).await

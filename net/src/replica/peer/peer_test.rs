@@ -1,5 +1,6 @@
 //! Tests of peer links between members that run on one reactor.
 
+use super::http::PeerClient;
 use super::links::{LinkOptions, Links, PeerAddress};
 use super::port::{HttpHandler, PeerPort};
 use super::{Activity, ForeignPeers, PeerEvent};
@@ -631,6 +632,44 @@ pub(super) fn secured_with(
         credentials: Credentials::for_peers(&config).unwrap(),
         ..MemberBuilder::new(local(id))
     }
+}
+
+#[test]
+fn a_new_crl_ends_the_links_that_were_dialed_to_the_revoked_peer() {
+    on_reactor(|| async {
+        let temporary = tempfile::tempdir().unwrap();
+        let (folder, ca) = (temporary.path(), CertificateAuthority::new("ours"));
+        let trusted_ca = ca.write(folder);
+        let security = TransportSecurity {
+            trusted_ca_file: trusted_ca.clone(),
+            revocation_list_file: ca.revoke(folder, &[]),
+            ..TransportSecurity::default()
+        };
+        let one = secured_with(folder, 1, &ca, security).start();
+        let [valid, revoked] = [2, 3].map(|id| secured(folder, id, &ca, &trusted_ca).start());
+        (one.links).set_peers(vec![revoked.address.clone(), valid.address.clone()]);
+        for peer in [&revoked, &valid] {
+            peer.links.set_peers(vec![one.address.clone()]);
+            until_connected(&one, peer).await;
+        }
+
+        ca.revoke(folder, &[3]);
+        let is_connected = |lane| one.links.outgoing(3, lane).unwrap().is_connected();
+        until(|| !Lane::ALL.into_iter().any(is_connected)).await;
+
+        // New connections are refused too.
+        let client = PeerClient {
+            timeout: Duration::from_secs(60),
+            credentials: Arc::clone(&one.links.options.credentials),
+        };
+        let url = revoked.address.urls[0].clone();
+        let request = std::thread::spawn(move || client.request("GET", &url, "/members"));
+        until(|| request.is_finished()).await;
+        let error = request.join().unwrap().unwrap_err().to_string();
+        assert!(error.contains("revoked"), "{error}");
+
+        assert_messages_arrive(&one, &valid).await;
+    });
 }
 
 #[test]

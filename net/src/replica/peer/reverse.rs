@@ -59,8 +59,7 @@ async fn open(links: Rc<Links>, lane: Rc<Outgoing>, url: Url) {
     )
     .await;
     lane.reverse.0.set(Attempt::NotNeeded);
-    // A failure needs no log line: the peer has dialed in the meantime, the peer port has logged its revoked certificate, or it is
-    // an older release, which `no_inbound` reports.
+    // A failure needs no log line: the peer has dialed in the meantime, or it is an older release, which `no_inbound` reports.
     let Ok(Connected {
         stream,
         welcome,

@@ -92,9 +92,9 @@ fn a_peer_that_the_port_rejects_gets_no_reverse_link() {
         until_connected(&one, &valid).await;
         // The others have had as long as the valid peer. This covers two more checks.
         reactor::sleep(Duration::from_millis(2500)).await;
+        let outgoing = one.links.outgoing(3, Lane::Prompt).unwrap();
+        until(|| outgoing.is_connected()).await;
         for member in [2, 3] {
-            let outgoing = one.links.outgoing(member, Lane::Prompt).unwrap();
-            until(|| outgoing.is_connected()).await;
             for lane in Lane::ALL {
                 assert_eq!(one.links.live_sender(member, lane), None, "{member}");
             }

@@ -87,8 +87,6 @@ pub struct Credentials {
     security: TransportSecurity,
     server_loader: Arc<Loader>,
     client_loader: Loader,
-    /// Like `client_loader`, with the CRL.
-    reverse_loader: Loader,
     /// Whether every listener of this port requires a client certificate.
     requires_certificates: bool,
     /// The name that dialed peers' certificates must be valid for, instead of their host names.
@@ -162,22 +160,16 @@ impl Credentials {
             },
             alpn: side.alpn(),
         });
-        let dialing_loader = |verification| {
-            Loader::new(Settings {
-                protocol: protocol.clone(),
-                identity: client_identity.clone().or(identity.clone()),
-                peer: if is_self_signed {
-                    Peer::Unverified
-                } else {
-                    Peer::Verified(verification)
-                },
-                alpn: &[],
-            })
-        };
-        // etcd applies the CRL to accepted connections only.
-        let client_loader = dialing_loader(Verification {
-            crl_file: None,
-            ..verification.clone()
+        // Unlike in etcd, the CRL applies here too, because a leader sends its entries on the links that it dials.
+        let client_loader = Loader::new(Settings {
+            protocol,
+            identity: client_identity.or(identity),
+            peer: if is_self_signed {
+                Peer::Unverified
+            } else {
+                Peer::Verified(verification)
+            },
+            alpn: &[],
         });
         let credentials = Credentials {
             side,
@@ -187,7 +179,6 @@ impl Credentials {
             security,
             server_loader: Arc::new(server_loader),
             client_loader,
-            reverse_loader: dialing_loader(verification),
             discovery_domain: discovery_domain(config).filter(|_| side == Side::Peers),
             source_address: config.peer_source_address().filter(|_| side == Side::Peers),
         };
@@ -266,7 +257,6 @@ impl Credentials {
         self.last_valid_server_session()?;
         if self.side == Side::Peers {
             self.require_cas(self.client_loader.load())?;
-            self.require_cas(self.reverse_loader.load())?;
         }
         let started = self.server_loader.keep_refreshed(warn_about_invalid_file);
         started.map_err(|error| format!("failed to start the TLS reload thread: {error}"))
@@ -337,17 +327,8 @@ impl Credentials {
     /// # Errors
     /// A file or the URL cannot be used.
     pub(crate) fn client_session(&self, url: &Url) -> Result<ClientSession, String> {
-        self.dialed_session(&self.client_loader, url)
-    }
-
-    /// Like [`Credentials::client_session`], for a connection that takes the place of an accepted one, so the CRL applies.
-    pub(crate) fn reverse_session(&self, url: &Url) -> Result<ClientSession, String> {
-        self.dialed_session(&self.reverse_loader, url)
-    }
-
-    fn dialed_session(&self, loader: &Loader, url: &Url) -> Result<ClientSession, String> {
         let reason = Reason::default();
-        let (config, name) = self.dialed_config(loader, url, &reason)?;
+        let (config, name) = self.client_config(url, &reason)?;
         let connection = ClientConnection::new(config, name);
         let connection = connection.map_err(|error| reason.describe(&error))?;
         Ok(ClientSession { connection, reason })
@@ -363,15 +344,6 @@ impl Credentials {
         url: &Url,
         reason: &Reason,
     ) -> Result<(Arc<ClientConfig>, ServerName<'static>), String> {
-        self.dialed_config(&self.client_loader, url, reason)
-    }
-
-    fn dialed_config(
-        &self,
-        loader: &Loader,
-        url: &Url,
-        reason: &Reason,
-    ) -> Result<(Arc<ClientConfig>, ServerName<'static>), String> {
         let host = if url.is_unix() {
             "localhost"
         } else {
@@ -381,8 +353,8 @@ impl Credentials {
         };
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| format!("{url}: the host is not a valid TLS server name"))?;
-        loader.refresh(warn_about_invalid_file);
-        let tls = self.require_cas(loader.last_valid())?;
+        self.client_loader.refresh(warn_about_invalid_file);
+        let tls = self.require_cas(self.client_loader.last_valid())?;
         let config = tls.client_config(Some(reason));
         let config = config.map_err(|error| reason.describe(&error))?;
         Ok((Arc::new(config), name))
