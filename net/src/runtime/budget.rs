@@ -17,7 +17,7 @@ mod partly_sent;
 mod reservation;
 
 pub(crate) use partly_sent::PartlySent;
-pub(crate) use reservation::{MemoryTimeout, Reservation, TooSlow, UNRESERVED_BYTES};
+pub(crate) use reservation::{MemoryTimeout, Overdraft, Reservation, TooSlow, UNRESERVED_BYTES};
 
 use bytes::Bytes;
 use partly_sent::PartlySentCache;
@@ -151,6 +151,8 @@ pub(crate) struct Pool {
     /// served in order of arrival.
     small_queue: tokio::sync::Mutex<()>,
     large_queue: tokio::sync::Mutex<()>,
+    /// Held by the one charge that was granted regardless of the limit.
+    overdraft: tokio::sync::Mutex<()>,
 }
 
 impl Pool {
@@ -161,6 +163,7 @@ impl Pool {
             used_by_large: AtomicUsize::new(0),
             small_queue: tokio::sync::Mutex::const_new(()),
             large_queue: tokio::sync::Mutex::const_new(()),
+            overdraft: tokio::sync::Mutex::const_new(()),
         }
     }
 

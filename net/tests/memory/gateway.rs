@@ -161,17 +161,22 @@ fn read_chunk(http: &mut Http) -> Vec<u8> {
     chunk
 }
 
+fn watch_everything(fixture: &Fixture) -> Http {
+    let create = format!(r#"{{"create_request":{}}}"#, range_of_everything());
+    let mut http = Http::connect(&fixture.server.endpoint());
+    http.set_timeout(std::time::Duration::from_secs(300));
+    http.send((request_head("/v3/watch", create.len()) + &create).as_bytes());
+    read_until(&mut http, "\r\n\r\n");
+    read_chunk(&mut http);
+    http
+}
+
 #[test]
 fn an_event_stays_one_chunk_although_its_copies_exceed_the_budget() {
     const WATCHERS: usize = 40;
     let fixture = Fixture::new("large JSON event");
-    let create = format!(r#"{{"create_request":{}}}"#, range_of_everything());
     let watchers = (0..WATCHERS).map(|_| {
-        let mut http = Http::connect(&fixture.server.endpoint());
-        http.set_timeout(std::time::Duration::from_secs(300));
-        http.send((request_head("/v3/watch", create.len()) + &create).as_bytes());
-        read_until(&mut http, "\r\n\r\n");
-        read_chunk(&mut http);
+        let mut http = watch_everything(&fixture);
         thread::spawn(move || read_chunk(&mut http))
     });
     let watchers = Vec::from_iter(watchers);
@@ -181,6 +186,30 @@ fn an_event_stays_one_chunk_although_its_copies_exceed_the_budget() {
         let chunk = watcher.join().expect("a watcher failed");
         assert!(chunk.ends_with(b"\n"), "a chunk of {} bytes", chunk.len());
     }
+    fixture.finish();
+}
+
+#[test]
+fn events_stay_whole_while_other_clients_keep_the_budget_exhausted() {
+    let fixture = Fixture::new("JSON events without memory");
+    run(async { load(&mut fixture.client().await, 20, 1_000_000).await });
+    let mut watchers = [(); 2].map(|()| watch_everything(&fixture));
+    let range = range_of_everything();
+    let unread = [(); 60].map(|()| {
+        let mut http = Http::connect(&fixture.server.endpoint());
+        http.send((request_head("/v3/kv/range", range.len()) + &range).as_bytes());
+        http
+    });
+    fixture.wait_for_metric(RESPONSES, |bytes| bytes >= f64::from(32 << 20));
+
+    run(async { load(&mut fixture.client().await, 1, 200_000).await });
+    thread::scope(|scope| {
+        for http in &mut watchers {
+            scope.spawn(move || assert!(read_chunk(http).ends_with(b"\n")));
+        }
+    });
+    drop(unread);
+    fixture.wait_for_metric(RESPONSES, |bytes| bytes == 0.0);
     fixture.finish();
 }
 

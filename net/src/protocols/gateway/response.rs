@@ -4,7 +4,7 @@ use super::call::{ResponseEvent, ResponseReceiver, piece_bytes};
 use super::json::{JsonWriter, to_json, write_text};
 use crate::protocols::grpc::{Code, Status};
 use crate::protocols::http::{BodyAborted, Response};
-use crate::runtime::budget::{Charge, UNRESERVED_BYTES, budget};
+use crate::runtime::budget::{Charge, Overdraft, UNRESERVED_BYTES, budget};
 use crate::runtime::reactor;
 use futures_lite::{Stream, future};
 use reeve_api::schema::Message;
@@ -96,6 +96,9 @@ fn http_status(code: Code) -> u16 {
     }
 }
 
+/// The wait for the memory of a line. Its result is `None` after a timeout.
+type Reserving = Pin<Box<dyn Future<Output = Option<(Charge, Option<Overdraft>)>>>>;
+
 /// Converts response messages to JSON as they arrive.
 struct Messages {
     receiver: ResponseReceiver,
@@ -107,9 +110,9 @@ struct Messages {
     has_ended: bool,
     text: Vec<u8>,
     text_charge: Charge,
-    /// The wait for the memory of the current line.
-    reserving: Option<Pin<Box<dyn Future<Output = Option<Charge>>>>>,
+    reserving: Option<Reserving>,
     reserved_bytes: usize,
+    overdraft: Option<Overdraft>,
     /// Zero after a wait has timed out, so that a lasting shortage does not delay every line.
     line_timeout: Duration,
 }
@@ -131,6 +134,7 @@ impl Messages {
             text_charge: budget().responses.charge(),
             reserving: None,
             reserved_bytes: 0,
+            overdraft: None,
             line_timeout: LINE_TIMEOUT,
         };
         // `Begin` cannot fail.
@@ -154,7 +158,7 @@ impl Messages {
         let bytes = length.saturating_mul(2).min(pool.limit() / 2);
         if bytes > UNRESERVED_BYTES {
             let timeout = self.line_timeout;
-            let granted = async move { Some(pool.reserve(bytes).await) };
+            let granted = async move { Some(pool.reserve_or_overdraw(bytes).await) };
             let timed_out = async move {
                 reactor::sleep(timeout).await;
                 None
@@ -166,9 +170,9 @@ impl Messages {
     fn poll_reservation(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Some(reserving) = &mut self.reserving {
             match ready!(reserving.as_mut().poll(cx)) {
-                Some(charge) => {
+                Some((charge, overdraft)) => {
                     (self.reserved_bytes, self.line_timeout) = (charge.bytes(), LINE_TIMEOUT);
-                    self.text_charge = charge;
+                    (self.text_charge, self.overdraft) = (charge, overdraft);
                 }
                 None => self.line_timeout = Duration::ZERO,
             }
@@ -226,6 +230,11 @@ impl Stream for Messages {
     type Item = Result<Vec<u8>, BodyAborted>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        // The connection asks for more only once it has sent the last chunk.
+        if self.text.is_empty() {
+            self.overdraft = None;
+        }
+
         let pause_at = self.text.len() + piece_bytes();
         while !self.has_ended && !self.has_chunk() {
             if self.text.len() >= pause_at {

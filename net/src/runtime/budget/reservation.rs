@@ -34,6 +34,9 @@ const RESERVE_TIMEOUT: Duration = Duration::from_secs(120);
 #[error("the request waited 120s for memory that other requests were using")]
 pub(crate) struct MemoryTimeout;
 
+/// The right to exceed the limit of a pool. Keep it until the memory is freed.
+pub(crate) type Overdraft = tokio::sync::MutexGuard<'static, ()>;
+
 impl Pool {
     /// Waits until the pool is not exhausted, and charges `bytes` to it. A small reservation is also granted while the small charges
     /// alone fill less than half of the pool. So the limit is exceeded by at most half of it, plus one reservation of each kind.
@@ -50,6 +53,21 @@ impl Pool {
             }
             reactor::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Like [`reserve`](Self::reserve), but one task at a time may exceed the limit instead of waiting. This is for tasks that
+    /// hold memory of the pool while they wait, and could otherwise all wait for each other.
+    pub(crate) async fn reserve_or_overdraw(
+        &'static self,
+        bytes: usize,
+    ) -> (Charge, Option<Overdraft>) {
+        let overdrawn = async {
+            let overdraft = self.overdraft.lock().await;
+            let mut charge = self.charge();
+            charge.set_exactly(bytes);
+            (charge, Some(overdraft))
+        };
+        future::or(async { (self.reserve(bytes).await, None) }, overdrawn).await
     }
 
     fn admits(&self, bytes: usize, used: usize) -> bool {
