@@ -299,14 +299,9 @@ impl Member {
             cache_bytes: CACHE_BYTES,
         };
         let usable = usable_checkpoints(&log.wal);
-        let opened = Store::open(
-            &mut disk,
-            Path::new(PAGES),
-            Box::new(source),
-            &sizes,
-            usable,
-        )
-        .map_err(text)?;
+        let source = Box::new(source);
+        let opened = Store::open(&mut disk, Path::new(PAGES), source, &sizes, usable);
+        let opened = opened.map_err(text)?;
         let space = Arc::clone(opened.store.space());
         let node_options = self.node_options(options, seed, nonce);
         let page_files = Box::new(SimulatedPageFiles {

@@ -96,6 +96,8 @@ impl BulkJobs {
 
     /// Lets the commands finish, and checks their output and their writes.
     pub fn finish(self, site: &Site) {
+        // A member that restarts may forget who wrote a revision, and when.
+        let author = regex::Regex::new(r" at \S+Z| by \w+").unwrap();
         for mut job in self.0 {
             job.relay.resume();
             let output = job.running.finish(TIMEOUT);
@@ -107,8 +109,6 @@ impl BulkJobs {
                 job.line
             );
             if let Some(undisturbed) = job.undisturbed {
-                // A member that restarts may forget who wrote a revision, and when.
-                let author = regex::Regex::new(r" at \S+Z| by \w+").unwrap();
                 let [found, expected] =
                     [&output.stdout, &undisturbed].map(|text| author.replace_all(text, ""));
                 assert_eq!(found, expected, "{} {}", site.prefix, job.line);
