@@ -72,7 +72,10 @@ fn http_endpoints_are_served_over_http2() {
     let fixture = Fixture::new();
     let trust_arguments = trust_flags(&fixture);
     let [(_, etcd), (_, under_test)] = servers(&oracle);
-    let [etcd, under_test] = [etcd, under_test].map(|program| start(program, &fixture.server, &[]));
+    // This is etcd's default, with which every response has the CORS headers.
+    let cors = ["--cors=*".to_owned()];
+    let [etcd, under_test] =
+        [etcd, under_test].map(|program| start(program, &fixture.server, &cors));
     for arguments in REQUESTS {
         let [expected, response] =
             [&etcd, &under_test].map(|server| fetch(server, &trust_arguments, arguments));
