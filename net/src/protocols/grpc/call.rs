@@ -5,7 +5,7 @@ use super::message_writer::{MessageWriter, Sending};
 use super::retained::{ServingCharge, UNCHARGED_BYTES, charge_parked, charge_retained};
 use super::slow::{CallOutcome, Observer, Stage, Timer};
 use super::status::{Code, Status};
-use super::throttle::Throttle;
+use super::throttle::{ResponseThrottle, Throttle};
 use crate::metrics::{CallCounts, MethodCounts, add_own_page_waits};
 use crate::runtime::budget::Charge;
 use crate::runtime::reactor::{self, yield_to_requests};
@@ -480,7 +480,7 @@ pub struct ResponseSink {
     transport: Rc<dyn CallTransport>,
     call: CallId,
     counts: MethodCounts,
-    pub(crate) throttle: Option<Rc<dyn Throttle>>,
+    pub(crate) throttle: Option<ResponseThrottle>,
 }
 
 impl ResponseSink {
@@ -497,17 +497,18 @@ impl ResponseSink {
         }
     }
 
+    #[inline]
     fn record_sent(&self, bytes: usize) {
         self.counts.sent(bytes);
         if let Some(throttle) = &self.throttle {
-            throttle.record_response(bytes);
+            throttle.record(bytes);
         }
     }
 
     /// Whether a limit on the client's bytes holds back further messages.
+    #[inline]
     pub(crate) fn is_held(&self) -> bool {
-        let throttle = self.throttle.as_ref();
-        throttle.is_some_and(|throttle| throttle.holds_responses())
+        self.throttle.as_ref().is_some_and(ResponseThrottle::holds)
     }
 
     async fn until_released(&self) {

@@ -263,6 +263,7 @@ impl Connection {
     }
 
     /// Borrows the state for a change that may produce output, and schedules a write at the end of the turn.
+    #[inline]
     pub(super) fn change(&self) -> RefMut<'_, Calls> {
         if !self.is_write_queued.get()
             && !self.is_receiving.get()

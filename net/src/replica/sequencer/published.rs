@@ -383,6 +383,7 @@ impl Published {
 
     /// Whether authentication is enabled, and the auth revision. Reads do not use this; they use the auth state in the store
     /// version that they read.
+    #[inline]
     pub(crate) fn auth(&self) -> AuthState {
         let auth = self.auth.load(Ordering::Acquire);
         AuthState {

@@ -141,6 +141,12 @@ impl Controls {
         outcome
     }
 
+    /// Whether a sample of the clients' load is in progress.
+    #[inline]
+    pub(crate) fn is_sampling(&self) -> bool {
+        Arc::strong_count(&self.samples) > 1
+    }
+
     /// Returns a permit to keep during a sample, unless [`MAX_SAMPLES`] are in progress.
     pub(crate) fn begin_sample(&self) -> Option<Arc<()>> {
         let permit = Arc::clone(&self.samples);

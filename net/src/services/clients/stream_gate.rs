@@ -4,7 +4,7 @@ use super::Clients;
 use super::gate::{is_exempt, is_from, names_a_user};
 use super::keys::key_range;
 use crate::protocols::grpc::{
-    Admission, RequestContext, RequestStream, ResponseSink, Status, Throttle,
+    Admission, RequestContext, RequestStream, ResponseSink, ResponseThrottle, Status, Throttle,
 };
 use crate::runtime::client_load::{Limit, Selector, truncated};
 use reeve_api::REQUEST_BYTES;
@@ -61,7 +61,10 @@ impl StreamGate {
         }
 
         requests.throttle = Some(Rc::clone(&self) as Rc<dyn Throttle>);
-        responses.throttle = requests.throttle.clone();
+        responses.throttle = Some(ResponseThrottle {
+            controls: Arc::clone(&clients.controls),
+            throttle: Rc::clone(&self) as Rc<dyn Throttle>,
+        });
         self.admit(0).await
     }
 
