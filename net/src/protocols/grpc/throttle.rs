@@ -22,6 +22,7 @@ pub(crate) trait Throttle {
 }
 
 /// The throttle of a response stream. A put can cause thousands of messages, so they skip the throttle while it has nothing to do.
+#[derive(Clone)]
 pub(crate) struct ResponseThrottle {
     pub(crate) controls: Arc<Controls>,
     pub(crate) throttle: Rc<dyn Throttle>,
