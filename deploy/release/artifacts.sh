@@ -9,8 +9,8 @@ VERSION=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' Cargo
 PACKAGE_VERSION=${VERSION//-/\~}
 DIST=$TARGET_DIR/dist/$VERSION
 
-ETCD_VERSION=$(sed -n 's/^pub const ETCD_VERSION: &str = "\(.*\)";/\1/p' net/src/config/mod.rs)
-[ -n "$ETCD_VERSION" ] || fail "cannot find ETCD_VERSION in net/src/config/mod.rs"
+ETCD_VERSION=$(sed -n 's/^pub const ETCD_VERSION: &str = "\(.*\)";/\1/p' net/server/src/config/mod.rs)
+[ -n "$ETCD_VERSION" ] || fail "cannot find ETCD_VERSION in net/server/src/config/mod.rs"
 # kubeadm parses the tag as etcd's version, so the tag begins with the etcd version that the server reports.
 IMAGE=reeve:$ETCD_VERSION-reeve.$VERSION
 IMAGE_ARCHIVE=$DIST/reeve-$VERSION-image.oci.tar

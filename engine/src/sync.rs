@@ -1,7 +1,7 @@
 #![allow(unsafe_code)]
 //! The atomics and locks that this crate uses, re-exported from one module so that they can be replaced.
 //!
-//! The package in `engine/testing/interleavings` builds this crate with shuttle's versions. Those run one thread at a time and choose the
+//! The package in `tools/testing/interleavings` builds this crate with shuttle's versions. Those run one thread at a time and choose the
 //! next thread at each operation, so its tests explore many interleavings, each reproducible from a seed.
 
 #[cfg(feature = "shuttle")]

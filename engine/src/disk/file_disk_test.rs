@@ -520,7 +520,7 @@ fn allocate_writes_zeros_without_fallocate(access: Access) {
         run.is_ok_and(|output| output.status.success())
     };
     if !mount("mount", &["-t", "ramfs", "ramfs"]) {
-        return reeve_skip::skip("the ramfs test: mounting is not permitted");
+        return reeve_tier::skip("the ramfs test: mounting is not permitted");
     }
     let mut disk = FileDisk::new(access).unwrap();
     let path = directory.path().join("file");

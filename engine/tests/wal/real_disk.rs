@@ -170,10 +170,10 @@ fn flushes_for_every_put(access: Access) {
     let temp_dir = tempfile::tempdir().unwrap();
     let statistics = match flushing_device(temp_dir.path()) {
         Ok(statistics) => statistics,
-        Err(reason) => return reeve_skip::skip(&format!("counting flushes: {reason}")),
+        Err(reason) => return reeve_tier::skip(&format!("counting flushes: {reason}")),
     };
     let Some(before) = flushes(&statistics) else {
-        return reeve_skip::skip("counting flushes: the kernel has no counter");
+        return reeve_tier::skip("counting flushes: the kernel has no counter");
     };
     let mut disk = FileDisk::new(access).unwrap();
     let mut wal = open(&mut disk, &temp_dir.path().join("wal"), 64 << 20).wal;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use reeve_launch::Process;
+use reeve_testing::launch::Process;
 
 use crate::error::{LabError, LabResult};
 

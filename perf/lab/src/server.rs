@@ -151,7 +151,7 @@ impl Server {
         } else {
             self.setup.learner_volume.as_deref()
         };
-        let member = reeve_launch::Member {
+        let member = reeve_testing::launch::Member {
             data_dir: volume.unwrap_or(self.directory()).join(&name),
             name,
             client_urls: url(ports.client),
@@ -195,7 +195,7 @@ impl Server {
     /// Stops all members with SIGTERM.
     pub(crate) fn terminate(&mut self) -> LabResult<()> {
         for mut job in self.members.drain(..) {
-            job.process.signal(reeve_launch::Signal::TERM);
+            job.process.signal(reeve_testing::launch::Signal::TERM);
             if job.process.wait(self.setup.timeout).is_none() {
                 return Err(LabError::Server("a member did not stop".into()));
             }
@@ -336,5 +336,5 @@ fn allocated_bytes(directory: &Path) -> u64 {
 
 /// A port that has no listener.
 pub(crate) fn free_port() -> LabResult<u16> {
-    reeve_launch::free_port().map_err(|error| LabError::Server(error.to_string()))
+    reeve_testing::launch::free_port().map_err(|error| LabError::Server(error.to_string()))
 }

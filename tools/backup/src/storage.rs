@@ -113,7 +113,7 @@ impl Storage {
     }
 
     #[cfg(test)]
-    pub(crate) async fn in_mock(mock: &reeve_s3_mock::Mock) -> Self {
+    pub(crate) async fn in_mock(mock: &reeve_testing::s3_mock::Mock) -> Self {
         let keys = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
         let environment = keys.map(|name| (name.to_owned(), "test".to_owned()));
         let settings = Settings::new(environment, Some(&mock.url), "");

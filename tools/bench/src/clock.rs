@@ -44,7 +44,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     } else {
         text.replace("min", "m")
     };
-    reeve_duration::parse_duration(&go_syntax).map_err(|_| {
+    reeve_platform::duration::parse_duration(&go_syntax).map_err(|_| {
         format!("invalid duration {text:?}: expected a value such as 500ms, 10s or 1m30s")
     })
 }

@@ -133,7 +133,7 @@ fn with_endpoints(mut globals: Globals, command: &Command) -> Result<Globals, Fa
             .for_each(|line| print_stderr(line));
     }
     if needs_endpoints(command) {
-        let found = discovery::endpoints(&globals, reeve_names::services)?;
+        let found = discovery::endpoints(&globals, reeve_platform::names::services)?;
         if !found.is_empty() {
             globals.endpoints = found;
         }

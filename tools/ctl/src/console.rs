@@ -17,8 +17,8 @@ use hyper::server::conn::http1;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use reeve_api::schema::Message;
-use reeve_browser::Caller;
 use reeve_console::{API, ApiError, GUARD_HEADER, HEADERS, Mode, ROOT, Route};
+use reeve_platform::browser::Caller;
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
@@ -178,14 +178,15 @@ fn to_protobuf(json: &[u8], schema: &'static Message) -> Result<Bytes, ApiError>
     // The conversion expects well-formed JSON.
     let checked = serde_json::from_slice::<serde::de::IgnoredAny>(json);
     checked.map_err(|error| ApiError::Invalid(error.to_string()))?;
-    let message = reeve_json::to_protobuf(json, schema);
+    let message = reeve_api::json::to_protobuf(json, schema);
     message.map(Bytes::from).map_err(ApiError::Invalid)
 }
 
 /// One line of a streamed response, in the format of the JSON gateway.
 fn line(response: Result<Bytes, ApiError>, schema: &'static Message) -> Bytes {
-    let convert =
-        |message: Bytes| reeve_json::to_json(&message, schema).map_err(|_| ApiError::BadResponse);
+    let convert = |message: Bytes| {
+        reeve_api::json::to_json(&message, schema).map_err(|_| ApiError::BadResponse)
+    };
     match response.and_then(convert) {
         Ok(json) => [b"{\"result\":", json.as_slice(), b"}\n"].concat().into(),
         Err(error) => format!("{{\"error\":{}}}\n", error.to_json()).into(),

@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::options::Globals;
 use crate::output::print_stderr;
-use reeve_names::{Lookup, client_endpoints};
+use reeve_platform::names::{Lookup, client_endpoints};
 
 /// Returns the discovered endpoints, or none if no domain is set. Blocks during the DNS lookup.
 pub(crate) fn endpoints(globals: &Globals, lookup: Lookup) -> Result<Vec<String>, Failure> {
@@ -28,7 +28,7 @@ pub(crate) fn endpoints(globals: &Globals, lookup: Lookup) -> Result<Vec<String>
 mod tests {
     use super::*;
     use crate::options::{Options, read};
-    use reeve_names::Service;
+    use reeve_platform::names::Service;
 
     #[test]
     fn endpoints_come_from_srv_records() {

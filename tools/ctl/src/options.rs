@@ -31,7 +31,7 @@ pub(crate) use arguments::{
 use crate::failure::Failure;
 use clap::{ArgAction, Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
 use reeve_cli::client;
-use reeve_duration::GoDuration;
+use reeve_platform::duration::GoDuration;
 use std::cell::OnceCell;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
@@ -155,7 +155,7 @@ impl Globals {
     /// The effective value of each option, under the name of its environment variable. Secrets are masked.
     pub(crate) fn settings(&self) -> Vec<String> {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        let time = |time: GoDuration| reeve_duration::format_duration(time.0);
+        let time = |time: GoDuration| reeve_platform::duration::format_duration(time.0);
         let secret = |text: &Option<String>| text.as_ref().map_or("", |_| "***").to_owned();
         let user = self.user.as_deref().and_then(|user| user.split(':').next());
         let limit = self.command_timeout.unwrap_or(COMMAND_TIMEOUT);

@@ -1,6 +1,6 @@
 //! Lease TTLs on the command line.
 
-use reeve_duration::GoDuration;
+use reeve_platform::duration::GoDuration;
 use std::str::FromStr;
 
 /// A TTL in whole seconds, at least one: `90`, `90s` or `1m30s`.

@@ -1,4 +1,4 @@
-//! Tests of `reevectl` without a server. Its sessions are compared with etcdctl's in `net/tests/end_to_end/session`.
+//! Tests of `reevectl` without a server. Its sessions are compared with etcdctl's in `net/server/tests/end_to_end/session`.
 #![allow(clippy::unwrap_used)]
 
 use reeve_testing::command::{Running, Signal, isolated};

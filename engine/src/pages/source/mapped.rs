@@ -413,7 +413,7 @@ mod mapped_test {
             .arg(&merged)
             .output();
         if !mounted.is_ok_and(|output| output.status.success()) {
-            return reeve_skip::skip("the overlayfs test: mounting is not permitted");
+            return reeve_tier::skip("the overlayfs test: mounting is not permitted");
         }
         let path = merged.join("pages");
         let source = MappedSource::open(&path, 2 * PAGE_BYTES as u64).unwrap();
@@ -456,7 +456,7 @@ mod mapped_test {
     fn mincore_and_nonblocking_reads_find_cached_pages() {
         let (_file, source) = cached_file();
         if !supports_nonblocking_reads(&source) {
-            return reeve_skip::skip("the mincore test: the file system lacks RWF_NOWAIT");
+            return reeve_tier::skip("the mincore test: the file system lacks RWF_NOWAIT");
         }
         let around = |page, block| source.cached_around(PageNumber(page), PageNumber(block), 8);
         assert!(eventually(|| {
@@ -472,7 +472,7 @@ mod mapped_test {
     fn forget_drops_a_mapped_page_from_the_page_cache() {
         let (_file, source) = cached_file();
         if !supports_nonblocking_reads(&source) {
-            return reeve_skip::skip("the eviction test: the file system lacks RWF_NOWAIT");
+            return reeve_tier::skip("the eviction test: the file system lacks RWF_NOWAIT");
         }
         source.populate(PageNumber(50), 1).unwrap();
         assert!(eventually(|| {

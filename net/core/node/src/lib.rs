@@ -31,6 +31,7 @@ mod planted;
 mod prefetch;
 mod reads;
 mod recent_digests;
+pub mod requests;
 mod restored;
 mod usable_checkpoints;
 mod writes;

@@ -121,7 +121,7 @@ impl Route {
         let response = match self {
             Route::Rpc(method) => {
                 let response = backend.call(method.path, request).await?;
-                let json = reeve_json::to_json(&response, method.response);
+                let json = reeve_api::json::to_json(&response, method.response);
                 return json.map_err(|_| ApiError::BadResponse);
             }
             Route::Members(method) => {
@@ -139,7 +139,7 @@ impl Route {
 
 fn member_json(MemberReply { name, outcome }: MemberReply, method: &Method) -> Value {
     let convert = |response: Bytes| {
-        let json = reeve_json::to_json(&response, method.response).ok();
+        let json = reeve_api::json::to_json(&response, method.response).ok();
         let value = json.and_then(|json| serde_json::from_slice::<Value>(&json).ok());
         value.ok_or_else(|| ApiError::BadResponse.to_string())
     };

@@ -1,7 +1,7 @@
 //! Discovers cluster members through DNS SRV records.
 
-use reeve_log as log;
-use reeve_names::{ClientEndpoint, Lookup, client_endpoints};
+use reeve_platform::log;
+use reeve_platform::names::{ClientEndpoint, Lookup, client_endpoints};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -59,7 +59,7 @@ async fn check(member: &ClientEndpoint) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use reeve_names::Service;
+    use reeve_platform::names::Service;
 
     #[tokio::test]
     async fn plaintext_endpoints_need_insecure_discovery() {

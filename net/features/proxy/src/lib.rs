@@ -20,8 +20,8 @@ mod watch;
 pub use deprecated::is_meant;
 
 use options::{Command, GatewayCommand, GrpcProxyCommand};
-use reeve_log as log;
-use reeve_names::Lookup;
+use reeve_platform::log;
+use reeve_platform::names::Lookup;
 use std::io::Write as _;
 use std::process::ExitCode;
 

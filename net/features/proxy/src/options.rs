@@ -2,7 +2,7 @@
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use reeve_duration::GoDuration;
+use reeve_platform::duration::GoDuration;
 
 /// Proxies for Reeve and etcd clusters
 #[derive(Debug, Parser)]

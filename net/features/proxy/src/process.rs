@@ -1,6 +1,6 @@
 //! Process setup for the proxies: the open file limit, signals, listeners and systemd notification.
 
-use reeve_log as log;
+use reeve_platform::log;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use socket2::{Domain, Socket, Type};
 use std::io;

@@ -9,6 +9,7 @@
 mod client_rank;
 mod client_text;
 pub mod clock;
+pub mod json;
 mod lease_id;
 
 pub use client_rank::REQUEST_BYTES;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use reeve_launch::{Process, Signal};
+use reeve_testing::launch::{Process, Signal};
 use tempfile::TempDir;
 
 use super::{Benchmark, DEFAULTS};

@@ -8,7 +8,7 @@ use super::storage::Storage;
 use super::*;
 use crate::Recipients;
 use crate::storage::{PARALLEL_FILES, READ_BYTES};
-use reeve_s3_mock::{Mock, error};
+use reeve_testing::s3_mock::{Mock, error};
 use std::time::{Duration, Instant};
 
 const HOUR: i64 = 3600;

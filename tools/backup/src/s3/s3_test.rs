@@ -2,7 +2,7 @@
 
 use super::connection::Connection;
 use super::*;
-use reeve_s3_mock::{Mock, Request, error};
+use reeve_testing::s3_mock::{Mock, Request, error};
 use std::time::Duration;
 
 const PREFIX: &str = "ops/it's us & them+ü";

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use reeve_launch::Process;
+use reeve_testing::launch::Process;
 use reeve_testing::programs::{built_program, write_script};
 use reeve_testing::{assert_success, wait};
 

@@ -138,7 +138,7 @@ async fn check_health(context: &Context, endpoint: String) -> Health {
         };
         // A permission error still proves that the endpoint responds.
         let response = client.try_call(kv_methods::RANGE, &request).await;
-        let took = reeve_duration::format_duration(started.elapsed());
+        let took = reeve_platform::duration::format_duration(started.elapsed());
         match response {
             Err(status) if status.code() != tonic::Code::PermissionDenied => {
                 return Ok((took, describe_status(&status)));
@@ -450,7 +450,7 @@ pub(super) async fn defragment(context: &Context, cluster: bool) -> Result<(), F
             client.call(maintenance_methods::DEFRAGMENT, &request).await
         };
         let done = done.await;
-        let took = reeve_duration::format_duration(started.elapsed());
+        let took = reeve_platform::duration::format_duration(started.elapsed());
         match done {
             Ok(_) => print(format!(
                 "Finished defragmenting etcd member[{endpoint}]. took {took}"

@@ -10,7 +10,7 @@ use crate::output::print;
 use clap::{Parser, Subcommand};
 use reeve_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request};
-use reeve_duration::GoDuration;
+use reeve_platform::duration::GoDuration;
 use std::ffi::OsString;
 use std::io::BufRead;
 use std::os::unix::ffi::OsStringExt as _;

@@ -1,7 +1,7 @@
 //! The commands that etcdctl does not have.
 
 use clap::Args;
-use reeve_duration::GoDuration;
+use reeve_platform::duration::GoDuration;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]

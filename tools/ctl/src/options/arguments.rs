@@ -4,7 +4,7 @@ use super::added::{Console, Copy, Doctor, Export, Grouping, Import, Replace, Sur
 use crate::ttl::Seconds;
 use clap::{Args, Subcommand};
 use reeve_cli::Shell;
-use reeve_duration::GoDuration;
+use reeve_platform::duration::GoDuration;
 use std::ffi::OsString;
 
 #[derive(Debug, Subcommand)]

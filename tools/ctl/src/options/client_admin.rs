@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use reeve_api::clientspb as pb;
-use reeve_duration::GoDuration;
+use reeve_platform::duration::GoDuration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientCommand {

@@ -4,7 +4,7 @@ use crate::revisions::Revisions;
 use clap::{Args, Subcommand, ValueEnum};
 use reeve_backup::ClusterLabel;
 use reeve_backup::archive::{Adoption, ReadOptions, S3Options, parse_period, parse_time};
-use reeve_duration::GoDuration;
+use reeve_platform::duration::GoDuration;
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The command line of `ETCDCTL_API=2 reevectl`.
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use reeve_duration::GoDuration;
+use reeve_platform::duration::GoDuration;
 use std::path::PathBuf;
 
 /// Command-line client for the v2 API of Reeve and etcd. Unset ETCDCTL_API to use the v3 API.

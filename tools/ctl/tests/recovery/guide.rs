@@ -3,7 +3,7 @@
 use crate::cluster::{Store, launch};
 use crate::tools::{Archive, Archiver, directory, has_programs, now, succeeds};
 use age::secrecy::ExposeSecret as _;
-use reeve_s3_mock::Mock;
+use reeve_testing::s3_mock::Mock;
 use std::path::Path;
 use std::process::Command;
 

@@ -5,8 +5,8 @@ use crate::cluster::{Store, launch};
 use crate::tools::{
     Archive, assert_contains, directory, fails, has_programs, reevectl, succeeds, wait_until,
 };
-use reeve_s3_mock::{Mock, error};
 use reeve_testing::http1::Http;
+use reeve_testing::s3_mock::{Mock, error};
 use reeve_testing::server::Server;
 
 /// An archive in the mock's bucket.

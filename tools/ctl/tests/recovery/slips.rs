@@ -3,8 +3,8 @@
 use crate::cluster::launch;
 use crate::s3::archive_in;
 use crate::tools::{Archiver, assert_contains, directory, fails, has_programs, reevectl, succeeds};
-use reeve_s3_mock::{Mock, error};
 use reeve_testing::command::Running;
+use reeve_testing::s3_mock::{Mock, error};
 use std::time::Duration;
 
 #[test]

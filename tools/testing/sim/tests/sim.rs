@@ -262,7 +262,7 @@ fn check_rare(bug: &str, likely_seed: u64) {
     if is_release() {
         check_planted(bug, likely_seed);
     } else {
-        reeve_skip::skip(&format!("{bug}: needs REEVE_TIER=release"));
+        reeve_tier::skip(&format!("{bug}: needs REEVE_TIER=release"));
     }
 }
 

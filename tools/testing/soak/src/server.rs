@@ -7,7 +7,7 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use reeve_launch::{Member, Process, Signal, free_port};
+use reeve_testing::launch::{Member, Process, Signal, free_port};
 
 use super::SoakResult;
 use reeve_bench::client::Client;

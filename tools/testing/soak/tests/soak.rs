@@ -24,7 +24,7 @@ fn server(test: &str) -> Option<PathBuf> {
         "{test}: there is no {}; build it with cargo build --bin reeve",
         server.display()
     );
-    reeve_skip::skip(&text);
+    reeve_tier::skip(&text);
     None
 }
 

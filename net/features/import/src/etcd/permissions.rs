@@ -28,7 +28,7 @@ pub(super) fn older_etcd_may_write(
             }
         }
     }
-    let reduced_txn = reeve_requests::txn(&reduced_txn);
+    let reduced_txn = reeve_node::requests::txn(&reduced_txn);
     let needs = Need::of_txn(&reduced_txn);
     let (mut check, mut cache) = (PermissionCheck::default(), PermissionCache::default());
     let budget = &mut Budget::unlimited();

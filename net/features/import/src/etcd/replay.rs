@@ -17,7 +17,7 @@ use reeve_engine::auth::{Access, AuthRefusal, Caller, Permission, ROOT, Secret, 
 use reeve_engine::command::{AuthCommand, Body, Compact, Encoder, Header, LeaseGrant, LeaseRevoke};
 use reeve_engine::lease::{clamp_ttl, minimum_ttl};
 use reeve_engine::mvcc::{Refusal, State};
-use reeve_requests as convert;
+use reeve_node::requests as convert;
 
 /// etcd's default for `--bcrypt-cost`.
 const BCRYPT_COST: u32 = 10;

@@ -1,7 +1,7 @@
 //! Chooses the member for each connection. A member that fails is deactivated until it is reachable again.
 
-use reeve_log as log;
-use reeve_names::{Service, authority};
+use reeve_platform::log;
+use reeve_platform::names::{Service, authority};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

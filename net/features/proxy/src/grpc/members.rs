@@ -9,7 +9,7 @@ use reeve_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, Member, MemberListRequest, MemberListResponse,
     PutRequest, RangeRequest, RangeResponse, cluster_methods, kv_methods, lease_methods,
 };
-use reeve_log as log;
+use reeve_platform::log;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

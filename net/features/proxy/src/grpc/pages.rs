@@ -10,7 +10,7 @@ use reeve_api::etcdserverpb::{
     RangeRequest, WatchCreateRequest, WatchRequest, kv_methods, watch_methods,
     watch_request::RequestUnion,
 };
-use reeve_browser::{BrowserAccess, Caller};
+use reeve_platform::browser::{BrowserAccess, Caller};
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
@@ -69,7 +69,7 @@ pub(super) async fn handle(proxy: &Proxy, request: &Parts) -> Response<Body> {
         "/metrics" => match proxy.cluster.get("/metrics").await {
             Ok(text) => page(StatusCode::OK, "text/plain; version=0.0.4", text),
             Err(error) => {
-                reeve_log::warn!("failed to read the cluster's metrics", "error" => error);
+                reeve_platform::warn!("failed to read the cluster's metrics", "error" => error);
                 page(
                     StatusCode::INTERNAL_SERVER_ERROR,
                     TEXT,

@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use reeve_api::etcdserverpb::{cluster_methods, kv_methods, lease_methods, maintenance_methods};
 use reeve_api::policy::Forwarding;
 use reeve_api::v3electionpb::election_methods;
-use reeve_log as log;
+use reeve_platform::log;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};

@@ -1,7 +1,7 @@
 //! TLS for connections to cluster members.
 
 use crate::options::GrpcProxy;
-use reeve_log as log;
+use reeve_platform::log;
 use reeve_tls::{ClientOptions, read_certificates};
 use rustls::ClientConfig;
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use super::optional_path;
 use crate::options::GrpcProxy;
-use reeve_log as log;
+use reeve_platform::log;
 use reeve_tls::{
     FileError, Loader, Peer, Protocol, Reason, RevocationCheck, SelfSigned, Settings, Verification,
     Version,

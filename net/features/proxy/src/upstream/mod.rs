@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http::uri::PathAndQuery;
 use node::{Node, Purpose, StreamSlot};
 use reeve_client::is_caused_by;
-use reeve_log as log;
+use reeve_platform::log;
 use std::error::Error as _;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -16,7 +16,7 @@ use reeve_api::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, watch_methods,
     watch_request::RequestUnion,
 };
-use reeve_log as log;
+use reeve_platform::log;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -13,7 +13,7 @@ mod stream_limit;
 mod support;
 mod watches;
 
-use reeve_names::{Lookup, Service};
+use reeve_platform::names::{Lookup, Service};
 
 /// The SRV records of `example.org`: one plaintext server, on a port taken from the environment.
 const RECORDS: Lookup = |name| {

@@ -8,7 +8,7 @@ use crate::options::{LimitClient, LogLevel};
 use crate::output::print_stderr;
 use reeve_api::clientspb::{self as pb, clients_methods};
 use reeve_cli::counted;
-use reeve_duration::format_duration;
+use reeve_platform::duration::format_duration;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;

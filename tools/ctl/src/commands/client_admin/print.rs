@@ -4,7 +4,7 @@ use crate::go_text::readable;
 use reeve_api::clientspb as pb;
 use reeve_api::lease_to_hex;
 use reeve_cli::human_bytes;
-use reeve_duration::format_duration;
+use reeve_platform::duration::format_duration;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -288,7 +288,7 @@ fn fail_requests(site: &mut Site) {
     let (interval, mut count) = (site.random.between(1, 2), 0);
     site.bucket.as_ref().unwrap().inject(move |_| {
         count += 1;
-        reeve_s3_mock::error(503, "SlowDown").filter(|_| count % interval == 0)
+        reeve_testing::s3_mock::error(503, "SlowDown").filter(|_| count % interval == 0)
     });
     site.work();
     sleep(Duration::from_millis(500));

@@ -129,7 +129,7 @@ fn a_healthy_majority_serves_despite_permanent_faults() {
 #[test]
 fn the_liveness_mode_finds_a_leader_that_stays_despite_its_fault() {
     if !is_release() {
-        return reeve_skip::skip("unwell-leader-stays: needs REEVE_TIER=release");
+        return reeve_tier::skip("unwell-leader-stays: needs REEVE_TIER=release");
     }
     silence_servers().unwrap();
     let faults = Vec::from_iter(permanent_fault_names());
@@ -217,7 +217,7 @@ fn repeated_recoveries_issue_no_revision_again() {
 /// the bug, so that the real bug would fail the tests too.
 fn check_planted(bug: &str, checks: &[Check], properties: &[SeedProperty], likely_seed: u64) {
     if !is_release() || !cfg!(debug_assertions) {
-        return reeve_skip::skip(&format!(
+        return reeve_tier::skip(&format!(
             "{bug}: needs REEVE_TIER=release and debug assertions"
         ));
     }

@@ -1,0 +1,49 @@
+//! The Reeve server: the `reeve` program, and the library that it is built from.
+//!
+//! To run members inside your own program or tests, use [`embed`].
+//!
+//! The other modules are its parts: [`config`] loads the flags, [`start`] opens the data directory and launches a member, and
+//! [`reactor`] runs one event loop per core. `examples/wire.rs` serves gRPC handlers of its own on the same reactors.
+//!
+//! The default feature `full` adds what only the `reeve` program needs. An embedded member serves the whole API without it.
+
+// Without `full`, the code that only the omitted modules call remains.
+#![cfg_attr(not(feature = "full"), allow(dead_code, unused_imports))]
+
+// Each folder uses only those above it in this list; `.ci/circles` checks that none uses another in a circle.
+pub mod config;
+
+mod runtime;
+
+mod metrics;
+
+mod protocols;
+
+mod replica;
+
+mod services;
+
+mod lifecycle;
+
+mod deprecated;
+
+#[cfg(feature = "full")]
+#[doc(hidden)]
+pub use lifecycle::local;
+pub use lifecycle::{bootstrap, embed, start};
+pub use protocols::{client_port, endpoints, grpc, http2};
+pub use replica::storage;
+#[cfg(feature = "simulation")]
+pub use runtime::simulation;
+pub use runtime::{log, reactor, tls, transport};
+
+pub use reeve_platform::{debug, error, fatal, info, warn};
+#[cfg(feature = "simulation")]
+pub use runtime::planted::{plant_bug, planted_bugs};
+
+// For the end-to-end tests, which exercise every route.
+#[doc(hidden)]
+pub use protocols::gateway::routes::ROUTES as GATEWAY_ROUTES;
+
+#[cfg(test)]
+use reeve_fuzz as fuzz;

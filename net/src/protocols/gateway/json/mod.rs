@@ -1,8 +1,0 @@
-//! The gateway's JSON mapping, and its tests.
-
-pub(crate) use reeve_json::{JsonWriter, Progress, Scanner, to_json, to_protobuf, write_text};
-
-#[cfg(test)]
-mod fuzz_test;
-#[cfg(test)]
-mod json_test;

@@ -1,6 +1,0 @@
-//! Free TCP ports for servers.
-
-/// Returns a free port on 127.0.0.1 that this process has not returned recently.
-pub fn free() -> u16 {
-    reeve_launch::free_port().expect("no free port")
-}
