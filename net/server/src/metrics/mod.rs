@@ -5,7 +5,7 @@
 //! - For a counter, gauge or histogram, add a row in `names.rs` and call [`count`], [`adjust_gauge`] or [`observe`]. An update is one
 //!   thread-local load and store, and a scrape sums over all threads.
 //! - For a value that can be read at scrape time, add a line in `net/server/src/services/readings.rs`.
-//! - For an event inside the node, add a field to `reeve_node::Measurements`. `net/server/src/replica/sequencer/measured.rs` drains that struct
+//! - For an event inside the node, add a field to `reeve_node::Measurements`. `net/server/src/replica/sequencer/monitors/mod.rs` drains that struct
 //!   after each iteration of the node's event loop.
 //!
 //! Metrics that etcd does not have start with `reeve_`. `grpc.rs` already counts the requests of every gRPC method.

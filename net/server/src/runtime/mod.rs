@@ -8,6 +8,7 @@ pub(crate) mod client;
 pub(crate) mod client_load;
 pub(crate) mod default_route;
 pub mod log;
+pub(crate) mod oneshot;
 pub(crate) mod planted;
 pub mod reactor;
 pub(crate) mod scope;

@@ -7,7 +7,8 @@
 use super::require_leader::check_leader;
 use crate::protocols::grpc::{Code, RequestContext, Status};
 use crate::replica::auth::Proposer;
-use crate::replica::sequencer::{Failure, SequencerHandle};
+use crate::replica::failure::Failure;
+use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::reactor::Priority;
 use reeve_api::etcdserverpb as pb;
 use reeve_api::etcdserverpb::alarm_request::AlarmAction;

@@ -5,7 +5,9 @@ use super::failover::unless_left_behind;
 use super::require_leader::check_leader;
 use crate::protocols::grpc::{Method, RequestContext, Router, Status};
 use crate::replica::auth::Proposer;
-use crate::replica::sequencer::{Failure, Lane, Outcome, SequencerHandle};
+use crate::replica::failure::Failure;
+use crate::replica::pager::PagerLane;
+use crate::replica::sequencer::{Outcome, SequencerHandle};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, Priority, yield_if_needed};
 use futures_lite::future;
@@ -168,13 +170,13 @@ impl SequencerHandle {
         context: &RequestContext,
         needs: &[Need<'_>],
     ) -> Result<(), Status> {
-        self.require_in(Lane::Write, context, needs).await
+        self.require_in(PagerLane::Write, context, needs).await
     }
 
     /// As [`SequencerHandle::require`], which loads pages in the lane of writes. A read whose check may be long names its own.
     pub(super) async fn require_in(
         &self,
-        lane: Lane,
+        lane: PagerLane,
         context: &RequestContext,
         needs: &[Need<'_>],
     ) -> Result<(), Status> {

@@ -4,7 +4,7 @@
 //! For a text that it knows, the Go client ignores the code that it has received.
 
 use crate::protocols::grpc::{Code, Status};
-use crate::replica::sequencer::Failure;
+use crate::replica::failure::Failure;
 use reeve_engine::auth::AuthRefusal;
 use reeve_engine::command::Refusal;
 

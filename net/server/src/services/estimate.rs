@@ -2,7 +2,8 @@
 
 use super::pinned_read::PinnedRead;
 use crate::protocols::grpc::RequestContext;
-use crate::replica::sequencer::{Lane, SequencerHandle};
+use crate::replica::pager::PagerLane;
+use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::budget::budget;
 use crate::runtime::reactor::yield_if_needed;
 use reeve_engine::auth::Need;
@@ -57,7 +58,7 @@ pub(super) async fn estimate(
     context: &RequestContext,
     ranges: &[RangeRequest<'_>],
 ) -> Vec<Option<Estimate>> {
-    let read = PinnedRead::in_lane(handle, Lane::Write);
+    let read = PinnedRead::in_lane(handle, PagerLane::Write);
     let mut estimates = Vec::with_capacity(ranges.len());
     let mut response = 0;
     for range in ranges {

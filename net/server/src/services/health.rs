@@ -11,7 +11,8 @@ use crate::protocols::endpoints::{
 use crate::protocols::grpc::{
     Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode,
 };
-use crate::replica::sequencer::{Failure, SequencerHandle};
+use crate::replica::failure::Failure;
+use crate::replica::sequencer::SequencerHandle;
 use prost::Message;
 use reeve_api::health::health_check_response::ServingStatus;
 use reeve_api::health::{

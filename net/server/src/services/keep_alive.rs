@@ -10,7 +10,8 @@ use crate::metrics::{Count, count};
 use crate::protocols::grpc::{
     RequestContext, RequestStream, ResponseSink, Status, decode_streamed,
 };
-use crate::replica::sequencer::{Failure, LeaseQuery, Reply, SequencerHandle};
+use crate::replica::failure::Failure;
+use crate::replica::sequencer::{LeaseQuery, Reply, SequencerHandle};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, Task, yield_if_needed};
 use prost::Message;

@@ -5,7 +5,8 @@ use super::range::read_key_values;
 use super::watch::{cold_store, test_handle};
 use crate::metrics::MethodCounts;
 use crate::protocols::grpc::{ConnectionInfo, Metadata, RequestContext};
-use crate::replica::sequencer::{Lane, Pager, SequencerHandle};
+use crate::replica::pager::{Pager, PagerLane};
+use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::reactor;
 use crate::runtime::transport::RemoteAddress;
 use reeve_api::etcdserverpb::kv_methods;
@@ -41,7 +42,7 @@ fn one_key() -> RangeRequest<'static> {
 }
 
 /// The lanes in which `operation` loads pages from a cold store.
-fn lanes_of(operation: impl AsyncFnOnce(&SequencerHandle) + 'static) -> Vec<Lane> {
+fn lanes_of(operation: impl AsyncFnOnce(&SequencerHandle) + 'static) -> Vec<PagerLane> {
     let folder = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::for_this_host().unwrap();
     let store = cold_store(&mut disk, &folder.path().join("pages"));
@@ -60,7 +61,7 @@ fn the_estimate_of_a_response_uses_the_lane_of_writes() {
     let lanes = lanes_of(async |handle| {
         estimate(handle, &context(), &[one_key()]).await;
     });
-    assert_eq!(lanes, [Lane::Write]);
+    assert_eq!(lanes, [PagerLane::Write]);
 }
 
 #[test]
@@ -69,12 +70,12 @@ fn metadata_uses_the_lane_of_writes() {
         let state = handle.read(|reader| State::load(&reader.view()));
         state.await.unwrap();
     });
-    assert_eq!(lanes, [Lane::Write]);
+    assert_eq!(lanes, [PagerLane::Write]);
 }
 
 #[test]
 fn a_lock_or_election_reads_only_in_the_lane_that_it_names() {
-    for lane in [Lane::Read, Lane::Write] {
+    for lane in [PagerLane::Read, PagerLane::Write] {
         let lanes = lanes_of(async move |handle| {
             let read = read_key_values(handle, lane, one_key());
             read.await.unwrap();

@@ -6,7 +6,8 @@ use super::require_leader::{check_leader, with_leader};
 use super::{encode, errors};
 use crate::metrics::{Count, DurationHistogram, count, observe};
 use crate::protocols::grpc::{RequestContext, Router, Status, decode};
-use crate::replica::sequencer::{Lane, LeaseQuery, Reply, SequencerHandle};
+use crate::replica::pager::PagerLane;
+use crate::replica::sequencer::{LeaseQuery, Reply, SequencerHandle};
 use crate::runtime::reactor::{Priority, yield_if_needed};
 use bytes::Bytes;
 use prost::Message;
@@ -245,7 +246,7 @@ async fn leases(
         }
     };
     let needs: Vec<Need<'_>> = ids.iter().map(|id| Need::ReadLease(*id)).collect();
-    handle.require_in(Lane::Read, &context, &needs).await?;
+    handle.require_in(PagerLane::Read, &context, &needs).await?;
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
     Ok(pb::LeaseLeasesResponse {
         header: Some(header(&handle).await?),

@@ -2,7 +2,9 @@
 
 use super::prefetch_window::PrefetchWindow;
 use crate::protocols::grpc::Status;
-use crate::replica::sequencer::{Lane, SequencerHandle, StoreReader};
+use crate::replica::pager::PagerLane;
+use crate::replica::sequencer::SequencerHandle;
+use crate::replica::store_reader::StoreReader;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, yield_to_requests};
 use futures_lite::future;
@@ -22,7 +24,7 @@ const PIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// newer roots. It must therefore specify its revision, which gives the same result on any root unless it has been compacted.
 pub(super) struct PinnedRead {
     store: Rc<StoreReader>,
-    lane: Lane,
+    lane: PagerLane,
     pin: RefCell<Option<Pinned>>,
     started_at: Instant,
     prefetch: RefCell<PrefetchWindow>,
@@ -31,10 +33,10 @@ pub(super) struct PinnedRead {
 impl PinnedRead {
     /// Begins a client's read.
     pub(super) fn new(handle: &SequencerHandle) -> Self {
-        Self::in_lane(handle, Lane::Read)
+        Self::in_lane(handle, PagerLane::Read)
     }
 
-    pub(super) fn in_lane(handle: &SequencerHandle, lane: Lane) -> Self {
+    pub(super) fn in_lane(handle: &SequencerHandle, lane: PagerLane) -> Self {
         let store = handle.store();
         PinnedRead {
             pin: RefCell::new(Some(store.reader().pin_revocably())),

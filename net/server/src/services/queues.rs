@@ -11,8 +11,10 @@ use super::stream_guard::StreamGuard;
 use super::watch::{Hub, InternalWatch, WatchedKeys};
 use crate::protocols::grpc::{Code, RequestContext, Status, charge_retained};
 use crate::replica::auth::Proposer;
-use crate::replica::sequencer::{Lane, Outcome, SequencerHandle, oneshot};
+use crate::replica::pager::PagerLane;
+use crate::replica::sequencer::{Outcome, SequencerHandle};
 use crate::runtime::budget::Charge;
+use crate::runtime::oneshot::oneshot;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::Priority;
 use bytes::Bytes;
@@ -237,9 +239,12 @@ impl LockElectionContext {
         loop {
             // A member that lags could otherwise grant the lock long after the client's lease has expired.
             self.handle.linearizable().await?;
-            let (revision, older) =
-                read_key_values(&self.handle, Lane::Write, queue.last_before(entry.revision))
-                    .await?;
+            let (revision, older) = read_key_values(
+                &self.handle,
+                PagerLane::Write,
+                queue.last_before(entry.revision),
+            )
+            .await?;
             if !self.still_exists(entry).await? {
                 entry.delete_on_drop = false;
                 return Ok(None);
@@ -269,7 +274,7 @@ impl LockElectionContext {
             keys_only: true,
             ..RangeRequest::default()
         };
-        let (_, pairs) = read_key_values(&self.handle, Lane::Write, own).await?;
+        let (_, pairs) = read_key_values(&self.handle, PagerLane::Write, own).await?;
         Ok(pairs
             .first()
             .is_some_and(|pair| pair.create_revision == entry.revision))
@@ -281,7 +286,8 @@ impl LockElectionContext {
         guard: &StreamGuard,
         queue: &Queue,
     ) -> Result<(i64, Option<KeyValue>), Status> {
-        let (revision, pairs) = read_key_values(&self.handle, Lane::Read, queue.first()).await?;
+        let (revision, pairs) =
+            read_key_values(&self.handle, PagerLane::Read, queue.first()).await?;
         guard.require(&[queue.read_permission()]).await?;
         Ok((revision, pairs.into_iter().next()))
     }

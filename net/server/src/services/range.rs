@@ -18,7 +18,8 @@ use super::require_leader::check_leader;
 use super::{convert, encode, errors, slow, watch};
 use crate::metrics::{Count, count};
 use crate::protocols::grpc::{RequestContext, Responder, Router, Stage, Status, decode};
-use crate::replica::sequencer::{Lane, SequencerHandle};
+use crate::replica::pager::PagerLane;
+use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, yield_to_requests};
 use bytes::Bytes;
@@ -271,7 +272,7 @@ async fn authorize(
 /// and authorize their caller themselves.
 pub(super) async fn read_key_values(
     handle: &SequencerHandle,
-    lane: Lane,
+    lane: PagerLane,
     request: RangeRequest<'_>,
 ) -> Result<(i64, Vec<mvccpb::KeyValue>), Status> {
     let read = PinnedRead::in_lane(handle, lane);

@@ -9,7 +9,8 @@
 
 use crate::protocols::grpc::{RequestContext, Status};
 use crate::replica::auth::StreamCaller;
-use crate::replica::sequencer::{Failure, SequencerHandle};
+use crate::replica::failure::Failure;
+use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::reactor::{self, yield_if_needed};
 use reeve_engine::auth::{AuthState, Need};
 use std::rc::Rc;

@@ -16,7 +16,8 @@ use super::{convert, errors};
 use crate::protocols::grpc::{
     MessageWriter, RequestContext, Responder, ResponseSlot, Stage, Status,
 };
-use crate::replica::sequencer::{Lane, SequencerHandle};
+use crate::replica::pager::PagerLane;
+use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::budget::{Charge, Reservation, UNRESERVED_BYTES, budget};
 use crate::runtime::reactor;
 use reeve_api::etcdserverpb as pb;
@@ -210,7 +211,7 @@ async fn check_chosen_sorts(
 ) -> Result<(), Status> {
     check::txn(txn, handle.settings.txn_operations)?;
     handle.linearizable().await.map_err(Status::from)?;
-    let read = PinnedRead::in_lane(handle, Lane::Write);
+    let read = PinnedRead::in_lane(handle, PagerLane::Write);
     let branches = choose_branches(handle, context, &read, txn).await?;
     drop(read);
 

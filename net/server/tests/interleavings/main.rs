@@ -6,14 +6,14 @@
 //! of their operations is a single step.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-#[path = "../../src/replica/sequencer/event_ring.rs"]
+#[path = "../../src/replica/events/event_ring.rs"]
 #[allow(dead_code)]
 mod event_ring;
 #[path = "../../src/runtime/reactor/mailbox.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod mailbox;
 mod sync;
-#[path = "../../src/replica/sequencer/watch_filter.rs"]
+#[path = "../../src/replica/events/watch_filter.rs"]
 #[allow(dead_code)]
 mod watch_filter;
 

@@ -4,7 +4,8 @@
 use super::command_format::advertised_format;
 use crate::config::{Config, Url};
 use crate::replica::auth::Proposer;
-use crate::replica::sequencer::{Failure, SequencerHandle};
+use crate::replica::failure::Failure;
+use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::log::DisplayValue;
 use crate::runtime::reactor::{self, Priority};
 use crate::services::{Cluster, errors};

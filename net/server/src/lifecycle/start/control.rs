@@ -1,6 +1,6 @@
 //! Connects an embedded member with the program that has started it. It takes the place of signals and of systemd.
 
-use crate::replica::sequencer::Published;
+use crate::replica::published::Published;
 use crate::runtime::reactor::StopSignal;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Logs warnings while a starting member waits for its cluster.
 
-use crate::replica::sequencer::Published;
+use crate::replica::published::Published;
 use crate::runtime::reactor;
 use std::time::{Duration, Instant};
 

@@ -1,14 +1,11 @@
 //! Raft operations that reactors request from the sequencer: membership changes, leadership transfers and progress queries.
 
-use super::handle::SequencerHandle;
-use super::slots::{Ticket, Waiter};
-use super::{Failure, Reply, Submission};
-use crate::runtime::reactor::Priority;
-use reeve_engine::command::{Refusal, RequestId};
+use super::Reply;
+use crate::replica::failure::Failure;
+use reeve_engine::command::Refusal;
 use reeve_engine::disk::Disk;
-use reeve_node::{MemberAction, MemberChange, Node, ProposalRefusal};
-use reeve_raft::{LogPoint, ProposeError, TransferError};
-use std::time::Instant;
+use reeve_node::{MemberChange, Node, ProposalRefusal};
+use reeve_raft::{ProposeError, TransferError};
 
 /// A request for Raft that does not append to the log.
 #[derive(Clone, Copy, Debug)]
@@ -28,83 +25,6 @@ pub(crate) struct MemberProgress {
     pub(crate) member: Option<u64>,
     /// The leader's last durable index.
     pub(crate) leader: u64,
-}
-
-impl SequencerHandle {
-    /// Proposes a membership change and waits until it is applied on this member.
-    ///
-    /// # Errors
-    /// [`Failure::Refused`] if the change is invalid. [`Failure::Busy`] if another change is in progress or there is no leader; the
-    /// change is then not in the log.
-    pub(crate) async fn change_member(
-        &self,
-        member: u64,
-        action: MemberAction,
-    ) -> Result<(), Failure> {
-        let reply = self.submit(|sequence| {
-            let request = RequestId {
-                member: self.identity.request_nonce,
-                sequence,
-            };
-            Submission::ChangeMember(Box::new(MemberChange {
-                member,
-                request,
-                action,
-            }))
-        });
-        reply.await.map(drop)
-    }
-
-    /// Starts a leadership transfer.
-    ///
-    /// # Errors
-    /// [`Failure::NotLeader`] or [`Failure::BadTransferee`].
-    pub(crate) async fn transfer_leadership(&self, to: u64) -> Result<(), Failure> {
-        self.query(ConsensusQuery::TransferTo(to)).await.map(drop)
-    }
-
-    /// Returns a member's replication progress.
-    ///
-    /// # Errors
-    /// [`Failure::NotLeader`].
-    pub(crate) async fn learner_progress(&self, member: u64) -> Result<MemberProgress, Failure> {
-        match self.query(ConsensusQuery::Progress(member)).await? {
-            Reply::Progress(progress) => Ok(progress),
-            _ => unreachable!("a progress query must get a progress reply"),
-        }
-    }
-
-    /// Returns the term and index of the last entry in this member's Raft log. Needs no leader.
-    pub(crate) async fn last_entry(&self) -> Result<LogPoint, Failure> {
-        match self.query(ConsensusQuery::LastEntry).await? {
-            Reply::LastEntry(entry) => Ok(entry),
-            _ => unreachable!("a query for the last entry must get that entry"),
-        }
-    }
-
-    async fn query(&self, query: ConsensusQuery) -> Result<Reply, Failure> {
-        self.submit(|sequence| Submission::Consensus { sequence, query })
-            .await
-    }
-
-    /// Reserves a reply slot, sends the submission and waits for the reply.
-    pub(super) async fn submit(
-        &self,
-        submission: impl FnOnce(u64) -> Submission,
-    ) -> Result<Reply, Failure> {
-        self.published.check_serving()?;
-        let (sender, receiver) = super::oneshot::oneshot();
-        let waiter: Waiter = Box::new(move |reply| sender.send(reply));
-        let ticket = self.reserve(waiter, 0, Instant::now());
-        let Ok(ticket) = ticket else {
-            return Err(Failure::TooManyRequests);
-        };
-        let submission = submission(self.sequence(ticket));
-        if self.send(Priority::System, submission).is_err() {
-            self.abandon(ticket, Failure::TooManyRequests);
-        }
-        receiver.await.unwrap_or(Err(Failure::Stopped))
-    }
 }
 
 /// Proposes a membership change. Returns the failure if the node rejects it.
@@ -155,12 +75,5 @@ pub(super) fn handle_query<D: Disk>(
                 leader,
             }))
         }
-    }
-}
-
-impl SequencerHandle {
-    /// The sequence number that routes a reply to this reactor and the ticket's slot.
-    fn sequence(&self, ticket: Ticket) -> u64 {
-        ticket.pack(self.reactor())
     }
 }

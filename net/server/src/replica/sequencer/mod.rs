@@ -2,74 +2,33 @@
 //! (event loop threads) use it.
 
 mod consensus;
-mod defragmentation;
-mod event_ring;
-#[cfg(test)]
-mod event_ring_test;
 mod follower_commit;
-mod freeze;
 mod handle;
-#[cfg(test)]
-mod handle_test;
-mod hash_cache;
-mod journal;
 mod leadership_transfer;
 mod lease_batches;
-mod load;
-mod measured;
-mod member_log;
 mod members;
 mod memory_watch;
-mod oneshot;
-mod pager;
-#[cfg(test)]
-mod pager_test;
+mod monitors;
 mod pages;
-mod parked;
 mod peers;
-mod pending_write;
 mod proposals;
-mod published;
-mod quota;
-mod quota_exemption;
 mod reactors;
-mod read_rounds;
 mod scheduler;
-mod scrubber;
-mod slots;
-mod space_alarm;
-mod stall;
-mod store_reader;
 mod task;
-mod ticks;
 mod timing;
 mod tokens;
-mod undelivered;
-mod watch_filter;
-mod write_watch;
 
 pub(crate) use consensus::{ConsensusQuery, MemberProgress};
-pub(crate) use event_ring::{EventBatch, EventRing};
 pub(crate) use handle::{RequestSettings, SequencerHandle, ServerIdentity};
-pub(crate) use journal::system_time_ms;
-pub(crate) use member_log::report_own_removal;
-pub(crate) use oneshot::oneshot;
-pub(crate) use pager::{Lane, Pager};
-pub(crate) use published::{NodeStatus, Published};
-pub(crate) use store_reader::{StoreReader, StoreReplacements};
+pub(crate) use members::report_own_removal;
 pub(crate) use task::{Sequencer, SequencerSetup};
-pub(crate) use watch_filter::{KeyPattern, Subscriptions};
 
+use crate::replica::failure::Failure;
 use crate::runtime::budget::Charge;
 use bytes::Bytes;
 use reeve_engine::apply::Applied;
-use reeve_engine::command::{Refusal, RequestId};
+use reeve_engine::command::RequestId;
 use reeve_node::{AuthStamp, LeaseRequest, LeaseResponse, MemberChange};
-use std::sync::Arc;
-
-/// The watch filter has two to the power of this many slots. A reactor with 100 patterns then gets a false positive in about one of
-/// 1,700 lookups.
-const FILTER_SLOT_BITS: u32 = 13;
 
 /// A message from a reactor to the sequencer.
 #[derive(Debug)]
@@ -213,59 +172,6 @@ pub(crate) enum Reply {
 
 /// The result of a proposal.
 pub(crate) type Outcome = Result<Applied, Failure>;
-
-/// Why a request failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Failure {
-    /// The request is invalid, or conflicts with the current state.
-    #[error(transparent)]
-    Refused(#[from] Refusal),
-    /// The limit of pending proposals is reached. etcd has such a limit too.
-    #[error("too many pending requests")]
-    TooManyRequests,
-    /// A queue that etcd lacks is full. The request had no effect.
-    #[error("the member is overloaded")]
-    Overloaded,
-    /// The request exceeds `--max-request-bytes`, or its command exceeds the maximum size of a log entry.
-    #[error("the request is too large")]
-    TooLarge,
-    /// The space quota is exceeded, or the disk is full.
-    #[error("no space is left")]
-    NoSpace,
-    /// This member is not the leader.
-    #[error("this member is not the leader")]
-    NotLeader,
-    /// The transferee is not a voter.
-    #[error("leadership cannot be transferred to that member")]
-    BadTransferee,
-    /// A conflicting operation is in progress. The request had no effect.
-    #[error("another change is in progress")]
-    Busy,
-    /// The leader has not accepted the request's auth stamp. Confirm the auth state, and authorize the request again.
-    #[error("the auth state may have changed")]
-    StampRefused,
-    /// The request timed out. It may still be applied.
-    #[error("request timed out")]
-    TimedOut,
-    /// The request timed out during a leader change. It may still be applied.
-    #[error("request timed out during a leader change")]
-    LeaderFailed,
-    /// The request timed out, and the connection to the leader or to a quorum was interrupted. It may still be applied.
-    #[error("request timed out after the connection to the leader was lost")]
-    ConnectionLost,
-    /// The request timed out, and there was no leader at any time while it was pending, so it is not in any Raft log.
-    #[error("request timed out while there was no leader")]
-    Blocked,
-    /// The command was applied, but its response was larger than estimated and did not fit in the memory budget.
-    #[error("the response was dropped because memory is short")]
-    ResponseDropped,
-    /// The server is stopping.
-    #[error("the server is stopping")]
-    Stopped,
-    /// Stored data is corrupt.
-    #[error("{0}")]
-    Corrupt(Arc<str>),
-}
 
 #[cfg(test)]
 mod tests {

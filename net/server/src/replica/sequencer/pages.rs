@@ -1,9 +1,9 @@
 //! Loads the pages that the node waits for, and keeps the pager, the scrubber and the reactors on the node's current store.
 
-use super::pager::{Lane, Pager, PagerError};
-use super::scrubber::Scrubber;
-use super::{StoreReader, StoreReplacements};
 use crate::metrics::TimedDisk;
+use crate::replica::pager::{Pager, PagerError, PagerLane};
+use crate::replica::scrubber::Scrubber;
+use crate::replica::store_reader::{StoreReader, StoreReplacements};
 use crate::runtime::reactor;
 use reeve_engine::pages::{Corruption, PageFault};
 use reeve_node::{Node, NodeError, Turn};
@@ -64,15 +64,15 @@ impl Pages {
             async move { pager.load_in(lane, faults).await }
         };
         if !turn.faults.is_empty() {
-            self.apply_load = Some(Box::pin(load(Lane::Apply, &mut turn.faults)));
+            self.apply_load = Some(Box::pin(load(PagerLane::Apply, &mut turn.faults)));
         }
         if !turn.early_faults.is_empty() {
             // Errors are reported when the pages are actually needed.
-            reactor::spawn(load(Lane::Prefetch, &mut turn.early_faults)).detach();
+            reactor::spawn(load(PagerLane::Prefetch, &mut turn.early_faults)).detach();
         }
         if !turn.background_faults.is_empty() {
             let faults = &mut turn.background_faults;
-            self.background_load = Some(Box::pin(load(Lane::Background, faults)));
+            self.background_load = Some(Box::pin(load(PagerLane::Background, faults)));
         }
     }
 

@@ -1,7 +1,7 @@
 //! The sequencer's message exchange with peers, and the logging of leadership changes.
 
 use super::members::Membership;
-use super::ticks::TickSchedule;
+use super::timing::TickSchedule;
 use crate::metrics::TimedDisk;
 use crate::replica::peer::{DataLoss, Links, PeerEvent};
 use crate::runtime::log::RepeatedLines;

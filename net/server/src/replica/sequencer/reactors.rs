@@ -1,11 +1,10 @@
 //! The sequencer's queues to and from the reactors. Output is collected during a turn and sent in batches, so that a reactor wakes
 //! once for many requests.
 
-use super::slots::Ticket;
-use super::watch_filter::ReactorSet;
-use super::{
-    EventBatch, EventRing, Failure, Reply, SlotReply, Submission, ToReactor, split_read_id,
-};
+use super::handle::Ticket;
+use super::{Reply, SlotReply, Submission, ToReactor, split_read_id};
+use crate::replica::events::{EventBatch, EventRing, ReactorSet};
+use crate::replica::failure::Failure;
 use crate::runtime::reactor::{Full, MailboxReceiver, MailboxSender, Priority};
 use reeve_node::Turn;
 use std::sync::Arc;

@@ -10,28 +10,28 @@
 use super::follower_commit::FollowerCommitSwitch;
 use super::leadership_transfer::LeadershipTransfer;
 use super::lease_batches::LeaseBatches;
-use super::load::Progress;
-use super::measured::{Monitors, SlowEntryHook, turn_with_measurements};
 use super::members::{self, Membership};
 use super::memory_watch::MemoryWatch;
+use super::monitors::{Monitors, Progress, SlowEntryHook, turn_with_measurements};
 use super::pages::Pages;
-use super::parked::Proposal;
 use super::peers::Peers;
-use super::proposals::Proposals;
+use super::proposals::{Proposal, Proposals};
 use super::reactors::Reactors;
-use super::scrubber::Scrubber;
 use super::timing::Timing;
 use super::tokens::Tokens;
-use super::{
-    EventRing, Failure, LeaseQuery, NodeStatus, Pager, Published, ReadKind, Reply,
-    StoreReplacements, Submission, ToReactor, consensus,
-};
+use super::{LeaseQuery, ReadKind, Reply, Submission, ToReactor, consensus};
 use crate::config::FollowerCommitPolicy;
 use crate::metrics::{
     PutTracePoint, TimedDisk, is_warming_up, record_catch_ups, record_ranks, record_trace_point,
 };
 use crate::replica::auth::Authentication;
+use crate::replica::events::EventRing;
+use crate::replica::failure::Failure;
+use crate::replica::pager::Pager;
 use crate::replica::peer::Links;
+use crate::replica::published::{NodeStatus, Published};
+use crate::replica::scrubber::Scrubber;
+use crate::replica::store_reader::StoreReplacements;
 use crate::runtime::reactor::{self, MailboxReceiver, MailboxSender, Priority, Watched};
 use reeve_engine::members::MemberRecord;
 use reeve_node::{Node, NodeError, Turn, TurnStage};
@@ -215,10 +215,8 @@ impl Sequencer {
         self.timing.wall_clock.update(&mut self.node, journal);
 
         // Parked commands are older than this batch, so they come first.
-        if std::mem::take(&mut self.proposals.is_retry_due) {
-            self.proposals
-                .retry_parked(&mut self.node, &mut self.reactors);
-        }
+        self.proposals
+            .retry_if_due(&mut self.node, &mut self.reactors);
 
         self.proposals.scheduler.begin_batch(now);
         for (priority, submission) in batch.drain(..) {
@@ -412,8 +410,8 @@ impl Sequencer {
     fn schedule_retries(&mut self) {
         self.proposals
             .park_refused(&mut self.turn, &mut self.reactors);
-        if self.turn.take_retry_proposals() && self.proposals.has_parked() {
-            self.proposals.is_retry_due = true;
+        if self.turn.take_retry_proposals() {
+            self.proposals.node_became_ready();
         }
 
         if let Some(leadership) = self.turn.leadership.take() {
@@ -421,12 +419,11 @@ impl Sequencer {
             let old_leader = self.published.leader();
             self.peers
                 .log_leadership(self.node.consensus().id(), old_leader, leadership);
-            self.proposals.scheduler.abandon_all();
+            self.proposals.leadership_changed();
             self.timing.ticks.expect_heartbeat(false);
-            self.proposals.is_retry_due = true;
         }
 
-        self.turn.work_left |= self.proposals.is_retry_due;
+        self.turn.work_left |= self.proposals.is_retry_due();
     }
 
     /// Sends this turn's results to the reactors.

@@ -3,7 +3,8 @@
 use super::{errors, load_store_and_auth_state, no_password_user, wait_for_format};
 use crate::protocols::grpc::{Code, RequestContext, Status};
 use crate::replica::auth::{PasswordId, Proposer, SigningError};
-use crate::replica::sequencer::{Failure, SequencerHandle};
+use crate::replica::failure::Failure;
+use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::reactor::Priority;
 use crate::services::failover::unless_left_behind;
 use crate::services::kv::unexpected;

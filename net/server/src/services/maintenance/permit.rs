@@ -2,7 +2,7 @@
 //! pages from being reused until it finishes.
 
 use crate::protocols::grpc::Status;
-use crate::replica::sequencer::Published;
+use crate::replica::published::Published;
 use crate::runtime::reactor;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -6,7 +6,7 @@ use super::index::WatcherNumber;
 use super::previous::read_previous;
 use super::retained::{RetainedScan, Scanned};
 use super::wait_budget::WaitBudget;
-use crate::replica::sequencer::Failure;
+use crate::replica::failure::Failure;
 use crate::runtime::budget::budget;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, yield_if_needed};

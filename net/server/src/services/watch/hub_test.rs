@@ -1,9 +1,11 @@
 //! Tests of a watch's start revision.
 
 use super::*;
-use crate::replica::sequencer::{
-    EventRing, Pager, Published, RequestSettings, ServerIdentity, StoreReader, StoreReplacements,
-};
+use crate::replica::events::EventRing;
+use crate::replica::pager::Pager;
+use crate::replica::published::Published;
+use crate::replica::sequencer::{RequestSettings, ServerIdentity};
+use crate::replica::store_reader::{StoreReader, StoreReplacements};
 use crate::runtime::reactor::{Capacity, mailbox};
 use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::disk::FileDisk;

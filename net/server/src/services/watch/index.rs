@@ -4,7 +4,7 @@
 
 mod intervals;
 
-use crate::replica::sequencer::KeyPattern;
+use crate::replica::events::KeyPattern;
 use bytes::Bytes;
 use intervals::Intervals;
 use reeve_engine::command::Interval;

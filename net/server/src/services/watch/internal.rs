@@ -6,7 +6,7 @@ use super::index::WatchedKeys;
 use super::outbox::Sink;
 use super::watcher::WatchOptions;
 use crate::protocols::grpc::Status;
-use crate::replica::sequencer::Lane;
+use crate::replica::pager::PagerLane;
 use crate::runtime::reactor::Signal;
 use bytes::Bytes;
 use prost::Message as _;
@@ -76,7 +76,7 @@ impl InternalWatch {
         let options = WatchOptions::default();
         let OpenStream { hub, number } = &self.stream;
         while let Err(error) = hub.create(*number, 0, &watched, options, from) {
-            hub.handle().resolve(Lane::Write, error).await?;
+            hub.handle().resolve(PagerLane::Write, error).await?;
         }
         Ok(())
     }

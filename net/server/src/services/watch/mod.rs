@@ -33,7 +33,7 @@ use super::watch_guard::WatchGuard;
 use crate::protocols::grpc::{
     Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode_streamed,
 };
-use crate::replica::sequencer::Lane;
+use crate::replica::pager::PagerLane;
 use crate::runtime::reactor;
 use bytes::Bytes;
 use futures_lite::future;
@@ -201,7 +201,7 @@ async fn handle_message(
             };
             match create(stream, sink, refusal, context, &request) {
                 Ok(()) => break,
-                Err(error) => stream.hub.handle().resolve(Lane::Read, error).await?,
+                Err(error) => stream.hub.handle().resolve(PagerLane::Read, error).await?,
             }
         },
         Some(RequestUnion::CancelRequest(request)) => {

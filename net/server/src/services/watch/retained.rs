@@ -4,7 +4,7 @@
 //! here instead. As for a live watcher, an event then lacks `prev_kv` if that value is compacted.
 
 use super::index::WatcherNumber;
-use crate::replica::sequencer::EventBatch;
+use crate::replica::events::EventBatch;
 use crate::runtime::budget::{Charge, budget};
 use reeve_engine::mvcc::{LazyEvent, Observer};
 use reeve_engine::pages::Outcome;

@@ -2,10 +2,12 @@
 //! access to the running node.
 
 use super::node::StartKind;
-use crate::replica::sequencer::{
-    EventRing, Pager, Published, StoreReplacements, Submission, ToReactor,
-};
+use crate::replica::events::EventRing;
+use crate::replica::pager::Pager;
+use crate::replica::published::Published;
+use crate::replica::sequencer::{Submission, ToReactor};
 use crate::replica::storage::FatalError;
+use crate::replica::store_reader::StoreReplacements;
 use crate::runtime::reactor::{self, MailboxReceiver, MailboxSender};
 use crate::runtime::transport::UrlListener;
 use reeve_engine::btree::Reader;

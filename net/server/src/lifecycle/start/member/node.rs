@@ -4,7 +4,7 @@ use super::replay_prefetch::prefetch_for_replay;
 use super::{Member, random};
 use crate::lifecycle::bootstrap::{command_format, has_origin, is_first_start_here, record_origin};
 use crate::metrics::TimedDisk;
-use crate::replica::sequencer::Pager;
+use crate::replica::pager::Pager;
 use crate::replica::storage::{
     CLUSTER_LOG_CACHE_BYTES, ClusterHistory, FatalError, LOG_CACHE_BYTES, StorageError,
     allow_downgrade, dirty_page_bytes, fit_checkpoints, memory_limit, open_storage, padding_bytes,

@@ -8,11 +8,11 @@ use crate::config::REEVE_VERSION;
 use crate::lifecycle::bootstrap::force_new_cluster::{Refusal, markers};
 use crate::lifecycle::start::launch::ReactorSetup;
 use crate::metrics::TimedDisk;
+use crate::replica::events::EventRing;
 use crate::replica::peer::{HttpHandler, LinkOptions, Links, PeerPort};
-use crate::replica::sequencer::{
-    EventRing, Sequencer, SequencerSetup, StoreReplacements, report_own_removal,
-};
+use crate::replica::sequencer::{Sequencer, SequencerSetup, report_own_removal};
 use crate::replica::storage::{FatalError, FileWatch, memory_limit};
+use crate::replica::store_reader::StoreReplacements;
 use crate::runtime::log::{DisplayValue, RepeatedLines};
 use crate::runtime::reactor::{self, Capacity, NameResolver, Stop, StopSignal, mailbox};
 use crate::services::log_slow_entry;

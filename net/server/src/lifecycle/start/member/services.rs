@@ -6,7 +6,8 @@ use crate::lifecycle::start::launch::{ReactorSetup, Service};
 use crate::protocols::console::Console;
 use crate::protocols::endpoints::HttpOptions;
 use crate::replica::peer::http::PeerSource;
-use crate::replica::sequencer::{SequencerHandle, StoreReader};
+use crate::replica::sequencer::SequencerHandle;
+use crate::replica::store_reader::StoreReader;
 use crate::runtime::reactor;
 use crate::services::{
     Clients, Cluster, ClusterOptions, Hub, LeaseIds, PeerService, RelayTarget, Surveyor,

@@ -6,7 +6,7 @@ use crate::config::Config;
 use crate::lifecycle::bootstrap::Bootstrap;
 use crate::lifecycle::start::launch::{SimulatedProcess, reactor_count};
 use crate::metrics::TimedDisk;
-use crate::replica::sequencer::Pager;
+use crate::replica::pager::Pager;
 use crate::replica::storage::{DataDirectory, FatalError};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::simulation::{AnyDisk, Host};

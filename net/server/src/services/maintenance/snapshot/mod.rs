@@ -9,7 +9,8 @@ use crate::metrics::{DurationHistogram, observe};
 use crate::protocols::grpc::{
     Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode,
 };
-use crate::replica::sequencer::{SequencerHandle, StoreReader};
+use crate::replica::sequencer::SequencerHandle;
+use crate::replica::store_reader::StoreReader;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, yield_if_needed};
 use crate::services::downgrade;

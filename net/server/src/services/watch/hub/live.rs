@@ -4,7 +4,7 @@
 //! live at the revision that is being delivered, and progress is reported only between revisions.
 
 use super::{Hub, HubState, WATCHERS_PER_SLICE};
-use crate::replica::sequencer::EventBatch;
+use crate::replica::events::EventBatch;
 use crate::runtime::budget::budget;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::yield_if_needed;
