@@ -7,6 +7,8 @@
 //! The engine reads no clock and starts no work of its own. Every long operation is a task that the caller advances with `step`,
 //! and a step ends early if its budget is spent or a page must be loaded.
 //!
+//! Only the names in this example are supported. Every other item can change in any release.
+//!
 //! ```
 //! use reeve_engine::apply::{Applier, ApplyTask};
 //! use reeve_engine::btree::{Store, StoreOptions};
@@ -37,20 +39,16 @@ pub mod auth;
 pub mod btree;
 mod checksum;
 pub mod command;
-mod deprecated;
 pub mod disk;
 pub mod jump;
 pub mod lease;
-#[doc(hidden)]
 pub mod lineage;
 pub mod members;
 pub mod mvcc;
-#[doc(hidden)]
 pub mod origin;
 pub mod pages;
 mod planted;
 pub mod rows;
-#[doc(hidden)]
 pub mod seccomp;
 pub mod snapshot;
 mod sync;

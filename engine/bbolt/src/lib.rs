@@ -17,6 +17,8 @@
 //! ```
 //!
 //! Numbers are little-endian. Each bucket is a tree, stored as a value of the root tree.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 mod bytes;
 mod database;

@@ -39,8 +39,6 @@ use guarded_put::GuardedPut;
 use outcome::mix_outcome;
 use put::PutWork;
 
-#[allow(deprecated)]
-pub use crate::deprecated::background_deletes::BackgroundDelete;
 pub use outcome::Applied;
 use txn::TxnWork;
 
@@ -111,7 +109,6 @@ impl Applier {
     }
 
     /// The origin of the log whose entries are applied.
-    #[doc(hidden)]
     #[must_use]
     pub fn origin(&self) -> LogOrigin {
         LogOrigin {
@@ -124,7 +121,6 @@ impl Applier {
     }
 
     /// Returns the hash of the key changes since the last call, or 0 if there were none.
-    #[doc(hidden)]
     pub fn take_key_changes_hash(&mut self) -> u64 {
         self.scratch.key_changes.take()
     }
@@ -366,7 +362,6 @@ impl ApplyTask {
     }
 
     /// The authenticated user; empty if there was none.
-    #[doc(hidden)]
     #[must_use]
     pub fn user(&self) -> &Bytes {
         &self.user
@@ -379,7 +374,6 @@ impl ApplyTask {
     }
 
     /// The encoded command, unless it can change only keys.
-    #[doc(hidden)]
     #[must_use]
     pub fn command_unless_kv(&self) -> Option<&Bytes> {
         match self.work {

@@ -29,11 +29,6 @@ pub use permissions::{PermissionCache, Permissions};
 pub use records::{RoleRecord, UserRecord};
 pub use rows::{AuthState, load_role, load_user, role_names, user_names};
 
-#[allow(deprecated)]
-pub use crate::deprecated::auth::{
-    Judgement, Permits, take_over_role, take_over_state, take_over_user,
-};
-
 pub(crate) use change::AuthChange;
 
 /// The name of the root user, which cannot be deleted while authentication is enabled, and of the root role, which has all

@@ -35,7 +35,6 @@ mod key_prefix_test;
 mod omitted_keys;
 #[cfg(test)]
 mod pin_test;
-mod range_tombstone;
 mod reader;
 mod record;
 mod refill_leaves;
@@ -51,7 +50,6 @@ mod split;
 mod store;
 mod store_maintenance;
 mod tree_end;
-mod value_arena;
 mod verify;
 mod view;
 
@@ -62,17 +60,11 @@ pub use insert_queue::InsertQueue;
 pub use inspect::{InspectedPage, TreeInspector, blocking_read};
 pub use reader::{Pinned, ReadView, Reader};
 pub use record::{Entry, Record};
-#[doc(hidden)]
 pub use repack::RepackTask;
 pub use scrub::Scrub;
 pub use store::{OpenedStore, Store, StoreOptions};
 pub use verify::TreeStats;
 pub use view::View;
-
-#[allow(deprecated)]
-pub use crate::deprecated::btree::{Census, patiently};
-#[allow(deprecated)]
-pub use range_tombstone::RangeTombstone;
 
 pub(crate) use crate::pages::key_prefix::KEY_PREFIX_LIMIT;
 pub(crate) use batch::{BATCH_KEYS, get_batch};

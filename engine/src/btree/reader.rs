@@ -3,7 +3,6 @@
 //! Readers see a *root*: an immutable state of all trees that the writer has published. Roots are numbered by increasing *stamps*.
 
 use super::root::{Root, TreeRoot};
-use super::value_arena::ValueArena;
 use super::view::View;
 use super::view::sealed::Rooted;
 use crate::pages::{
@@ -47,7 +46,6 @@ impl Reader {
             epoch,
             root,
             space: &self.shared.space,
-            lent: ValueArena::default(),
         }
     }
 
@@ -59,7 +57,6 @@ impl Reader {
 
     /// Like [`Reader::pin`], for a read that can continue on newer roots. If such pins hold too many pages in memory or in the file,
     /// the store aborts the oldest.
-    #[doc(hidden)]
     #[must_use]
     pub fn pin_revocably(&self) -> Pinned {
         self.pin_as(PinKind::Revocable)
@@ -103,7 +100,6 @@ impl Reader {
             epoch,
             root: pinned.root.clone(),
             space: &self.shared.space,
-            lent: ValueArena::default(),
         })
     }
 
@@ -120,7 +116,6 @@ pub struct ReadView<'a> {
     epoch: EpochGuard<'a>,
     root: Root,
     space: &'a PageSpace,
-    lent: ValueArena,
 }
 
 impl ReadView<'_> {
@@ -150,10 +145,6 @@ impl Rooted for ReadView<'_> {
 
     fn has_dense_layout(&self) -> bool {
         self.root.has_dense_layout
-    }
-
-    fn lend(&self, value: Vec<u8>) -> &[u8] {
-        self.lent.keep(value)
     }
 }
 

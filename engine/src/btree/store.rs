@@ -13,7 +13,6 @@ use super::interleaved::prepare_writes;
 use super::reader::{Reader, Shared};
 use super::record::Record;
 use super::root::{Root, TreeRoot};
-use super::value_arena::ValueArena;
 use super::view::sealed::Rooted;
 use super::view::{View, found_record};
 use crate::disk::{Disk, FileHandle};
@@ -76,7 +75,6 @@ pub struct Store {
     revisions_end: Option<EndPath>,
     use_reserve: bool,
     shared: Arc<Shared>,
-    lent: ValueArena,
 }
 
 impl Store {
@@ -153,7 +151,6 @@ impl Store {
             hints: Hints::default(),
             revisions_end: None,
             use_reserve: false,
-            lent: ValueArena::default(),
         }
     }
 
@@ -173,7 +170,6 @@ impl Store {
     ///
     /// From format 6 on, that is the *dense layout*: the key indexes share prefixes of any length, hold long keys in their leaves
     /// and keep those leaves well filled, and the changes of long keys fill the pages of the history.
-    #[doc(hidden)]
     #[inline]
     pub fn allow_format(&mut self, format: u64) {
         self.root.has_key_prefixes |= format >= KEY_PREFIX_FORMAT;
@@ -182,7 +178,6 @@ impl Store {
 
     /// The format to allow in a copy of this store, given the cluster's. A restored or imported store has the dense layout before
     /// its cluster has agreed on a format.
-    #[doc(hidden)]
     #[must_use]
     pub fn format_for_copy(&self, agreed: u64) -> u64 {
         if self.root.has_dense_layout {
@@ -304,7 +299,6 @@ impl Store {
     /// Publishes the working root, which atomically makes all changes since the last call visible to readers. Costs about a
     /// microsecond. Each page is copied at most once between two calls.
     pub fn publish(&mut self) {
-        self.lent = ValueArena::default();
         let (root, shared) = (&mut self.root, &self.shared);
         self.workspace.publish(|stamp, write_outs, guard| {
             (root.stamp, root.write_outs) = (stamp, write_outs);
@@ -350,10 +344,6 @@ impl Rooted for Store {
 
     fn has_dense_layout(&self) -> bool {
         self.root.has_dense_layout
-    }
-
-    fn lend(&self, value: Vec<u8>) -> &[u8] {
-        self.lent.keep(value)
     }
 }
 

@@ -155,7 +155,6 @@ impl Store {
     }
 
     /// Frees the page buffers that are kept for reuse.
-    #[doc(hidden)]
     pub fn release_buffers(&mut self) {
         self.workspace.release_buffers();
     }
@@ -213,7 +212,6 @@ impl Store {
     }
 
     /// Plans to read the pages of the newest checkpoint into the page cache. Returns `None` if they do not fit.
-    #[doc(hidden)]
     #[must_use]
     pub fn warm_up(&self) -> Option<WarmUp> {
         self.workspace.warm_up()
@@ -248,7 +246,6 @@ impl Store {
     }
 
     /// Aborts the revocable pins that keep pages from being reused, for a caller whose disk is full.
-    #[doc(hidden)]
     pub fn revoke_pins(&mut self) {
         self.workspace.revoke_pins(Default::default());
     }

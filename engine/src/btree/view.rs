@@ -15,18 +15,11 @@ pub(crate) mod sealed {
 
     /// Access to one state of all trees: their root pages and the pages below them.
     pub trait Rooted {
-        #[doc(hidden)]
         fn pages(&self) -> Pages<'_>;
-        #[doc(hidden)]
         fn tree_root(&self, tree: TreeId) -> TreeRoot;
-        #[doc(hidden)]
         fn has_key_prefixes(&self) -> bool;
-        #[doc(hidden)]
         fn has_packed_values(&self) -> bool;
-        #[doc(hidden)]
         fn has_dense_layout(&self) -> bool;
-        #[doc(hidden)]
-        fn lend(&self, value: Vec<u8>) -> &[u8];
     }
 }
 
@@ -36,13 +29,6 @@ pub(crate) mod sealed {
 /// working root, including unpublished changes). A method that fails has no effect. Returned data borrows from the view.
 #[allow(private_bounds)]
 pub trait View: sealed::Rooted {
-    /// Always `None`.
-    #[deprecated(note = "a delete is fully stored before it becomes visible")]
-    #[allow(deprecated)]
-    fn range_tombstone(&self) -> Option<&super::range_tombstone::RangeTombstone> {
-        None
-    }
-
     /// The record under `key`.
     ///
     /// # Errors

@@ -115,7 +115,6 @@ impl Encoder {
 
     /// Encodes lease checkpoints in a command that restates the cluster version. Requires cluster support for
     /// [`LEASE_CHECKPOINT_FORMAT`](super::LEASE_CHECKPOINT_FORMAT).
-    #[doc(hidden)]
     pub fn encode_lease_checkpoints(
         &mut self,
         version: &ClusterVersion<'_>,

@@ -9,13 +9,11 @@ use super::schema::{self, Fields, cluster_version, command};
 pub const LEASE_CHECKPOINT_FORMAT: u64 = 8;
 
 /// The checkpoints in one command. A command with more could need more page copies than the store reserves.
-#[doc(hidden)]
 pub const MAX_LEASE_CHECKPOINTS: usize = 256;
 
 pub(super) const CHECKPOINT_BYTES: usize = 16;
 
 /// The remaining TTL of one lease.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseCheckpoint {
     /// The lease ID.

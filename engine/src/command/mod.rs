@@ -34,7 +34,6 @@ pub use crate::rows::Refusal;
 pub use alarm::{Alarm, AlarmCause};
 pub use auth::AuthCommand;
 pub use encode::Encoder;
-#[doc(hidden)]
 pub use fast_path::changes_only_keys;
 pub use interval::Interval;
 pub use lease_checkpoints::{LEASE_CHECKPOINT_FORMAT, LeaseCheckpoint, MAX_LEASE_CHECKPOINTS};

@@ -38,8 +38,6 @@ mod uring;
 
 use std::path::PathBuf;
 
-#[allow(deprecated)]
-pub use crate::deprecated::disk::{LEAST_LINUX, SimulatedMedium};
 pub use buffer::{AlignedBuffer, BLOCK_BYTES, BufferPool};
 pub use directory::{Directory, descriptor_path, shown_path};
 pub use error::{Action, DiskError};

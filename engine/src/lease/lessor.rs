@@ -137,7 +137,6 @@ impl Lessor {
 
     /// Records that a lease's row now has this checkpoint, or none if `seconds` is 0. It has no effect on the deadline until
     /// [`Lessor::resume_from_checkpoints`].
-    #[doc(hidden)]
     pub fn set_stored_checkpoint(&mut self, id: i64, seconds: i64) {
         if seconds > 0 && self.contains(id) {
             self.stored_checkpoints.insert(id, seconds);
@@ -147,14 +146,12 @@ impl Lessor {
     }
 
     /// The seconds of the checkpoint in a lease's row.
-    #[doc(hidden)]
     #[must_use]
     pub fn stored_checkpoint(&self, id: i64) -> Option<i64> {
         self.stored_checkpoints.get(&id).copied()
     }
 
     /// On a primary, shortens each lease with a stored checkpoint to that time, counted from `start_ms`.
-    #[doc(hidden)]
     pub fn resume_from_checkpoints(&mut self, start_ms: u64) {
         for (&id, seconds) in self.stored_checkpoints.iter().filter(|_| self.primary) {
             let deadline_ms = start_ms.saturating_add(seconds.unsigned_abs().saturating_mul(1000));
@@ -169,7 +166,6 @@ impl Lessor {
     }
 
     /// On a primary, the ID, the granted TTL and the deadline of each lease from `first` on, ascending by ID.
-    #[doc(hidden)]
     pub fn deadlines_from(&self, first: i64) -> impl Iterator<Item = (i64, i64, u64)> {
         let leases = self.leases.range(first..);
         leases.map(|(id, lease)| (*id, lease.ttl, lease.deadline_ms))

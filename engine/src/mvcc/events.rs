@@ -13,7 +13,6 @@ use crate::btree::View;
 use crate::pages::Outcome;
 use crate::rows::{put_varint, varint_length};
 use crate::value::{PackedValue, StoredValue};
-use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::OnceLock;
 
@@ -132,28 +131,6 @@ pub fn append_previous_pair(
     with_previous_pair(view, state, event, |pair| append_previous(into, pair)).map(drop)
 }
 
-/// As [`with_previous_pair`], but a decompressed value stays in memory for as long as the view.
-///
-/// # Errors
-/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
-#[deprecated(note = "use `with_previous_pair`, which frees a decompressed value at once")]
-pub fn previous_pair<'v, V: View>(
-    view: &'v V,
-    state: &State,
-    event: &Event<'v>,
-) -> Outcome<Option<KeyValue<'v>>> {
-    let version = previous_version(view, state, event.revision, event.kind, event.previous)?;
-    let Some(version) = version else {
-        return Ok(None);
-    };
-    let mut pair = version.key_value(event.key);
-    pair.value = match version.value(view)? {
-        Cow::Borrowed(value) => value,
-        Cow::Owned(value) => view.lend(value),
-    };
-    Ok(Some(pair))
-}
-
 fn previous_version<'v, V: View>(
     view: &'v V,
     state: &State,
@@ -225,7 +202,6 @@ impl DecompressedEvent {
 }
 
 /// An event whose value is decompressed only on demand.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct LazyEvent<'a> {
     stored: Event<'a>,
@@ -298,15 +274,6 @@ impl Events {
         self.key_bounds = None;
     }
 
-    /// Drops the events, which leaves a gap, if they take more than `bytes` of memory.
-    #[deprecated(note = "a batch limits its own size")]
-    pub fn discard_above(&mut self, bytes: usize) {
-        if self.bytes.len() + size_of_val(&self.locations[..]) > bytes {
-            self.clear();
-            self.has_gap = true;
-        }
-    }
-
     /// Turns recording on or off. While it is off, events cost nothing and leave a gap.
     pub fn set_enabled(&mut self, is_enabled: bool) {
         self.is_disabled = !is_enabled;
@@ -347,7 +314,6 @@ impl Events {
     }
 
     /// Whether the events of a revision were dropped because of their size.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_oversized_revision(&self) -> bool {
         !self.oversized.is_empty()
@@ -355,7 +321,6 @@ impl Events {
 
     /// The lowest and the highest changed key, including those of omitted revisions. Known only if a revision is large. Watchers of
     /// other keys can skip such a batch.
-    #[doc(hidden)]
     #[must_use]
     pub fn key_bounds(&self) -> Option<(&[u8], &[u8])> {
         let [lowest, highest] = self.key_bounds.as_ref()?;
@@ -375,7 +340,6 @@ impl Events {
     }
 
     /// As [`Events::iter`], without decompressing any value.
-    #[doc(hidden)]
     pub fn lazy(&self) -> impl ExactSizeIterator<Item = LazyEvent<'_>> {
         let mut cells = self.decompressed.iter();
         self.locations.iter().map(move |location| LazyEvent {

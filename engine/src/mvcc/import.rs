@@ -88,7 +88,6 @@ impl HistoryImport {
     ///
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError). The call can be retried.
-    #[doc(hidden)]
     pub fn is_next_version(view: &impl View, record: &EtcdRecord<'_>) -> Outcome<bool> {
         let row = super::history::stored_key_row(view, record.pair.key)?;
         let live = row.filter(|row| row.live);
@@ -117,7 +116,6 @@ impl HistoryImport {
     ///
     /// # Errors
     /// As for [`add`](Self::add).
-    #[doc(hidden)]
     pub fn add_packed(
         &mut self,
         store: &mut impl Writer,

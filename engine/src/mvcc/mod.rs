@@ -58,49 +58,32 @@ mod range_test;
 mod row_test;
 
 pub use crate::rows::{Budget, Refusal, Step, Writer};
-pub use command_pages::missing_pages;
+pub use command_pages::{CommandPages, missing_pages, with_upcoming_pages};
 pub use compact::{CompactTask, SweepMode};
 pub use describe::{Field, describe_row};
 pub use digest::Digest;
 pub use etcd_records::{EtcdRecord, EtcdRecordsTask};
-#[allow(deprecated)]
-pub use events::previous_pair;
 pub use events::{
     Event, Events, LazyEvent, append_previous, append_previous_pair, with_previous_pair,
 };
 pub use hash::{HashKvTask, HashTask, KvHash};
-#[doc(hidden)]
-pub use import::ImportPacker;
-pub use import::{HistoryImport, ImportedState, load_bump, save_bump};
+pub use import::{HistoryImport, ImportPacker, ImportedState, load_bump, save_bump};
 pub use key_value::KeyValue;
 pub use key_values::KeyValues;
 pub use layout_migration::LayoutMigrationTask;
-pub use prefetch::{missing_pages_of_key, prefetch_keys, warm_cache};
+pub use prefetch::{missing_pages_of_key, prefetch_keys, warm_cache, with_previous_prefetch};
 pub use range::{RangeTask, Values};
-#[doc(hidden)]
 pub use range_encoder::{PieceLimit, RangeEncoder};
 pub use range_search::RangeSummary;
-pub use response::{MAX_RESPONSE_BYTES, ResponseMode};
+pub use response::{MAX_RESPONSE_BYTES, ResponseMode, SORT_LIMIT_FACTOR};
 pub use revision::Revision;
 pub use revision_row::ChangeKind;
+pub use sort_candidate::sort_bytes;
+pub use sorted::SortMemory;
 pub use space_estimate::{Demand, SpaceEstimate, SpacePurpose};
 pub use state::{NEVER_COMPACTED, State};
-pub use txn::{OperationResult, ReadTxnTask, TxnResult};
+pub use txn::{BranchTask, FlatOperation, OperationResult, ReadTxnTask, TxnResult};
 pub use watch::{Observer, ScanSummary, WatchScan};
-#[doc(hidden)]
-pub use {
-    command_pages::{CommandPages, with_upcoming_pages},
-    prefetch::with_previous_prefetch,
-    response::SORT_LIMIT_FACTOR,
-    sort_candidate::sort_bytes,
-    sorted::SortMemory,
-    txn::{BranchTask, FlatOperation},
-};
-
-#[allow(deprecated)]
-pub use crate::deprecated::mvcc::{
-    ANSWER_BYTES, Answer, Room, RoomFor, SeparateTask, TakeOver, TakenOverState, Thoroughness,
-};
 
 pub(crate) use compact::DeadRowLookup;
 pub(crate) use digest::Mixer;

@@ -181,17 +181,6 @@ fn highly_compressed_puts_cannot_inflate_a_batch_of_events() {
 }
 
 #[test]
-#[allow(deprecated)]
-fn a_previous_value_can_still_be_borrowed_from_the_view() {
-    let mut member = Member::new();
-    member.apply(&put(b"key", &[1; 5000], ValueEncoding::Compressed));
-    member.apply(&put(b"key", &[2; 5000], ValueEncoding::Compressed));
-    let event = member.events.iter().last().unwrap();
-    let previous = previous_pair(&member.store, &member.applier.state(), &event);
-    assert_eq!(previous.unwrap().unwrap().value, [1; 5000]);
-}
-
-#[test]
 fn decompression_counts_against_the_budget_of_a_slice() {
     use crate::command::{Compare, CompareTarget, Relation, Txn};
     let mut member = Member::new();

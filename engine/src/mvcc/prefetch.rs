@@ -56,7 +56,6 @@ pub fn prefetch_keys(
 
 /// Searches for the keys of the first few `commands` together, which is faster than one by one, and loads their rows into the CPU's
 /// cache. Returns the number of commands that it took. Call it again once those are applied. It affects only speed.
-#[doc(hidden)]
 pub fn warm_cache<'c>(store: &Store, commands: impl Iterator<Item = &'c [u8]>) -> usize {
     let group: Vec<_> = commands.take(INTERLEAVED_KEYS).collect();
     group.iter().copied().for_each(prefetch_lines);

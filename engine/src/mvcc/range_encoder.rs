@@ -165,7 +165,6 @@ impl<'r> RangeEncoder<'r> {
 
     /// Like [`encode`](Self::encode), but leaves a key-value that it cuts in `cut`. The next slice reads that key-value again only
     /// if the caller has emptied `cut`.
-    #[doc(hidden)]
     pub fn encode_cached<V: View>(
         &mut self,
         view: &V,

@@ -41,10 +41,6 @@ impl Rooted for Member {
     fn has_dense_layout(&self) -> bool {
         self.store.has_dense_layout()
     }
-
-    fn lend(&self, value: Vec<u8>) -> &[u8] {
-        self.store.lend(value)
-    }
 }
 
 impl View for Member {}

@@ -96,7 +96,6 @@ impl<'r> WatchScan<'r> {
     }
 
     /// The main revision at which the scan resumes.
-    #[doc(hidden)]
     #[must_use]
     pub fn position(&self) -> i64 {
         self.next.main

@@ -149,13 +149,11 @@ impl PageSpace {
     }
 
     /// Makes the first verification after each later expiry unpark `thread`. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn unpark_on_verification(&self, thread: std::thread::Thread) {
         self.residency.expiry_thread.get_or_init(|| thread);
     }
 
     /// Whether a page may have been verified since verifications last expired.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_verified_pages(&self) -> bool {
         self.residency.has_verified()

@@ -196,13 +196,11 @@ impl CheckpointJob {
 
     /// Makes each write count as at least `bytes` towards the allowance of a step and towards the next fsync. This is for disks that
     /// limit requests rather than bytes.
-    #[doc(hidden)]
     pub fn charge_at_least(&mut self, bytes: u64) {
         self.min_charge = bytes;
     }
 
     /// The bytes that the writes so far have counted as.
-    #[doc(hidden)]
     #[must_use]
     pub fn charged_bytes(&self) -> u64 {
         self.charged_bytes

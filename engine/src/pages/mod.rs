@@ -52,8 +52,6 @@ mod write_out;
 mod written;
 mod zone;
 
-#[allow(deprecated)]
-pub use crate::deprecated::pages::{Damage, DamageKind, Stop, drive};
 pub use checkpoint::{CheckpointJob, Progress, WritePlan};
 pub use fault::{
     BadRecord, Corruption, CorruptionKind, NoSpace, Outcome, PageAccessError, PageFault,
@@ -63,12 +61,12 @@ pub use identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 pub use meta::{CheckpointSummary, FORMAT_VERSION, MetaError};
 pub use page_file::{OpenError, create_page_file, newest_applied};
 pub use pins::PinInfo;
+pub use read_plan::ReadPlan;
 pub use source::{MappedSource, PageSource, SimulatedSource, exit_on_bus_error};
 pub use space::PageSpace;
 pub use tree_id::TreeId;
+pub use warm_up::WarmUp;
 pub use write_out::WriteOutSummary;
-#[doc(hidden)]
-pub use {read_plan::ReadPlan, warm_up::WarmUp};
 
 pub(crate) use allocator::Allocator;
 pub(crate) use epoch::{EpochCell, EpochGuard, Participant};

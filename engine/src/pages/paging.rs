@@ -83,7 +83,6 @@ impl PageSpace {
     ///
     /// # Errors
     /// As for [`PageSpace::load_pages`].
-    #[doc(hidden)]
     pub fn finish_load(&self, faults: &[PageFault]) -> Result<(), Corruption> {
         let wanted: Vec<&PageFault> = faults
             .iter()

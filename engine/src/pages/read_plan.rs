@@ -98,7 +98,6 @@ pub(super) fn length(pages: &Range<u32>) -> u32 {
 impl PageSpace {
     /// Plans the disk requests for `faults`. Carry them out, and then call [`PageSpace::finish_load`]. That equals
     /// [`PageSpace::load_pages`], but lets the caller pace the requests.
-    #[doc(hidden)]
     #[must_use]
     pub fn plan_reads(&self, faults: &[PageFault]) -> ReadPlan<'_> {
         let mut plan = self.plan_exact_reads(faults);
@@ -118,7 +117,6 @@ impl PageSpace {
     }
 
     /// Like [`PageSpace::plan_reads`], but never reads around, for a caller whose latency matters most.
-    #[doc(hidden)]
     #[must_use]
     pub fn plan_exact_reads(&self, faults: &[PageFault]) -> ReadPlan<'_> {
         let source = self.source.as_deref();

@@ -107,7 +107,6 @@ impl WarmUp {
 impl PageSpace {
     /// How much of the file the kernel's page cache is expected to hold: the mapped pages, and as many again in the memory that
     /// is set aside for peaks of load.
-    #[doc(hidden)]
     #[must_use]
     pub fn page_cache_bytes(&self) -> u64 {
         self.cache_bytes.load(Ordering::Relaxed).saturating_mul(2)

@@ -49,7 +49,6 @@ pub trait Writer: View {
     ///
     /// # Errors
     /// As [`Store::remove`].
-    #[doc(hidden)]
     fn remove_from_leaf(
         &mut self,
         from: &[u8],
@@ -67,7 +66,6 @@ pub trait Writer: View {
     fn note_packed_value(&mut self);
 
     /// As [`Store::allow_format`].
-    #[doc(hidden)]
     fn allow_format(&mut self, format: u64);
 }
 

@@ -175,7 +175,6 @@ impl SnapshotBuilder {
     }
 
     /// Lets the new file use the layouts of this format from its first record on. See [`Store::allow_format`].
-    #[doc(hidden)]
     #[must_use]
     pub fn with_format(self, format: u64) -> Self {
         Self { format, ..self }

@@ -13,8 +13,6 @@ mod record;
 #[cfg(test)]
 mod snapshot_test;
 
-#[allow(deprecated)]
-pub use crate::deprecated::snapshot::Building;
 pub use builder::{BuildError, BuildStatus, BuilderOptions, SnapshotBuilder};
 pub use reader::SnapshotReader;
 

@@ -57,13 +57,11 @@ impl Wal {
     }
 
     /// While `is_delayed` is set, [`Wal::pump`] starts only groups that are full or end with a seal.
-    #[doc(hidden)]
     pub fn delay_commits(&mut self, is_delayed: bool) {
         self.is_delayed = is_delayed;
     }
 
     /// Whether a group is in flight.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_committing(&self) -> bool {
         self.in_flight.is_some()

@@ -81,8 +81,6 @@ use self::record::Head;
 use self::segments::Segments;
 use crate::disk::{BufferPool, Completion, Disk, FileHandle, Operation};
 
-#[allow(deprecated)]
-pub use crate::deprecated::wal::{Damage, SegmentRoom};
 pub use error::{AppendError, Corruption, Notice, WalError};
 pub use format::largest_entry;
 pub use inspect::{Finding, Inspected, SegmentInspector};
@@ -93,7 +91,6 @@ pub use read::ReadError;
 pub use record::{Entry, HardState, Record, SnapshotPoint};
 pub use recovery::Recovered;
 pub use replay::Replay;
-#[doc(hidden)]
 pub use sizing::SHORT_SEGMENT_BYTES;
 
 /// Maximum size of a group with more than one record.
@@ -258,7 +255,6 @@ impl Wal {
     ///
     /// # Errors
     /// As for [`Wal::append`].
-    #[doc(hidden)]
     pub fn reset_to(&mut self, point: SnapshotPoint) -> Result<Position, AppendError> {
         self.append_record(Record::SnapshotPoint(point), true)
     }
@@ -508,7 +504,6 @@ impl Wal {
     }
 
     /// Whether a segment before the current one cannot be retired while the entries after `index` are kept.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_old_segment_after(&self, index: u64) -> bool {
         self.segments.max_old_index() > Some(index)

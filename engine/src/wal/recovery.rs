@@ -80,7 +80,6 @@ impl Wal {
     ///
     /// # Errors
     /// As for [`Wal::open`].
-    #[doc(hidden)]
     pub fn open_elastic(
         disk: &mut dyn Disk,
         directory: &Path,

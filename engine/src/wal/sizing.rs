@@ -13,7 +13,6 @@ const WINDOW_MS: u64 = 10_000;
 pub(super) const MAX_SPARES: usize = 6;
 
 /// The server's minimum segment length. It holds a request of the default maximum size twice.
-#[doc(hidden)]
 pub const SHORT_SEGMENT_BYTES: u64 = 4 << 20;
 
 #[derive(Debug)]
@@ -117,7 +116,6 @@ impl Sizing {
     }
 }
 
-#[doc(hidden)]
 impl Wal {
     /// Whether the length of new segments depends on the load.
     #[must_use]

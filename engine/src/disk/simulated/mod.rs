@@ -35,8 +35,6 @@ use self::crash::{CrashRng, Unflushed, apply_crash, plans};
 use self::state::{State, flip};
 use super::{Completion, Disk, Operation};
 
-#[allow(deprecated)]
-pub use crate::deprecated::disk::{Fate, Host, SimulatedMedium, Verdict};
 pub use contents::SECTOR_BYTES;
 pub use crash::{AtRisk, CrashOutcome};
 pub use fault::{Delay, FailNth, Fault, FaultInjector, Faultless, IoOutcome, Request};

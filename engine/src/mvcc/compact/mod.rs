@@ -82,7 +82,6 @@ impl CompactTask {
     }
 
     /// Returns the approximate bytes of history scanned since the last call, and resets them.
-    #[doc(hidden)]
     pub fn take_scanned_bytes(&mut self) -> u64 {
         std::mem::take(&mut self.scanned_bytes)
     }

@@ -58,10 +58,6 @@ impl<V: View> Rooted for FaultyView<'_, V> {
     fn has_dense_layout(&self) -> bool {
         self.view.has_dense_layout()
     }
-
-    fn lend(&self, value: Vec<u8>) -> &[u8] {
-        self.view.lend(value)
-    }
 }
 
 impl<V: View> View for FaultyView<'_, V> {
@@ -101,10 +97,6 @@ impl Rooted for FaultyStore<'_> {
 
     fn has_dense_layout(&self) -> bool {
         self.store.has_dense_layout()
-    }
-
-    fn lend(&self, value: Vec<u8>) -> &[u8] {
-        self.store.lend(value)
     }
 }
 

@@ -38,13 +38,11 @@ pub unsafe trait PageSource: Send + Sync + std::fmt::Debug {
     }
 
     /// Waits until a [`PageSource::prefetch`] of these pages has ended, without mapping them. They may be past the end of the file.
-    #[doc(hidden)]
     fn await_prefetch(&self, first: PageNumber, count: u32) {
         let _ = (first, count);
     }
 
     /// Reads a long range into the page cache in the largest possible requests, and waits for it. It may read beyond the range.
-    #[doc(hidden)]
     fn read_sequentially(&self, first: PageNumber, count: u32) {
         self.prefetch(first, count);
         self.await_prefetch(first, count);
