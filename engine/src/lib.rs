@@ -57,3 +57,11 @@ pub mod wal;
 
 #[cfg(feature = "planted-bugs")]
 pub use planted::{PlantedBug, plant};
+
+// Unit tests are a second build of this crate, whose traits `reeve-simulated-disk` does not implement. They compile its sources.
+#[cfg(test)]
+extern crate self as reeve_engine;
+#[cfg(test)]
+#[allow(dead_code, unreachable_pub, unused_imports)]
+#[path = "../../tools/testing/disk/src/lib.rs"]
+mod simulated_disk;

@@ -16,12 +16,12 @@ use reeve_engine::command::{
     Body, Compact, DeleteRange, Encoder, Header, Interval, LeaseGrant, Put, RangeRequest,
     ValueEncoding,
 };
-use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::lease::LeaseKeysTask;
 use reeve_engine::mvcc::{
     Budget, Events, HashKvTask, HashTask, RangeTask, ResponseMode, Step, WatchScan,
 };
 use reeve_engine::pages::{OpenError, Outcome, PAGE_BYTES, PageAccessError, PageSpace};
+use reeve_simulated_disk::SimulatedDevice;
 
 /// The maximum number of entries per scan. A limit is needed because corrupt pages may refer to each other many times.
 const ENTRIES: usize = 2000;

@@ -11,8 +11,8 @@ use crate::btree_support::contents::{Contents, contents_of, get_each, read_all};
 use crate::btree_support::rig::{Rig, new_device, path};
 use crate::effort;
 use reeve_engine::btree::TreeId;
-use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::pages::{Corruption, OpenError, PAGE_BYTES};
+use reeve_simulated_disk::SimulatedDevice;
 use std::collections::{BTreeMap, BTreeSet};
 
 const CACHE_BYTES: u64 = 64 << 20;

@@ -6,13 +6,13 @@ use crate::btree_support::rig::Rig;
 use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::ReadView;
 use reeve_engine::command::{Body, Encoder, Header, Interval, Put, RangeRequest, ValueEncoding};
-use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::mvcc::{
     Budget, EtcdRecordsTask, Events, HashKvTask, HashTask, RangeTask, ResponseMode, Step, WatchScan,
 };
 use reeve_engine::pages::{Outcome, PAGE_BYTES, PageAccessError};
 use reeve_engine::snapshot::SnapshotReader;
 use reeve_random::SplitMix64;
+use reeve_simulated_disk::SimulatedDevice;
 
 const STORE_BYTES: usize = 4 << 20;
 

@@ -3,10 +3,8 @@
 use std::path::Path;
 
 use super::{Reader, Store, StoreOptions, TreeId};
-use crate::disk::{SimulatedDevice, SimulatedDisk};
-use crate::pages::{
-    PAGE_BYTES, PageAccessError, SimulatedSource, WritePlan, blocking, create_page_file,
-};
+use crate::pages::{PAGE_BYTES, PageAccessError, WritePlan, blocking, create_page_file};
+use crate::simulated_disk::{SimulatedDevice, SimulatedDisk, SimulatedSource};
 
 /// Whether memory that is retired now would be reclaimed, which requires that no thread stays in the current epoch.
 fn is_reclaimed(store: &Store) -> bool {

@@ -2,11 +2,10 @@
 //! are read through a memory mapping.
 //!
 //! A caller submits [`Operation`]s, each with a token of its choice, and later collects the [`Completion`]s. There is no runtime
-//! and no callback; only [`Disk::wait`] blocks. The implementations are:
+//! and no callback; only [`Disk::wait`] blocks.
 //!
-//! - [`FileDisk`]: real files, using a dedicated io_uring ([`UringDisk`]) or, where that is forbidden, a thread pool
-//!   ([`ThreadDisk`]);
-//! - [`SimulatedDisk`]: a deterministic in-memory disk that can lose, tear, reorder, corrupt and fail operations.
+//! [`FileDisk`] works on real files, using a dedicated io_uring ([`UringDisk`]) or, where that is forbidden, a thread pool
+//! ([`ThreadDisk`]). Tests and simulators use the in-memory disk of `reeve-simulated-disk` instead.
 //!
 //! # Completion guarantees
 //!
@@ -31,7 +30,6 @@ mod namespace;
 mod open_file;
 mod optional_fsync;
 mod reservation;
-pub mod simulated;
 mod threads;
 mod transfer;
 mod uring;
@@ -44,13 +42,12 @@ pub use error::{Action, DiskError};
 pub use file_disk::{Access, DiskUnavailable, FileDisk};
 pub use namespace::Namespace;
 pub use optional_fsync::OptionalFsync;
-pub use simulated::{SimulatedDevice, SimulatedDisk};
 pub use threads::ThreadDisk;
 pub use uring::{MINIMUM_LINUX_VERSION, UringDisk, UringUnavailable};
 
 /// A file opened by a [`Disk`]. The handle is valid only for that disk, which never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct FileHandle(pub(crate) u32);
+pub struct FileHandle(pub u32);
 
 /// Options for opening a file. The default opens an existing file for buffered reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

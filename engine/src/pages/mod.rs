@@ -62,7 +62,7 @@ pub use meta::{CheckpointSummary, FORMAT_VERSION, MetaError};
 pub use page_file::{OpenError, create_page_file, newest_applied};
 pub use pins::PinInfo;
 pub use read_plan::ReadPlan;
-pub use source::{MappedSource, PageSource, SimulatedSource, exit_on_bus_error};
+pub use source::{MappedSource, PageSource, exit_on_bus_error};
 pub use space::PageSpace;
 pub use tree_id::TreeId;
 pub use warm_up::WarmUp;

@@ -8,12 +8,14 @@
 //! stored are omitted. The record format is described in `record`.
 
 mod builder;
+mod page_files;
 mod reader;
 mod record;
 #[cfg(test)]
 mod snapshot_test;
 
 pub use builder::{BuildError, BuildStatus, BuilderOptions, SnapshotBuilder};
+pub use page_files::PageFiles;
 pub use reader::SnapshotReader;
 
 use crate::btree::TreeId;

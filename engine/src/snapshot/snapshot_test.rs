@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::btree::{Reader, Store, StoreOptions, View};
-use crate::disk::{Disk, DiskError, SimulatedDevice, SimulatedDisk};
+use crate::disk::{Disk, DiskError};
 use crate::mvcc::{Digest, State};
-use crate::pages::{PAGE_BYTES, PageAccessError, PageSource, SimulatedSource};
+use crate::pages::{PAGE_BYTES, PageAccessError, PageSource};
+use crate::simulated_disk::{SimulatedDevice, SimulatedDisk, SimulatedSource};
 use std::path::{Path, PathBuf};
 
 const TOKEN: u64 = 5;
@@ -181,7 +182,7 @@ fn a_built_file_matches_its_source_and_survives_power_loss() {
         );
         assert_eq!(built.oldest_checkpoint().applied_index, STATE.applied_index);
         drop((built, disk));
-        device.lose_power(|_| crate::disk::simulated::CrashOutcome::Lost);
+        device.lose_power(|_| crate::simulated_disk::CrashOutcome::Lost);
         let source = SimulatedSource::new(&device, path(), 64 << 20).unwrap();
         let mut disk = device.attach();
         let sizes = options().store;

@@ -1,11 +1,12 @@
 //! A store on a simulated disk, with helpers that load pages and allocate file space when the store asks for them.
 
 use reeve_engine::btree::{Reader, Store, StoreOptions, TreeId};
-use reeve_engine::disk::{FileHandle, Operation, SimulatedDevice, SimulatedDisk};
+use reeve_engine::disk::{FileHandle, Operation};
 use reeve_engine::pages::{
     CheckpointJob, CheckpointSummary, Generation, OpenError, Outcome, PageAccessError, PageFault,
-    PageSource, PageSpace, SimulatedSource, WritePlan, blocking, create_page_file,
+    PageSource, PageSpace, WritePlan, blocking, create_page_file,
 };
+use reeve_simulated_disk::{SimulatedDevice, SimulatedDisk, SimulatedSource};
 use std::path::{Path, PathBuf};
 use std::ptr::NonNull;
 use std::sync::Arc;

@@ -5,11 +5,12 @@ use super::contents::{try_blocking_read, walk_keys};
 use super::rig::Rig;
 use super::{Model, Random, Shape, key, value};
 use reeve_engine::btree::TreeId;
-use reeve_engine::disk::{Disk, Operation, SimulatedDevice};
+use reeve_engine::disk::{Disk, Operation};
 use reeve_engine::pages::{
     CheckpointJob, Corruption, OpenError, Outcome, PageAccessError, Progress, WriteOutSummary,
     WritePlan,
 };
+use reeve_simulated_disk::SimulatedDevice;
 use std::collections::BTreeMap;
 
 /// A small cache, so that pages are loaded and evicted.

@@ -7,15 +7,14 @@ use reeve_engine::btree::{ReadView, Store};
 use reeve_engine::command::{
     Body, COMMAND_FORMAT, Compact, Encoder, Header, LeaseGrant, Put, ValueEncoding,
 };
-use reeve_engine::disk::{FileHandle, Operation, SimulatedDevice, SimulatedDisk};
+use reeve_engine::disk::{FileHandle, Operation};
 use reeve_engine::mvcc::{
     Budget, CompactTask, Events, LayoutMigrationTask, ResponseMode, State, Step, SweepMode,
     with_upcoming_pages,
 };
-use reeve_engine::pages::{
-    Outcome, PAGE_BYTES, PageAccessError, SimulatedSource, WritePlan, blocking,
-};
+use reeve_engine::pages::{Outcome, PAGE_BYTES, PageAccessError, WritePlan, blocking};
 use reeve_random::SplitMix64;
+use reeve_simulated_disk::{SimulatedDevice, SimulatedDisk, SimulatedSource};
 use std::sync::{Arc, Mutex};
 
 /// Memory that holds any store of these tests.

@@ -8,11 +8,11 @@ use reeve_engine::command::{
     Body, Compare, CompareTarget, DeleteRange, Interval, LeaseGrant, LeaseRevoke, Operation, Put,
     RangeRequest, Relation, SortOrder, Txn,
 };
-use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::mvcc::{
     Event, Observer, State, WatchScan, with_previous_pair, with_previous_prefetch,
 };
 use reeve_engine::pages::Outcome;
+use reeve_simulated_disk::SimulatedDevice;
 use std::ops::ControlFlow;
 
 const COMMANDS: usize = 200;

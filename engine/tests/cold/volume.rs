@@ -1,7 +1,8 @@
 //! A page source that models the kernel's page cache over a cloud volume, and counts the disk requests.
 #![allow(unsafe_code)]
 
-use reeve_engine::pages::{CorruptionKind, PageNumber, PageSource, SimulatedSource};
+use reeve_engine::pages::{CorruptionKind, PageNumber, PageSource};
+use reeve_simulated_disk::SimulatedSource;
 use std::collections::BTreeMap;
 use std::ptr::NonNull;
 use std::sync::{Arc, Mutex};

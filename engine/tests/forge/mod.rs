@@ -2,8 +2,8 @@
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
 
-use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::pages::{PAGE_BYTES, create_page_file};
+use reeve_simulated_disk::SimulatedDevice;
 use std::path::Path;
 use std::sync::LazyLock;
 use xxhash_rust::xxh3::xxh3_64;

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use reeve_engine::disk::simulated::{Delay, FailNth, Fault, IoOutcome, Request};
-use reeve_engine::disk::{BLOCK_BYTES, Disk, SimulatedDevice};
+use reeve_engine::disk::{BLOCK_BYTES, Disk};
 use reeve_engine::wal::{
     AppendError, Event, HardState, Identity, Lookup, Notice, Position, ReadError, Record, Wal,
     WalError, WalOptions,
 };
+use reeve_simulated_disk::{Delay, FailNth, Fault, IoOutcome, Request, SimulatedDevice};
 
 use super::harness::*;
 

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use reeve_engine::disk::simulated::{IoOutcome, Request};
-use reeve_engine::disk::{BLOCK_BYTES, SimulatedDevice};
+use reeve_engine::disk::BLOCK_BYTES;
 use reeve_engine::wal::{Corruption, Notice, WalError};
+use reeve_simulated_disk::{IoOutcome, Request, SimulatedDevice};
 
 use super::harness::*;
 use crate::effort::stride;

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use reeve_engine::disk::simulated::{
-    CrashOutcome, FailNth, Fault, IoOutcome, Request, SECTOR_BYTES,
-};
-use reeve_engine::disk::{BLOCK_BYTES, Disk, SimulatedDevice};
+use reeve_engine::disk::{BLOCK_BYTES, Disk};
 use reeve_engine::wal::{Event, Notice, Record, Space, WalError, WalOptions};
+use reeve_simulated_disk::{
+    CrashOutcome, FailNth, Fault, IoOutcome, Request, SECTOR_BYTES, SimulatedDevice,
+};
 use reeve_tier::Random;
 
 use super::harness::*;

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use reeve_engine::disk::simulated::{IoOutcome, Request};
-use reeve_engine::disk::{Action, SimulatedDevice};
+use reeve_engine::disk::Action;
 use reeve_engine::wal::{Space, Wal};
+use reeve_simulated_disk::{IoOutcome, Request, SimulatedDevice};
 use reeve_tier::Random;
 
 use super::harness::*;
@@ -15,7 +15,7 @@ const LONGEST: u64 = 132 << 10;
 /// The period over which the WAL measures its load.
 const WINDOW_MS: u64 = 10_000;
 
-fn open_elastic(device: &SimulatedDevice) -> (reeve_engine::disk::SimulatedDisk, Wal) {
+fn open_elastic(device: &SimulatedDevice) -> (reeve_simulated_disk::SimulatedDisk, Wal) {
     let mut disk = device.attach();
     let recovered = Wal::open_elastic(&mut disk, &directory(), options(LONGEST), SHORTEST);
     (disk, recovered.unwrap().wal)

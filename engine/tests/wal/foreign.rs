@@ -1,8 +1,8 @@
 //! Tests with segments that this code did not write: built by hand from the format documentation, written by a newer release, or
 //! fuzzed.
 
-use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::wal::{WalError, WalOptions};
+use reeve_simulated_disk::SimulatedDevice;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::harness::*;

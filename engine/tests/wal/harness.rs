@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use reeve_engine::disk::{Completion, Disk, SimulatedDevice, SimulatedDisk};
+use reeve_engine::disk::{Completion, Disk};
 use reeve_engine::wal::{
     Entry, Event, HardState, Identity, Position, Record, Recovered, Replay, SnapshotPoint, Wal,
     WalError, WalOptions,
 };
+use reeve_simulated_disk::{SimulatedDevice, SimulatedDisk};
 
 pub const IDENTITY: Identity = Identity {
     cluster_id: 0xc1,

@@ -1,7 +1,7 @@
 //! Tests of the WAL on a full disk.
 
-use reeve_engine::disk::simulated::{Fault, IoOutcome, Request};
 use reeve_engine::wal::{Event, Space, WalError, WalOptions};
+use reeve_simulated_disk::{Fault, IoOutcome, Request};
 
 use super::harness::*;
 

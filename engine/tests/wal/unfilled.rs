@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use reeve_engine::disk::simulated::{IoOutcome, Request};
-use reeve_engine::disk::{Action, BLOCK_BYTES, Disk, SimulatedDevice, SimulatedDisk};
+use reeve_engine::disk::{Action, BLOCK_BYTES, Disk};
 use reeve_engine::wal::Wal;
+use reeve_simulated_disk::{IoOutcome, Request, SimulatedDevice, SimulatedDisk};
 
 use super::harness::*;
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{IoOutcome, Request};
+use reeve_simulated_disk::{IoOutcome, Request};
 
 use super::harness::Rig;
 

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::btree::{OpenedStore, Store, StoreOptions};
-use crate::disk::{Disk, FileHandle, Operation, SimulatedDevice, SimulatedDisk};
+use crate::disk::{Disk, FileHandle, Operation};
 use crate::pages::{
     CheckpointJob, Generation, Outcome, PAGE_BYTES, PageAccessError, PageFault, PageSpace,
-    Progress, SimulatedSource, WritePlan, create_page_file,
+    Progress, WritePlan, create_page_file,
 };
+use crate::simulated_disk::{SimulatedDevice, SimulatedDisk, SimulatedSource};
 use reeve_tier::Random;
 
 /// The maximum size of the page file.

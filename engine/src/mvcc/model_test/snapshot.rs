@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use super::member::Member;
 use super::paged::{blocking_read, load_pages};
 use crate::btree::{Store, StoreOptions};
-use crate::disk::{Disk, SimulatedDevice};
+use crate::disk::Disk;
 use crate::mvcc::{CompactTask, HashKvTask, HashTask, State, SweepMode};
-use crate::pages::{PAGE_BYTES, PageAccessError, PageSource, SimulatedSource};
+use crate::pages::{PAGE_BYTES, PageAccessError, PageSource};
 use crate::rows::{Budget, Step};
+use crate::simulated_disk::{SimulatedDevice, SimulatedSource};
 use crate::snapshot::{BuildStatus, BuilderOptions, SnapshotBuilder, SnapshotReader};
 
 /// The results of Hash and HashKV for a store.

@@ -1,13 +1,11 @@
 #![allow(unsafe_code)]
-//! Page sources, which provide the bytes of clean pages: an mmap or a simulated disk.
+//! Page sources, which provide the bytes of clean pages: an mmap, or a simulated disk in tests.
 
 mod bus_error;
 mod mapped;
-mod simulated;
 
 pub use bus_error::exit_on_bus_error;
 pub use mapped::MappedSource;
-pub use simulated::SimulatedSource;
 
 use super::fault::CorruptionKind;
 use super::identity::PageNumber;

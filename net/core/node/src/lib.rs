@@ -52,8 +52,8 @@ pub use membership::{
 };
 pub use node::{
     AutoCompaction, CLUSTER_VERSION, CheckpointOptions, LeaseRequest, LeaseResponse, Node,
-    PageFiles, ProposalRefusal, PublishedRoot, SimulatedPageFiles, SnapshotOptions, Started,
-    Status, StepRefusal, TooManyLeaseRequests, Turn, recover_page_files,
+    PageFiles, ProposalRefusal, PublishedRoot, SnapshotOptions, Started, Status, StepRefusal,
+    TooManyLeaseRequests, Turn, recover_page_files,
 };
 #[doc(hidden)]
 pub use node::{CatchUpStatus, HandoverWait, LogRetention, Obstacle, Stall, TurnStage};

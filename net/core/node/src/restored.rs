@@ -111,8 +111,8 @@ impl RestoredMembers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use reeve_engine::disk::SimulatedDevice;
     use reeve_engine::wal::{Identity, WalOptions};
+    use reeve_simulated_disk::SimulatedDevice;
     use std::path::Path;
 
     #[test]

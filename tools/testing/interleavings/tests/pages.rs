@@ -10,14 +10,19 @@
 //! are not instrumented, so each of their operations is one step.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+// `reeve-simulated-disk` implements the traits of the ordinary engine, so its sources are compiled again for this one.
+extern crate interleaved_engine as reeve_engine;
+#[allow(dead_code, unreachable_pub, unused_imports)]
+#[path = "../../disk/src/lib.rs"]
+mod simulated_disk;
+
 use interleaved_engine::btree::{Reader, Scrub, Store, StoreOptions, TreeId, View};
-use interleaved_engine::disk::{Operation, SimulatedDevice, SimulatedDisk};
-use interleaved_engine::pages::{
-    Outcome, PageAccessError, SimulatedSource, WritePlan, blocking, create_page_file,
-};
+use interleaved_engine::disk::Operation;
+use interleaved_engine::pages::{Outcome, PageAccessError, WritePlan, blocking, create_page_file};
 use interleaved_engine::{PlantedBug, plant};
 use shuttle::scheduler::{PctScheduler, RandomScheduler, Scheduler};
 use shuttle::{Config, Runner, thread};
+use simulated_disk::{SimulatedDevice, SimulatedDisk, SimulatedSource};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -7,19 +7,22 @@ use super::{SimResult, finding};
 use reeve_api::mvccpb::KeyValue;
 use reeve_engine::btree::{Reader, Store, StoreOptions};
 use reeve_engine::command::{COMMAND_FORMAT, RangeRequest, Refusal};
-use reeve_engine::disk::simulated::{Delay, Fault, IoOutcome, Request};
-use reeve_engine::disk::{Action, SimulatedDevice, SimulatedDisk};
+use reeve_engine::disk::Action;
 use reeve_engine::mvcc::{
     Budget, Event, HashTask, RangeSummary, RangeTask, ScanSummary, Step, WatchScan,
 };
-use reeve_engine::pages::{Outcome, PageAccessError, PageSpace, SimulatedSource, create_page_file};
+use reeve_engine::pages::{Outcome, PageAccessError, PageSpace, create_page_file};
 use reeve_engine::rows::run_to_end;
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_node::{
-    AutoCompaction, CheckpointOptions, MemberRecord, Node, NodeOptions, SimulatedPageFiles, Turn,
-    recover_page_files, usable_checkpoints,
+    AutoCompaction, CheckpointOptions, MemberRecord, Node, NodeOptions, Turn, recover_page_files,
+    usable_checkpoints,
 };
 use reeve_raft::{FollowerCommit, MemberId};
+use reeve_simulated_disk::{
+    Delay, Fault, IoOutcome, Request, SimulatedDevice, SimulatedDisk, SimulatedPageFiles,
+    SimulatedSource,
+};
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -305,7 +308,7 @@ impl Member {
         let space = Arc::clone(opened.store.space());
         let node_options = self.node_options(options, seed, nonce);
         let page_files = Box::new(SimulatedPageFiles {
-            medium: self.device.clone(),
+            device: self.device.clone(),
             path: PAGES.into(),
             range_bytes: MAX_FILE_BYTES,
             sizes,

@@ -2,19 +2,20 @@
 
 use super::storage::testing;
 use crate::{
-    MemberRecord, Node, NodeError, NodeOptions, SimulatedPageFiles, Turn, force_with_jump,
-    usable_checkpoints,
+    MemberRecord, Node, NodeError, NodeOptions, Turn, force_with_jump, usable_checkpoints,
 };
 use bytes::Bytes;
 use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::command::{Body, COMMAND_FORMAT, Encoder, Header, MemberAttributes, Put};
-use reeve_engine::disk::simulated::{FailNth, Fault};
-use reeve_engine::disk::{Disk as _, SimulatedDevice, SimulatedDisk};
+use reeve_engine::disk::Disk as _;
 use reeve_engine::jump::Jump;
 use reeve_engine::lineage::Lineage;
-use reeve_engine::pages::{SimulatedSource, create_page_file};
+use reeve_engine::pages::create_page_file;
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_raft::{ChangeKind, ConfigurationChange};
+use reeve_simulated_disk::{
+    FailNth, Fault, SimulatedDevice, SimulatedDisk, SimulatedPageFiles, SimulatedSource,
+};
 use std::path::Path;
 
 const FLOOR: i64 = 3_000_000_000_000;
@@ -79,7 +80,7 @@ impl Start {
         }
 
         let files = Box::new(SimulatedPageFiles {
-            medium: device.clone(),
+            device: device.clone(),
             path: pages.into(),
             range_bytes: RANGE_BYTES,
             sizes: StoreOptions::default(),

@@ -53,7 +53,7 @@ pub use recovery::Started;
 pub use retention::LogRetention;
 #[doc(hidden)]
 pub use snapshots::CatchUpStatus;
-pub use snapshots::{PageFiles, SimulatedPageFiles, SnapshotOptions, recover_page_files};
+pub use snapshots::{PageFiles, SnapshotOptions, recover_page_files};
 pub use status::Status;
 pub use step::StepRefusal;
 #[doc(hidden)]

@@ -102,10 +102,11 @@ pub(super) mod testing {
     use crate::{CheckpointOptions, NodeOptions, Planted, SnapshotOptions};
     use reeve_engine::apply::Applier;
     use reeve_engine::btree::StoreOptions;
-    use reeve_engine::disk::{Disk, FileHandle, SimulatedDevice};
+    use reeve_engine::disk::{Disk, FileHandle};
     use reeve_engine::members::MemberTable;
-    use reeve_engine::pages::{SimulatedSource, create_page_file};
+    use reeve_engine::pages::create_page_file;
     use reeve_engine::wal::{Identity, WalOptions};
+    use reeve_simulated_disk::{SimulatedDevice, SimulatedSource};
     use std::path::Path;
 
     pub(crate) fn options() -> NodeOptions {

@@ -2,9 +2,9 @@
 
 use super::*;
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{IoOutcome, Request};
 use reeve_engine::pages::PageSource;
 use reeve_node::PageFiles;
+use reeve_simulated_disk::{IoOutcome, Request};
 use std::cell::Cell;
 use std::rc::Rc;
 

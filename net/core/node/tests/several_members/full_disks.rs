@@ -3,7 +3,7 @@
 use super::Cluster;
 use reeve_engine::command::{Body, Put};
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{Fault, IoOutcome, Request};
+use reeve_simulated_disk::{Fault, IoOutcome, Request};
 use std::path::Path;
 
 /// The WAL segment size. Like a real segment, it is much larger than one batch of entries.

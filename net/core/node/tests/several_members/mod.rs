@@ -27,18 +27,19 @@ use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::command::{
     Body, COMMAND_FORMAT, Compact, Encoder, Header, LeaseGrant, Put, RangeRequest, RequestId,
 };
-use reeve_engine::disk::{Disk, SimulatedDevice, SimulatedDisk};
+use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::{Budget, RangeTask};
-use reeve_engine::pages::{PageSpace, SimulatedSource, create_page_file};
+use reeve_engine::pages::{PageSpace, create_page_file};
 use reeve_engine::rows::run_to_end;
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_node::{
     AutoCompaction, CheckpointOptions, MemberRecord, Node, NodeError, NodeMessage, NodeOptions,
-    Planted, SimulatedPageFiles, SnapshotOptions, StepRefusal, Turn, recover_page_files,
+    Planted, SnapshotOptions, StepRefusal, Turn, recover_page_files,
 };
 use reeve_raft::{
     ChangeKind, ConfigurationChange, EntryKind, LogPoint, MemberId, Message, SnapshotPoint,
 };
+use reeve_simulated_disk::{SimulatedDevice, SimulatedDisk, SimulatedPageFiles, SimulatedSource};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
@@ -155,7 +156,7 @@ fn options(cluster: &Cluster, id: MemberId, nonce: u64) -> NodeOptions {
 
 fn page_files(device: &SimulatedDevice) -> SimulatedPageFiles {
     SimulatedPageFiles {
-        medium: device.clone(),
+        device: device.clone(),
         path: "/pages".into(),
         range_bytes: 64 << 20,
         sizes: StoreOptions::default(),

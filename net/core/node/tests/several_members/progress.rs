@@ -3,9 +3,9 @@
 use super::Cluster;
 use reeve_engine::command::{Body, Put};
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{IoOutcome, Request};
 use reeve_node::Stall;
 use reeve_raft::MemberId;
+use reeve_simulated_disk::{IoOutcome, Request};
 
 const LONG_HANG_MS: u64 = 60_000;
 

@@ -2,9 +2,9 @@
 
 use super::Cluster;
 use reeve_engine::command::{Body, Put};
-use reeve_engine::disk::simulated::{IoOutcome, Request};
-use reeve_engine::disk::{Action, SimulatedDevice};
+use reeve_engine::disk::Action;
 use reeve_raft::MemberId;
+use reeve_simulated_disk::{IoOutcome, Request, SimulatedDevice};
 
 /// Makes every WAL write and fsync take this many milliseconds.
 fn slow_down(device: &SimulatedDevice, milliseconds: u64) {

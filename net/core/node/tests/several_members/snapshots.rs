@@ -2,9 +2,9 @@
 
 use super::*;
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{Fault, IoOutcome, Request};
 use reeve_engine::mvcc::{HashKvTask, HashTask};
 use reeve_node::TransferStep;
+use reeve_simulated_disk::{Fault, IoOutcome, Request};
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::rc::Rc;

@@ -7,10 +7,10 @@ use reeve_engine::apply::Applied;
 use reeve_engine::command::{
     self, AuthCommand, Body, Compact, DeleteRange, Header, LeaseGrant, Put, Txn,
 };
-use reeve_engine::disk::simulated::{Fault, IoOutcome, Request};
-use reeve_engine::disk::{Action, Disk, OpenOptions, Operation, Outcome, SimulatedDevice};
+use reeve_engine::disk::{Action, Disk, OpenOptions, Operation, Outcome};
 use reeve_engine::pages::{PAGE_BYTES, blocking};
 use reeve_node::{CheckpointOptions, NodeOptions, ProposalRefusal};
+use reeve_simulated_disk::{Fault, IoOutcome, Request, SimulatedDevice};
 use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;

@@ -2,9 +2,9 @@
 
 use super::{Member, PAGES, new_device, options};
 use reeve_engine::command::{Body, Compact, DeleteRange, Put};
-use reeve_engine::disk::simulated::{Delay, Fault, IoOutcome, Request};
-use reeve_engine::disk::{Action, SimulatedDevice};
+use reeve_engine::disk::Action;
 use reeve_node::CheckpointOptions;
+use reeve_simulated_disk::{Delay, Fault, IoOutcome, Request, SimulatedDevice};
 use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;

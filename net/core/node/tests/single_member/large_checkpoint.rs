@@ -2,9 +2,9 @@
 
 use super::{Member, PAGES, new_device, options};
 use reeve_engine::command::{Body, Put};
-use reeve_engine::disk::simulated::{IoOutcome, Request};
 use reeve_engine::disk::{Action, Disk};
 use reeve_node::{CheckpointOptions, NodeOptions};
+use reeve_simulated_disk::{IoOutcome, Request};
 use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;

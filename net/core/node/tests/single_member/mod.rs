@@ -25,16 +25,16 @@ use reeve_engine::command::{
     Body, COMMAND_FORMAT, Compact, DeleteRange, Encoder, Header, LeaseGrant, Put, RangeRequest,
     RequestId,
 };
-use reeve_engine::disk::simulated::{Delay, IoOutcome, Request};
-use reeve_engine::disk::{Disk, SimulatedDevice, SimulatedDisk};
+use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::{Budget, RangeTask, Step};
-use reeve_engine::pages::{
-    CheckpointSummary, PageAccessError, PageSpace, SimulatedSource, create_page_file,
-};
+use reeve_engine::pages::{CheckpointSummary, PageAccessError, PageSpace, create_page_file};
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_node::{
-    CheckpointOptions, MemberRecord, Node, NodeOptions, Planted, ProposalRefusal,
-    SimulatedPageFiles, SnapshotOptions, Turn,
+    CheckpointOptions, MemberRecord, Node, NodeOptions, Planted, ProposalRefusal, SnapshotOptions,
+    Turn,
+};
+use reeve_simulated_disk::{
+    Delay, IoOutcome, Request, SimulatedDevice, SimulatedDisk, SimulatedPageFiles, SimulatedSource,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -138,7 +138,7 @@ impl Member {
         let opened = open_pages(device, &mut disk, &log.wal, range_bytes);
         let space = Arc::clone(opened.store.space());
         let page_files = Box::new(SimulatedPageFiles {
-            medium: device.clone(),
+            device: device.clone(),
             path: PAGES.into(),
             range_bytes: 64 << 20,
             sizes: StoreOptions::default(),

@@ -3,8 +3,8 @@
 use super::{Member, PAGES, new_device, options};
 use reeve_engine::command::{Body, Put};
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{IoOutcome, Request};
 use reeve_node::{CheckpointOptions, NodeOptions};
+use reeve_simulated_disk::{IoOutcome, Request};
 use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;

@@ -4,9 +4,10 @@ use super::{Member, PAGES, new_device, options};
 use reeve_engine::apply::Applied;
 use reeve_engine::btree::{TreeId, View};
 use reeve_engine::command::{Body, DeleteRange, Put};
-use reeve_engine::disk::{Disk, SimulatedDevice};
+use reeve_engine::disk::Disk;
 use reeve_engine::pages::newest_applied;
 use reeve_node::CheckpointOptions;
+use reeve_simulated_disk::SimulatedDevice;
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -3,8 +3,8 @@
 use super::{Member, new_device, options};
 use reeve_engine::command::{Body, LeaseGrant, Put};
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{Delay, Fault, Faultless, IoOutcome, Request};
 use reeve_node::{NodeOptions, ProposalRefusal};
+use reeve_simulated_disk::{Delay, Fault, Faultless, IoOutcome, Request};
 
 fn put(value: &[u8]) -> Body<'_> {
     Body::Put(Put {

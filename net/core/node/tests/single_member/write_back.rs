@@ -3,8 +3,8 @@
 use super::{Member, PAGES, new_device, options};
 use reeve_engine::command::{Body, LeaseGrant, Put};
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{Delay, IoOutcome, Request};
 use reeve_node::{CheckpointOptions, NodeOptions};
+use reeve_simulated_disk::{Delay, IoOutcome, Request};
 use std::path::Path;
 
 const PUTS: u64 = 200;

@@ -5,10 +5,8 @@ use crate::replica::store_reader::StoreReader;
 use crate::runtime::reactor;
 use futures_lite::future::{block_on, poll_once};
 use reeve_engine::btree::{Store, StoreOptions, TreeId, View};
-use reeve_engine::disk::SimulatedDevice;
-use reeve_engine::pages::{
-    PageAccessError, SimulatedSource, WritePlan, blocking, create_page_file,
-};
+use reeve_engine::pages::{PageAccessError, WritePlan, blocking, create_page_file};
+use reeve_simulated_disk::{SimulatedDevice, SimulatedSource};
 use std::cell::Cell;
 use std::path::Path;
 use std::pin::pin;

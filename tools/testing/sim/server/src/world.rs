@@ -5,9 +5,9 @@ use crate::options::Options;
 use crate::platform::{Environment, Machine, Network, peer_url};
 use crate::random;
 use reeve_api::etcdserverpb::ResponseHeader;
-use reeve_engine::disk::SimulatedDevice;
 use reeve_net::bootstrap::Bootstrap;
 use reeve_node::MemberRecord;
+use reeve_simulated_disk::SimulatedDevice;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

@@ -5,9 +5,9 @@
 
 use super::install::{Installation, Installed, TOKEN_BUILDER, TOKEN_RENAME};
 use super::meter::{Meter, Sample};
-use super::page_files::{self, PageFiles};
 use super::part::{Ack, AckStatus, Content, KIND_ACK, Part, SnapshotId};
 use super::probe::{KIND_PROBE_REPORT, MAX_MISSING_PARTS, PROBE_SEQUENCE, Probe, ProbeReport};
+use super::{PageFiles, page_files};
 use crate::measured::{Transfer, TransferStep};
 use crate::node::Turn;
 use crate::node::storage::Storage;

@@ -24,7 +24,8 @@ mod sender;
 
 pub use catch_up::CatchUpStatus;
 pub use options::SnapshotOptions;
-pub use page_files::{PageFiles, SimulatedPageFiles, recover_page_files};
+pub use page_files::recover_page_files;
+pub use reeve_engine::snapshot::PageFiles;
 
 pub(crate) use incoming::Incoming;
 pub(crate) use install::{Installed, TOKEN_CLOSE, owns};

@@ -1,37 +1,14 @@
 //! File names of incoming snapshots, and the recovery of an interrupted installation.
 
 use bytes::Bytes;
-use reeve_engine::btree::StoreOptions;
-use reeve_engine::disk::{Disk, DiskError, Operation, Outcome, SimulatedDevice};
-use reeve_engine::pages::{PageSource, SimulatedSource, blocking};
+use reeve_engine::disk::{Disk, DiskError, Operation, Outcome};
+use reeve_engine::pages::blocking;
 use reeve_engine::wal::Wal;
 use reeve_raft::LogPoint;
-use std::io;
 use std::path::{Path, PathBuf};
 
 /// The format byte of a snapshot's WAL record.
 const FORMAT: u8 = 1;
-
-/// What a node needs from its host to replace the page file with a snapshot.
-pub trait PageFiles: std::fmt::Debug {
-    /// The path of the page file. A snapshot is built in the same directory and then renamed to this path.
-    fn path(&self) -> &Path;
-
-    /// The options for a new store.
-    fn sizes(&self) -> StoreOptions;
-
-    /// Opens a page file for reading.
-    ///
-    /// # Errors
-    /// The operating system's error.
-    fn source(&self, path: &Path) -> io::Result<Box<dyn PageSource>>;
-
-    /// The free space on the volumes of the page file and the WAL, whichever is less. A leader uses up to half of it for a member
-    /// that catches up. If it is unknown, [`SnapshotOptions::log_bytes`](crate::SnapshotOptions::log_bytes) applies.
-    fn free_bytes(&self) -> Option<u64> {
-        None
-    }
-}
 
 fn directory(pages: &Path) -> PathBuf {
     pages.parent().unwrap_or(Path::new("/")).to_path_buf()
@@ -109,39 +86,11 @@ pub fn recover_page_files(
     Ok(notices)
 }
 
-/// Page files on a simulated disk.
-#[derive(Debug)]
-pub struct SimulatedPageFiles {
-    /// The simulated disk.
-    pub medium: SimulatedDevice,
-    /// The path of the page file.
-    pub path: PathBuf,
-    /// The address space reserved for each page file.
-    pub range_bytes: u64,
-    /// The options for a new store.
-    pub sizes: StoreOptions,
-}
-
-impl PageFiles for SimulatedPageFiles {
-    fn path(&self) -> &Path {
-        &self.path
-    }
-
-    fn sizes(&self) -> StoreOptions {
-        self.sizes.clone()
-    }
-
-    fn source(&self, path: &Path) -> io::Result<Box<dyn PageSource>> {
-        let source = SimulatedSource::new(&self.medium, path.to_path_buf(), self.range_bytes)?;
-        Ok(Box::new(source))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use reeve_engine::disk::simulated::CrashOutcome;
     use reeve_engine::wal::{Identity, WalOptions};
+    use reeve_simulated_disk::{CrashOutcome, SimulatedDevice};
 
     #[test]
     fn a_rename_just_before_a_kill_survives_a_later_power_loss() {

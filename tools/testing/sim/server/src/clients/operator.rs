@@ -10,8 +10,8 @@ use crate::world::{World, joining};
 use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
 use reeve_engine::command::COMMAND_FORMAT;
-use reeve_engine::disk::SimulatedDevice;
 use reeve_node::MemberRecord;
+use reeve_simulated_disk::SimulatedDevice;
 use std::rc::Rc;
 
 const RETRY_DELAY: u64 = 100 * MILLISECOND;

@@ -4,13 +4,16 @@ use crate::options::{Fault, Hardware, Options};
 use crate::scheduler::{MICROSECOND, now};
 use crate::{random, report};
 use reeve_engine::btree::{Store, StoreOptions};
-use reeve_engine::disk::simulated::{self, Delay, IoOutcome, Request};
-use reeve_engine::disk::{Action, Completion, Disk, Operation, SimulatedDevice, SimulatedDisk};
-use reeve_engine::pages::{SimulatedSource, create_page_file};
+use reeve_engine::disk::{Action, Completion, Disk, Operation};
+use reeve_engine::pages::create_page_file;
 use reeve_engine::wal::{Identity, Recovered, Wal, WalError, WalOptions};
 use reeve_net::simulation::Storage;
-use reeve_node::{NodeOptions, SimulatedPageFiles, recover_page_files, usable_checkpoints};
+use reeve_node::{NodeOptions, recover_page_files, usable_checkpoints};
 use reeve_sim_interpose::outside;
+use reeve_simulated_disk::{
+    self as simulated, Delay, IoOutcome, Request, SimulatedDevice, SimulatedDisk,
+    SimulatedPageFiles, SimulatedSource,
+};
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
@@ -219,7 +222,7 @@ impl Drive {
             disk: Box::new(disk),
             log,
             page_files: Box::new(SimulatedPageFiles {
-                medium: device,
+                device,
                 path: PAGES.into(),
                 range_bytes: MAX_FILE_BYTES,
                 sizes,

@@ -3,7 +3,7 @@
 use super::disk::{MAX_FILE_BYTES, PAGES, open_wal, store_sizes};
 use crate::options::Options;
 use reeve_engine::btree::Store;
-use reeve_engine::disk::{Access, Disk, FileDisk, SimulatedDevice};
+use reeve_engine::disk::{Access, Disk, FileDisk};
 use reeve_engine::jump::JumpState;
 use reeve_engine::pages::{MappedSource, create_page_file};
 use reeve_engine::wal::Identity;
@@ -13,6 +13,7 @@ use reeve_import::snapshot_file::SnapshotFile;
 use reeve_import::{lineage, restored_term};
 use reeve_net::bootstrap::Bootstrap;
 use reeve_node::RestoredMembers;
+use reeve_simulated_disk::SimulatedDevice;
 use std::error::Error;
 use std::path::Path;
 use std::{fs, thread};

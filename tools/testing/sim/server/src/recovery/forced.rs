@@ -10,7 +10,7 @@ use crate::report;
 use crate::scheduler::{self, MILLISECOND, sleep};
 use crate::world::World;
 use reeve_engine::command::COMMAND_FORMAT;
-use reeve_engine::disk::SimulatedDevice;
+use reeve_simulated_disk::SimulatedDevice;
 use std::rc::Rc;
 
 /// A copy of a running member's disk.

@@ -1,12 +1,9 @@
 #![allow(unsafe_code)]
 //! The page source for a simulated disk.
 
-use super::PageSource;
-use crate::disk::SimulatedDevice;
-use crate::disk::simulated::Mapping;
-use crate::pages::fault::CorruptionKind;
-use crate::pages::identity::{PAGE_BYTES, PageNumber};
+use super::{Mapping, SimulatedDevice};
 use memmap2::{MmapOptions, MmapRaw};
+use reeve_engine::pages::{CorruptionKind, PAGE_BYTES, PageNumber, PageSource};
 use std::path::PathBuf;
 use std::ptr::NonNull;
 use std::thread::ThreadId;
@@ -141,24 +138,5 @@ unsafe impl PageSource for SimulatedSource {
 
     fn sees_writes(&self) -> bool {
         false
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::disk::Operation;
-    use crate::pages::blocking::perform;
-
-    #[test]
-    fn a_removed_file_stays_readable() {
-        let (device, path) = (SimulatedDevice::new(), PathBuf::from("/pages"));
-        device.write_file(&path, &[7; PAGE_BYTES]);
-        let source = SimulatedSource::new(&device, path.clone(), 1 << 20).unwrap();
-        let mut disk = device.attach();
-        perform(&mut disk, Operation::Remove { path }).unwrap();
-        perform(&mut disk, Operation::SyncDirectory { path: "/".into() }).unwrap();
-        assert_eq!(device.used(), 0);
-        source.populate(PageNumber(0), 1).unwrap();
     }
 }

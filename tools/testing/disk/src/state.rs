@@ -12,7 +12,7 @@ use super::contents::{Change, Contents, NameChange, Node};
 use super::crash::Unflushed;
 use super::fault::{Delay, Fault, FaultInjector, Faultless, IoOutcome, Request};
 use super::image::Image;
-use crate::disk::{
+use reeve_engine::disk::{
     Action, AlignedBuffer, BLOCK_BYTES, Completion, DiskError, FileHandle, Operation, Outcome,
 };
 

@@ -17,13 +17,18 @@
 //!
 //! Enumerating crash states follows ALICE (Pillai et al., "All File Systems Are Not Created Equal", OSDI 2014) and CrashMonkey
 //! (Mohan et al., OSDI 2018).
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
+
+// The engine's unit tests and the interleaving tests each have their own build of the engine, with its own `Disk` trait. They
+// include this file as a module, so paths in this crate must start with `super` and not with `crate`.
 
 mod contents;
 mod crash;
 mod fault;
 mod image;
-#[cfg(test)]
-mod simulated_test;
+mod page_files;
+mod source;
 mod state;
 
 use std::cell::{OnceCell, RefCell};
@@ -33,11 +38,13 @@ use std::rc::Rc;
 use self::contents::{Change, Contents, NameChange, Node};
 use self::crash::{CrashRng, Unflushed, apply_crash, plans};
 use self::state::{State, flip};
-use super::{Completion, Disk, Operation};
+use reeve_engine::disk::{Completion, Disk, Operation};
 
 pub use contents::SECTOR_BYTES;
 pub use crash::{AtRisk, CrashOutcome};
 pub use fault::{Delay, FailNth, Fault, FaultInjector, Faultless, IoOutcome, Request};
+pub use page_files::SimulatedPageFiles;
+pub use source::SimulatedSource;
 
 /// A simulated machine's disk. Clones share the same disk; [`SimulatedDevice::copy`] creates an independent one.
 #[derive(Clone)]
@@ -52,7 +59,7 @@ impl Default for SimulatedDevice {
 }
 
 /// Keeps a file readable, as an mmap does. Unlike on a real disk, the removed file takes no space.
-pub(crate) struct Mapping {
+struct Mapping {
     inode: u64,
     removed: Rc<OnceCell<image::Image>>,
 }
@@ -237,7 +244,7 @@ impl SimulatedDevice {
     }
 
     /// Maps the file at `path`, if there is one.
-    pub(crate) fn map(&self, path: &Path) -> Option<Mapping> {
+    fn map(&self, path: &Path) -> Option<Mapping> {
         let (inode, removed) = (self.file_number(path)?, Rc::default());
         self.state
             .borrow_mut()
@@ -247,12 +254,7 @@ impl SimulatedDevice {
     }
 
     /// Like [`SimulatedDevice::read_numbered`], but also after the file was removed and closed.
-    pub(crate) fn read_mapped(
-        &self,
-        mapping: &Mapping,
-        offset: u64,
-        into: &mut [u8],
-    ) -> Option<usize> {
+    fn read_mapped(&self, mapping: &Mapping, offset: u64, into: &mut [u8]) -> Option<usize> {
         match mapping.removed.get() {
             Some(image) => Some(image.read(offset, into)),
             None => self.read_numbered(mapping.inode, offset, into),
@@ -357,7 +359,7 @@ impl SimulatedDevice {
 impl std::fmt::Debug for SimulatedDevice {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let state = self.state.borrow();
-        f.debug_struct("SimulatedMedium")
+        f.debug_struct("SimulatedDevice")
             .field("now", &state.now)
             .field("operations", &state.operations)
             .field("at_risk", &state.unflushed.len())

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::super::contents::{Change, Contents, NameChange, Node, SECTOR_BYTES};
 use super::super::crash::{CrashOutcome, CrashRng, Unflushed};
 use super::{OpenFile, State, describe};
-use crate::disk::{DiskError, Operation};
+use reeve_engine::disk::{DiskError, Operation};
 
 impl State {
     /// Fails an operation. A random part of its change, possibly all or none, becomes visible. After a failed fsync, no later fsync

@@ -1,12 +1,16 @@
 //! Tests that the simulated disk follows its fault model.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use super::*;
-use crate::disk::{AlignedBuffer, BLOCK_BYTES, DiskError, FileHandle, OpenOptions, Outcome};
+use reeve_engine::disk::{
+    AlignedBuffer, BLOCK_BYTES, Disk, DiskError, FileHandle, OpenOptions, Operation, Outcome,
+};
+use reeve_engine::pages::{PAGE_BYTES, PageNumber, PageSource, blocking::perform};
+use reeve_simulated_disk::*;
 
 const A: &str = "/a";
 const B: &str = "/b";
@@ -597,4 +601,16 @@ fn the_same_seed_gives_the_same_crash() {
     };
     assert_eq!(outcome(1), outcome(1));
     assert_ne!(outcome(1), outcome(2));
+}
+
+#[test]
+fn a_removed_file_stays_readable() {
+    let (device, path) = (SimulatedDevice::new(), PathBuf::from("/pages"));
+    device.write_file(&path, &[7; PAGE_BYTES]);
+    let source = SimulatedSource::new(&device, path.clone(), 1 << 20).unwrap();
+    let mut disk = device.attach();
+    perform(&mut disk, Operation::Remove { path }).unwrap();
+    perform(&mut disk, Operation::SyncDirectory { path: "/".into() }).unwrap();
+    assert_eq!(device.used(), 0);
+    source.populate(PageNumber(0), 1).unwrap();
 }

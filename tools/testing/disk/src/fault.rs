@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::disk::Action;
+use reeve_engine::disk::Action;
 
 /// An operation about to start, as passed to the [`FaultInjector`].
 #[derive(Debug, Clone, Copy)]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::image::Image;
-use crate::disk::{Action, DirectoryEntry, DiskError};
+use reeve_engine::disk::{Action, DirectoryEntry, DiskError};
 
 /// The unit of atomic writes.
 pub const SECTOR_BYTES: usize = 512;
