@@ -57,17 +57,16 @@ pub struct PageFault {
     /// page's checksum is no longer known. The operation must then be retried on a new view.
     pub generation: Generation,
     /// The number of write-outs (jobs that write dirty pages) that had started when the fault was created. If another has started
-    /// since, the page may have been reused, so a mismatch is not corruption. The two highest bits are a hint for the loader.
+    /// since, the page may have been reused, so a mismatch is not corruption.
     pub write_out: u64,
+    /// The kind of operation that missed the page.
+    pub access: PageAccess,
 }
 
-/// The bits of [`PageFault::write_out`] that mark the faults of a full scan. A new field would break programs that build a fault.
-const INDEX_SCAN_BIT: u64 = 1 << 63;
-const HISTORY_SCAN_BIT: u64 = 1 << 62;
-
-/// The kind of operation that missed a page.
+/// The kind of operation that missed a page. It decides how much the loader reads around the page.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Access {
+pub enum PageAccess {
+    /// Any operation other than a full scan.
     Lookup,
     /// A full scan of `revisions`.
     HistoryScan,
@@ -79,31 +78,20 @@ impl PageFault {
     pub(super) fn pages(&self) -> std::ops::Range<u32> {
         self.page.0..self.page.0 + self.count
     }
-
-    pub(super) fn write_outs(&self) -> u64 {
-        self.write_out & !(INDEX_SCAN_BIT | HISTORY_SCAN_BIT)
-    }
-
-    pub(super) fn access(&self) -> Access {
-        match self.write_out - self.write_outs() {
-            INDEX_SCAN_BIT => Access::IndexScan,
-            HISTORY_SCAN_BIT => Access::HistoryScan,
-            _ => Access::Lookup,
-        }
-    }
 }
 
 impl PageAccessError {
     /// Marks missing pages as those of an operation that reads all of `tree`, so that they are loaded in large requests.
     pub(crate) fn in_full_scan(mut self, tree: TreeId) -> Self {
-        let bit = if tree == TreeId::Revisions {
-            HISTORY_SCAN_BIT
+        let access = if tree == TreeId::Revisions {
+            PageAccess::HistoryScan
         } else {
-            INDEX_SCAN_BIT
+            PageAccess::IndexScan
         };
+
         if let PageAccessError::NeedPages(faults) = &mut self {
             for fault in faults {
-                fault.write_out |= bit;
+                fault.access = access;
             }
         }
         self

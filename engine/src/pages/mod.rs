@@ -54,7 +54,7 @@ mod zone;
 
 pub use checkpoint::{CheckpointJob, Progress, WritePlan};
 pub use fault::{
-    BadRecord, Corruption, CorruptionKind, NoSpace, Outcome, PageAccessError, PageFault,
+    BadRecord, Corruption, CorruptionKind, NoSpace, Outcome, PageAccess, PageAccessError, PageFault,
 };
 pub use growth::SpaceRequest;
 pub use identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};

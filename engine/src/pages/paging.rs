@@ -184,7 +184,7 @@ impl PageSpace {
         } else {
             self.check_populated(fault, populated)
         };
-        let is_stale = || fault.write_outs() != self.write_outs.load(Ordering::Acquire);
+        let is_stale = || fault.write_out != self.write_outs.load(Ordering::Acquire);
         if checked.is_err() && !is_stale() {
             // The bit flip may be in memory only, so read the page from disk again.
             source.forget(fault.page, fault.count);

@@ -12,7 +12,7 @@
 //! Memory may be shorter than it seems. Reading around therefore incurs a debt, of which each loaded page pays off one page, and it
 //! stops while the debt is at its limit.
 
-use super::fault::{Access, PageFault};
+use super::fault::{PageAccess, PageFault};
 use super::identity::{PAGE_BYTES, PageNumber};
 use super::source::PageSource;
 use super::space::PageSpace;
@@ -107,9 +107,9 @@ impl PageSpace {
 
         let fits = self.used_bytes.load(Ordering::Relaxed) <= self.page_cache_bytes();
         let requests = Vec::from(plan.requests);
-        let requests = match first.access() {
-            Access::Lookup if !fits || faults.len() <= MAX_POINT_FAULTS => requests,
-            Access::HistoryScan if !fits => merge(requests, SCAN_GAP_PAGES),
+        let requests = match first.access {
+            PageAccess::Lookup if !fits || faults.len() <= MAX_POINT_FAULTS => requests,
+            PageAccess::HistoryScan if !fits => merge(requests, SCAN_GAP_PAGES),
             _ => merge(self.read_around(source, requests), 0),
         };
         plan.requests = requests.into();

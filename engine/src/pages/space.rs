@@ -7,7 +7,7 @@
 
 use super::check::Recheck;
 use super::epoch::{Epochs, Participant};
-use super::fault::{Corruption, Outcome, PageAccessError, PageFault};
+use super::fault::{Corruption, Outcome, PageAccess, PageAccessError, PageFault};
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 use super::paging::Paging;
 use super::residency::{Presence, Residency};
@@ -275,15 +275,14 @@ impl<'a> Pages<'a> {
                 .find(reference.page)
                 .unwrap_or((0, Generation::NONE));
         }
-        {
-            let write_out = self.space.write_outs.load(Ordering::Acquire);
-            PageFault {
-                page: reference.page,
-                count,
-                checksum,
-                generation,
-                write_out,
-            }
+
+        PageFault {
+            page: reference.page,
+            count,
+            checksum,
+            generation,
+            write_out: self.space.write_outs.load(Ordering::Acquire),
+            access: PageAccess::Lookup,
         }
     }
 

@@ -97,6 +97,7 @@ fn overwriting_a_page_during_verification_does_not_panic() {
         checksum: xxh3_64(&leaf),
         generation: Generation(3),
         write_out: 0,
+        access: crate::pages::PageAccess::Lookup,
     };
     let write = |bytes: &PageBytes| {
         let address = std::ptr::with_exposed_provenance_mut::<u8>(address);

@@ -45,6 +45,7 @@ mod tests {
             checksum: 0,
             generation: Generation::NONE,
             write_out: 0,
+            access: reeve_engine::pages::PageAccess::Lookup,
         };
         let (mut window, mut next, mut loads, mut pages) = (PrefetchWindow::default(), 0, 0, 0);
         while next < PAGES {

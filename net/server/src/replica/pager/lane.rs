@@ -194,6 +194,7 @@ mod tests {
             checksum: 0,
             generation: Generation::NONE,
             write_out: 0,
+            access: reeve_engine::pages::PageAccess::Lookup,
         };
 
         for stuck in PagerLane::ALL {
