@@ -78,11 +78,11 @@ pub(crate) use tree_end::TreeEnd;
 pub(crate) use {root::TreeRoot, store::DENSE_LAYOUT_FORMAT, view::sealed::Rooted};
 
 /// Keys up to this length are stored entirely in the tree's pages. For longer keys, only a prefix may be.
-pub const KEY_INLINE_LIMIT: usize = crate::pages::PAGE_BYTES / 8;
+pub(crate) const KEY_INLINE_LIMIT: usize = crate::pages::PAGE_BYTES / 8;
 
 /// With the dense layout, the leaves of the key indexes hold keys up to this length. A longer key would fill most of a page anyway.
 const DENSE_KEY_INLINE_LIMIT: usize = 6000;
 
 /// The maximum length of a record's inline part. The blob is also stored in the leaf if key, inline part and blob together fit in
 /// about half a page. Otherwise it goes to overflow pages.
-pub const RECORD_INLINE_LIMIT: usize = crate::pages::PAGE_BYTES / 4;
+pub(crate) const RECORD_INLINE_LIMIT: usize = crate::pages::PAGE_BYTES / 4;

@@ -164,12 +164,6 @@ impl Pinned {
     pub fn sequence(&self) -> u64 {
         self.root.stamp
     }
-
-    /// The pin's ID, as in [`PinInfo`](crate::pages::PinInfo).
-    #[must_use]
-    pub fn id(&self) -> u64 {
-        self.id
-    }
 }
 
 impl Drop for Pinned {

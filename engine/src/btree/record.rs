@@ -115,7 +115,7 @@ impl<'a> Entry<'a> {
         })
     }
 
-    /// The key. Only a key longer than [`KEY_INLINE_LIMIT`](super::KEY_INLINE_LIMIT) may require loading further pages.
+    /// The key. Only a key longer than `KEY_INLINE_LIMIT` may require loading further pages.
     ///
     /// # Errors
     /// [`PageAccessError::NeedPages`](crate::pages::PageAccessError::NeedPages) or corruption.

@@ -227,7 +227,7 @@ impl Store {
     /// store is unchanged.
     ///
     /// # Panics
-    /// If `inline` is longer than [`RECORD_INLINE_LIMIT`](super::RECORD_INLINE_LIMIT), or the key or blob is longer than 256 MiB.
+    /// If `inline` is longer than `RECORD_INLINE_LIMIT`, or the key or blob is longer than 256 MiB.
     pub fn insert(
         &mut self,
         tree: TreeId,
@@ -319,8 +319,8 @@ impl Store {
 
     /// Bytes in in-memory page buffers: the dirty pages, and older versions that readers or pins may still see. Excludes buffers
     /// kept for reuse.
-    #[must_use]
-    pub fn image_bytes(&self) -> u64 {
+    #[cfg(test)]
+    pub(super) fn image_bytes(&self) -> u64 {
         self.workspace.image_bytes()
     }
 }

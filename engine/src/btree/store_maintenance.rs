@@ -6,8 +6,7 @@
 use super::store::Store;
 use crate::disk::DiskError;
 use crate::pages::{
-    CheckpointJob, CheckpointSummary, Meta, PinInfo, SpaceRequest, WarmUp, WriteOutSummary,
-    WritePlan, lock,
+    CheckpointJob, CheckpointSummary, Meta, SpaceRequest, WarmUp, WriteOutSummary, WritePlan,
 };
 
 impl Store {
@@ -217,13 +216,6 @@ impl Store {
         self.workspace.warm_up()
     }
 
-    /// All pins, oldest first, each with the size of the freed pages that it keeps from being reused.
-    #[must_use]
-    pub fn pins(&self) -> Vec<PinInfo> {
-        let limbo = self.workspace.limbo();
-        lock(self.workspace.pins()).list(|stamp| limbo.bytes_of_pin(stamp).file)
-    }
-
     /// Reclaims another batch of pages that no reader can see any more. The end of a long read can release any number of such
     /// pages. Returns true if more remain, which cannot be reused until this or [`Store::publish`] is called again.
     pub fn collect(&mut self) -> bool {
@@ -248,11 +240,5 @@ impl Store {
     /// Aborts the revocable pins that keep pages from being reused, for a caller whose disk is full.
     pub fn revoke_pins(&mut self) {
         self.workspace.revoke_pins(Default::default());
-    }
-
-    /// Aborts a pin. No new views of it can be created, and its pages are reused once the existing views are dropped. Returns false
-    /// if there is no such pin.
-    pub fn abort_pin(&mut self, id: u64) -> bool {
-        self.workspace.abort_pin(id)
     }
 }

@@ -43,7 +43,7 @@ impl<'a> Interval<'a> {
 
     /// Whether the key is past the end of the interval, and so is every greater key.
     #[must_use]
-    pub fn is_beyond(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_beyond(&self, key: &[u8]) -> bool {
         match *self {
             Self::Key(only) => key > only,
             Self::Range(_, to) => key >= to,

@@ -400,7 +400,7 @@ impl<'a> RangeRequest<'a> {
 
     /// Whether a key with these revisions passes the filters.
     #[must_use]
-    pub fn passes_filters(&self, create_revision: i64, mod_revision: i64) -> bool {
+    pub(crate) fn passes_filters(&self, create_revision: i64, mod_revision: i64) -> bool {
         (self.max_mod_revision == 0 || mod_revision <= self.max_mod_revision)
             && (self.min_mod_revision == 0 || mod_revision >= self.min_mod_revision)
             && (self.max_create_revision == 0 || create_revision <= self.max_create_revision)

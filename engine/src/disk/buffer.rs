@@ -118,7 +118,7 @@ impl fmt::Debug for AlignedBuffer {
 
 /// A pool of buffers in power-of-two size classes, with a limit on its total size.
 #[derive(Debug)]
-pub struct BufferPool {
+pub(crate) struct BufferPool {
     /// Free buffers; class `n` holds capacities of `BLOCK_BYTES << n`.
     classes: Vec<Vec<AlignedBuffer>>,
     free_bytes: usize,
@@ -128,7 +128,7 @@ pub struct BufferPool {
 impl BufferPool {
     /// A pool that keeps at most `limit` bytes of free buffers.
     #[must_use]
-    pub fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self {
             classes: Vec::new(),
             free_bytes: 0,
@@ -138,7 +138,7 @@ impl BufferPool {
 
     /// Returns an empty buffer with at least `capacity` bytes of capacity. Its memory is not cleared, so the caller must overwrite
     /// whatever it exposes.
-    pub fn take(&mut self, capacity: usize) -> AlignedBuffer {
+    pub(crate) fn take(&mut self, capacity: usize) -> AlignedBuffer {
         let class = Self::class_of(capacity);
         let mut buffer = match self.classes.get_mut(class).and_then(Vec::pop) {
             Some(buffer) => {
@@ -152,7 +152,7 @@ impl BufferPool {
     }
 
     /// Returns a buffer to the pool. It is freed if the pool is full or its capacity is not a power of two.
-    pub fn release(&mut self, buffer: AlignedBuffer) {
+    pub(crate) fn release(&mut self, buffer: AlignedBuffer) {
         let capacity = buffer.capacity();
         if !capacity.is_power_of_two() || self.free_bytes + capacity > self.limit {
             return;
@@ -165,12 +165,6 @@ impl BufferPool {
             self.free_bytes += capacity;
             free.push(buffer);
         }
-    }
-
-    /// Bytes in free buffers.
-    #[must_use]
-    pub fn free_bytes(&self) -> usize {
-        self.free_bytes
     }
 
     fn class_of(capacity: usize) -> usize {

@@ -36,14 +36,15 @@ mod uring;
 
 use std::path::PathBuf;
 
-pub use buffer::{AlignedBuffer, BLOCK_BYTES, BufferPool};
+pub(crate) use buffer::BufferPool;
+pub use buffer::{AlignedBuffer, BLOCK_BYTES};
 pub use directory::{Directory, descriptor_path, shown_path};
 pub use error::{Action, DiskError};
 pub use file_disk::{Access, DiskUnavailable, FileDisk};
 pub use namespace::Namespace;
 pub use optional_fsync::OptionalFsync;
 pub use threads::ThreadDisk;
-pub use uring::{MINIMUM_LINUX_VERSION, UringDisk, UringUnavailable};
+pub use uring::{UringDisk, UringUnavailable};
 
 /// A file opened by a [`Disk`]. The handle is valid only for that disk, which never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

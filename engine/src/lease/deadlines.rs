@@ -35,6 +35,7 @@ impl Deadlines {
     }
 
     /// The time of the earliest entry.
+    #[cfg(test)]
     pub(super) fn next(&self) -> Option<u64> {
         self.entries.first().map(|&(time_ms, _)| time_ms)
     }

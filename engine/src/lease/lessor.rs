@@ -48,22 +48,15 @@ pub enum Renewal {
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     ttl: i64,
-    remaining: i64,
     deadline_ms: u64,
     /// The time under which it is queued in `deadlines`, or [`NO_DEADLINE`] if it is not queued.
     queued_ms: u64,
 }
 
 impl Lease {
-    /// The lifetime that the lease gets when its deadline is set: the remaining TTL from its last lease checkpoint if there is one,
-    /// otherwise the full TTL.
+    /// The granted TTL in milliseconds.
     fn lifetime_ms(&self) -> u64 {
-        let seconds = if self.remaining > 0 {
-            self.remaining
-        } else {
-            self.ttl
-        };
-        u64::try_from(seconds).unwrap_or(0).saturating_mul(1000)
+        u64::try_from(self.ttl).unwrap_or(0).saturating_mul(1000)
     }
 }
 
@@ -171,17 +164,9 @@ impl Lessor {
         leases.map(|(id, lease)| (*id, lease.ttl, lease.deadline_ms))
     }
 
-    /// Sets the TTL that the next [`Lessor::promote`] gives a lease, unless it is renewed first. The value is only in memory.
-    pub fn checkpointed(&mut self, id: i64, remaining: i64) {
-        if let Some(lease) = self.leases.get_mut(&id) {
-            lease.remaining = remaining;
-        }
-    }
-
     fn insert(&mut self, id: i64, ttl: i64, now_ms: u64) {
         let mut lease = Lease {
             ttl: ttl.max(self.options.minimum_ttl).min(MAX_TTL),
-            remaining: 0,
             deadline_ms: NO_DEADLINE,
             queued_ms: NO_DEADLINE,
         };
@@ -208,7 +193,6 @@ impl Lessor {
         if lease.deadline_ms <= now_ms {
             return Renewal::Expired;
         }
-        lease.remaining = 0;
         lease.deadline_ms = now_ms.saturating_add(lease.lifetime_ms());
         Renewal::Renewed(lease.ttl)
     }
@@ -220,7 +204,7 @@ impl Lessor {
     }
 
     /// The remaining TTL in seconds, rounded towards zero. It is negative if the lease has expired and awaits revocation, and
-    /// [`FOREVER_SECONDS`] if this lessor is not primary.
+    /// `FOREVER_SECONDS` if this lessor is not primary.
     #[must_use]
     pub fn remaining_ttl(&self, id: i64, now_ms: u64) -> Option<i64> {
         let lease = self.leases.get(&id)?;
@@ -232,7 +216,7 @@ impl Lessor {
         Some(if left { seconds } else { -seconds })
     }
 
-    /// Becomes primary. Every lease gets its full TTL again, or the remaining TTL from its last lease checkpoint, plus `extend_ms`.
+    /// Becomes primary. Every lease gets its full TTL again, plus `extend_ms`.
     /// That extension is one election timeout, because no client could renew a lease while there was no leader.
     pub fn promote(&mut self, extend_ms: u64, now_ms: u64) {
         self.primary = true;
@@ -289,8 +273,8 @@ impl Lessor {
     }
 
     /// The earliest time at which [`Lessor::expired`] can return a lease.
-    #[must_use]
-    pub fn next_deadline_ms(&self) -> Option<u64> {
+    #[cfg(test)]
+    pub(super) fn next_deadline_ms(&self) -> Option<u64> {
         self.deadlines.next()
     }
 }

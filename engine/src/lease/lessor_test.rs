@@ -129,9 +129,10 @@ fn leases_expire_only_on_the_leader() {
 fn a_checkpoint_shortens_the_ttl_after_a_leader_change() {
     let mut lessor = primary();
     lessor.granted(7, 100, START);
-    lessor.checkpointed(7, 30);
+    lessor.set_stored_checkpoint(7, 30);
     lessor.demote();
     lessor.promote(1_000, START);
+    lessor.resume_from_checkpoints(START + 1_000);
     assert_eq!(lessor.remaining_ttl(7, START), Some(31));
     assert_eq!(lessor.renew(7, START), Renewal::Renewed(100));
     assert_eq!(lessor.remaining_ttl(7, START), Some(100));

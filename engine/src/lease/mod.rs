@@ -12,13 +12,14 @@ mod rows;
 mod lessor_test;
 
 pub use lessor::{Lessor, LessorLoad, LessorOptions, Renewal};
-pub use rows::{LeaseKeysTask, LeaseRow, lease_key, lease_row_key, load_lease, save_lease};
+pub(crate) use rows::lease_key;
+pub use rows::{LeaseKeysTask, LeaseRow, lease_row_key, load_lease, save_lease};
 
 /// The maximum TTL in seconds (about 285 years).
 pub const MAX_TTL: i64 = 9_000_000_000;
 
 /// The TTL in seconds that is reported for a lease without a deadline. It is etcd's longest duration, 2^63 - 1 nanoseconds.
-pub const FOREVER_SECONDS: i64 = 9_223_372_036;
+pub(crate) const FOREVER_SECONDS: i64 = 9_223_372_036;
 
 /// The minimum TTL that a server grants, in seconds. It is 1.5 election timeouts, counted in whole heartbeat intervals and rounded
 /// up to a second. That is 2 s with the default settings (100 ms and 1,000 ms).

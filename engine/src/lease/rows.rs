@@ -42,7 +42,7 @@ pub fn lease_row_key(id: i64) -> [u8; 8] {
 }
 
 /// Makes the key of the row that attaches `key` to a lease.
-pub fn lease_key(id: i64, key: &[u8], into: &mut Vec<u8>) {
+pub(crate) fn lease_key(id: i64, key: &[u8], into: &mut Vec<u8>) {
     into.clear();
     into.extend_from_slice(&lease_row_key(id));
     into.extend_from_slice(key);

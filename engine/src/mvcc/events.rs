@@ -48,14 +48,14 @@ pub struct Event<'a> {
     pub previous: Option<Revision>,
     /// The key that changed.
     pub key: &'a [u8],
-    /// The `mvccpb.Event` message without `prev_kv`, which [`append_previous`] can append.
+    /// The `mvccpb.Event` message without `prev_kv`, which [`append_previous_pair`] can append.
     pub message: &'a [u8],
 }
 
 impl<'a> Event<'a> {
     /// The key-value that was put. For a delete, only the key and the mod revision are set.
     #[must_use]
-    pub fn key_value(&self) -> KeyValue<'a> {
+    pub(crate) fn key_value(&self) -> KeyValue<'a> {
         let message = match self.kind {
             ChangeKind::Delete => self.message.get(TYPE_DELETE.len()..),
             ChangeKind::Create | ChangeKind::Put => Some(self.message),
@@ -89,7 +89,7 @@ pub(crate) fn encode_event(
 }
 
 /// Appends a key-value as the `prev_kv` field of an event message.
-pub fn append_previous(into: &mut Vec<u8>, pair: &KeyValue<'_>) {
+fn append_previous(into: &mut Vec<u8>, pair: &KeyValue<'_>) {
     into.reserve(pair.encoded_length() as usize + FIELD_HEAD_BYTES);
     into.push(PREV_KV);
     put_varint(into, pair.encoded_length());
@@ -170,8 +170,6 @@ pub struct Events {
     deferred_bytes: usize,
     /// One cell for each event with a compressed value, in order.
     decompressed: Vec<DecompressedCell>,
-    /// The oversized revisions and those with a corrupt value.
-    omitted: OnceLock<Vec<i64>>,
     /// See [`Events::key_bounds`].
     key_bounds: Option<[Vec<u8>; 2]>,
 }
@@ -270,7 +268,6 @@ impl Events {
         self.has_gap = false;
         self.deferred_bytes = 0;
         self.decompressed.clear();
-        self.omitted.take();
         self.key_bounds = None;
     }
 
@@ -302,24 +299,19 @@ impl Events {
         self.locations.is_empty() && self.oversized.is_empty()
     }
 
-    /// Main revisions whose events are incomplete here, because they are too large or a value does not decompress. Watchers must
-    /// read those from the store, so check this before [`Events::iter`]. It decompresses all values.
-    #[must_use]
-    pub fn omitted_revisions(&self) -> &[i64] {
-        self.omitted.get_or_init(|| {
-            let corrupt = self.lazy().filter(|event| event.decompress().is_none());
-            let corrupt = corrupt.map(|event| event.stored.revision.main);
-            self.oversized.iter().copied().chain(corrupt).collect()
-        })
+    /// The main revisions whose events were dropped because of their size.
+    #[cfg(test)]
+    pub(super) fn oversized_revisions(&self) -> &[i64] {
+        &self.oversized
     }
 
-    /// Whether the events of a revision were dropped because of their size.
+    /// Whether the events of a revision were dropped because of their size. Watchers must read those from the store.
     #[must_use]
     pub fn has_oversized_revision(&self) -> bool {
         !self.oversized.is_empty()
     }
 
-    /// The lowest and the highest changed key, including those of omitted revisions. Known only if a revision is large. Watchers of
+    /// The lowest and the highest changed key, including those of oversized revisions. Known only if a revision is large. Watchers of
     /// other keys can skip such a batch.
     #[must_use]
     pub fn key_bounds(&self) -> Option<(&[u8], &[u8])> {
@@ -377,7 +369,6 @@ impl Events {
         if self.oversized.last() == Some(&revision.main) {
             return;
         }
-        self.omitted.take();
         let (start, is_compressed) = (self.bytes.len(), value.uncompressed().is_none());
         let bytes = value.uncompressed().unwrap_or(value.bytes());
         let pair = KeyValue {
@@ -479,7 +470,7 @@ mod tests {
             let bytes = events.bytes.len() + size_of_val(&events.locations[..]);
             assert!(bytes <= REVISION_BYTES_LIMIT + 1000, "{bytes} bytes");
         }
-        assert_eq!((events.len(), events.omitted_revisions()), (1, &[3][..]));
+        assert_eq!((events.len(), events.oversized_revisions()), (1, &[3][..]));
         assert!(events.bytes.capacity() + events.locations.capacity() < 1000);
         assert_eq!(
             events.key_bounds(),

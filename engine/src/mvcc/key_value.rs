@@ -22,7 +22,7 @@ pub struct KeyValue<'a> {
     /// The value. Empty in a keys-only range, and when a range is only being measured.
     pub value: &'a [u8],
     /// The length of the value in the response. It differs from `value.len()` only when a range is being measured (see
-    /// [`super::Values::Measured`]).
+    /// [`super::RangeTask::measuring`]).
     pub value_length: u64,
 }
 

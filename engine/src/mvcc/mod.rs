@@ -6,7 +6,7 @@
 //! store-wide [`state`].
 //!
 //! [`apply`](crate::apply) performs writes, one command at a time, on the store's unpublished state. Reads need only a
-//! [`View`](crate::btree::View): see [`RangeTask`], [`ReadTxnTask`], [`WatchScan`], [`HashKvTask`] and [`HashTask`]. These tasks
+//! [`View`](crate::btree::View): see [`RangeTask`], [`BranchTask`], [`WatchScan`], [`HashKvTask`] and [`HashTask`]. These tasks
 //! run in *slices*, which are steps with a bounded amount of work. A call of `step` returns when the task is done, its [`Budget`]
 //! is spent or pages must be loaded, and the next call resumes the work.
 
@@ -63,16 +63,14 @@ pub use compact::{CompactTask, SweepMode};
 pub use describe::{Field, describe_row};
 pub use digest::Digest;
 pub use etcd_records::{EtcdRecord, EtcdRecordsTask};
-pub use events::{
-    Event, Events, LazyEvent, append_previous, append_previous_pair, with_previous_pair,
-};
+pub use events::{Event, Events, LazyEvent, append_previous_pair, with_previous_pair};
 pub use hash::{HashKvTask, HashTask, KvHash};
 pub use import::{HistoryImport, ImportPacker, ImportedState, load_bump, save_bump};
 pub use key_value::KeyValue;
 pub use key_values::KeyValues;
 pub use layout_migration::LayoutMigrationTask;
 pub use prefetch::{missing_pages_of_key, prefetch_keys, warm_cache, with_previous_prefetch};
-pub use range::{RangeTask, Values};
+pub use range::RangeTask;
 pub use range_encoder::{PieceLimit, RangeEncoder};
 pub use range_search::RangeSummary;
 pub use response::{MAX_RESPONSE_BYTES, ResponseMode, SORT_LIMIT_FACTOR};
@@ -82,7 +80,7 @@ pub use sort_candidate::sort_bytes;
 pub use sorted::SortMemory;
 pub use space_estimate::{Demand, SpaceEstimate, SpacePurpose};
 pub use state::{NEVER_COMPACTED, State};
-pub use txn::{BranchTask, FlatOperation, OperationResult, ReadTxnTask, TxnResult};
+pub use txn::{BranchTask, FlatOperation, OperationResult, TxnResult};
 pub use watch::{Observer, ScanSummary, WatchScan};
 
 pub(crate) use compact::DeadRowLookup;
@@ -97,7 +95,7 @@ pub(crate) use write::{BatchedDelete, Change, NewValue, Scratch, Tombstones, val
 
 /// Values up to this size are also stored in the key's row, so that reading them takes one lookup. At about this size, storing the
 /// copy is estimated to cost as much as the cache misses of a second lookup.
-pub const VALUE_INLINE_LIMIT: usize = 64;
+pub(crate) const VALUE_INLINE_LIMIT: usize = 64;
 
 /// With the dense layout, only values up to this length are also stored in the key's row. A second copy of a longer value would make
 /// a store of short keys up to half as large again as etcd's.

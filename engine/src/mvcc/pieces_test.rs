@@ -147,7 +147,9 @@ fn a_value_that_does_not_decompress_is_corruption_for_readers_and_watchers() {
     let mut member = Member::new();
     member.apply(&put(b"good", &value, ValueEncoding::Compressed));
     member.apply(&command.into());
-    assert_eq!(member.events.omitted_revisions(), [3]);
+    let events = member.events.lazy();
+    let is_intact: Vec<_> = events.map(|event| event.decompress().is_some()).collect();
+    assert_eq!(is_intact, [true, false]);
     assert_eq!(member.get(b"good").unwrap(), value);
     assert!(matches!(
         member.get(b"key"),
@@ -175,7 +177,7 @@ fn highly_compressed_puts_cannot_inflate_a_batch_of_events() {
     (0..100).for_each(|_| member.apply(&command));
     assert!(member.events.encoded_bytes() <= 17 << 20);
     assert_eq!(
-        member.events.len() + member.events.omitted_revisions().len(),
+        member.events.len() + member.events.oversized_revisions().len(),
         100
     );
 }
@@ -203,6 +205,7 @@ fn decompression_counts_against_the_budget_of_a_slice() {
         }],
         ..Txn::default()
     };
-    let compared = ReadTxnTask::new(&txn).step(store, &mut budget());
+    let state = member.applier.state();
+    let compared = BranchTask::new(&txn, state.revision).step(store, &state, &mut budget());
     assert!(matches!(compared, Ok(Step::Yield)));
 }

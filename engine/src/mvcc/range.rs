@@ -13,17 +13,6 @@ use crate::rows::{Budget, Step};
 /// The most units of the budget that are spent on finding keys before their values are read.
 const FOUND_AT_ONCE: u32 = 512;
 
-/// Whether values are read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Values {
-    /// Key-values include their values.
-    #[default]
-    Loaded,
-    /// Key-values include only the lengths of their values, which are not read. Used to compute the size of a response before
-    /// sending it.
-    Measured,
-}
-
 /// One range request, read in slices.
 ///
 /// The first slice fixes the revision. Later slices may use newer views and still return the same result. If that revision is
@@ -52,7 +41,7 @@ impl<'r> RangeTask<'r> {
     }
 
     /// From the next slice on, reports only the length of any value that is longer than `bytes`, without reading it.
-    pub fn measure_values_above(&mut self, bytes: usize) {
+    pub(crate) fn measure_values_above(&mut self, bytes: usize) {
         self.progress.max_value_bytes = bytes as u64;
     }
 
@@ -60,13 +49,6 @@ impl<'r> RangeTask<'r> {
     #[must_use]
     pub fn without_total(mut self) -> Self {
         self.progress.search.skips_total = true;
-        self
-    }
-
-    /// Uses `total`, if it is `Some`, as the number of keys in the range. The task then does not count the keys beyond the limit.
-    #[must_use]
-    pub fn with_total(mut self, total: Option<i64>) -> Self {
-        self.progress.search.known_total = total;
         self
     }
 
@@ -81,21 +63,7 @@ impl<'r> RangeTask<'r> {
         budget: &mut Budget,
         sink: &mut dyn FnMut(KeyValue<'_>),
     ) -> Outcome<Step<RangeSummary>> {
-        self.step_with_state(view, &State::load(view)?, budget, sink)
-    }
-
-    /// Like [`step`](Self::step), for a caller that has already loaded the `state` of this view.
-    ///
-    /// # Errors
-    /// As for [`step`](Self::step).
-    pub fn step_with_state<V: View>(
-        &mut self,
-        view: &V,
-        state: &State,
-        budget: &mut Budget,
-        sink: &mut dyn FnMut(KeyValue<'_>),
-    ) -> Outcome<Step<RangeSummary>> {
-        let point = ReadPoint::of(state);
+        let point = ReadPoint::of(&State::load(view)?);
         self.progress.step(view, &self.request, point, budget, sink)
     }
 }

@@ -45,8 +45,8 @@ pub struct RangeEncoder<'r> {
 }
 
 impl<'r> RangeEncoder<'r> {
-    /// Creates an encoder. `total` is as for [`RangeTask::with_total`](super::RangeTask::with_total). A sort by value may hold
-    /// `sort_value_bytes` of whole values, which it then need not read again.
+    /// Creates an encoder. `total` is the number of keys in the range, if it is known; the keys beyond the limit are then not
+    /// counted. A sort by value may hold `sort_value_bytes` of whole values, which it then need not read again.
     #[must_use]
     pub fn new(request: RangeRequest<'r>, total: Option<i64>, sort_value_bytes: usize) -> Self {
         let mut search = RangeSearch::default();
@@ -150,22 +150,12 @@ impl<'r> RangeEncoder<'r> {
     /// is valid even after an error. `budget` limits the search for keys that were not kept. The task is done if no key-value that
     /// the first phase has found is left to append.
     ///
+    /// A key-value that the piece cuts is left in `cut`. The next slice reads that key-value again only if the caller has emptied
+    /// `cut`.
+    ///
     /// # Errors
     /// As for [`find`](Self::find).
     pub fn encode<V: View>(
-        &mut self,
-        view: &V,
-        state: &State,
-        budget: &mut Budget,
-        limit: PieceLimit,
-        into: &mut Vec<u8>,
-    ) -> Outcome<Step<()>> {
-        self.encode_cached(view, state, budget, limit, &mut Vec::new(), into)
-    }
-
-    /// Like [`encode`](Self::encode), but leaves a key-value that it cuts in `cut`. The next slice reads that key-value again only
-    /// if the caller has emptied `cut`.
-    pub fn encode_cached<V: View>(
         &mut self,
         view: &V,
         state: &State,

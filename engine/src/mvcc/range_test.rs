@@ -133,7 +133,14 @@ impl Member {
         };
         self.descents.take();
         crate::rows::run_to_end(self.store.space(), || {
-            encoder.encode(self, &state, &mut Budget::new(512), limit, &mut response)
+            encoder.encode(
+                self,
+                &state,
+                &mut Budget::new(512),
+                limit,
+                &mut Vec::new(),
+                &mut response,
+            )
         })
         .unwrap()?;
         Ok((response.len(), self.descents.take()))
@@ -383,7 +390,7 @@ fn a_cut_value_is_read_again_only_after_an_eviction() {
         let mut response = Vec::new();
         let mut reads = 0;
         while encoder
-            .encode_cached(&member, &state, budget, limit, &mut cut, &mut response)
+            .encode(&member, &state, budget, limit, &mut cut, &mut response)
             .unwrap()
             == Step::Yield
         {

@@ -31,7 +31,7 @@ impl Revision {
 
     /// Decodes a key of the `revisions` tree. Returns `None` if it is not a revision.
     #[must_use]
-    pub fn from_key(key: &[u8]) -> Option<Self> {
+    pub(crate) fn from_key(key: &[u8]) -> Option<Self> {
         let both = u128::from_be_bytes(key.try_into().ok()?);
         let main = i64::try_from(both >> 64).ok()?;
         let sub = i64::try_from(both & u128::from(u64::MAX)).ok()?;

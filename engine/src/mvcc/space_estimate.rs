@@ -184,11 +184,7 @@ impl SpaceEstimate {
         Self::try_free_before(store, command).unwrap_or(store.reserve_pages())
     }
 
-    /// As [`SpaceEstimate::free_before`], for a caller that can load pages.
-    ///
-    /// # Errors
-    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
-    pub fn try_free_before(store: &Store, command: &[u8]) -> Outcome<u64> {
+    fn try_free_before(store: &Store, command: &[u8]) -> Outcome<u64> {
         let demand = match Demand::from_lengths(command) {
             Some(demand) => demand,
             None => Demand::from(&SpaceEstimate::of(store, [command])?),

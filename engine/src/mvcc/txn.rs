@@ -1,5 +1,5 @@
-//! Transactions: branch selection for all of them, and execution of the read-only ones. [`apply`](crate::apply) executes those that
-//! write.
+//! The branch selection of transactions. [`apply`](crate::apply) executes those that write, and the caller of [`BranchTask`] runs
+//! the ranges of those that only read.
 //!
 //! A transaction has three stages, each of which may take several slices (bounded steps). First all compares are evaluated,
 //! including those of nested transactions in the chosen branches. Then the operations of those branches are validated, and finally
@@ -9,7 +9,7 @@ use super::compare::Compares;
 use super::history::ReadPoint;
 use super::key_values::KeyValues;
 use super::range::RangeProgress;
-use super::response::{ResponseBudget, ResponseMode};
+use super::response::ResponseBudget;
 use super::state::State;
 use super::write::validate_put;
 use crate::btree::View;
@@ -349,89 +349,6 @@ impl<'r> BranchTask<'r> {
             Step::Done(()) => Step::Done((succeeded, progress.flatten(self.txn))),
             other => refused_or_yield(other),
         })
-    }
-}
-
-/// A read-only transaction, which does not go through the Raft log.
-///
-/// All slices must see the same state of the store. Pin that state if the first slice does not finish.
-#[derive(Debug)]
-pub struct ReadTxnTask<'r> {
-    txn: &'r Txn<'r>,
-    flat: Vec<FlatOperation<'r>>,
-    progress: TxnProgress,
-    response: ResponseBudget,
-}
-
-impl<'r> ReadTxnTask<'r> {
-    /// Creates a task for `txn`.
-    ///
-    /// # Panics
-    /// If the transaction is not [read-only](Txn::is_read_only).
-    #[must_use]
-    pub fn new(txn: &'r Txn<'r>) -> Self {
-        assert!(txn.is_read_only(), "the transaction must be read-only");
-        Self {
-            txn,
-            flat: Vec::new(),
-            progress: TxnProgress::default(),
-            response: ResponseBudget::new(ResponseMode::Wanted),
-        }
-    }
-
-    /// Evaluates the compares and checks the chosen branch, for a caller that runs the ranges
-    /// itself. Returns the header's revision and whether the compares held.
-    ///
-    /// # Errors
-    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
-    pub fn decide<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<(i64, bool)>> {
-        let state = State::load(view)?;
-        let point = ReadPoint::of(&state);
-        let progress = &mut self.progress;
-        Ok(
-            match progress.decide_and_check(view, self.txn, &mut self.flat, point, budget)? {
-                Step::Done(()) => {
-                    Step::Done((state.revision, progress.decisions.first() == Some(&true)))
-                }
-                other => refused_or_yield(other),
-            },
-        )
-    }
-
-    /// Runs one slice: as much of the work as `budget` allows. When done, returns the header's revision and the result.
-    ///
-    /// # Errors
-    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
-    pub fn step<V: View>(
-        &mut self,
-        view: &V,
-        budget: &mut Budget,
-    ) -> Outcome<Step<(i64, TxnResult)>> {
-        let state = State::load(view)?;
-        let point = ReadPoint::of(&state);
-        let progress = &mut self.progress;
-        match progress.decide_and_check(view, self.txn, &mut self.flat, point, budget)? {
-            Step::Done(()) => {}
-            Step::Refused(refusal) => return Ok(Step::Refused(refusal)),
-            Step::Yield => return Ok(Step::Yield),
-        }
-        let flat = &self.flat;
-        while let Some(operation) = flat.get(progress.next) {
-            let FlatOperation::Range(range) = operation else {
-                unreachable!("a read-only transaction must contain only ranges");
-            };
-            let step = progress.range(view, range, point, &mut self.response, budget)?;
-            if self.response.is_exceeded() {
-                return Ok(Step::Refused(Refusal::AnswerTooLarge));
-            }
-            match step {
-                Step::Done(result) => progress.results.push(result),
-                other => return Ok(refused_or_yield(other)),
-            }
-            progress.next += 1;
-        }
-        let result = progress.take_result(flat);
-        Ok(Step::Done((state.revision, result)))
     }
 }
 

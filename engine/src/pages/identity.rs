@@ -67,7 +67,7 @@ pub struct Reference {
 impl Reference {
     /// Whether checksum and generation are known.
     #[must_use]
-    pub fn is_filled(&self) -> bool {
+    pub(crate) fn is_filled(&self) -> bool {
         self.generation != Generation::NONE
     }
 }

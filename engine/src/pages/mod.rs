@@ -60,7 +60,6 @@ pub use growth::SpaceRequest;
 pub use identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 pub use meta::{CheckpointSummary, FORMAT_VERSION, MetaError};
 pub use page_file::{OpenError, create_page_file, newest_applied};
-pub use pins::PinInfo;
 pub use read_plan::ReadPlan;
 pub use source::{MappedSource, PageSource, exit_on_bus_error};
 pub use space::PageSpace;

@@ -5,17 +5,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Describes one pin to the store's owner.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct PinInfo {
-    /// The pin's ID. IDs increase.
-    pub id: u64,
-    /// The stamp of the pinned root.
-    pub stamp: u64,
-    /// Bytes of freed pages that the pin keeps from being reused.
-    pub held_bytes: u64,
-}
-
 /// The holder of a pin.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum PinKind {
@@ -148,19 +137,5 @@ impl Pins {
         let in_window = |from: u64| (from..=from + 2).contains(&index);
         let readers = || self.pins.values().filter(|pin| pin.kind != PinKind::Job);
         in_window(self.published_write_outs) || readers().any(|pin| in_window(pin.write_outs))
-    }
-
-    /// All readers' pins, oldest first. `held` returns the bytes held by a stamp.
-    pub(crate) fn list(&self, held: impl Fn(u64) -> u64) -> Vec<PinInfo> {
-        let info = |(id, pin): (&u64, &Pin)| PinInfo {
-            id: *id,
-            stamp: pin.stamp,
-            held_bytes: held(pin.stamp),
-        };
-        self.pins
-            .iter()
-            .filter(|(_, pin)| pin.kind != PinKind::Job)
-            .map(info)
-            .collect()
     }
 }

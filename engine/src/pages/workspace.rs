@@ -167,6 +167,7 @@ impl Workspace {
     }
 
     /// Bytes of all images, including those waiting for readers to finish.
+    #[cfg(test)]
     pub(crate) fn image_bytes(&self) -> u64 {
         self.images * PAGE_BYTES as u64
     }
@@ -511,14 +512,14 @@ impl Workspace {
     }
 
     /// Aborts a pin. It is removed once all its views are dropped.
-    pub(crate) fn abort_pin(&mut self, id: u64) -> bool {
+    fn abort_pin(&mut self, id: u64) {
         if !lock(&self.pins).abort(id) {
-            return false;
+            return;
         }
+
         let pins = Arc::clone(&self.pins);
         self.participant.release();
         self.participant.after_epoch(move || lock(&pins).remove(id));
-        true
     }
 
     /// Aborts the oldest revocable pins until the others hold no more than `limit`.

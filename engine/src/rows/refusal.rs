@@ -70,9 +70,6 @@ pub enum Refusal {
     /// A `CORRUPT` alarm blocks writes.
     #[error("corrupt cluster")]
     Corrupt,
-    /// The response to a transaction would exceed the size limit.
-    #[error("the response is too large")]
-    AnswerTooLarge,
     /// A `NOSPACE` alarm is active.
     #[error("database space exceeded")]
     NoSpace,

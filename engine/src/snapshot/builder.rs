@@ -36,6 +36,8 @@ pub struct BuilderOptions {
     pub sync_bytes: u64,
     /// The maximum number of buffered stream bytes. A single record may exceed it.
     pub input_bytes: usize,
+    /// The format whose layouts the new file may use from its first record on. See [`Store::allow_format`].
+    pub format: u64,
 }
 
 /// Why building the file failed.
@@ -146,8 +148,6 @@ pub struct SnapshotBuilder {
     /// The sender's summary, and the index and term of the snapshot's last entry.
     expected: Option<(StreamSummary, (u64, u64))>,
     failure: Option<DiskError>,
-    /// See [`SnapshotBuilder::with_format`].
-    format: u64,
 }
 
 impl SnapshotBuilder {
@@ -170,14 +170,7 @@ impl SnapshotBuilder {
             stream_hasher: StreamHasher::default(),
             expected: None,
             failure: None,
-            format: 0,
         }
-    }
-
-    /// Lets the new file use the layouts of this format from its first record on. See [`Store::allow_format`].
-    #[must_use]
-    pub fn with_format(self, format: u64) -> Self {
-        Self { format, ..self }
     }
 
     /// The path of the new file.
@@ -362,7 +355,7 @@ impl SnapshotBuilder {
         if let Some(empty_file) = self.empty_file.take() {
             let mut store = Store::of_empty_file(empty_file, source, &self.options.store);
             store.use_reserve(true);
-            store.allow_format(self.format);
+            store.allow_format(self.options.format);
             self.store = Some(store);
         }
         self.phase = Phase::Build;

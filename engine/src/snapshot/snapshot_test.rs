@@ -84,6 +84,7 @@ fn options() -> BuilderOptions {
         slice_bytes: 2 * PAGE_BYTES as u64,
         sync_bytes: 10 * PAGE_BYTES as u64,
         input_bytes: 1000,
+        format: 0,
     }
 }
 

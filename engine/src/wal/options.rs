@@ -21,6 +21,9 @@ pub struct WalOptions {
     /// Length of new segments: a multiple of 4096 from [`MINIMUM_SEGMENT_BYTES`] to [`MAXIMUM_SEGMENT_BYTES`]. Existing segments
     /// keep their length. It limits the size of entries; see [`largest_entry`].
     pub segment_bytes: u64,
+    /// If set, new segments are between this length and `segment_bytes`, depending on the load; see
+    /// [`Wal::follow_load`](super::Wal::follow_load). The first group of a new WAL must fit in this length.
+    pub shortest_segment_bytes: Option<u64>,
     /// Total number of segment files, including spares, to create in advance while the WAL is idle.
     pub stock: usize,
     /// Size limit of the entry cache. Entries that are not durable yet may exceed it.
@@ -42,6 +45,7 @@ impl WalOptions {
         Self {
             identity,
             segment_bytes: DEFAULT_SEGMENT_BYTES,
+            shortest_segment_bytes: None,
             stock: 0,
             cache_bytes: 64 << 20,
             recovered_bytes: 0,

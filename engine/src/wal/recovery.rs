@@ -72,23 +72,13 @@ impl Wal {
         directory: &Path,
         options: WalOptions,
     ) -> Result<Recovered, WalError> {
-        Self::open_elastic(disk, directory, options, options.segment_bytes)
-    }
-
-    /// Like [`Wal::open`], but new segments are between `shortest` and `options.segment_bytes` bytes long, depending on the load;
-    /// see [`Wal::follow_load`]. The first group of a new WAL must fit in `shortest` bytes.
-    ///
-    /// # Errors
-    /// As for [`Wal::open`].
-    pub fn open_elastic(
-        disk: &mut dyn Disk,
-        directory: &Path,
-        options: WalOptions,
-        shortest: u64,
-    ) -> Result<Recovered, WalError> {
+        let shortest = options
+            .shortest_segment_bytes
+            .unwrap_or(options.segment_bytes);
         check_segment_length(options.segment_bytes)?;
         check_segment_length(shortest)?;
         let sizing = Sizing::new(shortest.min(options.segment_bytes), options.segment_bytes);
+
         let mut blocking = Blocking::new(disk, 0);
         let files = match list(&mut blocking, directory)? {
             Some(files) => files,
@@ -100,6 +90,7 @@ impl Wal {
                 }
             }
         };
+
         let mut found = Vec::new();
         let opened = open_all(&mut blocking, &files, options.identity, &mut found);
         let result = opened.and_then(|()| {

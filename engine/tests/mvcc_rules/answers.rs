@@ -2,8 +2,8 @@
 
 use super::server::{Server, get, put};
 use reeve_engine::apply::Applied;
-use reeve_engine::command::{Body, DeleteRange, Refusal, Txn};
-use reeve_engine::mvcc::{Budget, MAX_RESPONSE_BYTES, ReadTxnTask, Step};
+use reeve_engine::command::{Body, DeleteRange, Txn};
+use reeve_engine::mvcc::MAX_RESPONSE_BYTES;
 
 /// Returns a store in which the key `large` has a 1 MiB value, and how many such values it takes to exceed the response limit.
 fn server_with_large_value() -> (Server, usize) {
@@ -25,21 +25,6 @@ fn a_transaction_is_applied_even_if_its_response_is_too_large() {
     assert_eq!(server.apply(&txn), Ok(Applied::TooLargeToAnswer));
     assert_eq!(server.numbers("after"), (3, 3, 1, 0));
     assert!(server.then(vec![get("large", ""), put("b", "")]).is_ok());
-}
-
-#[test]
-fn a_transaction_that_reads_too_much_is_refused() {
-    let (server, too_many) = server_with_large_value();
-    let txn = |count| Txn {
-        success: vec![get("large", ""); count],
-        ..Txn::default()
-    };
-    let read = |txn: &Txn<'_>| {
-        let mut task = ReadTxnTask::new(txn);
-        task.step(&server.store, &mut Budget::unlimited()).unwrap()
-    };
-    assert!(matches!(read(&txn(too_many - 1)), Step::Done(_)));
-    assert_eq!(read(&txn(too_many)), Step::Refused(Refusal::AnswerTooLarge));
 }
 
 #[test]

@@ -4,7 +4,9 @@ use super::server::*;
 use reeve_engine::command::{
     Compare, CompareTarget, Operation, Put, RangeRequest, Refusal, Relation, Txn,
 };
-use reeve_engine::mvcc::{Budget, OperationResult, ReadTxnTask, with_previous_pair};
+use reeve_engine::mvcc::{
+    BranchTask, Budget, FlatOperation, OperationResult, State, with_previous_pair,
+};
 
 #[test]
 fn compares_support_every_target_and_relation() {
@@ -284,7 +286,7 @@ fn a_key_can_change_twice_in_one_revision() {
 }
 
 #[test]
-fn read_only_transactions_run_without_being_applied() {
+fn the_branch_of_a_read_only_transaction_is_chosen_without_applying_it() {
     let mut server = Server::new();
     server.put("a", "1");
     server.put("b", "1");
@@ -294,10 +296,18 @@ fn read_only_transactions_run_without_being_applied() {
         failure: vec![],
     };
     assert!(txn.is_read_only() && !txn.is_serializable());
-    let mut task = ReadTxnTask::new(&txn);
-    let (revision, result) = response(task.step(&server.store, &mut Budget::unlimited())).unwrap();
-    assert_eq!((revision, result.succeeded), (3, true));
-    assert_eq!(range_result(&result.results[0]), (3, 2, "a b".to_owned()));
+    let state = State::load(&server.store).unwrap();
+    let mut task = BranchTask::new(&txn, state.revision);
+    let chosen = response(task.step(&server.store, &state, &mut Budget::unlimited()));
+    let (true, [FlatOperation::Range(first), FlatOperation::Range(second)]) = chosen
+        .as_ref()
+        .map(|(held, branch)| (*held, &branch[..]))
+        .unwrap()
+    else {
+        panic!("the success branch must be chosen: {chosen:?}");
+    };
+    assert_eq!((first.key, second.key), (&b"a"[..], &b"b"[..]));
+
     let future = Txn {
         success: vec![Operation::Range(RangeRequest {
             revision: 9,
@@ -305,7 +315,7 @@ fn read_only_transactions_run_without_being_applied() {
         })],
         ..Txn::default()
     };
-    let mut task = ReadTxnTask::new(&future);
-    let refused = response(task.step(&server.store, &mut Budget::unlimited()));
-    assert_eq!(refused, Err(Refusal::FutureRevision { current: 3 }));
+    let mut task = BranchTask::new(&future, state.revision);
+    let refused = response(task.step(&server.store, &state, &mut Budget::unlimited()));
+    assert_eq!(refused.err(), Some(Refusal::FutureRevision { current: 3 }));
 }

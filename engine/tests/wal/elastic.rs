@@ -17,7 +17,7 @@ const WINDOW_MS: u64 = 10_000;
 
 fn open_elastic(device: &SimulatedDevice) -> (reeve_simulated_disk::SimulatedDisk, Wal) {
     let mut disk = device.attach();
-    let recovered = Wal::open_elastic(&mut disk, &directory(), options(LONGEST), SHORTEST);
+    let recovered = Wal::open(&mut disk, &directory(), elastic(SHORTEST, LONGEST));
     (disk, recovered.unwrap().wal)
 }
 
@@ -92,11 +92,10 @@ fn a_steady_load_recycles_its_files() {
 
 #[test]
 fn new_segments_are_filled_with_zeros_only_for_small_groups() {
-    let options = || options(4 * LONGEST);
     for (groups, bytes, expects_zeros) in [(200, 3000, true), (10, 100_000, false)] {
         let device = new_device();
         let mut disk = device.attach();
-        let wal = Wal::open_elastic(&mut disk, &directory(), options(), SHORTEST)
+        let wal = Wal::open(&mut disk, &directory(), elastic(SHORTEST, 4 * LONGEST))
             .unwrap()
             .wal;
         let (history, appended) = Default::default();
@@ -112,7 +111,7 @@ fn new_segments_are_filled_with_zeros_only_for_small_groups() {
         write(&mut rig, groups, bytes, 0);
         assert!(rig.wal.statistics().made > made);
         assert_eq!(has_zeros.get(), expects_zeros, "groups of {bytes} bytes");
-        rig.restarted(options());
+        rig.restarted(options(4 * LONGEST));
     }
 }
 

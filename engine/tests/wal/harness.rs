@@ -28,6 +28,14 @@ pub fn options(segment_bytes: u64) -> WalOptions {
     }
 }
 
+/// Options for segments whose length follows the load.
+pub fn elastic(shortest: u64, longest: u64) -> WalOptions {
+    WalOptions {
+        shortest_segment_bytes: Some(shortest),
+        ..options(longest)
+    }
+}
+
 /// A simulated disk that contains only the parent of the WAL directory.
 pub fn new_device() -> SimulatedDevice {
     let device = SimulatedDevice::new();

@@ -17,7 +17,7 @@ const SMALL: usize = 300;
 
 fn open_elastic(device: &SimulatedDevice) -> (SimulatedDisk, Wal) {
     let mut disk = device.attach();
-    let recovered = Wal::open_elastic(&mut disk, &directory(), options(SEGMENT), SEGMENT / 4);
+    let recovered = Wal::open(&mut disk, &directory(), elastic(SEGMENT / 4, SEGMENT));
     (disk, recovered.unwrap().wal)
 }
 

@@ -35,14 +35,6 @@ fn rewrite(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
     log.wal.close(&mut disk);
     let before = opened.store.file_bytes();
     let state = state(&opened.store, &files.pages)?;
-    let options = BuilderOptions {
-        store: sizes(path),
-        identity: opened.checkpoint.identity,
-        dirty_bytes: 64 << 20,
-        slice_bytes: 8 << 20,
-        sync_bytes: 64 << 20,
-        input_bytes: CHUNK_BYTES,
-    };
     let members = opened
         .store
         .space()
@@ -50,7 +42,16 @@ fn rewrite(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
     let members = members.map_err(|error| Failure::at(&files.pages, error))?;
     let agreed = members.version.map_or(0, |version| version.format);
     let format = opened.store.format_for_copy(agreed);
-    let mut builder = SnapshotBuilder::new(path.to_path_buf(), 0, options).with_format(format);
+    let options = BuilderOptions {
+        store: sizes(path),
+        identity: opened.checkpoint.identity,
+        dirty_bytes: 64 << 20,
+        slice_bytes: 8 << 20,
+        sync_bytes: 64 << 20,
+        input_bytes: CHUNK_BYTES,
+        format,
+    };
+    let mut builder = SnapshotBuilder::new(path.to_path_buf(), 0, options);
     let reader = opened.store.reader();
     let pin = reader.pin();
     let mut stream = SnapshotReader::new();

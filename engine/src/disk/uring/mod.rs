@@ -28,7 +28,7 @@ use super::reservation::Reservation;
 use super::transfer::{Direction, Transfer, Unflushed};
 use super::{Action, Completion, Disk, DiskError, FileHandle, Namespace, Operation, Outcome};
 
-pub use unavailable::{MINIMUM_LINUX_VERSION, UringUnavailable};
+pub use unavailable::UringUnavailable;
 
 /// Default size of the submission queue. The engine has few requests in flight.
 const DEFAULT_ENTRIES: u32 = 128;
@@ -69,7 +69,7 @@ impl UringDisk {
     ///
     /// # Errors
     /// If io_uring is unavailable. The message suggests a fix.
-    pub fn with_entries(entries: u32) -> Result<Self, UringUnavailable> {
+    pub(crate) fn with_entries(entries: u32) -> Result<Self, UringUnavailable> {
         if crate::seccomp::Optional::IoUring.is_fatal() {
             return Err(UringUnavailable::Forbidden);
         }

@@ -2,9 +2,6 @@
 
 use std::{fs, io};
 
-/// The oldest Linux version that Reeve supports. The documentation states it too.
-pub const MINIMUM_LINUX_VERSION: &str = "5.10";
-
 /// The first Linux version whose io_uring has all required operations.
 const URING_LINUX_VERSION: &str = "5.15";
 
@@ -71,7 +68,7 @@ impl UringUnavailable {
 
     /// Diagnoses the error number from setting up a ring.
     #[must_use]
-    pub fn from_errno(errno: i32) -> Self {
+    pub(crate) fn from_errno(errno: i32) -> Self {
         let setting = fs::read_to_string("/proc/sys/kernel/io_uring_disabled")
             .ok()
             .and_then(|text| text.trim().parse().ok())
@@ -94,6 +91,9 @@ impl UringUnavailable {
 #[cfg(test)]
 mod unavailable_test {
     use super::*;
+
+    /// The oldest Linux version that Reeve supports.
+    const MINIMUM_LINUX_VERSION: &str = "5.10";
 
     #[test]
     fn the_documents_name_the_same_kernel() {

@@ -12,9 +12,9 @@ use crate::btree::{ReadView, Reader, Store, StoreOptions, TreeId, View};
 use crate::command::{RangeRequest, Txn};
 use crate::lease::LeaseKeysTask;
 use crate::mvcc::{
-    CompactTask, Events, HashKvTask, HashTask, KeyValue, KeyValues, KvHash, LayoutMigrationTask,
-    OperationResult, RangeTask, ReadTxnTask, ResponseMode, ScanSummary, State, SweepMode,
-    TxnResult, WatchScan, key_metadata,
+    BranchTask, CompactTask, Events, FlatOperation, HashKvTask, HashTask, KeyValue, KeyValues,
+    KvHash, LayoutMigrationTask, OperationResult, RangeTask, ResponseMode, ScanSummary, State,
+    SweepMode, TxnResult, WatchScan, key_metadata,
 };
 use crate::pages::{Outcome, PageAccessError};
 use crate::rows::{Budget, Refusal, Step};
@@ -402,9 +402,20 @@ impl Member {
     }
 
     pub(super) fn read_only_txn(&mut self, txn: &Txn<'_>) -> Response {
-        let mut task = ReadTxnTask::new(txn);
-        let (revision, result) = self.read(|view, budget| task.step(view, budget))?;
-        Ok(txn_reply(revision, &result))
+        let revision = self.state().revision;
+        let mut task = BranchTask::new(txn, revision);
+        let (succeeded, operations) =
+            self.read(|view, budget| task.step(view, &State::load(view)?, budget))?;
+
+        let replies = operations.iter().map(|operation| match operation {
+            FlatOperation::Range(range) => self.range(**range),
+            other => panic!("{other:?} is not a range"),
+        });
+        Ok(Reply::Txn {
+            revision,
+            succeeded,
+            replies: replies.collect::<Result<_, _>>()?,
+        })
     }
 
     pub(super) fn scan(

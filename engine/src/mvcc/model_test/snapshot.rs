@@ -75,11 +75,10 @@ impl Member {
             slice_bytes: 10 * PAGE_BYTES as u64,
             sync_bytes: 20 * PAGE_BYTES as u64,
             input_bytes: 5000,
+            // The copy may have either layout, whichever the source has.
+            format: [1, crate::btree::DENSE_LAYOUT_FORMAT][state.applied_index as usize % 2],
         };
-        // The copy may have either layout, whichever the source has.
-        let format = [1, crate::btree::DENSE_LAYOUT_FORMAT][state.applied_index as usize % 2];
-        let mut builder =
-            SnapshotBuilder::new(PathBuf::from("/copy"), 7, options).with_format(format);
+        let mut builder = SnapshotBuilder::new(PathBuf::from("/copy"), 7, options);
         let mut source = |path: &Path| -> std::io::Result<Box<dyn PageSource>> {
             Ok(Box::new(SimulatedSource::new(
                 &device,

@@ -39,10 +39,7 @@ pub struct MappedSource {
 
 impl MappedSource {
     /// Maps `range_bytes` of the file at `path`, rounded down to whole pages and limited to 2^32 - 1 pages.
-    ///
-    /// # Errors
-    /// If the file cannot be opened or there is not enough address space.
-    pub fn open(path: &Path, range_bytes: u64) -> io::Result<MappedSource> {
+    fn map(path: &Path, range_bytes: u64) -> io::Result<MappedSource> {
         let pages = (range_bytes / PAGE_BYTES as u64).clamp(1, u64::from(u32::MAX)) as u32;
         // Open for writing although this handle never writes. Overlayfs copies a file up from the lower layer when it is first
         // opened for writing, and earlier handles keep seeing the old file.
@@ -68,23 +65,23 @@ impl MappedSource {
         })
     }
 
-    /// Like [`MappedSource::open`], but maps less than `range_bytes` if address space is short, as under `ulimit -v` or on a kernel
-    /// with 39-bit addresses. The file cannot grow beyond its mapping.
+    /// Maps `range_bytes` of the file at `path`, or less if address space is short, as under `ulimit -v` or on a kernel with 39-bit
+    /// addresses. The file cannot grow beyond its mapping.
     ///
     /// # Errors
     /// If the file cannot be opened or does not fit in the address space.
-    pub fn open_up_to(path: &Path, range_bytes: u64) -> io::Result<MappedSource> {
+    pub fn open(path: &Path, range_bytes: u64) -> io::Result<MappedSource> {
         let min_bytes = (path.metadata()?.len() + MIN_GROWTH_BYTES).min(range_bytes);
         let mut bytes = range_bytes;
         loop {
-            match Self::open(path, bytes) {
+            match Self::map(path, bytes) {
                 Err(error) if error.kind() == io::ErrorKind::OutOfMemory && bytes > min_bytes => {
                     bytes = (bytes / 2).max(min_bytes);
                 }
                 Ok(largest) if bytes < range_bytes => {
                     // Leave address space for the heap, and for the file that receives a snapshot from the leader.
                     drop(largest);
-                    return Self::open(path, (bytes / 2).max(min_bytes));
+                    return Self::map(path, (bytes / 2).max(min_bytes));
                 }
                 result => return result,
             }

@@ -55,7 +55,7 @@ pub fn disk() -> Result<FileDisk, Failure> {
 
 /// Memory-maps a page file.
 pub fn source(path: &Path) -> Result<Box<MappedSource>, Failure> {
-    let source = MappedSource::open_up_to(path, MAPPING_BYTES);
+    let source = MappedSource::open(path, MAPPING_BYTES);
     Ok(Box::new(source.map_err(|error| Failure::at(path, error))?))
 }
 

@@ -139,8 +139,6 @@ failures! {
     permission_not_given = InvalidArgument, "permission not given";
     /// The permission's key range is invalid, or the change would remove root access.
     invalid_auth_management = InvalidArgument, "invalid auth management";
-    /// The ranges of a transaction exceed the response size limit.
-    response_too_large = ResourceExhausted, "the transaction reads more than 256 MiB";
     /// A write was applied, but its response did not fit in the memory budget.
     response_dropped = ResourceExhausted, "the request was applied, but its response was dropped because the server is short of memory";
     /// The sort keys of a range can never fit in the memory budget.
@@ -188,7 +186,6 @@ impl From<Refusal> for Status {
             Refusal::Corrupt => corrupt(),
             Refusal::NoSpace => no_space(),
             Refusal::Auth(refusal) => refusal.into(),
-            Refusal::AnswerTooLarge => response_too_large(),
             Refusal::StaleTerm => Status::internal("the lease expiry was proposed in another term"),
         }
     }

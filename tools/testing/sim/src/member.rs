@@ -278,19 +278,15 @@ impl Member {
             cluster_id: 1,
             member_id: self.id,
         };
+        let follows_load = options.seed / 36 % 2 == 1;
         let wal = WalOptions {
             segment_bytes: options.segment_bytes,
+            shortest_segment_bytes: follows_load.then_some(SHORT_SEGMENT_BYTES),
             stock: [0, 4][(options.seed / 18 % 2) as usize],
             cache_bytes: options.log_cache_bytes,
             ..WalOptions::new(identity)
         };
-        let follows_load = options.seed / 36 % 2 == 1;
-        let shortest = if follows_load {
-            SHORT_SEGMENT_BYTES
-        } else {
-            wal.segment_bytes
-        };
-        let log = Wal::open_elastic(&mut disk, Path::new("/wal"), wal, shortest).map_err(text)?;
+        let log = Wal::open(&mut disk, Path::new("/wal"), wal).map_err(text)?;
         if !self.device.files().contains(&PathBuf::from(PAGES)) {
             create_page_file(&mut disk, Path::new(PAGES), [1, self.id]).map_err(text)?;
         }

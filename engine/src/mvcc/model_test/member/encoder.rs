@@ -43,7 +43,7 @@ impl Member {
                 is_strict: random.chance(1, 2),
             };
             let (state, start) = (State::load(view)?, encoded.len());
-            let step = encoder.encode(view, &state, budget, limit, &mut encoded);
+            let step = encoder.encode(view, &state, budget, limit, &mut Vec::new(), &mut encoded);
             assert!(!limit.is_strict || encoded.len() - start <= limit.bytes);
             step
         });

@@ -176,11 +176,11 @@ fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
     };
     let wal = WalOptions {
         segment_bytes: cluster.segment_bytes,
+        shortest_segment_bytes: cluster.shortest_segment,
         cache_bytes: 1 << 10,
         ..WalOptions::new(identity)
     };
-    let shortest = cluster.shortest_segment.unwrap_or(wal.segment_bytes);
-    let mut log = Wal::open_elastic(&mut disk, Path::new("/wal"), wal, shortest).unwrap();
+    let mut log = Wal::open(&mut disk, Path::new("/wal"), wal).unwrap();
     if device.read_file(Path::new("/pages")).is_none() {
         create_page_file(&mut disk, Path::new("/pages"), [1, id]).unwrap();
     }

@@ -151,12 +151,13 @@ pub(crate) fn open_storage(
     };
     let options = WalOptions {
         segment_bytes: volume_of(wal_directory).segment_bytes(config.max_request_bytes),
+        shortest_segment_bytes: Some(SHORT_SEGMENT_BYTES),
         recovered_from: applied,
         cache_bytes: log_cache_bytes,
         recovered_bytes: usize::try_from(recovered_bytes()).unwrap_or(usize::MAX),
         ..WalOptions::new(identity)
     };
-    let mut log = Wal::open_elastic(&mut disk, wal_directory, options, SHORT_SEGMENT_BYTES)?;
+    let mut log = Wal::open(&mut disk, wal_directory, options)?;
     // With `--unsafe-no-fsync`, buffered I/O is intended, so drop the notice that the file system lacks direct I/O.
     log.notices
         .retain(|notice| !(config.unsafe_no_fsync && matches!(notice, Notice::Buffered { .. })));
@@ -208,7 +209,7 @@ fn verify_all_pages(store: &Store, path: &Path) -> Result<(), StorageError> {
 }
 
 fn map(path: &Path) -> io::Result<MappedSource> {
-    let source = MappedSource::open_up_to(path, MMAP_BYTES)?;
+    let source = MappedSource::open(path, MMAP_BYTES)?;
     let bytes = u64::from(source.pages()) * PAGE_BYTES as u64;
     if bytes < MMAP_BYTES {
         crate::warn!("address space is limited; the page file cannot grow beyond max-bytes", "max-bytes" => bytes);

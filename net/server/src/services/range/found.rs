@@ -186,8 +186,12 @@ impl<'r> FoundRange<'r> {
             return Ok(Step::Done(()));
         }
         let units = &mut Budget::new(RECORDS_PER_SLICE);
+        let cut = &mut Vec::new();
         Ok(
-            match self.encoder.encode(view, state, units, limit, message)? {
+            match self
+                .encoder
+                .encode(view, state, units, limit, cut, message)?
+            {
                 Step::Yield if message.len() == self.bytes => Step::Done(()),
                 step => step,
             },
@@ -225,7 +229,7 @@ impl<'r> FoundRange<'r> {
         let mut cut = self.cut.take();
         let step = read.view_with_state(|(view, state)| {
             self.encoder
-                .encode_cached(view, state, units, limit, &mut cut, &mut piece)
+                .encode(view, state, units, limit, &mut cut, &mut piece)
         });
         self.cut = budget().keep_partly_sent(cut);
         self.count_memory();

@@ -411,6 +411,10 @@ impl Incoming {
         }
         let checkpoints = &options.checkpoints;
         let batch_bytes = checkpoints.dirty_bytes.min(BATCH_BYTES);
+        let format = id
+            .format()
+            .max(storage.pipeline.agreed_format())
+            .min(options.format);
         let sizes = BuilderOptions {
             store: self.page_files.sizes(),
             identity: storage.store.newest_checkpoint().identity,
@@ -418,13 +422,10 @@ impl Incoming {
             slice_bytes: checkpoints.slice_bytes,
             sync_bytes: checkpoints.sync_bytes,
             input_bytes: batch_bytes as usize,
+            format,
         };
-        let format = id
-            .format()
-            .max(storage.pipeline.agreed_format())
-            .min(options.format);
         let path = page_files::path_of(self.page_files.path(), point.point);
-        let builder = SnapshotBuilder::new(path, TOKEN_BUILDER, sizes).with_format(format);
+        let builder = SnapshotBuilder::new(path, TOKEN_BUILDER, sizes);
         self.receiving = Some(IncomingSnapshot::new(from, id, term, point, builder));
         self.record_transfer(from, TransferStep::Begun);
     }
@@ -648,6 +649,7 @@ mod tests {
             slice_bytes: 1 << 16,
             sync_bytes: 1 << 16,
             input_bytes: 1 << 16,
+            format: 0,
         };
         let point = SnapshotPoint {
             point: LogPoint { index: 1, term: 1 },

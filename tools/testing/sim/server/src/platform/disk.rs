@@ -239,12 +239,12 @@ pub(super) fn open_wal(
 ) -> Result<Recovered, WalError> {
     let wal = WalOptions {
         segment_bytes: options.storage.segment_bytes,
+        shortest_segment_bytes: Some(options.storage.segment_bytes / 4),
         stock: 1,
         cache_bytes,
         ..WalOptions::new(identity)
     };
-    let shortest = wal.segment_bytes / 4;
-    Wal::open_elastic(disk, Path::new(WAL), wal, shortest)
+    Wal::open(disk, Path::new(WAL), wal)
 }
 
 pub(super) fn store_sizes(options: &Options) -> StoreOptions {

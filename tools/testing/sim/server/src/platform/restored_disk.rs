@@ -55,7 +55,7 @@ fn page_file(
 
     let mut disk = FileDisk::new(Access::Threads)?;
     create_page_file(&mut disk, &pages, [identity.cluster_id, identity.member_id])?;
-    let source = Box::new(MappedSource::open_up_to(&pages, MAX_FILE_BYTES)?);
+    let source = Box::new(MappedSource::open(&pages, MAX_FILE_BYTES)?);
     let opened = Store::open(&mut disk, &pages, source, &store_sizes(options), |_| true)?;
     let mut store = NewStore::of(&mut disk, &pages, opened);
 
