@@ -22,7 +22,7 @@ const DATA_ERROR: u8 = 65;
 
 fn main() -> ExitCode {
     reeve_engine::seccomp::probe();
-    reactor::block_unused_signals();
+    reeve_platform::signals::block_unused_signals();
     // Without the handler, only the explanation of a disk failure is lost.
     let _ = reeve_engine::pages::exit_on_bus_error();
 
@@ -201,7 +201,7 @@ fn prepare_process(loaded: &Loaded, arguments: &[String]) -> Result<Config, RunE
     start::configure_allocator(start::reactor_count(config));
     let options = config.log_options();
     reeve_platform::log::set_terminal(has_human_reader() && !config.has_log_setting());
-    let prepared = reactor::block_stop_signals().and_then(|()| log::init(options));
+    let prepared = reeve_platform::signals::block_stop_signals().and_then(|()| log::init(options));
     reactor::end_with_reactors();
 
     // These lines also precede the report of a failure above, because they show the settings that may have caused it.

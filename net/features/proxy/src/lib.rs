@@ -3,8 +3,9 @@
 //!
 //! Neither is on the server's fast path, so they run on tokio instead of the server's reactors and use hyper and tonic for HTTP/2
 //! and gRPC.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
-mod deprecated;
 mod discovery;
 mod gateway;
 mod grpc;
@@ -15,9 +16,6 @@ mod process;
 mod tls;
 mod upstream;
 mod watch;
-
-#[allow(deprecated)]
-pub use deprecated::is_meant;
 
 use options::{Command, GatewayCommand, GrpcProxyCommand};
 use reeve_platform::log;
@@ -34,33 +32,23 @@ pub fn is_proxy_command(arguments: &[String]) -> bool {
     )
 }
 
-/// Runs the selected proxy until it receives a stop signal. `lookup` resolves SRV records.
+/// Runs the selected proxy on `workers` threads (at least one) until it receives a stop signal. `lookup` resolves SRV records, and
+/// `memory` is the memory limit in bytes. No other thread may exist yet, because it would not block the stop signals.
 #[must_use]
-pub fn run(arguments: &[String], lookup: Lookup) -> ExitCode {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    run_with_limits(arguments, lookup, cores, None)
-}
-
-/// Like [`run`], but with this many worker threads (at least one) instead of one per core, and with a memory limit in bytes.
-#[must_use]
-pub fn run_with_limits(
-    arguments: &[String],
-    lookup: Lookup,
-    workers: usize,
-    memory: Option<u64>,
-) -> ExitCode {
+pub fn run(arguments: &[String], lookup: Lookup, workers: usize, memory: Option<u64>) -> ExitCode {
     let options = match options::read(arguments) {
         Ok(options) => options,
         Err(error) => return print_usage(&error),
     };
-    if let Err(error) = process::raise_file_limit() {
-        log::warn!("failed to raise the open file limit", "error" => error.to_string());
-    }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers.max(1))
-        .enable_all()
-        .thread_name("proxy")
-        .build();
+
+    reeve_platform::process::raise_open_file_limit();
+    let runtime = reeve_platform::signals::block_stop_signals().and_then(|()| {
+        tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(workers.max(1))
+            .enable_all()
+            .thread_name("proxy")
+            .build()
+    });
     let outcome = match runtime {
         Ok(runtime) => {
             let outcome = runtime.block_on(async {
@@ -83,6 +71,7 @@ pub fn run_with_limits(
         }
         Err(error) => Err(format!("cannot start threads: {error}")),
     };
+
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {

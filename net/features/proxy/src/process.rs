@@ -1,38 +1,36 @@
-//! Process setup for the proxies: the open file limit, signals, listeners and systemd notification.
+//! Stop signals and listeners on tokio.
 
 use reeve_platform::log;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use reeve_platform::signals::{StopSignals, log_stop_signal};
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{self, Ipv4Addr, Ipv6Addr};
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::fd::AsFd as _;
 use std::time::Duration;
+use tokio::net::unix::pipe;
 use tokio::net::{TcpListener, lookup_host};
-use tokio::signal::unix::{SignalKind, signal};
 
-/// Raises the open file limit to the hard limit. Each connection uses one or two descriptors, and the usual soft limit is low.
-pub(crate) fn raise_file_limit() -> io::Result<()> {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
-    Ok(setrlimit(Resource::Nofile, raised)?)
+/// Waits for SIGTERM or SIGINT. They are blocked, so one that arrives before the call is not lost.
+pub(crate) async fn stop_signal() {
+    match receive_stop_signal().await {
+        Ok(signal) => log_stop_signal(signal),
+        Err(error) => {
+            log::error!("failed to wait for signals; shutting down", "error" => error.to_string())
+        }
+    }
 }
 
-/// Catches SIGTERM and SIGINT from now on, and returns a future that waits for one. Call this before announcing readiness.
-pub(crate) fn stop_signal() -> Result<impl Future<Output = ()>, String> {
-    let listen = |kind| signal(kind).map_err(|error| format!("cannot wait for signals: {error}"));
-    let mut terminate = listen(SignalKind::terminate())?;
-    let mut interrupt = listen(SignalKind::interrupt())?;
-    Ok(async move {
-        let name = tokio::select! {
-            _ = terminate.recv() => "terminated",
-            _ = interrupt.recv() => "interrupt",
-        };
-        log::info!("received signal; shutting down", "signal" => name);
-    })
+async fn receive_stop_signal() -> io::Result<i32> {
+    let signals = StopSignals::open()?;
+    // Unlike `AsyncFd`, a pipe's receiver watches a descriptor without `unsafe`.
+    let watched = pipe::Receiver::from_owned_fd_unchecked(signals.as_fd().try_clone_to_owned()?)?;
+    loop {
+        watched.readable().await?;
+        match watched.try_io(|| signals.take()?.ok_or(io::ErrorKind::WouldBlock.into())) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            received => return received,
+        }
+    }
 }
 
 /// Binds a listener as Go does: a wildcard address, or none, accepts both IPv4 and IPv6, and a host name prefers its IPv4 address.
@@ -80,24 +78,6 @@ pub(crate) fn with_host(address: &str) -> String {
 
 /// Delay after a failed accept. The usual cause is running out of file descriptors, which closing connections will free.
 pub(crate) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-
-/// Notifies systemd that the proxy accepts connections (`Type=notify`).
-pub(crate) fn notify_systemd_ready() {
-    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
-        return;
-    };
-    let path = path.to_string_lossy();
-    let sent = (|| {
-        let address = match path.strip_prefix('@') {
-            Some(name) => SocketAddr::from_abstract_name(name)?,
-            None => SocketAddr::from_pathname(&*path)?,
-        };
-        UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address)
-    })();
-    if let Err(error) = sent {
-        log::warn!("failed to notify systemd for readiness", "error" => error.to_string());
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -19,14 +19,12 @@ pub use crate::{always, debug, error, fatal, info, warn};
 pub use level_override::LevelOverride;
 pub use line::{Format, Level};
 pub use rotated_file::Rotation;
-#[doc(hidden)]
 pub use sink::{Sink, WriteLine};
 pub use value::{DisplayValue, LogValue, TimeValue};
 pub use writer::{
-    Options, flush, init, override_level, set_synchronous_debug, write, write_always,
+    Options, flush, init, override_level, print_at_terminal, set_synchronous_debug, set_terminal,
+    write, write_always,
 };
-#[doc(hidden)]
-pub use writer::{print_at_terminal, set_terminal};
 
 /// Logs at a [`Level`]: a message, then fields as `"name" => value`.
 #[macro_export]

@@ -10,7 +10,7 @@ pub const TOLERANCE_MS: i64 = 1000;
 impl ClockChange {
     /// How far the clock moved; negative if it went back.
     #[must_use]
-    pub fn distance_ms(&self) -> i64 {
+    fn distance_ms(&self) -> i64 {
         self.to_ms.saturating_sub(self.from_ms)
     }
 

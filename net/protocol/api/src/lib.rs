@@ -5,6 +5,8 @@
 //! its method paths, for example [`etcdserverpb::kv_methods::PUT`].
 //!
 //! The code in `generated/` is committed, so that a build needs no protobuf compiler. The test in `generator/` checks and updates it.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 mod client_rank;
 mod client_text;
@@ -88,7 +90,6 @@ generated!(
     "v3lockpb"
 );
 
-#[doc(hidden)]
 pub mod policy;
 pub mod schema;
 

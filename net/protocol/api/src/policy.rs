@@ -19,7 +19,6 @@ use Rule::{Public, Request, Root, User};
 
 /// The properties of one method.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Policy {
     /// The gRPC path, such as `/etcdserverpb.KV/Put`.
     pub path: &'static str,

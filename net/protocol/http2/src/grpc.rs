@@ -2,6 +2,7 @@
 
 use crate::limits::MAX_STATUS_MESSAGE_BYTES;
 use bytes::{Bytes, BytesMut};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 /// The gRPC status codes, with their numbers on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -256,30 +257,15 @@ fn check_prefix(prefix: [u8; PREFIX_BYTES], limit: usize) -> Result<u32, Message
 /// Appends `message` as a `grpc-message` value, in which `%` and all bytes other than printable ASCII become `%XX`. A message
 /// longer than clients accept is truncated at a character boundary.
 pub fn percent_encode(message: &str, into: &mut Vec<u8>) {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    let is_plain = |byte: u8| (0x20..=0x7e).contains(&byte) && byte != b'%';
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+
     into.reserve(message.len().min(MAX_STATUS_MESSAGE_BYTES));
     let end = into.len() + MAX_STATUS_MESSAGE_BYTES;
-    for character in message.chars() {
-        let mut buffer = [0; 4];
-        let bytes = character.encode_utf8(&mut buffer).as_bytes();
-        let length = match bytes {
-            [byte] if is_plain(*byte) => 1,
-            _ => 3 * bytes.len(),
-        };
-        if into.len() + length > end {
-            return;
-        }
-        for &byte in bytes {
-            if is_plain(byte) {
-                into.push(byte);
-            } else {
-                into.extend([
-                    b'%',
-                    HEX[usize::from(byte >> 4)],
-                    HEX[usize::from(byte & 15)],
-                ]);
-            }
+    for character in message.split_inclusive(|_| true) {
+        let start = into.len();
+        into.extend(utf8_percent_encode(character, ESCAPED).flat_map(str::bytes));
+        if into.len() > end {
+            return into.truncate(start);
         }
     }
 }

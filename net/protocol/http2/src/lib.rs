@@ -18,10 +18,11 @@
 //! For speed, all frames of a read are parsed at once, and DATA is passed on as a range of the caller's read buffer. A repeated
 //! header block costs one comparison and shares its [`RequestHead`]. Responses use one-byte HPACK indexes. There are no locks or
 //! wakeups.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 #![forbid(unsafe_code)]
 
 mod connection;
-mod deprecated;
 mod error;
 mod field;
 mod frame;
@@ -34,8 +35,6 @@ mod settings;
 mod streams;
 
 pub use connection::{Config, Connection, Event, Piece, StreamClosed};
-#[allow(deprecated, reason = "keeps the former name available")]
-pub use deprecated::Goodbye;
 pub use error::{ConnectionError, ErrorCode};
 pub use field::{Field, FieldKind};
 pub use frame::PREFACE;

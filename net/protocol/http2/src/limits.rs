@@ -3,8 +3,6 @@
 //! Rate limits are token buckets, with a burst size and a refill rate. They use the time that the application passes in. Useful
 //! work earns tokens back, so a busy but well-behaved client never reaches these limits.
 
-#[allow(deprecated, reason = "keeps the former name available")]
-pub use crate::deprecated::OUTPUT_ROOM_BYTES;
 use std::time::Duration;
 
 /// Largest frame payload that is accepted, in bytes: the smallest value RFC 9113 allows a receiver to announce. Larger frames would
@@ -23,7 +21,7 @@ pub const MAX_HEADER_LIST_BYTES: usize = 64 * 1024;
 pub const MAX_HEADER_FIELDS: usize = 256;
 
 /// Largest compressed header block over all its frames, in bytes.
-pub const MAX_HEADER_BLOCK_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_HEADER_BLOCK_BYTES: usize = 64 * 1024;
 
 /// Most CONTINUATION frames of one header block, empty ones included (CONTINUATION flood, RUSTSEC-2024-0332).
 pub const MAX_CONTINUATION_FRAMES: u32 = 16;
@@ -36,27 +34,27 @@ pub const OUTPUT_HIGH_WATER_BYTES: usize = 256 * 1024;
 pub const OUTPUT_LIMIT_BYTES: usize = 1024 * 1024;
 
 /// The smallest grant, in bytes, for a stream that waits for window or output space.
-pub const TURN_BYTES: usize = 16 * 1024;
+pub(crate) const TURN_BYTES: usize = 16 * 1024;
 
 /// A DATA frame with less payload than a gRPC message prefix, and without END_STREAM, counts as a control frame (empty
 /// DATA, RUSTSEC-2026-0258; floods of small DATA).
-pub const MIN_DATA_BYTES: usize = 5;
+pub(crate) const MIN_DATA_BYTES: usize = 5;
 
 /// Slices up to this many bytes are copied into the output; larger ones are written without copying.
 pub const COPY_BYTES: usize = 2 * 1024;
 
 /// Longest encoded `grpc-message`, in bytes; longer texts are truncated. grpc-java resets a call whose trailers exceed 8 KiB in
 /// total.
-pub const MAX_STATUS_MESSAGE_BYTES: usize = 7 * 1024;
+pub(crate) const MAX_STATUS_MESSAGE_BYTES: usize = 7 * 1024;
 
 /// How long a header block may take from its first byte to its last (slowloris).
-pub const HEADER_BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HEADER_BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Violations of the ping policy before the connection ends, as in grpc-go.
-pub const MAX_PING_STRIKES: u32 = 2;
+pub(crate) const MAX_PING_STRIKES: u32 = 2;
 
 /// The minimum interval between pings on a connection without streams, as in grpc-go.
-pub const IDLE_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
+pub(crate) const IDLE_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// The parameters of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +68,7 @@ pub struct Rate {
 }
 
 /// Frames without useful payload: PING, PRIORITY, WINDOW_UPDATE, unknown types, tiny DATA, frames on closed streams, refused
-/// streams (CVE-2019-9511 to 9518). Each response frame earns [`CONTROL_CREDIT`] tokens back.
+/// streams (CVE-2019-9511 to 9518). Each response frame earns `CONTROL_CREDIT` tokens back.
 pub const CONTROL_FRAMES: Rate = Rate {
     burst: 4_000,
     per_second: 2_000,
@@ -79,11 +77,11 @@ pub const CONTROL_FRAMES: Rate = Rate {
 
 /// Tokens of [`CONTROL_FRAMES`] earned by each DATA or HEADERS frame sent. They pay for the client's window updates and
 /// acknowledgements.
-pub const CONTROL_CREDIT: u32 = 4;
+pub(crate) const CONTROL_CREDIT: u32 = 4;
 
 /// Tokens of [`CONTROL_FRAMES`] earned when a response ends before its request. They pay for the frames that the client has already
 /// queued for that stream, and may exceed the burst size, because the late frames of all streams can arrive together.
-pub const LATE_FRAME_CREDIT: u32 = 2;
+pub(crate) const LATE_FRAME_CREDIT: u32 = 2;
 
 /// SETTINGS frames (CVE-2019-9515); each costs work in proportion to the open streams.
 pub const SETTINGS_FRAMES: Rate = Rate {

@@ -101,7 +101,6 @@ impl Loader {
 
     /// Reloads each changed file on its own, so that an invalid certificate cannot delay a new CRL. Calls `report` once for each
     /// new error. Blocks on file I/O.
-    #[doc(hidden)]
     pub fn refresh(&self, report: fn(&FileError)) {
         if let Some(cache) = &self.revoked_serials {
             cache.refresh(report);
@@ -119,7 +118,6 @@ impl Loader {
     ///
     /// # Errors
     /// The thread cannot be started.
-    #[doc(hidden)]
     pub fn keep_refreshed(self: &Arc<Self>, report: fn(&FileError)) -> io::Result<()> {
         if self.trust_store.is_none() && self.revoked_serials.is_none() {
             return Ok(());
@@ -138,7 +136,6 @@ impl Loader {
     ///
     /// # Errors
     /// A file has never been valid.
-    #[doc(hidden)]
     pub fn last_valid(&self) -> Result<Tls, FileError> {
         let policy = match &self.settings.peer {
             Peer::Unverified => None,
@@ -168,7 +165,6 @@ impl Loader {
     }
 
     /// When each certificate of the last valid chain expires, in Unix time.
-    #[doc(hidden)]
     #[must_use]
     pub fn chain_expiries(&self) -> Vec<i64> {
         let identity = last_valid(self.identity.as_deref()).ok().flatten();
@@ -178,7 +174,6 @@ impl Loader {
     }
 
     /// When each CA of the last valid CA file expires, in Unix time.
-    #[doc(hidden)]
     #[must_use]
     pub fn ca_expiries(&self) -> Vec<i64> {
         let store = last_valid(self.trust_store.as_deref()).ok().flatten();

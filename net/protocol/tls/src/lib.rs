@@ -5,6 +5,8 @@
 //! works unchanged. `tests/certificates` compares the verdicts with etcd's.
 //!
 //! Only TLS 1.2 and 1.3 are supported. Sessions are never resumed, so every connection is verified against the current files.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 mod client;
 mod config;

@@ -1,9 +1,9 @@
 //! The apply latency of committed commands, by operation.
 
 use super::{
+    Exposition, Kind,
     cells::{Sums, count_applied_cell},
     names::Bounds,
-    text::{Exposition, Kind},
 };
 use std::time::Duration;
 

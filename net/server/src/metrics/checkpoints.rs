@@ -1,6 +1,6 @@
 //! Counts started checkpoints by reason.
 
-use super::text::{Exposition, Kind};
+use super::{Exposition, Kind};
 use crate::runtime::scope::MemberLocal;
 use reeve_node::CheckpointReason;
 

@@ -1,6 +1,6 @@
 //! The results of the `/livez` and `/readyz` checks.
 
-use super::text::{Exposition, Kind};
+use super::{Exposition, Kind};
 use crate::runtime::scope::MemberLocal;
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Counts requests by the API version that the client reports, which shows whether any clients still need an upgrade.
 
 use super::{
+    Exposition, Kind,
     cells::{Sums, count_client_cell},
-    text::{Exposition, Kind},
 };
 use crate::runtime::scope::MemberLocal;
 use std::cell::RefCell;

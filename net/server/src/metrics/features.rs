@@ -1,6 +1,6 @@
 //! The metric that shows which feature gates are enabled.
 
-use super::text::{Exposition, Kind};
+use super::{Exposition, Kind};
 use crate::config::FeatureGates;
 use crate::runtime::scope::MemberLocal;
 

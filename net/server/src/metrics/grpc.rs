@@ -3,7 +3,7 @@
 use super::cells::{Sums, count, count_grpc};
 use super::names::Count;
 use super::requests;
-use super::text::{Exposition, Kind};
+use super::{Exposition, Kind};
 use crate::runtime::scope::MemberLocal;
 use reeve_api::schema::{METHODS, Method};
 use reeve_http2::grpc::{CODE_NAMES, Code};

@@ -5,8 +5,8 @@
 //! - For a counter, gauge or histogram, add a row in `names.rs` and call [`count`], [`adjust_gauge`] or [`observe`]. An update is one
 //!   thread-local load and store, and a scrape sums over all threads.
 //! - For a value that can be read at scrape time, add a line in `net/server/src/services/readings.rs`.
-//! - For an event inside the node, add a field to `reeve_node::Measurements`. `net/server/src/replica/sequencer/monitors/mod.rs` drains that struct
-//!   after each iteration of the node's event loop.
+//! - For an event inside the node, add a field to `reeve_node::Measurements`. `net/server/src/replica/sequencer/monitors` drains
+//!   that struct after each iteration of the node's event loop.
 //!
 //! Metrics that etcd does not have start with `reeve_`. `grpc.rs` already counts the requests of every gRPC method.
 
@@ -20,7 +20,6 @@ mod features;
 mod grpc;
 mod names;
 mod peers;
-pub(crate) mod process;
 mod promotions;
 mod puts;
 mod ranks;
@@ -28,7 +27,6 @@ mod recent;
 mod requests;
 mod snapshots;
 mod streams;
-mod text;
 mod waits;
 
 pub(crate) use applied::record_applied;
@@ -47,9 +45,9 @@ pub(crate) use puts::{
 };
 pub(crate) use ranks::record_ranks;
 pub(crate) use recent::RecentSampler;
+pub(crate) use reeve_platform::metrics::{Exposition, Kind};
 pub(crate) use snapshots::{begin_transfer, end_transfer, record_catch_ups};
 pub(crate) use streams::count_failed_stream;
-pub(crate) use text::{Exposition, Kind};
 pub(crate) use waits::{
     add_own_page_waits, apply_waits_within, is_warming_up, record_apply_wait, record_page_wait,
     record_warm_up, wal_wait_within,
@@ -88,7 +86,7 @@ pub(crate) fn expose(readings: String) -> String {
     recent::write(&mut readings);
     checks::write(&mut readings);
     features::write(&mut readings);
-    process::write(&mut readings);
+    reeve_platform::process::write_metrics(&mut readings);
     readings.finish()
 }
 

@@ -1,10 +1,6 @@
 //! Network metrics per peer.
 
-use super::{
-    names::Bounds,
-    recent::Window,
-    text::{Exposition, Kind},
-};
+use super::{Exposition, Kind, names::Bounds, recent::Window};
 use crate::runtime::scope::MemberLocal;
 use reeve_doctor::reported::{RECENT_DISCONNECTIONS, RECENT_ROUND_TRIP};
 use std::{

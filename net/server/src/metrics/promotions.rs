@@ -1,6 +1,6 @@
 //! Failed learner promotions, by reason.
 
-use super::text::{Exposition, Kind};
+use super::{Exposition, Kind};
 use crate::runtime::scope::MemberLocal;
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! This member's leader rank, and why a voter of a better rank does not lead.
 
-use super::text::{Exposition, Kind};
+use super::{Exposition, Kind};
 use crate::runtime::scope::MemberLocal;
 use reeve_doctor::{HANDOVER_WAIT_METRIC, RANK_METRIC};
 use reeve_node::HandoverWait;

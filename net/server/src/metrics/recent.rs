@@ -5,7 +5,7 @@
 
 use super::cells::{buckets, counter};
 use super::names::{Count, DurationHistogram, TIMES};
-use super::text::{Exposition, Kind};
+use super::{Exposition, Kind};
 use crate::runtime::scope::MemberLocal;
 use reeve_doctor::reported::{RECENT_FSYNCS, RECENT_LEADER_CHANGES};
 use std::collections::VecDeque;

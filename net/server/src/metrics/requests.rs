@@ -1,9 +1,9 @@
 //! Request latency by kind of request. As in etcd, it is recorded regardless of `--metrics`.
 
 use super::{
+    Exposition, Kind,
     cells::{Sums, count_request},
     names::Bounds,
-    text::{Exposition, Kind},
 };
 use reeve_api::policy::POLICIES;
 use std::time::Duration;

@@ -1,9 +1,6 @@
 //! Snapshot transfer metrics per peer.
 
-use super::{
-    names::Bounds,
-    text::{Exposition, Kind},
-};
+use super::{Exposition, Kind, names::Bounds};
 use crate::runtime::scope::MemberLocal;
 use reeve_doctor::CATCH_UP_METRICS;
 use reeve_node::CatchUpStatus;

@@ -1,6 +1,6 @@
 //! Streams that failed because of an invalid client message.
 
-use super::text::{Exposition, Kind};
+use super::{Exposition, Kind};
 use crate::runtime::scope::MemberLocal;
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 use super::cells::observe;
 use super::names::DurationHistogram;
 use super::recent::RECENT;
-use super::text::{Exposition, Kind};
+use super::{Exposition, Kind};
 use crate::runtime::scope::MemberLocal;
 use reeve_node::ApplyWait;
 use std::cell::Cell;

@@ -16,6 +16,7 @@ use reeve_engine::auth::{AuthRefusal, Need, PermissionCheck};
 use reeve_engine::command::Body;
 use reeve_engine::mvcc::{Budget, Step};
 use reeve_node::AuthStamp;
+use reeve_platform::backoff::Backoff;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -337,10 +338,9 @@ impl SequencerHandle {
     /// also ends once this member has caught up with the leader.
     async fn catch_up(&self, is_ahead: impl Fn() -> bool) -> Result<(), Failure> {
         let applied = async {
-            let mut interval = POLL_INTERVAL;
+            let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_INTERVAL);
             while is_ahead() {
-                reactor::sleep(interval).await;
-                interval = MAX_POLL_INTERVAL.min(interval * 2);
+                reactor::sleep(backoff.next_delay()).await;
             }
             Ok(())
         };

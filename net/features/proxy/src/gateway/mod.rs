@@ -7,12 +7,14 @@ mod endpoints;
 
 use crate::discovery::discover;
 use crate::options::Gateway;
-use crate::process::{ACCEPT_RETRY_DELAY, listen, notify_systemd_ready, stop_signal, with_host};
+use crate::process::{ACCEPT_RETRY_DELAY, listen, stop_signal, with_host};
 use connection::Connections;
 use endpoints::{Endpoint, Endpoints};
 use reeve_platform::log;
 use reeve_platform::names::{Lookup, authority};
+use reeve_platform::systemd;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, lookup_host};
@@ -26,6 +28,36 @@ pub(crate) async fn run(options: Gateway, lookup: Lookup) -> Result<(), String> 
         let text = "--trusted-ca-file would be ignored, because the gateway forwards TCP and verifies no certificates: remove it, and verify them in the clients and members";
         return Err(text.to_owned());
     }
+    let mut stopped = pin!(stop_signal());
+    let endpoints = tokio::select! {
+        endpoints = find_endpoints(&options, lookup) => endpoints?,
+        () = &mut stopped => return Ok(()),
+    };
+
+    let listener = listen(&options.listen_addr).await?;
+    let endpoints = Arc::new(Endpoints::new(endpoints, options.retry_delay.0));
+    log::info!(
+        "ready to proxy client requests",
+        "address" => options.listen_addr,
+        "endpoints" => endpoints.names(),
+    );
+    systemd::notify(systemd::READY);
+
+    let monitor = tokio::spawn(Arc::clone(&endpoints).monitor());
+    let connections = Connections::new(endpoints);
+    tokio::select! {
+        () = stopped => {}
+        () = accept(&listener, &connections) => {}
+    }
+
+    drop(listener);
+    monitor.abort();
+    connections.drain(SHUTDOWN_GRACE).await;
+    Ok(())
+}
+
+/// The discovered endpoints or, without any, the configured ones.
+async fn find_endpoints(options: &Gateway, lookup: Lookup) -> Result<Vec<Endpoint>, String> {
     let members = &options.members;
     let found = discover(
         &members.discovery_srv,
@@ -44,29 +76,12 @@ pub(crate) async fn run(options: Gateway, lookup: Lookup) -> Result<(), String> 
             .map(|member| Endpoint::new(member.service))
             .collect()
     };
+
     if endpoints.is_empty() {
         return Err("no endpoints found".to_owned());
     }
     reject_loop(&options.listen_addr, &endpoints).await?;
-    let stopped = stop_signal()?;
-    let listener = listen(&options.listen_addr).await?;
-    let endpoints = Arc::new(Endpoints::new(endpoints, options.retry_delay.0));
-    log::info!(
-        "ready to proxy client requests",
-        "address" => options.listen_addr,
-        "endpoints" => endpoints.names(),
-    );
-    notify_systemd_ready();
-    let monitor = tokio::spawn(Arc::clone(&endpoints).monitor());
-    let connections = Connections::new(endpoints);
-    tokio::select! {
-        () = stopped => {}
-        () = accept(&listener, &connections) => {}
-    }
-    drop(listener);
-    monitor.abort();
-    connections.drain(SHUTDOWN_GRACE).await;
-    Ok(())
+    Ok(endpoints)
 }
 
 async fn accept(listener: &TcpListener, connections: &Connections) {

@@ -19,7 +19,7 @@ use crate::discovery::discover;
 use crate::memory::Memory;
 use crate::namespace::Namespace;
 use crate::options::GrpcProxy;
-use crate::process::{listen, notify_systemd_ready, stop_signal};
+use crate::process::{listen, stop_signal};
 use crate::tls::{ClientTls, ServerTls};
 use crate::upstream::{Cluster, DialOptions};
 use crate::watch::Watches;
@@ -30,7 +30,9 @@ use members::Advertisement;
 use metrics::Metrics;
 use reeve_platform::log;
 use reeve_platform::names::{ClientEndpoint, Lookup};
+use reeve_platform::systemd;
 use serve::Server;
+use std::pin::pin;
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -109,11 +111,15 @@ pub(crate) async fn run(
     options.check()?;
     let server_tls = ServerTls::new(&options)?.map(Arc::new);
     let listener = listen(&options.listen_addr).await?;
-    let cluster = Arc::new(connect(&options, lookup).await?);
+    let mut stopped = pin!(stop_signal());
+    let cluster = tokio::select! {
+        cluster = connect(&options, lookup) => Arc::new(cluster?),
+        () = &mut stopped => return Ok(()),
+    };
     if options.enable_pprof {
         log::warn!("--enable-pprof has no effect: the proxy has no profiles");
     }
-    let stopped = stop_signal()?;
+
     let shutdown = watch::Sender::new(false);
     let proxy = Proxy::new(&options, Arc::clone(&cluster), shutdown.subscribe(), memory);
     let proxy = Arc::new(proxy);
@@ -132,6 +138,7 @@ pub(crate) async fn run(
         log::info!("gRPC proxy listening for metrics", "address" => options.metrics_addr);
     }
     let accept_task = tokio::spawn(server.accept(listener, server_tls));
+
     let sync_interval = options.endpoints_auto_sync_interval.0;
     if !sync_interval.is_zero() {
         tokio::spawn(members::auto_sync_endpoints(cluster, sync_interval));
@@ -144,9 +151,11 @@ pub(crate) async fn run(
         };
         tokio::spawn(members::register(proxy, shutdown_signal))
     });
+
     log::info!("started gRPC proxy", "address" => options.listen_addr);
-    notify_systemd_ready();
+    systemd::notify(systemd::READY);
     stopped.await;
+
     shutdown.send_replace(true);
     let drained = async {
         if let Some(registration_task) = registration_task {

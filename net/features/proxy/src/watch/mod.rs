@@ -16,6 +16,7 @@ use reeve_api::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, watch_methods,
     watch_request::RequestUnion,
 };
+use reeve_platform::backoff::Backoff;
 use reeve_platform::log;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -285,7 +286,8 @@ impl Watches {
 
     /// Maintains an upstream watch as long as it has watchers, failing over between members.
     async fn feed(self: Arc<Self>, group: Arc<Group>, number: u64) {
-        let (mut rejections, mut pause) = (0, BACKOFF.0);
+        let mut rejections = 0;
+        let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
         while let Some((call, requests)) = group.begin(number) {
             let stream = self.cluster.stream(&call, ReceiverStream::new(requests));
             let status = match stream.await {
@@ -297,7 +299,8 @@ impl Watches {
                     };
                     self.cluster.record_failure(&member, &status);
                     if has_responded {
-                        (rejections, pause) = (0, BACKOFF.0);
+                        rejections = 0;
+                        backoff.reset();
                     }
                     status
                 }
@@ -317,8 +320,7 @@ impl Watches {
                 group.fail(number, &Status::new(status.code(), status.message()));
                 break;
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(BACKOFF.1);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
         self.remove_if_empty(&group.topic);
     }

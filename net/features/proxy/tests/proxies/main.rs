@@ -37,6 +37,6 @@ fn program() {
     };
     let args: Vec<String> = args.lines().map(str::to_owned).collect();
     assert!(reeve_proxy::is_proxy_command(&args));
-    let code = reeve_proxy::run_with_limits(&args, RECORDS, 2, Some(256 << 20));
+    let code = reeve_proxy::run(&args, RECORDS, 2, Some(256 << 20));
     std::process::exit(i32::from(code != std::process::ExitCode::SUCCESS));
 }

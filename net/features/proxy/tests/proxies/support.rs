@@ -32,7 +32,8 @@ pub fn etcd(name: &str) -> Option<PathBuf> {
 /// A command that runs the proxy with these arguments.
 pub fn proxy(args: &[&str]) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "program", "--nocapture"]);
+    // With one test thread, the proxy runs on the main thread, so every thread blocks the stop signals.
+    command.args(["--exact", "program", "--nocapture", "--test-threads=1"]);
     command.env("PROXY_WORDS", [&["reeve"][..], args].concat().join("\n"));
     command
 }

@@ -267,7 +267,6 @@ impl Connection {
     }
 
     /// Raises the connection window to `bytes` once, if it is smaller and window updates are not paused.
-    #[doc(hidden)]
     pub fn raise_connection_window(&mut self, bytes: usize) {
         // Until the client acknowledges smaller stream windows, only the connection window limits what it sends.
         let is_paused = self.window_updates_paused || self.awaits_smaller_window_ack;
@@ -280,20 +279,9 @@ impl Connection {
     }
 
     /// Bytes that the client may still send on all streams together.
-    #[doc(hidden)]
     #[inline]
     pub fn connection_receive_window(&self) -> usize {
         usize::try_from(self.receive_window).unwrap_or_default()
-    }
-
-    /// Like [`Connection::set_stream_window`], but may exceed the configured window, and also sets the size to which the connection
-    /// window is replenished. No stream's window may be so large that the increase takes it beyond 2^31-1.
-    #[doc(hidden)]
-    pub fn resize_windows(&mut self, stream_bytes: u32, connection_bytes: u32) {
-        self.config.stream_window = self.config.stream_window.max(stream_bytes);
-        self.set_stream_window(stream_bytes);
-        self.connection_window = connection_bytes;
-        self.credit_connection();
     }
 
     /// Stops or resumes replenishing the connection window. The application stops it when its memory for requests is exhausted.
@@ -306,9 +294,17 @@ impl Connection {
     /// Changes the initial receive window of all streams, open and future. Open streams are adjusted by the difference to the
     /// previous value (RFC 9113, section 6.9.2). With a small window, the application rather than the client chooses which streams
     /// may finish their messages: see [`Connection::raise_window`]. The client can still send up to one connection window of DATA
-    /// under the old value.
-    pub fn set_stream_window(&mut self, bytes: u32) {
-        let bytes = bytes.min(self.config.stream_window);
+    /// under the old value. No stream's window may be so large that an increase takes it beyond 2^31-1.
+    ///
+    /// From now on, the connection window is replenished to `connection_bytes`.
+    pub fn resize_windows(&mut self, stream_bytes: u32, connection_bytes: u32) {
+        self.config.stream_window = self.config.stream_window.max(stream_bytes);
+        self.announce_stream_window(stream_bytes);
+        self.connection_window = connection_bytes;
+        self.credit_connection();
+    }
+
+    fn announce_stream_window(&mut self, bytes: u32) {
         let difference = i64::from(bytes) - i64::from(self.stream_window);
         if difference == 0 || self.error.is_some() {
             return;

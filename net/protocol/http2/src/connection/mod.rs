@@ -262,7 +262,6 @@ impl Connection {
     }
 
     /// The time that the client took to acknowledge the server's first SETTINGS; `None` until it has.
-    #[doc(hidden)]
     #[inline]
     pub fn round_trip(&self) -> Option<Duration> {
         self.round_trip

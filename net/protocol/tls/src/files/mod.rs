@@ -23,7 +23,6 @@ const MAX_BYTES: u64 = 16 << 20;
 
 /// Why TLS files cannot be used. No message quotes a private key.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FileError {
     /// The file cannot be read.
     #[error("open {}: {}", .0.display(), go_text(.1))]

@@ -4,7 +4,6 @@ use time::OffsetDateTime;
 
 /// Why a certificate is rejected. Text taken from the certificate is escaped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Rejection {
     /// The certificate cannot be parsed; the text names the defect.
     #[error("x509: malformed certificate: {0}")]

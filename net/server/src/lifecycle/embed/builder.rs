@@ -158,7 +158,7 @@ impl Builder {
 
     /// Runs the member on this thread as the only job of its process, as the `reeve` program does. Unlike an embedded member, it
     /// takes every flag, uses the process's logger, adjusts the process's limits, reports to systemd and stops on the
-    /// [stop signals](crate::runtime::reactor::block_stop_signals).
+    /// [stop signals](reeve_platform::signals::block_stop_signals).
     ///
     /// # Errors
     /// Why the member cannot start.

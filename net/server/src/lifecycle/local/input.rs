@@ -24,7 +24,8 @@ pub(super) enum Event {
 /// Starts the threads that wait for events. No other thread may exist yet, because it would not block the signals.
 pub(super) fn listen() -> io::Result<Receiver<Event>> {
     let mut signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM, Signal::SIGQUIT]);
-    if !ignores_hangups() {
+    // A blocked signal is delivered even if it is ignored, as SIGHUP is under `nohup`.
+    if !reeve_platform::signals::is_ignored(Signal::SIGHUP as i32) {
         signals.add(Signal::SIGHUP);
     }
     signals.thread_block()?;
@@ -43,14 +44,6 @@ pub(super) fn listen() -> io::Result<Receiver<Event>> {
     named("signals").spawn(wait)?;
     named("commands").spawn(move || read_lines(&events))?;
     Ok(receiver)
-}
-
-/// Whether the process runs under `nohup`. A blocked signal is delivered even if it is ignored.
-fn ignores_hangups() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & (1 << (Signal::SIGHUP as i32 - 1)) != 0)
 }
 
 fn read_lines(events: &SyncSender<Event>) {

@@ -75,7 +75,7 @@ fn run_cluster(options: &Options) -> Result<(), LocalError> {
         .check()
         .map_err(|error| LocalError::Usage(error.to_string()))?;
     let events = input::listen().map_err(LocalError::Input)?;
-    crate::runtime::reactor::raise_descriptor_limit();
+    reeve_platform::process::raise_open_file_limit();
     let directory = create_directory(options)?;
     let path = directory.path().to_owned();
     let ca_file = options.tls.then(|| certificates::create(&path));

@@ -112,7 +112,8 @@ fn rotated<T>(mut items: Vec<T>, turn: usize) -> Option<Vec<T>> {
 
 /// The limit on client connections. A forwarded connection takes two file descriptors, so a low descriptor limit reduces it.
 pub(super) fn max_clients() -> usize {
-    let descriptors = usize::try_from(reactor::raise_descriptor_limit()).unwrap_or(usize::MAX);
+    let descriptors =
+        usize::try_from(reeve_platform::process::raise_open_file_limit()).unwrap_or(usize::MAX);
     MAX_CLIENTS.min(descriptors / 3)
 }
 

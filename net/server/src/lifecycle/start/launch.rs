@@ -112,11 +112,11 @@ where
     E: Into<FatalError> + 'static,
 {
     let descriptors = if control.is_some() {
-        crate::metrics::process::open_file_limit()
+        reeve_platform::process::open_file_limit()
     } else {
         // Without the handler, only the explanation of a disk failure is lost.
         let _ = reeve_engine::pages::exit_on_bus_error();
-        reactor::raise_descriptor_limit()
+        reeve_platform::process::raise_open_file_limit()
     };
 
     // The ports are bound before the setups, so that a busy one is reported before the recovery. Clients wait in the listen queues.
@@ -264,7 +264,7 @@ async fn stop_on_request(shared: Arc<Shared>) {
     }
     match reactor::stop_signal().await {
         Ok(signal) => {
-            crate::info!("received signal; shutting down", "signal" => signal_name(signal));
+            reeve_platform::signals::log_stop_signal(signal);
             notify::systemd(notify::STOPPING);
             shared.stop.raise_for(Stop::Signal(signal));
         }
@@ -379,12 +379,4 @@ async fn log_if_slow(server: &Server, grace: Duration) {
         "timeout" => grace,
     );
     std::future::pending::<()>().await;
-}
-
-fn signal_name(signal: i32) -> &'static str {
-    match signal {
-        2 => "interrupt",
-        15 => "terminated",
-        _ => "other",
-    }
 }

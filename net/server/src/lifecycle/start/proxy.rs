@@ -13,7 +13,7 @@ pub fn run_proxy(arguments: &[String]) -> ExitCode {
     // Each worker has its own heap, like a reactor, so the server's default sizing applies.
     let workers = reactor_count(&Config::default()).min(available_cores());
     fit_into_memory(workers);
-    reeve_proxy::run_with_limits(
+    reeve_proxy::run(
         arguments,
         reeve_platform::names::services,
         workers,

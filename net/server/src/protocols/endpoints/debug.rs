@@ -1,8 +1,8 @@
 //! `/debug/vars`: process information in the format of Go's `expvar`.
 
 use super::Source;
-use crate::metrics::process;
 use crate::protocols::http::{Request, Response};
+use reeve_platform::process;
 
 pub(super) async fn vars(source: &dyn Source, request: &Request) -> Response {
     if request.method != "GET" {

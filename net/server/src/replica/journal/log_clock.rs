@@ -49,8 +49,8 @@ impl LogClock {
         };
     }
 
-    /// Sets the time of the next entry. A leader of release 0.2.0 writes no marks, so the local clock is used instead if
-    /// `trusts_local_time`.
+    /// Sets the time of the next entry. The entries that release 0.2.0 left in a WAL have no marks, so the local clock is used
+    /// instead if `trusts_local_time`.
     pub(super) fn stamp(
         &mut self,
         applied: &AppliedEntry,

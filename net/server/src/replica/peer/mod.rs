@@ -12,7 +12,6 @@
 //! If the peer URL's scheme requires it, all connections use TLS (`crate::runtime::tls`).
 
 mod activity;
-mod backoff;
 mod data_loss;
 mod dial;
 pub(crate) mod http;

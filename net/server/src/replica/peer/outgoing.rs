@@ -1,7 +1,6 @@
 //! One outbound connection (lane) to one peer: dialing, the send queue and pings. If the peer offers a reverse link, the lane sends
 //! on that instead of dialing.
 
-use super::backoff::Backoff;
 use super::data_loss::DataLoss;
 use super::dial::{DialError, dial};
 use super::inbox::PeerEvent;
@@ -15,6 +14,7 @@ use crate::runtime::reactor::{self, Requester, Signal};
 use crate::runtime::transport::TransportStream;
 use bytes::Bytes;
 use reeve_peer::{Direction, Encoder, FrameKind, FrameReader, Hello, Lane, Output, Refusal};
+use reeve_platform::backoff::Backoff;
 use reeve_raft::{Body, MemberId, Message};
 use std::cell::{Cell, RefCell};
 use std::io::{self, IoSlice};
@@ -31,6 +31,10 @@ const MAX_IO_SLICES: usize = 64;
 
 /// A peer that has been silent for this long is considered down. etcd uses the same read timeout for its streams.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The first and the longest delay between attempts to connect, before jitter.
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// A connection that lasted this long counts as stable, so the backoff is reset when it closes.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
@@ -254,7 +258,7 @@ impl Outgoing {
 
     /// Keeps the lane connected until the links are dropped.
     pub(super) async fn run(self: Rc<Self>, links: Weak<Links>, seed: u64) {
-        let mut backoff = Backoff::new(seed);
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF).with_jitter(seed);
         let mut attempt = 0_usize;
         loop {
             let started_at = Instant::now();

@@ -2,7 +2,7 @@
 
 use super::peer_test::{MemberBuilder, local, on_reactor, send_hello, start_member, until};
 use crate::replica::peer::PeerAddress;
-use crate::runtime::reactor::{self, raise_descriptor_limit};
+use crate::runtime::reactor;
 use reeve_peer::{Hello, Lane, MAGIC};
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -20,7 +20,7 @@ async fn open_idle_connections(
     payload: &'static [u8],
     timeout: Duration,
 ) -> (bool, Vec<TcpStream>) {
-    raise_descriptor_limit();
+    reeve_platform::process::raise_open_file_limit();
     let url = at.urls[0].to_string();
     let address = url.trim_start_matches("http://").to_owned();
     let client = std::thread::spawn(move || {

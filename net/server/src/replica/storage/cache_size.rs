@@ -1,6 +1,7 @@
 //! Determines the process's memory limit and sizes the caches from it. The limit is the machine's RAM, or less if a cgroup or
 //! RLIMIT_RSS (`ulimit -m`, `LimitRSS=`) sets a lower one. The kernel itself ignores RLIMIT_RSS.
 
+use procfs_core::{FromRead as _, Meminfo, ProcessCGroups};
 use rustix::process::{Resource, getrlimit};
 use std::fs;
 use std::io::ErrorKind;
@@ -77,7 +78,7 @@ pub(crate) fn cache_share(memory: Option<u64>) -> u64 {
     }
 }
 
-/// The number after `name` at the start of a line, as in `MemTotal:  24736280 kB`.
+/// The number after `name` at the start of a line, as in the files of a cgroup.
 fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()
@@ -117,24 +118,23 @@ impl LimitFiles {
 
     /// The file comes first, because LXCFS shows a container's memory only there. systemd's `ProcSubset=pid` hides it.
     fn machine_memory(&mut self, meminfo: &Path) -> Option<u64> {
-        if let Some(kilobytes) = field(&self.read(meminfo), "MemTotal:") {
-            return kilobytes.checked_mul(1024);
+        if let Ok(meminfo) = Meminfo::from_read(self.read(meminfo).as_bytes()) {
+            return Some(meminfo.mem_total);
         }
         let system = rustix::system::sysinfo();
         let bytes = u128::from(system.totalram) * u128::from(system.mem_unit);
         u64::try_from(bytes).ok().filter(|bytes| *bytes > 0)
     }
 
-    /// The memory limits of this process's cgroups and their ancestors. `groups` has one `id:controllers:path` line per hierarchy;
-    /// cgroup v2 has ID 0 and no controllers.
+    /// The memory limits of this process's cgroups and their ancestors. `groups` is the text of `/proc/self/cgroup`, in which
+    /// cgroup v2 has no controllers.
     fn cgroup_limits(&mut self, groups: &str, root: &Path) -> Vec<u64> {
         let mut limits = Vec::new();
-        for line in groups.lines() {
-            let mut fields = line.splitn(3, ':').skip(1);
-            let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else {
-                continue;
-            };
-
+        for group in ProcessCGroups::from_read(groups.as_bytes())
+            .into_iter()
+            .flatten()
+        {
+            let (controllers, path) = (&group.controllers, &group.pathname);
             if controllers.is_empty() {
                 for folder in folders_up_to(root, path) {
                     // Above `memory.high` (systemd's `MemoryHigh=`), the kernel throttles the process instead of killing it.
@@ -143,7 +143,7 @@ impl LimitFiles {
                         limits.extend(field(&self.read(&folder.join(file)), ""));
                     }
                 }
-            } else if controllers.split(',').any(|name| name == "memory") {
+            } else if controllers.iter().any(|name| name == "memory") {
                 // The first cgroup that is visible also reports the limits of its ancestors, which may be hidden.
                 let mut folders = folders_up_to(&root.join("memory"), path).into_iter();
                 let own = folders.find_map(|folder| {
@@ -220,14 +220,12 @@ mod tests {
 
     #[test]
     fn caches_are_a_share_of_memory() {
-        let machine = field("MemFree: 1 kB\nMemTotal:   1048576 kB\n", "MemTotal:");
-        assert_eq!(machine, Some(1 << 20));
         assert_eq!(cache_share(Some(1 << 30)), 384 << 20);
         assert_eq!(cache_share(Some(1 << 20)), MIN_CACHE_BYTES);
         assert_eq!(cache_share(None), UNKNOWN_CACHE_BYTES);
         assert_eq!(dirty_share(Some(4 << 30)), 256 << 20);
         assert_eq!(dirty_share(Some(64 << 30)), 1 << 30);
         assert_eq!(dirty_share(None), 32 << 20);
-        assert_eq!(field("MemTotal: much kB", "MemTotal:"), None);
+        assert_eq!(field("max\n", ""), None);
     }
 }

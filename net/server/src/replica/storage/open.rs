@@ -6,7 +6,6 @@ use super::small_volume::volume_of;
 use super::warm_up::warm_up_in_background;
 use crate::config::Config;
 use crate::metrics::TimedDisk;
-use crate::metrics::process::open_file_limit;
 pub(crate) use reeve_datadir::REBUILD_ADVICE as REBUILD;
 use reeve_datadir::layout::has_wal;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
@@ -19,6 +18,7 @@ use reeve_engine::wal::{
     Identity, Notice, Recovered, SHORT_SEGMENT_BYTES, Wal, WalError, WalOptions,
 };
 use reeve_node::{PageFiles, recover_page_files, usable_checkpoints};
+use reeve_platform::process::open_file_limit;
 use std::io;
 use std::path::{Path, PathBuf};
 

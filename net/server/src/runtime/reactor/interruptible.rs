@@ -9,7 +9,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs `work` on its own thread and returns its result as the inner `Ok`. If a stop signal arrives first, returns the signal
 /// number as the inner `Err`; the thread is then abandoned, and the process should exit. Stop signals must be blocked
-/// ([`block_stop_signals`](super::block_stop_signals)).
+/// ([`block_stop_signals`](reeve_platform::signals::block_stop_signals)).
 ///
 /// # Errors
 /// A message for the operator if the thread or the executor cannot be created.

@@ -13,7 +13,7 @@ mod signal;
 mod signals;
 mod stop;
 
-pub use cores::{available_cores, raise_descriptor_limit};
+pub use cores::available_cores;
 #[cfg(feature = "simulation")]
 pub(crate) use executor::SimulatedExecutor;
 pub(crate) use executor::at_end;
@@ -27,7 +27,7 @@ pub use mailbox::{Capacity, Full, MailboxReceiver, MailboxSender, Priority, mail
 pub(crate) use names::{NameResolver, Requester};
 pub use panics::end_with_reactors;
 pub(crate) use signal::{Signal, Waiters};
-pub use signals::{block_stop_signals, block_unused_signals, end_by_signal, stop_signal};
+pub use signals::{end_by_signal, stop_signal};
 #[doc(hidden)]
 pub use stop::Stop;
 pub use stop::StopSignal;

@@ -84,7 +84,7 @@ fn the_sequencer_gets_its_own_reactor_when_there_are_enough_cores() {
 #[test]
 fn a_panic_of_a_reactor_is_reported() {
     assert!(available_cores() >= 1);
-    assert!(raise_descriptor_limit() > 0);
+    assert!(reeve_platform::process::raise_open_file_limit() > 0);
     let body = |index| async move { assert!(index > 5, "on purpose") };
     let ended = Reactors::start(1, body).unwrap().join();
     let reason = ended.unwrap_err().to_string();

@@ -45,7 +45,7 @@ fn pass_through_errors() -> [Status; 3] {
 /// What the leader did with a forwarded promotion.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Forwarded {
-    /// The leader promoted the learner. A leader of an older release does so even if it was only asked to check.
+    /// The leader promoted the learner.
     Promoted,
     /// The leader only checked that the learner may be promoted.
     Ready,

@@ -6,6 +6,7 @@ use crate::config::Discovery;
 use crate::runtime::client::{Client, ClientError, Connection, plain_connection};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse, kv_methods};
+use reeve_platform::backoff::Backoff;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,8 +14,9 @@ use std::time::Duration;
 /// open across restarts of the discovery cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The retry delay is `2^n` seconds after `n` consecutive failures, with `n` capped at this value, as in etcd.
-const MAX_BACKOFF_EXPONENT: u32 = 8;
+/// The first and the longest delay between retries, as in etcd.
+const MIN_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(256);
 
 /// Registers the member with this ID and these addresses (`name=url,...`), and blocks until all members have registered. Returns
 /// them in the format of `--initial-cluster`.
@@ -63,7 +65,6 @@ pub(crate) fn join(
         keys,
         client,
         addresses,
-        failures: 0,
     };
     let joined = session.run();
     joined.map_err(|error| failed(error.into()))
@@ -75,12 +76,10 @@ struct DiscoverySession<'a> {
     /// The key of this member.
     own_key: String,
     addresses: &'a str,
-    /// The number of consecutive failures.
-    failures: u32,
 }
 
 impl DiscoverySession<'_> {
-    fn run(mut self) -> Result<String, RegistryError> {
+    fn run(self) -> Result<String, RegistryError> {
         let size = self.retry("cluster status check", Self::size)?;
         self.poll(size)?;
         self.retry("register member itself", Self::register);
@@ -111,7 +110,7 @@ impl DiscoverySession<'_> {
     }
 
     /// Reads the registry, and checks that this member is among the first `size` or can still register.
-    fn poll(&mut self, size: usize) -> Result<Registry, RegistryError> {
+    fn poll(&self, size: usize) -> Result<Registry, RegistryError> {
         let registry = self.retry("cluster status check", Self::registry);
         registry.check_capacity(size, &self.own_key)?;
         Ok(registry)
@@ -169,21 +168,14 @@ impl DiscoverySession<'_> {
     }
 
     /// Retries a request with exponential backoff until it succeeds.
-    fn retry<T>(
-        &mut self,
-        step: &'static str,
-        request: impl Fn(&Self) -> Result<T, ClientError>,
-    ) -> T {
+    fn retry<T>(&self, step: &'static str, request: impl Fn(&Self) -> Result<T, ClientError>) -> T {
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let error = match request(self) {
-                Ok(response) => {
-                    self.failures = 0;
-                    return response;
-                }
+                Ok(response) => return response,
                 Err(error) => error,
             };
-            self.failures = (self.failures + 1).min(MAX_BACKOFF_EXPONENT);
-            let pause = Duration::from_secs(1 << self.failures);
+            let pause = backoff.next_delay();
             crate::warn!(
                 "retry connecting to discovery service",
                 "reason" => step,

@@ -7,6 +7,7 @@
 
 use super::error::DiscoveryError;
 use super::registry::{Registration, Registry, read_size};
+use reeve_platform::backoff::Backoff;
 use reeve_v2::client::{Client, ClientError};
 use reeve_v2::{Event, Node};
 use std::time::Duration;
@@ -108,8 +109,9 @@ impl<'a> Service<'a> {
             ..Client::default()
         };
         let url = format!("{}{path}", self.url);
-        let mut backoff = POLL_INTERVAL;
+        let mut backoff = Backoff::new(POLL_INTERVAL, MAX_BACKOFF);
         loop {
+            let delay = backoff.next_delay();
             let result = self.runtime.block_on(async {
                 let reply =
                     tokio::time::timeout(REQUEST_TIMEOUT, client.send(method, &url, fields));
@@ -119,13 +121,12 @@ impl<'a> Service<'a> {
             match result {
                 Err(error) if is_retryable(&error) => crate::warn!(
                     "retry connecting to discovery service",
-                    "backoff" => backoff,
+                    "backoff" => delay,
                     "error" => error.to_string(),
                 ),
                 result => return result.map(|event| event.node.unwrap_or_default()),
             }
-            std::thread::sleep(backoff);
-            backoff = (2 * backoff).min(MAX_BACKOFF);
+            std::thread::sleep(delay);
         }
     }
 }

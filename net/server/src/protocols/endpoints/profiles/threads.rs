@@ -1,6 +1,8 @@
 //! The threads of the process, the closest equivalent of Go's goroutine profile.
 
 use super::format::{Profile, SourceLocation};
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use std::fs;
 
 /// A thread's name and scheduler state.
@@ -14,13 +16,12 @@ pub(super) struct Thread {
 pub(super) fn all() -> Vec<Thread> {
     let tasks = fs::read_dir("/proc/self/task").into_iter().flatten();
     let thread = |task: std::io::Result<fs::DirEntry>| {
-        let status = fs::read_to_string(task.ok()?.path().join("status")).ok()?;
-        let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
+        let stat = Stat::from_file(task.ok()?.path().join("stat")).ok()?;
         Some(Thread {
-            name: field("Name:")?.trim().to_owned(),
-            state: match field("State:")?.trim().chars().next() {
-                Some('R') => "running",
-                Some('D') => "waiting for the disk",
+            name: stat.comm,
+            state: match stat.state {
+                'R' => "running",
+                'D' => "waiting for the disk",
                 _ => "waiting",
             },
         })

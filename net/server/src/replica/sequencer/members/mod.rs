@@ -115,8 +115,8 @@ pub(super) fn log_changes(node: &Node<TimedDisk>, turn: &mut Turn) {
     }
 }
 
-/// Publishes the diverged members for which no alarm can be replicated, because a member has never started or runs an early
-/// release.
+/// Publishes the diverged members for which no alarm can be replicated, because the cluster has not agreed on a format
+/// yet, as while a member has never started.
 pub(super) fn publish_diverged(node: &Node<TimedDisk>, published: &Published) {
     let has_alarms = node.agreed_format() >= ALARM_FORMAT;
     let diverged = node.differing_members().filter(|_| !has_alarms);

@@ -142,7 +142,8 @@ impl Proposals {
         self.is_retry_due |= !self.parked.is_empty();
     }
 
-    /// The leader has changed, so the commands in the old leader's log may never be applied, and the new one may accept the parked.
+    /// The leader has changed. The commands in the old leader's log may never be applied, and the new leader may accept the parked
+    /// commands.
     pub(super) fn leadership_changed(&mut self) {
         self.scheduler.abandon_all();
         self.is_retry_due = true;

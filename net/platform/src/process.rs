@@ -1,17 +1,35 @@
-//! Process metrics from the kernel.
+//! The resource usage and limits of this process.
 
-use super::text::{Exposition, Kind};
-use rustix::process::{Resource, getrlimit};
-use std::{fs, sync::OnceLock};
+use crate::metrics::{Exposition, Kind};
+use procfs_core::process::{Stat, Status};
+use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI as _, KernelStats};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::fs;
+use std::sync::OnceLock;
+
+/// USER_HZ: Linux reports CPU time in hundredths of a second, whatever the kernel's tick rate.
+const TICKS_PER_SECOND: u64 = 100;
 
 /// The resident set size.
-pub(crate) fn resident_bytes() -> u64 {
+pub fn resident_bytes() -> u64 {
     memory().1
 }
 
 /// The file descriptor limit.
-pub(crate) fn open_file_limit() -> u64 {
+pub fn open_file_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// Raises the soft limit on open files to the hard limit, and returns the limit in effect.
+pub fn raise_open_file_limit() -> u64 {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let raised = Rlimit {
+        current: maximum,
+        maximum,
+    };
+    // This fails only if a security policy forbids it. The old limit then remains.
+    let _ = setrlimit(Resource::Nofile, raised);
+    open_file_limit()
 }
 
 /// The number of open file descriptors.
@@ -22,19 +40,13 @@ fn open_files() -> u64 {
 
 /// Virtual and resident bytes.
 fn memory() -> (u64, u64) {
-    let text = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let bytes = |name: &str| {
-        let line = text.lines().find_map(|line| line.strip_prefix(name));
-        let number = line.and_then(|text| text.trim().strip_suffix(" kB"));
-        number
-            .and_then(|text| text.parse::<u64>().ok())
-            .unwrap_or(0)
-            * 1024
-    };
-    (bytes("VmSize:"), bytes("VmRSS:"))
+    let bytes = |kibibytes: Option<u64>| kibibytes.unwrap_or(0) << 10;
+    Status::from_file("/proc/self/status")
+        .map_or((0, 0), |status| (bytes(status.vmsize), bytes(status.vmrss)))
 }
 
-/// Bytes received and sent. As in the Go client, this covers the whole network namespace.
+/// Bytes received and sent. As in the Go client, this covers the whole network namespace. `procfs_core` has no parser
+/// for this file.
 fn network_bytes() -> (u64, u64) {
     let text = fs::read_to_string("/proc/self/net/netstat").unwrap_or_default();
     // A line of names is followed by a line of values.
@@ -50,39 +62,40 @@ fn network_bytes() -> (u64, u64) {
     (of("InOctets"), of("OutOctets"))
 }
 
-/// USER_HZ: Linux reports CPU time in hundredths of a second, whatever the kernel's tick rate.
-const TICKS_PER_SECOND: f64 = 100.0;
-
 /// The CPU time in seconds, the number of threads, and the start time as Unix time.
-fn times() -> (f64, u64, f64) {
-    let text = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The command name in parentheses may contain any character.
-    let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields);
-    let field = |number: usize| {
-        let text = fields.split(' ').nth(number - 3);
-        text.and_then(|text| text.parse::<u64>().ok()).unwrap_or(0)
-    };
-    let cpu_seconds = (field(14) + field(15)) as f64 / TICKS_PER_SECOND;
+fn times() -> (f64, i64, f64) {
     static BOOT_TIME: OnceLock<f64> = OnceLock::new();
-    let boot_time = BOOT_TIME.get_or_init(|| {
-        let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
-        let line = stat.lines().find_map(|line| line.strip_prefix("btime "));
+
+    let Ok(stat) = Stat::from_file("/proc/self/stat") else {
+        return (0.0, 0, 0.0);
+    };
+    let seconds = |ticks: u64| ticks as f64 / TICKS_PER_SECOND as f64;
+    let started = BOOT_TIME.get_or_init(boot_time) + seconds(stat.starttime);
+    (seconds(stat.utime + stat.stime), stat.num_threads, started)
+}
+
+/// When the machine was booted, as Unix time.
+fn boot_time() -> f64 {
+    // The parser of this file uses only the tick rate.
+    let system = ExplicitSystemInfo {
+        ticks_per_second: TICKS_PER_SECOND,
+        boot_time_secs: 0,
+        page_size: 0,
+        is_little_endian: cfg!(target_endian = "little"),
+    };
+    match KernelStats::from_file("/proc/stat", &system) {
+        Ok(kernel) => kernel.btime as f64,
         // systemd's `ProcSubset=pid` hides that file.
-        line.and_then(|text| text.parse().ok()).unwrap_or_else(|| {
+        Err(_) => {
             let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
             now.as_secs() as f64 - rustix::system::sysinfo().uptime as f64
-        })
-    });
-    (
-        cpu_seconds,
-        field(20),
-        boot_time + field(22) as f64 / TICKS_PER_SECOND,
-    )
+        }
+    }
 }
 
 /// Writes `process_*` and `os_fd_*`.
 #[rustfmt::skip]
-pub(super) fn write(to: &mut Exposition) {
+pub fn write_metrics(to: &mut Exposition) {
     let (cpu_seconds, threads, started) = times();
     let (virtual_bytes, resident) = memory();
     let (received, sent) = network_bytes();
@@ -103,5 +116,21 @@ pub(super) fn write(to: &mut Exposition) {
         (Kind::Gauge, "os_fd_used", "Open file descriptors.", open),
     ] {
         to.single(kind, name, help, value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kernels_figures_are_read() {
+        let (virtual_bytes, resident) = memory();
+        assert!(resident > 100 << 10 && virtual_bytes > resident);
+
+        let (_, threads, started) = times();
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+        assert!(threads >= 1);
+        assert!((now - started).abs() < 86_400.0, "{started} at {now}");
     }
 }

@@ -4,15 +4,18 @@ use std::fmt::{Display, Write as _};
 
 /// A metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
+    /// A value that only increases.
     Counter,
+    /// A value that can also decrease.
     Gauge,
+    /// Counts of observations in buckets.
     Histogram,
 }
 
 /// The metrics of one scrape.
 #[derive(Debug, Default)]
-pub(crate) struct Exposition {
+pub struct Exposition {
     text: String,
 }
 
@@ -41,12 +44,12 @@ fn bound(value: f64) -> String {
 
 impl Exposition {
     /// Continues an existing exposition text.
-    pub(crate) fn appending_to(text: String) -> Self {
+    pub fn appending_to(text: String) -> Self {
         Exposition { text }
     }
 
     /// Starts a metric family. Its samples follow.
-    pub(crate) fn family(&mut self, kind: Kind, name: &str, help: &str) {
+    pub fn family(&mut self, kind: Kind, name: &str, help: &str) {
         let kind = match kind {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
@@ -57,7 +60,7 @@ impl Exposition {
     }
 
     /// Writes a sample of the current family.
-    pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
+    pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
         self.text.push_str(name);
         for (index, (label, text)) in labels.iter().enumerate() {
             self.text.push(if index == 0 { '{' } else { ',' });
@@ -80,13 +83,13 @@ impl Exposition {
     }
 
     /// Writes a family with a single sample.
-    pub(crate) fn single(&mut self, kind: Kind, name: &str, help: &str, value: f64) {
+    pub fn single(&mut self, kind: Kind, name: &str, help: &str, value: f64) {
         self.family(kind, name, help);
         self.sample(name, &[], value);
     }
 
     /// Writes the samples of a histogram. `counts` has one entry per bound, plus one for `+Inf`.
-    pub(crate) fn histogram(
+    pub fn histogram(
         &mut self,
         name: &str,
         labels: &[(&str, &str)],
@@ -108,7 +111,7 @@ impl Exposition {
     }
 
     /// Returns the text.
-    pub(crate) fn finish(self) -> String {
+    pub fn finish(self) -> String {
         self.text
     }
 }
