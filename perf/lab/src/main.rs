@@ -48,7 +48,6 @@ enum Command {
     /// List the benchmarks, with the time that each takes
     List,
     /// Run the named benchmarks
-    #[command(alias = "row")]
     Measure {
         /// Names, as shown by `list`
         #[arg(required = true)]
@@ -183,12 +182,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_commands_in_the_manual_and_those_of_earlier_releases_are_accepted() {
-        let earlier = "perf/run row 1 6 --rounds 3\nperf/run row 20 --only reeve --results DIR --quick\n\
-            perf/run everyday --rounds 1 --baseline OLD --valkey PATH --scenarios floods,iops --output table.md\n\
-            perf/run kubernetes --rounds 1 --scenarios full,encrypted\nperf/run table --etcd PATH\n";
-        let lines = include_str!("../../README.md").lines();
-        for line in lines.chain(earlier.lines()) {
+    fn the_commands_in_the_manual_are_accepted() {
+        for line in include_str!("../../README.md").lines() {
             if !line.starts_with("perf/run ") {
                 continue;
             }

@@ -40,9 +40,6 @@ pub(crate) struct MeasureArguments {
     /// Also write the table to this file, as Markdown
     #[arg(long)]
     output: Option<PathBuf>,
-    /// Ignored, because Valkey is no longer measured
-    #[arg(long, hide = true)]
-    valkey: Option<String>,
     #[command(flatten)]
     rounds: RoundArguments,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use reeve_bench::compare::median;
+use reeve_bench::figures::median;
 use reeve_bench::report::number::{number, spread};
 
 use crate::lab::Product;

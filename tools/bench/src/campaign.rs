@@ -11,15 +11,14 @@ use super::options::{RateList, RunOptions, Workload};
 use super::plan::Plan;
 use super::report::printer;
 use super::result::{Campaign, OperationResult, RunResult};
-use super::run::{Outcome, run_with_threads};
+use super::run::{Outcome, run};
 use super::servers::Servers;
-use super::threads::ThreadCosts;
 
 /// Connects to a workload's servers and loads the keys that it needs.
 ///
 /// # Errors
 /// [`super::error::BenchError`] if the options are invalid, or connecting or loading fails.
-pub fn prepare(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<Servers> {
+pub(crate) fn prepare(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<Servers> {
     let (servers, plan) = connect(workload)?;
     load_keys(workload, &plan, &servers, stop)?;
     Ok(servers)
@@ -68,33 +67,24 @@ pub(crate) fn load_keys(
 ///
 /// # Errors
 /// [`super::error::BenchError`] if the run could not start.
-pub fn once(
+pub(crate) fn once(
     workload: &Workload,
     servers: &Servers,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<Outcome> {
-    once_with_threads(workload, servers, stop).map(|(outcome, _)| outcome)
-}
-
-/// Like [`once`], and also returns the cost of each server thread.
-pub(crate) fn once_with_threads(
-    workload: &Workload,
-    servers: &Servers,
-    stop: &Arc<AtomicBool>,
-) -> BenchResult<(Outcome, ThreadCosts)> {
     next_run(workload, &Inserts::default(), servers, stop)
 }
 
-/// Like [`once_with_threads`], for one of several runs on the same servers.
+/// Like [`once`], for one of several runs on the same servers.
 pub(crate) fn next_run(
     workload: &Workload,
     inserts: &Inserts,
     servers: &Servers,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<(Outcome, ThreadCosts)> {
+) -> BenchResult<Outcome> {
     let revision = || Ok(servers.client()?.count(b"\0", b"\0")?.1);
     let plan = Plan::after(inserts, workload, revision)?;
-    run_with_threads(&plan, workload.run_options(), servers, stop)
+    run(&plan, workload.run_options(), servers, stop)
 }
 
 pub(crate) fn with_rate(workload: &Workload, rate: Option<f64>) -> Workload {
@@ -107,7 +97,7 @@ pub(crate) fn with_rate(workload: &Workload, rate: Option<f64>) -> Workload {
 ///
 /// # Errors
 /// As [`once`].
-pub fn stepped(
+pub(crate) fn stepped(
     workload: &Workload,
     rates: &[f64],
     servers: &Servers,
@@ -140,7 +130,7 @@ impl Campaign {
         stop: &Arc<AtomicBool>,
     ) -> BenchResult<Option<&RunResult>> {
         match next_run(&with_rate(workload, Some(rate)), inserts, servers, stop) {
-            Ok((outcome, _)) => self.runs.push((rate, outcome.result)),
+            Ok(outcome) => self.runs.push((rate, outcome.result)),
             Err(error) if self.runs.is_empty() => return Err(error),
             Err(error) => {
                 self.ended_early = Some(error.to_string());
@@ -165,7 +155,7 @@ const FIRST_RATE: f64 = 1_000.0;
 ///
 /// # Errors
 /// As [`once`].
-pub fn search(
+pub(crate) fn search(
     workload: &Workload,
     limit: Duration,
     servers: &Servers,

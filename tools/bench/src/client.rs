@@ -84,7 +84,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::call`].
-    pub fn call_stream(
+    pub(crate) fn call_stream(
         &mut self,
         method: Method,
         encode: impl FnOnce(&mut Vec<u8>),

@@ -9,9 +9,6 @@ use super::clock::{Nanos, SECOND, micros};
 use super::meter::{Interval, histogram};
 use super::result::{Latency, Point};
 
-#[allow(deprecated)]
-pub use crate::deprecated::Glimpse;
-
 /// An interval is finalized once any worker's reports are this many intervals ahead of it. Workers report at least
 /// every 100 ms.
 const FINALIZE_LAG: u64 = 30;
@@ -211,7 +208,7 @@ impl Collector {
 
     /// Statistics of the last full second, for the progress line.
     #[must_use]
-    pub fn live_stats(&self) -> LiveStats {
+    pub(crate) fn live_stats(&self) -> LiveStats {
         let mut recent = histogram();
         let intervals = (SECOND / self.interval).max(1);
         let newest = self.open.last_key_value().map_or(0, |(index, _)| *index);

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use clap::{Args, CommandFactory, FromArgMatches};
+use clap::{CommandFactory, FromArgMatches};
 use serde::Serialize;
 
 use super::arguments;
@@ -27,42 +27,12 @@ use super::run::Outcome;
 use super::servers::Servers;
 use super::settle;
 use super::summary::{Case, Summary};
-use super::threads::ThreadCosts;
 use super::thresholds::{Breaches, Thresholds};
-
-pub use super::figures::{figures_of, median};
 
 const NAMES: [&str; 2] = ["A", "B"];
 
-/// The options of `compare` that [`CompareOptions`] lacks.
-#[derive(Debug, Default, Args)]
-pub(crate) struct CleanupOptions {
-    /// Compact after each run; this discards the history of all keys, including those of other clients
-    #[arg(long)]
-    compact: bool,
-    /// Do not delete the generated keys at the end
-    #[arg(long)]
-    keep_data: bool,
-}
-
 /// Runs the comparison and prints its table. The keys that it creates are deleted at the end.
-///
-/// # Errors
-/// [`BenchError`] when no round can be run; [`BenchError::Partial`] when a round had failures or the rounds ended early;
-/// [`BenchError::Violation`] when B misses a threshold.
-pub fn compare(options: &CompareOptions, stop: &Arc<AtomicBool>) -> BenchResult<()> {
-    let breaches = compare_with(options, &CleanupOptions::default(), stop)?;
-    if breaches.is_empty() {
-        return Ok(());
-    }
-    Err(BenchError::Violation(breaches.join("; ")))
-}
-
-pub(crate) fn compare_with(
-    options: &CompareOptions,
-    cleanup: &CleanupOptions,
-    stop: &Arc<AtomicBool>,
-) -> BenchResult<Breaches> {
+pub(crate) fn compare(options: &CompareOptions, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
     if options.rounds == 0 {
         return Err(BenchError::Options("--rounds must be at least 1".into()));
     }
@@ -71,7 +41,7 @@ pub(crate) fn compare_with(
         .first()
         .is_some_and(|word| word == replay::NAME)
     {
-        return compare_replays(options, cleanup, stop);
+        return compare_replays(options, stop);
     }
 
     let (a, _) = workload_for(options, &options.a)?;
@@ -79,8 +49,8 @@ pub(crate) fn compare_with(
     thresholds.validate_for_comparison()?;
     let notes = warn_of_ignored_settings(&a)?;
     let output = output_files(options, a.run_options())?;
-    check_compaction(&a, cleanup)?;
-    let sides = [Side::prepare(&a, cleanup)?, Side::prepare(&b, cleanup)?];
+    check_compaction(&a, options)?;
+    let sides = [Side::prepare(&a, options)?, Side::prepare(&b, options)?];
     write_keys(&sides.each_ref(), stop)?;
 
     let rate = a.run_options().rate.0.first().copied();
@@ -97,11 +67,7 @@ pub(crate) fn compare_with(
     publish(&report, &output, &thresholds)
 }
 
-fn compare_replays(
-    options: &CompareOptions,
-    cleanup: &CleanupOptions,
-    stop: &Arc<AtomicBool>,
-) -> BenchResult<Breaches> {
+fn compare_replays(options: &CompareOptions, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
     let replay = reeve_cli::with_go_booleans(Replay::command())
         .try_get_matches_from(&options.workload)
         .and_then(|matches| Replay::from_arg_matches(&matches))
@@ -122,7 +88,7 @@ fn compare_replays(
         Destination::connect(&run)
     };
     let mut sides = [connect(&options.a)?, connect(&options.b)?];
-    let compacts = cleanup.compact || sides.iter().all(|side| side.compacts);
+    let compacts = options.compact || sides.iter().all(|side| side.compacts);
     sides.iter_mut().for_each(|side| side.compacts = compacts);
     printer::line(script.description());
 
@@ -139,10 +105,10 @@ fn compare_replays(
                 .ended_early
                 .get_or_insert(error.to_string());
             problems.borrow_mut().push(error);
-        } else if !(is_last_round && cleanup.keep_data) {
+        } else if !(is_last_round && options.keep_data) {
             sides[side].clear(&script)?;
         }
-        Ok((playback.outcome, playback.thread_costs))
+        Ok(playback.outcome)
     });
 
     // A failure of one server must not hide a violation of the other.
@@ -221,7 +187,7 @@ fn reads_history(workload: &Workload) -> bool {
 
 /// Compaction is never a default, because a client cannot tell whether a store has other users: a proxy may hide their keys behind a
 /// namespace.
-fn check_compaction(workload: &Workload, options: &CleanupOptions) -> BenchResult<()> {
+fn check_compaction(workload: &Workload, options: &CompareOptions) -> BenchResult<()> {
     if options.compact && reads_history(workload) {
         let text = "--compact would discard the history that --revision-lag reads";
         return Err(BenchError::Options(text.into()));
@@ -270,7 +236,7 @@ pub(crate) struct Side {
 }
 
 impl Side {
-    fn prepare(workload: &Workload, options: &CleanupOptions) -> BenchResult<Self> {
+    fn prepare(workload: &Workload, options: &CompareOptions) -> BenchResult<Self> {
         let (servers, plan) = connect(workload)?;
         let unused_keys = || GeneratedKeys::if_unused(&workload.run_options().data, &servers);
         Ok(Self {
@@ -305,17 +271,17 @@ impl Side {
         &self,
         adjust: impl FnOnce(&mut RunOptions),
         stop: &Arc<AtomicBool>,
-    ) -> BenchResult<(Outcome, ThreadCosts)> {
+    ) -> BenchResult<Outcome> {
         // The previous run may have deleted keys.
         load_keys(&self.workload, &self.plan, &self.servers, stop)?;
 
         let mut workload = self.workload.clone();
         adjust(workload.run_options_mut());
-        let (outcome, threads) = next_run(&workload, &self.inserts, &self.servers, stop)?;
+        let outcome = next_run(&workload, &self.inserts, &self.servers, stop)?;
         if outcome.result.ended_early.is_none() {
             self.compact()?;
         }
-        Ok((outcome, threads))
+        Ok(outcome)
     }
 
     /// The compaction is physical, so that its work does not fall into the next run.
@@ -380,6 +346,8 @@ mod tests {
             rounds: 1,
             json: None,
             html: None,
+            compact: false,
+            keep_data: false,
             workload: vec!["put".to_owned(), "--target-leader=true".to_owned()],
         };
         let (workload, _) = workload_for(&options, &options.a).unwrap();

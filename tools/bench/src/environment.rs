@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use procfs_core::{CpuInfo, FromRead as _, Meminfo};
 use serde::{Deserialize, Serialize};
 
 use super::clock::{micros, nanos};
@@ -48,19 +49,13 @@ impl Environment {
     /// # Errors
     /// [`BenchError::Local`] if the probe cannot write to that directory.
     pub fn read(probe_directory: Option<&Path>) -> BenchResult<Self> {
-        let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let after = |text: &str, label: &str| {
-            let line = text.lines().find(|line| line.starts_with(label))?;
-            Some(line.split_once(':')?.1.trim().to_owned())
-        };
-        let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-        let kilobytes = after(&meminfo, "MemTotal")
-            .and_then(|text| text.split_ascii_whitespace().next()?.parse::<u64>().ok());
+        let processors = CpuInfo::from_file("/proc/cpuinfo").ok();
+        let model = processors.as_ref().and_then(|all| all.model_name(0));
         let flush = probe_directory.map(probe_fsync).transpose();
         Ok(Self {
-            processor: after(&cpuinfo, "model name").unwrap_or_else(|| "unknown".into()),
+            processor: model.unwrap_or("unknown").to_owned(),
             processors: std::thread::available_parallelism().map_or(1, usize::from),
-            memory_bytes: kilobytes.unwrap_or(0) * 1024,
+            memory_bytes: Meminfo::from_file("/proc/meminfo").map_or(0, |memory| memory.mem_total),
             kernel: fs::read_to_string("/proc/sys/kernel/osrelease")
                 .unwrap_or_default()
                 .trim()

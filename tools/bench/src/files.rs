@@ -20,7 +20,7 @@ pub(crate) fn is_stdout(path: &Path) -> bool {
 ///
 /// # Errors
 /// [`BenchError::Local`] if the file cannot be opened for writing, or is a recorded trace.
-pub fn check_writable(path: &Path) -> BenchResult<()> {
+pub(crate) fn check_writable(path: &Path) -> BenchResult<()> {
     if is_stdout(path) {
         printer::reserve_stdout();
         return Ok(());

@@ -9,7 +9,7 @@ use super::sizes::Sizes;
 
 /// How keys are chosen.
 #[derive(Debug, Clone)]
-pub enum Order {
+pub(crate) enum Order {
     /// In order, using a counter shared by all clients that wraps around at the end.
     Sequential,
     /// Every key equally likely.
@@ -25,7 +25,7 @@ impl Order {
     ///
     /// # Errors
     /// [`BenchError::Options`] for any other value.
-    pub fn parse(text: &str, count: u64, exponent: f64) -> BenchResult<Self> {
+    pub(crate) fn parse(text: &str, count: u64, exponent: f64) -> BenchResult<Self> {
         match text {
             "sequential" => Ok(Self::Sequential),
             "uniform" => Ok(Self::Uniform),
@@ -40,7 +40,7 @@ impl Order {
 
 /// A set of numbered keys. Each is a prefix plus a decimal number, zero-padded to the key size.
 #[derive(Debug)]
-pub struct KeySpace {
+pub(crate) struct KeySpace {
     prefix: Vec<u8>,
     sizes: Sizes,
     count: u64,
@@ -53,7 +53,7 @@ impl KeySpace {
     ///
     /// # Errors
     /// [`BenchError::Options`] if `count` is zero or the key size is too small for the prefix and digits.
-    pub fn new(prefix: &str, sizes: Sizes, count: u64) -> BenchResult<Self> {
+    pub(crate) fn new(prefix: &str, sizes: Sizes, count: u64) -> BenchResult<Self> {
         if count == 0 {
             return Err(BenchError::Options(
                 "--key-space-size must be at least 1".into(),
@@ -79,19 +79,19 @@ impl KeySpace {
 
     /// The initial number of keys.
     #[must_use]
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
     /// The common prefix.
     #[must_use]
-    pub fn prefix(&self) -> &[u8] {
+    pub(crate) fn prefix(&self) -> &[u8] {
         &self.prefix
     }
 
     /// The key range of this space: exact if all keys have the same size, otherwise the range of the prefix.
     #[must_use]
-    pub fn interval(&self) -> (Vec<u8>, Vec<u8>) {
+    pub(crate) fn interval(&self) -> (Vec<u8>, Vec<u8>) {
         let mut first = Vec::new();
         if self.sizes.smallest() == self.sizes.largest() {
             let mut end = Vec::new();
@@ -109,19 +109,19 @@ impl KeySpace {
 
     /// Sizes of the keys.
     #[must_use]
-    pub fn sizes(&self) -> &Sizes {
+    pub(crate) fn sizes(&self) -> &Sizes {
         &self.sizes
     }
 
     /// The range end for the prefix.
     #[must_use]
-    pub fn end(&self) -> Vec<u8> {
+    pub(crate) fn end(&self) -> Vec<u8> {
         prefix_end(&self.prefix)
     }
 
     /// Length in bytes of key `index`.
     #[must_use]
-    pub fn length(&self, index: u64) -> usize {
+    pub(crate) fn length(&self, index: u64) -> usize {
         match &self.sizes {
             Sizes::Fixed(size) => *size,
             // Seed the size with the index, because a key must have the same size whenever it is used.
@@ -130,7 +130,7 @@ impl KeySpace {
     }
 
     /// Appends key `index`, of [`KeySpace::length`] bytes.
-    pub fn write(&self, index: u64, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, index: u64, out: &mut Vec<u8>) {
         let start = out.len();
         let digits_from = start + self.prefix.len();
         let end = start + self.length(index);
@@ -147,7 +147,7 @@ impl KeySpace {
     }
 
     /// Chooses a key.
-    pub fn choose(&self, order: &Order, random: &mut fastrand::Rng) -> u64 {
+    pub(crate) fn choose(&self, order: &Order, random: &mut fastrand::Rng) -> u64 {
         match order {
             Order::Sequential => self.sequence.fetch_add(1, Ordering::Relaxed) % self.count,
             Order::Uniform => random.u64(..self.count),
@@ -160,7 +160,7 @@ impl KeySpace {
     }
 
     /// Returns the index of a new, unused key.
-    pub fn insert(&self) -> u64 {
+    pub(crate) fn insert(&self) -> u64 {
         self.inserted.fetch_add(1, Ordering::Relaxed)
     }
 }
@@ -182,7 +182,7 @@ impl Inserts {
 
 /// The range end for all keys with `prefix`. For the empty prefix this is `\0`, which means unbounded.
 #[must_use]
-pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < 0xff {
@@ -205,7 +205,7 @@ fn scatter(rank: u64) -> u64 {
 /// Zipf-distributed ranks, by the method of Gray et al., "Quickly generating billion-record
 /// synthetic databases" (SIGMOD 1994), which YCSB uses too.
 #[derive(Debug)]
-pub struct Zipfian {
+pub(crate) struct Zipfian {
     count: u64,
     exponent: f64,
     alpha: f64,
@@ -216,7 +216,7 @@ pub struct Zipfian {
 impl Zipfian {
     /// A distribution over the ranks 0 to `count - 1`. `exponent` must be between 0 and 1, exclusive (YCSB uses 0.99).
     #[must_use]
-    pub fn new(count: u64, exponent: f64) -> Self {
+    pub(crate) fn new(count: u64, exponent: f64) -> Self {
         let partial = |n: u64| {
             (1..=n)
                 .map(|rank| (rank as f64).powf(-exponent))
@@ -234,7 +234,7 @@ impl Zipfian {
     }
 
     /// Draws a rank; 0 is the most frequent.
-    pub fn draw(&self, random: &mut fastrand::Rng) -> u64 {
+    pub(crate) fn draw(&self, random: &mut fastrand::Rng) -> u64 {
         let uniform = random.f64();
         let scaled = uniform * self.zeta;
         if scaled < 1.0 || self.count == 1 {

@@ -1,49 +1,49 @@
 //! `reeve-bench`: a load generator for any server that implements the etcd v3 API.
 //!
-//! A [`plan`] describes a run as groups of [`worker`] threads. Each is an event loop whose [`worker::Driver`] sends requests on its
-//! connections ([`pool`]) and records latencies in a [`meter`]. The main thread ([`run`]) merges the workers' reports and samples
+//! A `plan` describes a run as groups of `worker` threads. Each is an event loop whose `Driver` sends requests on its
+//! connections (`pool`) and records latencies in a [`meter`]. The main thread (`run`) merges the workers' reports and samples
 //! the server processes.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 mod arguments;
 mod bystander;
-pub mod campaign;
+mod campaign;
 mod cleanup;
 pub mod client;
 pub mod clock;
 mod cluster;
 pub mod collector;
 mod compactions;
-pub mod compare;
+mod compare;
 mod control_plane;
 #[cfg(test)]
 mod data_test;
-#[doc(hidden)]
 pub mod delay;
-mod deprecated;
 pub mod environment;
 pub mod error;
 mod expected_events;
-mod figures;
+pub mod figures;
 pub mod files;
 pub mod http2;
-pub mod keys;
-pub mod load;
-pub mod login;
+mod keys;
+mod load;
+mod login;
 mod measure;
 pub mod messages;
 pub mod meter;
 pub mod method;
-pub mod metrics;
-pub mod mix_file;
+mod metrics;
+mod mix_file;
 mod mix_warnings;
 mod observed;
 mod observer;
-pub mod operations;
-pub mod options;
-pub mod pacing;
+mod operations;
+mod options;
+mod pacing;
 mod pages;
-pub mod plan;
-pub mod pool;
+mod plan;
+mod pool;
 mod pooled_connection;
 pub mod process;
 mod profile;
@@ -53,13 +53,13 @@ mod replay;
 pub mod report;
 pub mod result;
 mod rounds;
-pub mod run;
-pub mod servers;
-pub mod session;
-pub mod sessions;
+mod run;
+mod servers;
+mod session;
+mod sessions;
 mod settle;
 pub mod sizes;
-pub mod storm;
+mod storm;
 mod summary;
 pub mod target;
 mod threads;
@@ -68,11 +68,8 @@ mod tls;
 mod trace;
 mod units;
 mod variables;
-pub mod verify;
+mod verify;
 mod versus;
-pub mod watchers;
-pub mod worker;
+mod watchers;
+mod worker;
 mod workloads;
-
-#[allow(deprecated)]
-pub use deprecated::links;

@@ -57,7 +57,7 @@ fn is_loaded(space: &KeySpace, values: &Values, servers: &Servers) -> BenchResul
 ///
 /// # Errors
 /// [`BenchError`] if loading fails.
-pub fn load(
+pub(crate) fn load(
     space: &Arc<KeySpace>,
     values: &Arc<Values>,
     options: &RunOptions,

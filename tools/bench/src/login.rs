@@ -18,15 +18,15 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// An auth token and its generation number, which increases with each authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Token {
+pub(crate) struct Token {
     /// 1 for the first login.
-    pub number: u64,
+    pub(crate) number: u64,
     /// The token as sent in requests.
-    pub text: String,
+    pub(crate) text: String,
 }
 
 /// A user's name, password and current token.
-pub struct Login {
+pub(crate) struct Login {
     name: String,
     password: String,
     state: Mutex<State>,
@@ -52,7 +52,7 @@ fn is_retryable(error: &BenchError) -> bool {
 
 /// The state of a token renewal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Renewal {
+pub(crate) enum Renewal {
     /// No newer token yet.
     UnderWay,
     /// A newer token is available.
@@ -66,7 +66,7 @@ impl Login {
     ///
     /// # Errors
     /// [`BenchError::Refused`] for a wrong user or password, [`BenchError::Unreachable`].
-    pub fn new(target: &Target, name: &str, password: &str) -> BenchResult<Self> {
+    pub(crate) fn new(target: &Target, name: &str, password: &str) -> BenchResult<Self> {
         let mut client = Client::connect(target, &target.endpoints[0], target.dial_timeout)?;
         let text = client.authenticate(name, password)?;
         Ok(Self {
@@ -89,13 +89,13 @@ impl Login {
 
     /// The newest token.
     #[must_use]
-    pub fn token(&self) -> Token {
+    pub(crate) fn token(&self) -> Token {
         self.state().token.clone()
     }
 
     /// The state of the renewal that replaces token number `seen`.
     #[must_use]
-    pub fn since(&self, seen: u64) -> Renewal {
+    pub(crate) fn since(&self, seen: u64) -> Renewal {
         let state = self.state();
         match &state.refused {
             _ if state.token.number > seen => Renewal::Done(state.token.clone()),
@@ -106,7 +106,7 @@ impl Login {
 
     /// Number of the newest token.
     #[must_use]
-    pub fn newest(&self) -> u64 {
+    pub(crate) fn newest(&self) -> u64 {
         self.newest.load(Ordering::Acquire)
     }
 
@@ -115,7 +115,7 @@ impl Login {
     /// # Errors
     /// [`BenchError::Refused`] if the user or password is no longer valid, or [`BenchError::Unreachable`] if no server responds for
     /// 5 s.
-    pub fn renew(&self, target: &Target, seen: u64) -> BenchResult<Token> {
+    pub(crate) fn renew(&self, target: &Target, seen: u64) -> BenchResult<Token> {
         let _renewal_guard = self
             .renewal
             .lock()
@@ -170,7 +170,7 @@ impl Login {
     }
 
     /// Runs [`Login::renew`] on a new thread. Poll [`Login::since`] for the outcome.
-    pub fn begin_renewal(self: &Arc<Self>, target: &Target, seen: u64) {
+    pub(crate) fn begin_renewal(self: &Arc<Self>, target: &Target, seen: u64) {
         let (login, target) = (Arc::clone(self), target.clone());
         std::thread::spawn(move || login.renew(&target, seen));
     }

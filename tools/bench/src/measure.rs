@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::campaign::{once_with_threads, prepare, search, stepped};
+use crate::campaign::{once, prepare, search, stepped};
 use crate::control_plane::{self, ControlPlaneOptions};
 use crate::error::{BenchError, BenchResult};
 use crate::files::{check_writable, to_json, write};
@@ -17,16 +17,14 @@ use crate::plan::warm_up;
 use crate::report::{hdr_log, html, printer, table};
 use crate::result::{OperationResult, RunResult};
 use crate::run::Outcome;
-use crate::threads::ThreadCosts;
 use crate::thresholds::{Breaches, Thresholds};
 
 /// The JSON of a single run.
 #[derive(Serialize)]
 struct RunJson<'a> {
     #[serde(flatten)]
-    result: &'a RunResult,
+    outcome: &'a Outcome,
     server_name: String,
-    thread_costs: &'a ThreadCosts,
 }
 
 /// Runs a workload: once, once per rate step, or repeatedly to find the maximum rate.
@@ -58,13 +56,13 @@ pub(crate) fn measure(
         Some(limit) => search(workload, limit, &servers, stop, print_step)?,
         None if rates.len() > 1 => stepped(workload, rates, &servers, stop, print_step)?,
         None => {
-            let (outcome, threads) = once_with_threads(workload, &servers, stop)?;
+            let outcome = once(workload, &servers, stop)?;
+            let threads = &outcome.thread_costs;
             printer::line(table::run(&outcome.result));
             threads.lines().for_each(printer::line);
             let json = RunJson {
-                result: &outcome.result,
+                outcome: &outcome,
                 server_name: outcome.result.server_name(),
-                thread_costs: &threads,
             };
             let sections = threads.html() + &observer.end(&servers);
             write_files(&outcome, &json, options, "", &sections)?;
@@ -78,7 +76,7 @@ pub(crate) fn measure(
         write(path, &to_json(&campaign)?)?;
     }
     if let Some(path) = &options.output.html {
-        write(path, &html::campaign_with(&campaign, &sections))?;
+        write(path, &html::campaign(&campaign, &sections))?;
     }
     if let Some(why) = &campaign.ended_early {
         return Err(BenchError::Partial(why.clone()));
@@ -117,7 +115,7 @@ pub(crate) fn write_files(
         write(path, &to_json(json)?)?;
     }
     if let Some(path) = &output.html {
-        write(path, &html::run_with(&outcome.result, answer, sections))?;
+        write(path, &html::run(&outcome.result, answer, sections))?;
     }
     if let Some(path) = &output.hdr_log {
         let log = hdr_log::text(&outcome.result, &outcome.collector)

@@ -144,7 +144,7 @@ impl Meter {
 
     /// Disables the tracking of gaps between completions.
     #[must_use]
-    pub fn without_stalls(mut self) -> Self {
+    pub(crate) fn without_stalls(mut self) -> Self {
         self.last_completion = None;
         self
     }

@@ -7,7 +7,7 @@ use super::result::MetricChange;
 use super::target::{Endpoint, Target};
 
 /// Metric values by name, summed over all label values. Those with the server's version keep their label.
-pub type Metrics = BTreeMap<String, f64>;
+pub(crate) type Metrics = BTreeMap<String, f64>;
 
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -35,16 +35,7 @@ fn is_version(name: &str) -> bool {
 }
 
 /// Scrapes the metrics of `endpoint`, or returns `None` if it serves none.
-#[must_use]
-pub fn scrape(target: &Target, endpoint: &Endpoint) -> Option<Metrics> {
-    scrape_within(target, endpoint, REQUEST_TIMEOUT)
-}
-
-pub(crate) fn scrape_within(
-    target: &Target,
-    endpoint: &Endpoint,
-    timeout: Duration,
-) -> Option<Metrics> {
+pub(crate) fn scrape(target: &Target, endpoint: &Endpoint, timeout: Duration) -> Option<Metrics> {
     text_within(target, endpoint, timeout).map(|text| parse(&text))
 }
 
@@ -86,7 +77,7 @@ fn parse(body: &str) -> Metrics {
 
 /// The metrics that changed, and those with the server's version.
 #[must_use]
-pub fn changes(before: &Metrics, after: &Metrics) -> BTreeMap<String, MetricChange> {
+pub(crate) fn changes(before: &Metrics, after: &Metrics) -> BTreeMap<String, MetricChange> {
     let mut changes = BTreeMap::new();
     for (name, &after) in after {
         let before = before.get(name).copied().unwrap_or(0.0);

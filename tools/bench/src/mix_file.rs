@@ -22,51 +22,51 @@ const MAX_WATCHERS: usize = 1_000_000;
 /// A mix file. Settings that an operation omits come from the command line.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct MixFile {
+pub(crate) struct MixFile {
     /// Operations with their weights.
-    pub operation: Vec<OperationEntry>,
+    pub(crate) operation: Vec<OperationEntry>,
     /// Watchers that run alongside the operations.
     #[serde(default)]
-    pub watch: Vec<WatchEntry>,
+    pub(crate) watch: Vec<WatchEntry>,
 }
 
 /// One operation of a mix.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
-pub struct OperationEntry {
+pub(crate) struct OperationEntry {
     /// put, insert, get, range, scan, pages, delete, txn-put, txn-get, cas, read-modify-write,
     /// lease-grant, lease-put.
-    pub action: String,
+    pub(crate) action: String,
     /// Name in the results; defaults to the action.
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
     /// Relative frequency; defaults to 1, and 0 disables the operation.
-    pub weight: Option<f64>,
+    pub(crate) weight: Option<f64>,
     /// Prefix of the keys.
-    pub key_prefix: Option<String>,
+    pub(crate) key_prefix: Option<String>,
     /// Number of keys.
-    pub key_space_size: Option<u64>,
+    pub(crate) key_space_size: Option<u64>,
     /// Size of a key.
     #[serde(deserialize_with = "sizes")]
-    pub key_size: Option<String>,
+    pub(crate) key_size: Option<String>,
     /// Size of a value.
     #[serde(deserialize_with = "sizes")]
-    pub val_size: Option<String>,
+    pub(crate) val_size: Option<String>,
     /// Key distribution: sequential, uniform, zipfian or latest.
-    pub key_order: Option<String>,
+    pub(crate) key_order: Option<String>,
     /// `linearizable` (`l`) or `serializable` (`s`).
-    pub consistency: Option<String>,
+    pub(crate) consistency: Option<String>,
     /// Maximum number of keys that a range, scan or page returns.
-    pub limit: i64,
+    pub(crate) limit: i64,
     /// Omit the values.
-    pub keys_only: bool,
+    pub(crate) keys_only: bool,
     /// Return only the count.
-    pub count_only: bool,
+    pub(crate) count_only: bool,
     /// Read all pages at the revision of the first page.
-    pub pinned: bool,
+    pub(crate) pinned: bool,
     /// Keys per transaction.
-    pub txn_ops: Option<usize>,
+    pub(crate) txn_ops: Option<usize>,
     /// Time to live of granted leases, in seconds.
-    pub ttl: Option<i64>,
+    pub(crate) ttl: Option<i64>,
 }
 
 /// Accepts a number or a string. It is validated here, so that an error has its line.
@@ -100,28 +100,28 @@ pub(crate) fn read(path: &Path) -> BenchResult<String> {
 /// Watchers that run alongside a mix.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct WatchEntry {
+pub(crate) struct WatchEntry {
     /// The prefix to watch.
-    pub key_prefix: String,
+    pub(crate) key_prefix: String,
     /// Number of watchers.
-    pub watchers: usize,
+    pub(crate) watchers: usize,
 }
 
 /// A mix ready to run.
-pub struct Mix {
+pub(crate) struct Mix {
     /// Names of the operations, by index.
-    pub names: Vec<String>,
+    pub(crate) names: Vec<String>,
     /// The operations.
-    pub entries: Vec<Entry>,
+    pub(crate) entries: Vec<Entry>,
     /// The watchers, if any. Their operation's name is the last element of `names`.
-    pub watch: Option<WatchPlan>,
+    pub(crate) watch: Option<WatchPlan>,
     /// Key spaces to populate before the run, with their values.
-    pub to_load: Vec<(Arc<KeySpace>, Arc<Values>)>,
+    pub(crate) to_load: Vec<(Arc<KeySpace>, Arc<Values>)>,
 }
 
 /// The built-in YCSB mixes.
 #[must_use]
-pub fn ycsb(workload: Ycsb) -> &'static str {
+pub(crate) fn ycsb(workload: Ycsb) -> &'static str {
     match workload {
         Ycsb::A => include_str!("mixes/ycsb-a.toml"),
         Ycsb::B => include_str!("mixes/ycsb-b.toml"),
@@ -151,7 +151,7 @@ impl MixFile {
     ///
     /// # Errors
     /// [`BenchError::Options`] with the position of the first error.
-    pub fn parse(name: &str, text: &str) -> BenchResult<Self> {
+    pub(crate) fn parse(name: &str, text: &str) -> BenchResult<Self> {
         let file: Self = toml::from_str(text)
             .map_err(|error| BenchError::Options(format!("mix {name}: {error}")))?;
         if file.operation.is_empty() {
@@ -188,7 +188,7 @@ impl MixFile {
     ///
     /// # Errors
     /// [`BenchError::Options`] for values out of range.
-    pub fn build(&self, data: &DataOptions) -> BenchResult<Mix> {
+    pub(crate) fn build(&self, data: &DataOptions) -> BenchResult<Mix> {
         self.check()?;
 
         let mut builder = Builder {

@@ -27,21 +27,21 @@ const OUTAGE_TIMEOUT: Nanos = 5 * SECOND;
 const MAX_INITIAL_FAILURES: u64 = 1_000;
 
 /// The limits and pacing of one worker's share of the load.
-pub struct Load {
+pub(crate) struct Load {
     /// Logical clients of this worker.
-    pub clients: usize,
+    pub(crate) clients: usize,
     /// Operations to complete (`None`: until the schedule's end).
-    pub total: Option<u64>,
+    pub(crate) total: Option<u64>,
     /// Arrival times for an open loop; `None` for a closed one.
-    pub arrivals: Option<Arrivals>,
+    pub(crate) arrivals: Option<Arrivals>,
     /// Request timeout.
-    pub timeout: Nanos,
+    pub(crate) timeout: Nanos,
     /// Number of operation types in the run.
-    pub operations: usize,
+    pub(crate) operations: usize,
     /// Set when the user ends the run.
-    pub stop: Arc<AtomicBool>,
+    pub(crate) stop: Arc<AtomicBool>,
     /// Channel to the collector.
-    pub sender: Sender<Report>,
+    pub(crate) sender: Sender<Report>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,7 +66,7 @@ struct Client {
 }
 
 /// Drives the clients of one worker.
-pub struct OperationDriver<S> {
+pub(crate) struct OperationDriver<S> {
     session: S,
     load: Load,
     meter: Option<Meter>,
@@ -92,7 +92,7 @@ pub struct OperationDriver<S> {
 
 impl<S: Session> OperationDriver<S> {
     /// A driver over `connection_count` connections; client `c` uses connection `c % connection_count`.
-    pub fn new(session: S, load: Load, connection_count: usize) -> Self {
+    pub(crate) fn new(session: S, load: Load, connection_count: usize) -> Self {
         let idle_client = Client {
             activity: Activity::Idle,
             operation: 0,

@@ -12,15 +12,15 @@ use super::sizes::Sizes;
 /// A load generator for servers of the etcd v3 API.
 #[derive(Debug, Parser)]
 #[command(name = "reeve-bench", version, max_term_width = 100)]
-pub struct Cli {
+pub(crate) struct Cli {
     /// The subcommand.
     #[command(subcommand)]
-    pub command: Command,
+    pub(crate) command: Command,
 }
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// A workload, run once.
     #[command(flatten)]
     Run(Box<Workload>),
@@ -38,7 +38,7 @@ pub enum Command {
 
 /// The workloads.
 #[derive(Debug, Clone, Subcommand)]
-pub enum Workload {
+pub(crate) enum Workload {
     /// Put keys
     Put(RunOptions),
     /// Read single keys
@@ -186,7 +186,7 @@ pub enum Workload {
 
 /// The YCSB core workloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Ycsb {
+pub(crate) enum Ycsb {
     /// Half reads, half updates.
     A,
     /// 95 % reads, 5 % updates.
@@ -203,105 +203,105 @@ pub enum Ycsb {
 
 /// Read consistency.
 #[derive(Debug, Clone, Args)]
-pub struct ConsistencyOptions {
+pub(crate) struct ConsistencyOptions {
     /// Linearizable (l) or serializable (s)
     #[arg(long, default_value = "l", value_parser = ["l", "s", "linearizable", "serializable"])]
-    pub consistency: String,
+    pub(crate) consistency: String,
 }
 
 /// The range to read.
 #[derive(Debug, Clone, Args)]
-pub struct RangeOptions {
+pub(crate) struct RangeOptions {
     /// First key
     #[arg(value_name = "KEY")]
-    pub from: String,
+    pub(crate) from: String,
     /// End of the range, exclusive
     #[arg(value_name = "END")]
-    pub to: Option<String>,
+    pub(crate) to: Option<String>,
     /// Read all keys that begin with KEY
     #[arg(long, conflicts_with = "to")]
-    pub prefix: bool,
+    pub(crate) prefix: bool,
     /// Maximum number of keys to return (0 means all)
     #[arg(long, default_value_t = 0)]
-    pub limit: i64,
+    pub(crate) limit: i64,
     /// Return only the count
     #[arg(long)]
-    pub count_only: bool,
+    pub(crate) count_only: bool,
     /// Return only the keys
     #[arg(long)]
-    pub keys_only: bool,
+    pub(crate) keys_only: bool,
     /// Read this many revisions behind the latest
     #[arg(long, default_value_t = 0)]
-    pub revision_lag: i64,
+    pub(crate) revision_lag: i64,
 }
 
 /// The watchers of a fan-out.
 #[derive(Debug, Clone, Args)]
-pub struct WatchOptions {
+pub(crate) struct WatchOptions {
     /// Number of watcher connections
     #[arg(long, default_value_t = 10)]
-    pub watch_conns: usize,
+    pub(crate) watch_conns: usize,
     /// Watch streams per connection
     #[arg(long, default_value_t = 10)]
-    pub streams: usize,
+    pub(crate) streams: usize,
     /// Watchers per stream
     #[arg(long, alias = "watchers-per-stream", default_value_t = 10)]
-    pub watch_per_stream: usize,
+    pub(crate) watch_per_stream: usize,
     /// Number of watched keys; each watcher watches one key
     #[arg(long, default_value_t = 1)]
-    pub watched_key_total: u64,
+    pub(crate) watched_key_total: u64,
 }
 
 /// Options of every workload.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Load")]
-pub struct RunOptions {
+pub(crate) struct RunOptions {
     /// Total number of connections
     #[arg(long, default_value_t = 1)]
-    pub conns: usize,
+    pub(crate) conns: usize,
     /// Total number of clients, each with one request in flight [default: 1 per connection, or 256 per connection with --rate]
     #[arg(long)]
-    pub clients: Option<usize>,
+    pub(crate) clients: Option<usize>,
     /// Load generator threads [default: one per four processors]
     #[arg(long)]
-    pub threads: Option<usize>,
+    pub(crate) threads: Option<usize>,
     /// Total number of operations [default: as many as --duration allows]
     #[arg(long, alias = "put-total", conflicts_with = "duration")]
-    pub total: Option<u64>,
+    pub(crate) total: Option<u64>,
     /// How long to measure
     #[arg(long, value_parser = parse_duration, default_value = "10s")]
-    pub duration: Duration,
+    pub(crate) duration: Duration,
     /// Warm-up time before measuring [default: 1s, or none with --total]
     #[arg(long, value_parser = parse_duration)]
-    pub warm_up: Option<Duration>,
+    pub(crate) warm_up: Option<Duration>,
     /// Target rate in requests/s (0 runs closed-loop). To step through rates, pass RATE,RATE,... or FROM..TO/BY;
     /// each step runs for --duration. Latency counts from when a request was due
     #[arg(long, alias = "put-rate", default_value = "0", value_parser = parse_rate_list)]
     #[arg(allow_negative_numbers = true)]
-    pub rate: RateList,
+    pub(crate) rate: RateList,
     /// Search for the highest rate whose 99th percentile stays within this latency
     #[arg(long, value_parser = parse_duration)]
-    pub search_p99: Option<Duration>,
+    pub(crate) search_p99: Option<Duration>,
     /// Interval between compactions to the current revision; the first runs after half an interval
     #[arg(long, value_parser = parse_duration)]
-    pub compact_every: Option<Duration>,
+    pub(crate) compact_every: Option<Duration>,
     /// Request timeout
     #[arg(long, value_parser = parse_duration, default_value = "30s")]
-    pub timeout: Duration,
+    pub(crate) timeout: Duration,
     /// Servers and credentials.
     #[command(flatten)]
-    pub target: TargetOptions,
+    pub(crate) target: TargetOptions,
     /// Keys and values.
     #[command(flatten)]
-    pub data: DataOptions,
+    pub(crate) data: DataOptions,
     /// Output files.
     #[command(flatten)]
-    pub output: OutputOptions,
+    pub(crate) output: OutputOptions,
 }
 
 /// Rates of an open loop; empty for a closed one.
 #[derive(Debug, Clone, PartialEq)]
-pub struct RateList(pub Vec<f64>);
+pub(crate) struct RateList(pub Vec<f64>);
 
 fn parse_rate_list(text: &str) -> Result<RateList, String> {
     let rates = parse_rates(text)?;
@@ -311,136 +311,142 @@ fn parse_rate_list(text: &str) -> Result<RateList, String> {
 /// Servers, TLS and user.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Servers")]
-pub struct TargetOptions {
+pub(crate) struct TargetOptions {
     /// gRPC endpoints
     #[arg(long, value_delimiter = ',', value_parser = reeve_cli::list_item, default_value = "127.0.0.1:2379")]
-    pub endpoints: Vec<String>,
+    pub(crate) endpoints: Vec<String>,
     /// Connect only to the leader, which need not be among the endpoints
     #[arg(long)]
-    pub target_leader: bool,
+    pub(crate) target_leader: bool,
     /// Dial timeout
     #[arg(long, value_parser = parse_duration, default_value = "5s")]
-    pub dial_timeout: Duration,
+    pub(crate) dial_timeout: Duration,
     /// Verify certificates of HTTPS-enabled servers using this CA bundle
     #[arg(long)]
-    pub cacert: Option<PathBuf>,
+    pub(crate) cacert: Option<PathBuf>,
     /// Identify the client using this certificate file
     #[arg(long)]
-    pub cert: Option<PathBuf>,
+    pub(crate) cert: Option<PathBuf>,
     /// Identify the client using this key file
     #[arg(long)]
-    pub key: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
     /// Skip server certificate verification
     #[arg(long)]
-    pub insecure_skip_tls_verify: bool,
+    pub(crate) insecure_skip_tls_verify: bool,
     /// User as NAME:PASSWORD
     #[arg(long)]
-    pub user: Option<String>,
+    pub(crate) user: Option<String>,
     /// Processes whose CPU and memory are reported [default: the local listeners on the endpoints]
     #[arg(long, value_delimiter = ',')]
-    pub server_pid: Vec<u32>,
+    pub(crate) server_pid: Vec<u32>,
 }
 
 /// Keys and values.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Keys and values")]
-pub struct DataOptions {
+pub(crate) struct DataOptions {
     /// Key size: 32, 16..64, or weighted as 16:50,64:50
     #[arg(long, default_value = "32")]
-    pub key_size: Sizes,
+    pub(crate) key_size: Sizes,
     /// Value size, in bytes or with a unit as in 4KiB: N; MIN..MAX; SIZE:WEIGHT,...; or exp:MEAN for an exponential distribution
     #[arg(long, default_value = "256")]
-    pub val_size: Sizes,
+    pub(crate) val_size: Sizes,
     /// Number of keys
     #[arg(long, default_value_t = 100_000)]
-    pub key_space_size: u64,
+    pub(crate) key_space_size: u64,
     /// Use sequential keys
     #[arg(long)]
-    pub sequential_keys: bool,
+    pub(crate) sequential_keys: bool,
     /// Key distribution: sequential, uniform, zipfian or latest
     #[arg(long, default_value = "uniform", conflicts_with = "sequential_keys")]
-    pub key_order: String,
+    pub(crate) key_order: String,
     /// Exponent of the zipfian order, between 0 and 1
     #[arg(long, default_value_t = 0.99)]
-    pub zipf_exponent: f64,
+    pub(crate) zipf_exponent: f64,
     /// Key prefix; the default becomes b/ if the keys are too small for it
     #[arg(long, default_value = "bench/")]
-    pub key_prefix: String,
+    pub(crate) key_prefix: String,
     /// Do not load missing keys before a workload that reads
     #[arg(long)]
-    pub no_load: bool,
+    pub(crate) no_load: bool,
     /// Random seed
     #[arg(long, default_value_t = 1)]
-    pub seed: u64,
+    pub(crate) seed: u64,
 }
 
 /// Output files.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Output")]
-pub struct OutputOptions {
+pub(crate) struct OutputOptions {
     /// Write the results as JSON; - is standard output
     #[arg(long)]
-    pub json: Option<PathBuf>,
+    pub(crate) json: Option<PathBuf>,
     /// Write a report as one HTML file
     #[arg(long)]
-    pub html: Option<PathBuf>,
+    pub(crate) html: Option<PathBuf>,
     /// Write the histograms in HdrHistogram's log format
     #[arg(long)]
-    pub hdr_log: Option<PathBuf>,
+    pub(crate) hdr_log: Option<PathBuf>,
     /// Do not print progress
     #[arg(long, short)]
-    pub quiet: bool,
+    pub(crate) quiet: bool,
     /// Measure the fsync latency of this directory's disk for the report
     #[arg(long)]
-    pub probe_dir: Option<PathBuf>,
+    pub(crate) probe_dir: Option<PathBuf>,
 }
 
 /// Options of `compare`.
 #[derive(Debug, Args)]
-pub struct CompareOptions {
+pub(crate) struct CompareOptions {
     /// Endpoints of server A (comma-separated)
-    pub a: String,
+    pub(crate) a: String,
     /// Endpoints of server B; ratios are B divided by A
-    pub b: String,
+    pub(crate) b: String,
     /// Number of rounds; each round measures both servers, in alternating order
     #[arg(long, default_value_t = 5)]
-    pub rounds: usize,
+    pub(crate) rounds: usize,
     /// Write the comparison as JSON; - is standard output
-    #[arg(long, alias = "compare-json")]
-    pub json: Option<PathBuf>,
+    #[arg(long)]
+    pub(crate) json: Option<PathBuf>,
     /// Write the comparison as one HTML file
     #[arg(long)]
-    pub html: Option<PathBuf>,
+    pub(crate) html: Option<PathBuf>,
+    /// Compact after each run; this discards the history of all keys, including those of other clients
+    #[arg(long)]
+    pub(crate) compact: bool,
+    /// Do not delete the generated keys at the end
+    #[arg(long)]
+    pub(crate) keep_data: bool,
     /// The workload and its options, as for a single run, without --endpoints
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
-    pub workload: Vec<String>,
+    pub(crate) workload: Vec<String>,
 }
 
 /// Options of `verify`.
 #[derive(Debug, Clone, Args)]
-pub struct VerifyOptions {
+pub(crate) struct VerifyOptions {
     /// Concurrent clients, each with its own connection
     #[arg(long, default_value_t = 10)]
-    pub clients: usize,
+    pub(crate) clients: usize,
     /// Number of keys; fewer keys cause more conflicts
     #[arg(long, default_value_t = 5)]
-    pub keys: usize,
+    pub(crate) keys: usize,
     /// How long to write and read
     #[arg(long, value_parser = parse_duration, default_value = "10s")]
-    pub duration: Duration,
+    pub(crate) duration: Duration,
     /// Key prefix; must not be used by other clients
     #[arg(long, default_value = "verify/")]
-    pub key_prefix: String,
+    pub(crate) key_prefix: String,
     /// Random seed
     #[arg(long, default_value_t = 1)]
-    pub seed: u64,
+    pub(crate) seed: u64,
     /// Request timeout; the outcome of a timed-out request is recorded as unknown
     #[arg(long, value_parser = parse_duration, default_value = "5s")]
-    pub timeout: Duration,
+    pub(crate) timeout: Duration,
     /// Write the history, one operation per line, as JSON; - is standard output
     #[arg(long)]
-    pub history: Option<PathBuf>,
+    pub(crate) history: Option<PathBuf>,
     /// Servers and credentials.
     #[command(flatten)]
-    pub target: TargetOptions,
+    pub(crate) target: TargetOptions,
 }

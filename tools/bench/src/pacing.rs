@@ -7,7 +7,7 @@ use super::clock::{Nanos, SECOND};
 /// Evenly spaced arrival times. They are fixed in advance, so a slow server cannot delay them. Latency is measured from these
 /// times, which avoids coordinated omission.
 #[derive(Debug, Clone)]
-pub struct Arrivals {
+pub(crate) struct Arrivals {
     /// Time between two arrivals of this worker.
     gap: f64,
     /// The offset of this worker's first arrival, as a fraction of `gap`.
@@ -19,7 +19,7 @@ pub struct Arrivals {
 impl Arrivals {
     /// The arrivals for worker `index` of `workers`, which together send `rate` requests per second.
     #[must_use]
-    pub fn new(rate: f64, index: usize, workers: usize) -> Self {
+    pub(crate) fn new(rate: f64, index: usize, workers: usize) -> Self {
         let share = 1.0 / workers.max(1) as f64;
         let gap = SECOND as f64 / (rate * share);
         Self {
@@ -31,19 +31,19 @@ impl Arrivals {
     }
 
     /// Arrivals begin at `at`.
-    pub fn start(&mut self, at: Nanos) {
+    pub(crate) fn start(&mut self, at: Nanos) {
         self.started_at = at;
         self.taken = 0;
     }
 
     /// When the next request is due.
     #[must_use]
-    pub fn peek(&self) -> Nanos {
+    pub(crate) fn peek(&self) -> Nanos {
         self.started_at + ((self.taken as f64 + self.offset) * self.gap) as Nanos
     }
 
     /// Takes the next arrival if it is due before `limit`.
-    pub fn next_before(&mut self, limit: Nanos) -> Option<Nanos> {
+    pub(crate) fn next_before(&mut self, limit: Nanos) -> Option<Nanos> {
         let due = self.peek();
         (due < limit).then(|| {
             self.taken += 1;
@@ -95,7 +95,7 @@ impl IdleClients {
 ///
 /// # Errors
 /// A message that describes the expected format.
-pub fn parse_rates(text: &str) -> Result<Vec<f64>, String> {
+pub(crate) fn parse_rates(text: &str) -> Result<Vec<f64>, String> {
     let number = |text: &str| -> Result<f64, String> {
         let rate: f64 = text.trim().parse().map_err(|_| {
             format!("invalid rate {text:?}: expected a number of requests per second")

@@ -19,59 +19,56 @@ use super::sizes::Values;
 use super::watchers::{WatchDriver, WatchPlan};
 use super::worker::Driver;
 
-#[allow(deprecated)]
-pub use crate::deprecated::Seat;
-
 /// The parameters and shared state that a worker's driver receives.
-pub struct WorkerContext {
+pub(crate) struct WorkerContext {
     /// Index of the worker in its group.
-    pub index: usize,
+    pub(crate) index: usize,
     /// Number of workers in the group.
-    pub threads: usize,
+    pub(crate) threads: usize,
     /// Number of connections of this worker.
-    pub links: usize,
+    pub(crate) links: usize,
     /// Number of operation types in the run.
-    pub operations: usize,
+    pub(crate) operations: usize,
     /// Set when the user interrupts the run.
-    pub stop: Arc<AtomicBool>,
+    pub(crate) stop: Arc<AtomicBool>,
     /// Set when all workers have finished, except those in groups with [`Group::follower`] set.
-    pub writers_done: Arc<AtomicBool>,
+    pub(crate) writers_done: Arc<AtomicBool>,
     /// Channel to the collector.
-    pub sender: Sender<Report>,
+    pub(crate) sender: Sender<Report>,
 }
 
 /// Creates a worker's driver.
-pub type MakeDriver = Box<dyn Fn(&WorkerContext) -> Box<dyn Driver> + Send + Sync>;
+pub(crate) type MakeDriver = Box<dyn Fn(&WorkerContext) -> Box<dyn Driver> + Send + Sync>;
 
 /// Workers of one kind.
-pub struct Group {
+pub(crate) struct Group {
     /// Number of worker threads.
-    pub threads: usize,
+    pub(crate) threads: usize,
     /// Number of connections, spread over the threads.
-    pub links: usize,
+    pub(crate) links: usize,
     /// Whether the group runs until the other groups have finished, as watchers do.
-    pub follower: bool,
+    pub(crate) follower: bool,
     /// Creates the drivers.
-    pub make: MakeDriver,
+    pub(crate) make: MakeDriver,
 }
 
 /// A workload ready to run.
-pub struct Plan {
+pub(crate) struct Plan {
     /// Name of the workload.
-    pub name: String,
+    pub(crate) name: String,
     /// Names of the operations, by index.
-    pub operations: Vec<String>,
+    pub(crate) operations: Vec<String>,
     /// The workers.
-    pub groups: Vec<Group>,
+    pub(crate) groups: Vec<Group>,
     /// Key spaces to load first.
-    pub to_load: Vec<(Arc<KeySpace>, Arc<Values>)>,
+    pub(crate) to_load: Vec<(Arc<KeySpace>, Arc<Values>)>,
     /// The operation whose count is used to compute CPU time per request; `None` means all requests, without watch events.
-    pub cost_per: Option<usize>,
+    pub(crate) cost_per: Option<usize>,
 }
 
 /// Splits `whole` into `parts` nearly equal parts and returns part `index`.
 #[must_use]
-pub fn share(whole: usize, index: usize, parts: usize) -> usize {
+pub(crate) fn share(whole: usize, index: usize, parts: usize) -> usize {
     whole / parts + usize::from(index < whole % parts)
 }
 
@@ -80,7 +77,7 @@ const OPEN_LOOP_CLIENTS: usize = 256;
 
 /// The number of clients of a run.
 #[must_use]
-pub fn clients(run: &RunOptions) -> usize {
+pub(crate) fn clients(run: &RunOptions) -> usize {
     let per_connection = if run.rate.0.is_empty() {
         1
     } else {
@@ -182,7 +179,7 @@ impl CommonOptions {
 
 /// The warm-up time. The default is 1 s, or zero with `--total`.
 #[must_use]
-pub fn warm_up(run: &RunOptions) -> std::time::Duration {
+pub(crate) fn warm_up(run: &RunOptions) -> std::time::Duration {
     let default = if run.total.is_some() { 0 } else { 1 };
     run.warm_up
         .unwrap_or(std::time::Duration::from_secs(default))
@@ -237,7 +234,7 @@ impl Plan {
     ///
     /// # Errors
     /// [`BenchError::Options`] for invalid options.
-    pub fn of_mix(name: &str, run: &RunOptions, mix: Mix) -> BenchResult<Self> {
+    pub(crate) fn of_mix(name: &str, run: &RunOptions, mix: Mix) -> BenchResult<Self> {
         let Mix {
             names,
             entries,

@@ -10,10 +10,10 @@ use super::pooled_connection::{PooledConnection, State};
 use super::target::Target;
 
 /// The index of a connection within its worker.
-pub type ConnectionId = usize;
+pub(crate) type ConnectionId = usize;
 
 /// The connections of one worker.
-pub struct ConnectionPool {
+pub(crate) struct ConnectionPool {
     pub(super) connections: Vec<PooledConnection>,
     pub(super) dirty: Vec<ConnectionId>,
     pub(super) registry: Registry,
@@ -57,58 +57,46 @@ impl ConnectionPool {
 
     /// Number of connections, whether connected or not.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.connections.len()
-    }
-
-    /// Whether there are no connections at all.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.connections.is_empty()
     }
 
     /// Whether calls can be made on the connection.
     #[must_use]
-    pub fn usable(&self, connection: ConnectionId) -> bool {
+    pub(crate) fn usable(&self, connection: ConnectionId) -> bool {
         let connection = &self.connections[connection];
         connection.state == State::Up && !connection.http2.is_going_away() && !self.logging_in
     }
 
     /// Requests a new auth token because a stream message reported the current one as invalid.
-    pub fn want_login(&mut self) {
+    pub(crate) fn want_login(&mut self) {
         self.login_wanted = true;
     }
 
     /// Whether to retry a request that was sent at `sent` and failed with an invalid token. That is the case if a newer token is
     /// available or has been requested.
     #[must_use]
-    pub fn renews_token(&self, sent: Nanos) -> bool {
+    pub(crate) fn renews_token(&self, sent: Nanos) -> bool {
         self.logging_in || sent <= self.token_since
     }
 
     /// Number of connections that are up.
     #[must_use]
-    pub fn up(&self) -> usize {
+    pub(crate) fn up(&self) -> usize {
         self.connections
             .iter()
             .filter(|connection| connection.state == State::Up)
             .count()
     }
 
-    /// The index of the connection's endpoint.
-    #[must_use]
-    pub fn endpoint(&self, connection: ConnectionId) -> usize {
-        self.connections[connection].endpoint
-    }
-
     /// When the connection's current connection attempt started.
     #[must_use]
-    pub fn opened_at(&self, connection: ConnectionId) -> Nanos {
+    pub(crate) fn opened_at(&self, connection: ConnectionId) -> Nanos {
         self.connections[connection].opened_at
     }
 
     /// Starts a unary call; its events carry `tag`.
-    pub fn unary(
+    pub(crate) fn unary(
         &mut self,
         connection: ConnectionId,
         method: Method,
@@ -119,7 +107,7 @@ impl ConnectionPool {
     }
 
     /// Starts a streaming call with its first message.
-    pub fn stream(
+    pub(crate) fn stream(
         &mut self,
         connection: ConnectionId,
         method: Method,
@@ -130,7 +118,7 @@ impl ConnectionPool {
     }
 
     /// Sends another message on a streaming call. Returns false if the call has ended.
-    pub fn send(
+    pub(crate) fn send(
         &mut self,
         connection: ConnectionId,
         tag: u32,
@@ -140,7 +128,7 @@ impl ConnectionPool {
     }
 
     /// Cancels a call. It produces no further events.
-    pub fn cancel(&mut self, connection: ConnectionId, tag: u32) {
+    pub(crate) fn cancel(&mut self, connection: ConnectionId, tag: u32) {
         self.mark_dirty(connection).cancel(tag);
     }
 
@@ -148,7 +136,7 @@ impl ConnectionPool {
     ///
     /// # Errors
     /// Only for invalid TLS settings. Connection failures are reported to the driver instead.
-    pub fn open(&mut self, connection: ConnectionId, now: Nanos) -> BenchResult<()> {
+    pub(crate) fn open(&mut self, connection: ConnectionId, now: Nanos) -> BenchResult<()> {
         let Self {
             connections,
             registry,
@@ -163,7 +151,7 @@ impl ConnectionPool {
     }
 
     /// Closes a connection at once; its calls yield no further events, and it stays down.
-    pub fn close(&mut self, connection: ConnectionId) {
+    pub(crate) fn close(&mut self, connection: ConnectionId) {
         self.connections[connection].http2.abandon();
         self.connections[connection].close();
     }

@@ -12,13 +12,13 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::arguments::{command_of, subcommand_first};
 use super::bystander::{self, BystanderOptions};
-use super::compare::{CleanupOptions, compare_with};
+use super::compare::compare;
 use super::control_plane::ControlPlaneOptions;
 use super::environment::Environment;
 use super::error::{BenchError, BenchResult};
 use super::files::to_json;
 use super::measure::measure;
-use super::options::{Cli, Command, CompareOptions, Workload};
+use super::options::{Cli, Command, Workload};
 use super::profile::{self, ProfileOptions};
 use super::record::{self, RecordOptions};
 use super::replay::{self, Replay};
@@ -68,7 +68,6 @@ pub fn main() -> ExitCode {
         Invocation::Record(options) => record::run(&options, &stop).map(|()| Breaches::new()),
         Invocation::Replay(replay) => replay.run(&stop),
         Invocation::Bystander(options) => bystander::run(&options, &stop).map(|()| Breaches::new()),
-        Invocation::Compare(options, cleanup) => compare_with(&options, &cleanup, &stop),
         Invocation::Versus(options) => versus::run(&options, &stop),
     };
     let outcome = outcome.map_err(|error| match error {
@@ -93,7 +92,6 @@ pub fn main() -> ExitCode {
 
 const KUBERNETES: &str = "kubernetes";
 const BYSTANDER: &str = "bystander";
-const COMPARE: &str = "compare";
 const PROFILE: &str = "profile";
 const RECORD: &str = "record";
 const VERSUS: &str = "versus";
@@ -106,7 +104,6 @@ enum Invocation {
     /// The options are set only for `kubernetes --nodes`.
     Command(Command, Option<ControlPlaneOptions>, Thresholds),
     Bystander(BystanderOptions),
-    Compare(CompareOptions, CleanupOptions),
     Profile(profile::Request),
     ProfileReplay {
         options: ProfileOptions,
@@ -143,10 +140,6 @@ fn program() -> clap::Command {
     let command = command.subcommands([record.about(record::ABOUT), replay]);
     let versus = VersusOptions::add_to(clap::Command::new(VERSUS));
     let command = command.subcommand(versus.about(versus::ABOUT));
-    let command = command.mut_subcommand(COMPARE, |compare| {
-        let about = compare.get_about().cloned().unwrap_or_default();
-        CleanupOptions::augment_args(compare).about(about)
-    });
     reeve_cli::with_go_booleans(command)
 }
 
@@ -192,13 +185,6 @@ fn parse_arguments(
     }
     if let Some(options) = matches.subcommand_matches(VERSUS) {
         return VersusOptions::parse(options).map(Invocation::Versus);
-    }
-    if let Some(options) = matches.subcommand_matches(COMPARE) {
-        let cleanup = CleanupOptions::from_arg_matches(options)?;
-        return Ok(Invocation::Compare(
-            CompareOptions::from_arg_matches(options)?,
-            cleanup,
-        ));
     }
     if let Some(options) = matches.subcommand_matches(BYSTANDER) {
         return BystanderOptions::from_arg_matches(options).map(Invocation::Bystander);
@@ -271,7 +257,7 @@ fn execute(
 ) -> BenchResult<Breaches> {
     match command {
         Command::Run(workload) => measure(&workload, control_plane, thresholds, &mut (), stop),
-        Command::Compare(options) => compare_with(&options, &CleanupOptions::default(), stop),
+        Command::Compare(options) => compare(&options, stop),
         Command::Verify(options) => verify(&options, stop).map(|()| Breaches::new()),
         Command::Environment { probe_dir } => {
             let environment = Environment::read(Some(&probe_dir))?;

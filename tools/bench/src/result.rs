@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
+use super::clock::micros;
 use super::environment::Environment;
 
-pub use super::clock::micros;
-
 /// Version of this format.
-pub const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 /// The name of the counter for the open-loop requests that the latencies omit.
-#[doc(hidden)]
 pub const UNANSWERED: &str = "requests that were due but had no response when the run ended";
 
 /// The error of a request that the generator gave up on.
@@ -223,7 +221,7 @@ impl Latency {
 
 /// The percentile curve of a histogram.
 #[must_use]
-pub fn curve(histogram: &Histogram<u64>) -> Vec<(f64, f64)> {
+pub(crate) fn curve(histogram: &Histogram<u64>) -> Vec<(f64, f64)> {
     let mut points = Vec::new();
     if histogram.is_empty() {
         return points;
@@ -409,7 +407,7 @@ impl RunResult {
 
     /// Formats the longest gap between responses, overall and, if there are several operations, for each one.
     #[must_use]
-    pub fn longest_response_gaps(&self) -> String {
+    pub(crate) fn longest_response_gaps(&self) -> String {
         let completed_operations = self.operations.iter().filter(|one| one.count > 0);
         let gaps: Vec<String> = completed_operations
             .map(|one| format!("{} {:.1} ms", one.name, one.longest_silence_ms))

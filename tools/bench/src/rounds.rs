@@ -12,7 +12,7 @@ use crate::threads::ThreadCosts;
 pub(crate) fn run_rounds(
     count: usize,
     names: [&str; 2],
-    run: impl Fn(usize) -> BenchResult<(Outcome, ThreadCosts)>,
+    run: impl Fn(usize) -> BenchResult<Outcome>,
 ) -> BenchResult<Case> {
     let mut rounds = Vec::new();
     let mut latencies = Vec::new();
@@ -27,7 +27,7 @@ pub(crate) fn run_rounds(
         };
 
         match pair {
-            Ok(((a, _), (b, threads))) => {
+            Ok((a, b)) => {
                 let rates = [(names[0], &a.result), (names[1], &b.result)].map(|(name, run)| {
                     match Measure::Rate.of(run, None) {
                         Some(rate) => format!("{name} {rate:.0}/s"),
@@ -42,7 +42,7 @@ pub(crate) fn run_rounds(
                     .or(b.result.ended_early.clone());
                 latencies.push([&a, &b].map(|run| run.collector.request_latency()));
                 rounds.push((a.result, b.result));
-                thread_costs = threads;
+                thread_costs = b.thread_costs;
             }
             Err(error) if rounds.is_empty() => return Err(error),
             Err(error) => ended_early = Some(error.to_string()),

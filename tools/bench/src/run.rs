@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use hdrhistogram::Histogram;
+use serde::Serialize;
 
 use super::clock::{Nanos, SECOND, micros, nanos, now};
 use super::collector::Collector;
@@ -39,11 +40,13 @@ const LATE_RESPONSE_TIMEOUT: Nanos = 10 * SECOND;
 const STOPPED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A result and the totals it was computed from, which the histogram log needs.
-pub struct Outcome {
-    /// The result.
-    pub result: RunResult,
-    /// The totals.
-    pub collector: Collector,
+#[derive(Serialize)]
+pub(crate) struct Outcome {
+    #[serde(flatten)]
+    pub(crate) result: RunResult,
+    #[serde(skip)]
+    pub(crate) collector: Collector,
+    pub(crate) thread_costs: ThreadCosts,
 }
 
 /// The state collected while the workers run.
@@ -82,24 +85,14 @@ fn lateness(late: &Histogram<u64>) -> (f64, f64) {
 ///
 /// # Errors
 /// [`BenchError`] if the run could not start.
-pub fn run(
+pub(crate) fn run(
     plan: &Plan,
     run: &RunOptions,
     servers: &Servers,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<Outcome> {
-    run_with_threads(plan, run, servers, stop).map(|(outcome, _)| outcome)
-}
-
-/// Like [`run`], and also returns the cost of each server thread.
-pub(crate) fn run_with_threads(
-    plan: &Plan,
-    run: &RunOptions,
-    servers: &Servers,
-    stop: &Arc<AtomicBool>,
-) -> BenchResult<(Outcome, ThreadCosts)> {
     let environment = Environment::read(run.output.probe_dir.as_deref())?;
-    let metrics_before = servers.scrape();
+    let metrics_before = servers.scrape(metrics::REQUEST_TIMEOUT);
     let started = SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or_default();
@@ -119,7 +112,7 @@ pub(crate) fn run_with_threads(
         .min(schedule.end)
         .saturating_sub(schedule.measure);
     progress.collector.finish(measured);
-    let metrics_after = servers.scrape_within(clean_up_timeout(metrics::REQUEST_TIMEOUT, stop));
+    let metrics_after = servers.scrape(clean_up_timeout(metrics::REQUEST_TIMEOUT, stop));
     let metrics = metrics_before
         .iter()
         .zip(&metrics_after)
@@ -157,14 +150,17 @@ pub(crate) fn run_with_threads(
         metrics,
         environment,
     };
-    let threads = match &progress.threads[..] {
+    let thread_costs = match &progress.threads[..] {
         [before, after] => after
             .since(before, completed, counted_work(plan, &result))
             .per(result.cost_unit()),
         _ => ThreadCosts::default(),
     };
-    let collector = progress.collector;
-    Ok((Outcome { result, collector }, threads))
+    Ok(Outcome {
+        result,
+        collector: progress.collector,
+        thread_costs,
+    })
 }
 
 /// The timeout of a request that follows the run. An interrupted run still cleans up, unless the server hangs.

@@ -16,13 +16,13 @@ use super::process::{command, listener_at};
 use super::target::{Endpoint, Target, TlsFiles};
 
 /// The validated servers of a run.
-pub struct Servers {
+pub(crate) struct Servers {
     /// Endpoints, TLS settings and credentials.
-    pub target: Target,
+    pub(crate) target: Target,
     /// The version that each endpoint reported.
-    pub versions: Vec<String>,
+    pub(crate) versions: Vec<String>,
     /// ID and command name of each local server process.
-    pub processes: Vec<(u32, String)>,
+    pub(crate) processes: Vec<(u32, String)>,
 }
 
 impl Servers {
@@ -30,7 +30,7 @@ impl Servers {
     ///
     /// # Errors
     /// [`BenchError`] if the endpoints are not etcd v3 servers of a single cluster, or authentication fails.
-    pub fn connect(options: &TargetOptions) -> BenchResult<Self> {
+    pub(crate) fn connect(options: &TargetOptions) -> BenchResult<Self> {
         let mut target = resolve(options)?;
         if let Some((name, password)) = credentials(options)? {
             let login =
@@ -80,7 +80,7 @@ impl Servers {
     ///
     /// # Errors
     /// [`BenchError::Unreachable`].
-    pub fn client(&self) -> BenchResult<Client> {
+    pub(crate) fn client(&self) -> BenchResult<Client> {
         Client::connect(
             &self.target,
             &self.target.endpoints[0],
@@ -89,14 +89,10 @@ impl Servers {
     }
 
     /// The metrics of every endpoint; empty for one that serves none.
-    pub(super) fn scrape(&self) -> Vec<Metrics> {
-        self.scrape_within(metrics::REQUEST_TIMEOUT)
-    }
-
-    pub(super) fn scrape_within(&self, timeout: Duration) -> Vec<Metrics> {
+    pub(super) fn scrape(&self, timeout: Duration) -> Vec<Metrics> {
         let endpoints = self.target.endpoints.iter();
         endpoints
-            .map(|end| metrics::scrape_within(&self.target, end, timeout).unwrap_or_default())
+            .map(|end| metrics::scrape(&self.target, end, timeout).unwrap_or_default())
             .collect()
     }
 

@@ -5,10 +5,10 @@ use super::method::Method;
 use super::pool::{ConnectionId, ConnectionPool};
 
 /// Tag of a connection's optional shared stream. Unary calls use the client's index as their tag.
-pub const STREAM_TAG: u32 = u32::MAX;
+pub(crate) const STREAM_TAG: u32 = u32::MAX;
 
 /// Makes the calls of one logical client.
-pub struct Caller<'a> {
+pub(crate) struct Caller<'a> {
     pool: &'a mut ConnectionPool,
     connection: ConnectionId,
     client: u32,
@@ -16,7 +16,7 @@ pub struct Caller<'a> {
 
 impl<'a> Caller<'a> {
     /// Creates the caller for client number `client`, whose connection is `connection`.
-    pub fn new(pool: &'a mut ConnectionPool, connection: ConnectionId, client: u32) -> Self {
+    pub(crate) fn new(pool: &'a mut ConnectionPool, connection: ConnectionId, client: u32) -> Self {
         Self {
             pool,
             connection,
@@ -26,12 +26,17 @@ impl<'a> Caller<'a> {
 
     /// The client's connection.
     #[must_use]
-    pub fn connection(&self) -> ConnectionId {
+    pub(crate) fn connection(&self) -> ConnectionId {
         self.connection
     }
 
     /// Sends `message` on the connection's shared stream. If `open` is set, opens the stream with `method` first.
-    pub fn on_stream(&mut self, method: Method, open: bool, message: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn on_stream(
+        &mut self,
+        method: Method,
+        open: bool,
+        message: impl FnOnce(&mut Vec<u8>),
+    ) {
         if open {
             self.pool
                 .stream(self.connection, method, STREAM_TAG, message);
@@ -41,7 +46,7 @@ impl<'a> Caller<'a> {
     }
 
     /// Sends a unary call. A client has at most one call in flight.
-    pub fn unary(&mut self, method: Method, encode: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn unary(&mut self, method: Method, encode: impl FnOnce(&mut Vec<u8>)) {
         self.pool
             .unary(self.connection, method, self.client, encode);
     }
@@ -49,7 +54,7 @@ impl<'a> Caller<'a> {
 
 /// The state of an operation after one of its calls has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub(crate) enum Next {
     /// The operation is complete.
     Done,
     /// A further call of the same operation has been sent.
@@ -59,7 +64,7 @@ pub enum Next {
 }
 
 /// The behaviour of a worker's logical clients, numbered from 0.
-pub trait Session: Send {
+pub(crate) trait Session: Send {
     /// Whether other clients wait for this client's next operation, as they do for the release of a lock.
     fn blocks_others(&self, _client: u32) -> bool {
         false

@@ -44,7 +44,7 @@ impl Sizes {
 
     /// The minimum possible size.
     #[must_use]
-    pub fn smallest(&self) -> usize {
+    pub(crate) fn smallest(&self) -> usize {
         match self {
             Self::Fixed(size) | Self::Uniform(size, _) => *size,
             Self::Weighted(sizes) => sizes.iter().map(|(size, _)| *size).min().unwrap_or(0),

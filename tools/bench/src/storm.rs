@@ -24,7 +24,7 @@ const DEFAULT_TIMEOUT: Nanos = 30 * SECOND;
 const OUTAGE_TIMEOUT: Nanos = 5 * SECOND;
 
 /// The connection storm driver. Each connection is one client.
-pub struct StormDriver {
+pub(crate) struct StormDriver {
     operations: usize,
     total: Option<u64>,
     stop: Arc<AtomicBool>,
@@ -45,13 +45,13 @@ pub struct StormDriver {
 
 impl StormDriver {
     /// Operation index for the time from the start of connecting to the server's SETTINGS frame.
-    pub const CONNECT: usize = 0;
+    pub(crate) const CONNECT: usize = 0;
     /// Operation index for the time from the start of connecting to the response to the first read.
-    pub const FIRST_RESPONSE: usize = 1;
+    pub(crate) const FIRST_RESPONSE: usize = 1;
 
     /// Creates a driver whose `clients` each own a connection and read `key`.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         clients: usize,
         key: Vec<u8>,
         operations: usize,

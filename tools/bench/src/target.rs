@@ -35,7 +35,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// [`BenchError::Options`] for any other form, or [`BenchError::Unreachable`] for an unknown host.
-    pub fn parse(text: &str, tls: bool) -> BenchResult<Self> {
+    pub(crate) fn parse(text: &str, tls: bool) -> BenchResult<Self> {
         let (secure, rest) = match text.split_once("://") {
             None => (tls, text),
             Some(("http", rest)) => (false, rest),
@@ -98,7 +98,7 @@ pub struct Target {
     /// TLS settings, if any endpoint is secure.
     pub tls: Option<Arc<rustls::ClientConfig>>,
     /// The user's credentials and auth token, if a user is set.
-    pub login: Option<Arc<Login>>,
+    pub(crate) login: Option<Arc<Login>>,
     /// Timeout for establishing a connection.
     pub dial_timeout: Duration,
 }
@@ -183,7 +183,7 @@ impl Target {
     ///
     /// # Errors
     /// [`BenchError::Options`] if the host is not a valid TLS server name.
-    pub fn tls_session(
+    pub(crate) fn tls_session(
         &self,
         endpoint: &Endpoint,
     ) -> BenchResult<Option<Box<rustls::ClientConnection>>> {

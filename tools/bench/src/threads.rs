@@ -1,13 +1,13 @@
 //! The CPU time of each thread of the local Reeve members. All writes pass through the sequencer, so its cost limits their rate on a
 //! host of any size.
 
-use std::fs;
 use std::time::Instant;
 
 use reeve_client::escape_controls;
 use serde::Serialize;
 
 use crate::observed::per_request;
+use crate::process::tasks;
 use crate::units::cost;
 
 /// The name of Reeve's event loop threads. The first one runs the sequencer.
@@ -71,25 +71,20 @@ impl ThreadSample {
 
 fn threads_of(pid: u32) -> Option<Vec<Thread>> {
     let mut reactors = 0;
-    // The kernel lists threads in the order of their creation.
-    let tasks = fs::read_dir(format!("/proc/{pid}/task")).ok()?;
-    let threads = Vec::from_iter(tasks.flatten().filter_map(|task| {
-        let read = |file| fs::read_to_string(task.path().join(file)).ok();
-        let command = read("comm")?;
-        reactors += usize::from(command.trim() == REACTOR);
-        let name = match command.trim() {
+    let threads = Vec::from_iter(tasks(pid).map(|task| {
+        reactors += usize::from(task.name == REACTOR);
+        let name = match task.name.as_str() {
             REACTOR if reactors == 1 => SEQUENCER.to_owned(),
             REACTOR => format!("{REACTOR} {reactors}"),
             other if other.starts_with("iou-") => "io_uring".to_owned(),
             other => escape_controls(other),
         };
-        let nanos: f64 = read("schedstat")?.split(' ').next()?.parse().ok()?;
-        Some(Thread {
+        Thread {
             pid,
-            id: task.file_name().to_str()?.parse().ok()?,
+            id: task.id,
             name,
-            cpu_seconds: nanos / 1e9,
-        })
+            cpu_seconds: task.cpu_seconds,
+        }
     }));
     (reactors > 0).then_some(threads)
 }

@@ -14,7 +14,7 @@ pub fn latency(micros: f64) -> String {
 
 /// Formats CPU time per request, or a dash if it is unknown.
 #[must_use]
-pub fn cost(micros: f64) -> String {
+pub(crate) fn cost(micros: f64) -> String {
     if micros > 0.0 {
         format!("{micros:.2} us")
     } else {
@@ -24,7 +24,7 @@ pub fn cost(micros: f64) -> String {
 
 /// Formats the average number of busy cores, or a dash if nothing was measured.
 #[must_use]
-pub fn cores(cpu_seconds: f64, seconds: f64) -> String {
+pub(crate) fn cores(cpu_seconds: f64, seconds: f64) -> String {
     if seconds > 0.0 {
         format!("{:.2}", cpu_seconds / seconds)
     } else {

@@ -26,23 +26,23 @@ const MAX_TIMESTAMP_AGE: Nanos = 3_600 * SECOND;
 
 /// The watchers of a workload.
 #[derive(Debug, Clone)]
-pub struct WatchPlan {
+pub(crate) struct WatchPlan {
     /// Index of the operation in the run's results.
-    pub operation: usize,
+    pub(crate) operation: usize,
     /// Streams per connection.
-    pub streams: usize,
+    pub(crate) streams: usize,
     /// Watchers per stream.
-    pub watchers: usize,
+    pub(crate) watchers: usize,
     /// The watched key ranges. Watcher `w` uses range `w % intervals.len()`.
-    pub intervals: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(crate) intervals: Vec<(Vec<u8>, Vec<u8>)>,
     /// Measure delete events instead of put events. Their latency counts from the expiry time that is stored in the previous value.
-    pub expiries: bool,
+    pub(crate) expiries: bool,
     /// After the writers finish, watchers wait until no event has arrived for this long.
-    pub quiet: Nanos,
+    pub(crate) quiet: Nanos,
 }
 
 /// Opens streams with watchers, and measures when events arrive.
-pub struct WatchDriver {
+pub(crate) struct WatchDriver {
     plan: WatchPlan,
     operations: usize,
     stop: Arc<AtomicBool>,
@@ -65,7 +65,7 @@ pub struct WatchDriver {
 impl WatchDriver {
     /// Creates a driver with `connection_count` connections, for a run with `operations` operation types.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         plan: WatchPlan,
         connection_count: usize,
         operations: usize,

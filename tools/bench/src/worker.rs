@@ -23,7 +23,7 @@ use super::pooled_connection::{ReadOutcome, State};
 use super::process::{ThreadUsage, thread_times};
 use super::target::Target;
 
-pub use super::meter::Finish;
+pub(crate) use super::meter::Finish;
 
 const TIMER: Token = Token(usize::MAX);
 const READ_BUFFER: usize = 256 << 10;
@@ -39,7 +39,7 @@ const MAX_REJECTED_TOKENS: u32 = 3;
 
 /// A driver's decision at the end of a turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Turn {
+pub(crate) enum Turn {
     /// Call the driver again no later than this time.
     Until(Nanos),
     /// The driver has finished.
@@ -47,7 +47,7 @@ pub enum Turn {
 }
 
 /// Sends a workload's requests on one worker's connections.
-pub trait Driver: Send {
+pub(crate) trait Driver: Send {
     /// A connection came up.
     fn ready(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, now: Nanos);
 
@@ -85,7 +85,6 @@ pub trait Driver: Send {
     fn logged_in(&mut self, _pool: &mut ConnectionPool, _connection: ConnectionId, _now: Nanos) {}
 
     /// When call `tag` was sent, if the driver knows and will repeat the call with a newer auth token.
-    #[doc(hidden)]
     fn sent_at(&self, _tag: u32) -> Option<Nanos> {
         None
     }
@@ -168,7 +167,7 @@ impl Driver for Box<dyn Driver> {
 }
 
 /// The event loop of one thread.
-pub struct Worker<D> {
+pub(crate) struct Worker<D> {
     poll: Poll,
     events: Events,
     pool: ConnectionPool,
@@ -187,7 +186,7 @@ impl<D: Driver> Worker<D> {
     ///
     /// # Errors
     /// [`BenchError::Local`] if the epoll instance or timer cannot be created.
-    pub fn new(target: Target, first: usize, count: usize, driver: D) -> BenchResult<Self> {
+    pub(crate) fn new(target: Target, first: usize, count: usize, driver: D) -> BenchResult<Self> {
         let poll = Poll::new().map_err(BenchError::local("epoll"))?;
         let registry = poll
             .registry()
@@ -221,7 +220,7 @@ impl<D: Driver> Worker<D> {
     ///
     /// # Errors
     /// [`BenchError::Unreachable`] with the last connection error, if the setup does not finish in time.
-    pub fn prepare(&mut self, deadline: Nanos, stop: &dyn Fn() -> bool) -> BenchResult<()> {
+    pub(crate) fn prepare(&mut self, deadline: Nanos, stop: &dyn Fn() -> bool) -> BenchResult<()> {
         if self.driver.keeps_links_open() {
             for connection in 0..self.pool.len() {
                 self.pool.open(connection, now())?;
@@ -249,7 +248,7 @@ impl<D: Driver> Worker<D> {
     ///
     /// # Errors
     /// [`BenchError::Local`] if polling fails.
-    pub fn run(&mut self, schedule: Schedule) -> BenchResult<(Finish, ThreadUsage)> {
+    pub(crate) fn run(&mut self, schedule: Schedule) -> BenchResult<(Finish, ThreadUsage)> {
         self.driver.start(schedule);
         let mut measured_from: Option<(Nanos, (u64, u64))> = None;
         loop {

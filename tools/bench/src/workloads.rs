@@ -32,7 +32,10 @@ impl Plan {
     ///
     /// # Errors
     /// [`BenchError`] for invalid options.
-    pub fn new(workload: &Workload, revision: impl Fn() -> BenchResult<i64>) -> BenchResult<Self> {
+    pub(crate) fn new(
+        workload: &Workload,
+        revision: impl Fn() -> BenchResult<i64>,
+    ) -> BenchResult<Self> {
         Self::after(&Inserts::default(), workload, revision)
     }
 
@@ -384,7 +387,7 @@ impl Plan {
 impl Workload {
     /// The options common to all workloads.
     #[must_use]
-    pub fn run_options(&self) -> &RunOptions {
+    pub(crate) fn run_options(&self) -> &RunOptions {
         match self {
             Self::Put(run)
             | Self::Delete(run)
@@ -409,7 +412,7 @@ impl Workload {
     }
 
     /// Mutable access to the options common to all workloads.
-    pub fn run_options_mut(&mut self) -> &mut RunOptions {
+    pub(crate) fn run_options_mut(&mut self) -> &mut RunOptions {
         match self {
             Self::Put(run)
             | Self::Delete(run)

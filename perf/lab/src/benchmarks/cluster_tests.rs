@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::time::Duration;
 
-use reeve_bench::compare::median;
+use reeve_bench::figures::median;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -58,7 +58,7 @@ fn run_test<T: DeserializeOwned>(
     let figures = directory.path().join("figures.json");
     command
         .arg(test)
-        .current_dir("net")
+        .current_dir("net/server")
         .env("REEVE_BIN", bench.lab.binary(bench.product)?)
         .env("REEVE_ORACLE", oracle)
         .env("REEVE_FIGURES", &figures)

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use reeve_bench::compare::median;
+use reeve_bench::figures::median;
 
 use super::{Benchmark, DEFAULTS, learners};
 use crate::bench::{Bench, completed};
@@ -17,7 +17,7 @@ const IOPS: u32 = 3000;
 const COMPACTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 const COLD: Benchmark = Benchmark {
-    aliases: &["volume"],
+    group: Some("volume"),
     ..DEFAULTS
 };
 

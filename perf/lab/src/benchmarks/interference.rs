@@ -47,7 +47,7 @@ pub(super) const IOPS: Benchmark = Benchmark {
 
 pub(super) const IOPS_STALLS: Benchmark = Benchmark {
     name: "iops-stalls",
-    aliases: &["volume"],
+    group: Some("volume"),
     title: "stalled commits on a volume of 500 IOPS",
     method: "An empty member on the volume of `iops` receives 3,000 puts/s. Its fsync histogram counts the slow commits in the 45 s that \
         follow the first second, in which Reeve detects the limit.",
@@ -58,7 +58,6 @@ pub(super) const IOPS_STALLS: Benchmark = Benchmark {
 
 pub(super) const SLOW_FOLLOWER: Benchmark = Benchmark {
     name: "slow-follower",
-    aliases: &["20"],
     title: "puts while a follower's disk is slow",
     method: "Two members receive 2,000 puts/s for 10 s, before and after the third is limited to 100 write requests per second.",
     seconds: 27,

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use reeve_bench::compare::median;
+use reeve_bench::figures::median;
 
 use super::{Benchmark, DEFAULTS};
 use crate::bench::Bench;

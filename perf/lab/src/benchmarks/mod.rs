@@ -22,8 +22,8 @@ pub(crate) use lists::LISTS;
 
 pub(crate) struct Benchmark {
     pub(crate) name: &'static str,
-    /// The names of its groups, and the row numbers and scenario names of earlier releases.
-    aliases: &'static [&'static str],
+    /// A name that selects it together with related benchmarks.
+    group: Option<&'static str>,
     /// What it measures, as a phrase.
     pub(crate) title: &'static str,
     /// How it measures, in Markdown for the performance page.
@@ -46,7 +46,7 @@ pub(crate) struct Benchmark {
 
 const DEFAULTS: Benchmark = Benchmark {
     name: "",
-    aliases: &[],
+    group: None,
     title: "",
     method: "",
     products: &[Product::Etcd, Product::Reeve],
@@ -98,12 +98,12 @@ pub(crate) const ALL: [&Benchmark; 35] = [
     &learners::UNDER_LOAD,
 ];
 
-/// The benchmarks with these names or aliases, each once.
+/// The benchmarks with these names or in these groups, each once.
 pub(crate) fn select(names: &[impl AsRef<str>]) -> LabResult<Vec<&'static Benchmark>> {
     let mut selected: Vec<&Benchmark> = Vec::new();
     for name in names.iter().map(AsRef::as_ref) {
         let mut found = ALL.to_vec();
-        found.retain(|one| one.name == name || one.aliases.contains(&name));
+        found.retain(|one| one.name == name || one.group == Some(name));
         if found.is_empty() {
             return Err(LabError::NoSuchBenchmark(name.to_owned()));
         }

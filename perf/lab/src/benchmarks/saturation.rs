@@ -27,7 +27,7 @@ pub(super) const SUSTAINED: Benchmark = Benchmark {
 
 pub(super) const PUTS: Benchmark = Benchmark {
     name: "puts",
-    aliases: &["1", "saturation"],
+    group: Some("saturation"),
     title: "a burst of puts on one member",
     method: "On a new store, one client sends puts for 4 s and gets for 1 s. Then 1,000 clients on 100 connections send puts for 6 s, \
         after a warm-up of 2 s and without compaction. The synced write is a 4 KiB overwrite plus fsync, measured just before.",
@@ -39,7 +39,7 @@ pub(super) const PUTS: Benchmark = Benchmark {
 
 pub(super) const GETS: Benchmark = Benchmark {
     name: "gets",
-    aliases: &["2", "saturation"],
+    group: Some("saturation"),
     title: "gets on one member",
     method: "1,000 clients on 100 connections send gets for 4 s.",
     seconds: 12,
@@ -49,7 +49,6 @@ pub(super) const GETS: Benchmark = Benchmark {
 
 pub(super) const MEMBERS: Benchmark = Benchmark {
     name: "members",
-    aliases: &["4"],
     title: "one client's puts on three members",
     method: "One client sends puts for 3 s to the leader of three members, and then to a follower.",
     seconds: 13,
@@ -72,7 +71,6 @@ pub(super) const SEQUENCER: Benchmark = Benchmark {
 
 pub(super) const FAN_OUT: Benchmark = Benchmark {
     name: "fan-out",
-    aliases: &["6"],
     title: "1,000 watchers of one key",
     method: "One member receives 20 puts/s of the watched key for 5 s. Lag is the time from sending a put to receiving its event.",
     seconds: 18,

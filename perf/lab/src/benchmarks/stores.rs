@@ -18,7 +18,6 @@ use crate::usage::anonymous_mb;
 
 pub(super) const MILLION: Benchmark = Benchmark {
     name: "million",
-    aliases: &["7"],
     title: "the footprint and restart of 1 million keys",
     method: "One member loads 64-byte keys with 256-byte values in key order, and then returns all of them in one response. Memory with \
         the page cache is that of the member's cgroup. The restart finds the files in the page cache.",

@@ -7,8 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use reeve_bench::client::Client;
-use reeve_bench::compare::median;
 use reeve_bench::delay::ping_during;
+use reeve_bench::figures::median;
 use reeve_bench::messages::{requests, responses};
 use reeve_bench::method::Method;
 
@@ -30,7 +30,7 @@ const IOPS: u32 = 3000;
 
 pub(super) const ROUND_TRIPS: Benchmark = Benchmark {
     name: "round-trips",
-    aliases: &["zones"],
+    group: Some("zones"),
     title: "the round trips of each request",
     method: "Three idle members are 40 ms apart. A figure is the median of five requests, divided by that time and rounded to half a \
         round trip. An event counts from when its put was sent. The hand-over repeats the requests of the Go client's mutex: the \
@@ -42,7 +42,7 @@ pub(super) const ROUND_TRIPS: Benchmark = Benchmark {
 
 pub(super) const LOAD: Benchmark = Benchmark {
     name: "zone-load",
-    aliases: &["zones"],
+    group: Some("zones"),
     title: "puts and gets on cloud volumes that are 2 ms apart",
     method: "Three members are 2 ms apart, each on its own [emulated cloud volume](../perf/README.md#a-cloud-volume) with 3,000 IOPS and \
         0.5 ms of latency. Twelve connections, spread over all members, send 1,000 puts and 1,000 linearizable gets per second for 20 s \

@@ -90,7 +90,7 @@ pub(crate) fn run(
     threads.lines().for_each(printer::line);
     if let Some(path) = &run.output.html {
         let body = format!("<pre>{report}</pre>{sections}");
-        let metrics = servers.scrape();
+        let metrics = servers.scrape(crate::metrics::REQUEST_TIMEOUT);
         let name = crate::metrics::server_name(metrics[0].keys().map(String::as_str));
         let title = format!(
             "Kubernetes control plane on {}",

@@ -20,7 +20,7 @@ const LAST_STREAM: u32 = 0x7fff_fff0;
 
 /// A protocol violation by the peer. The connection must be closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ProtocolError {
+pub(crate) enum ProtocolError {
     /// A header block could not be decoded.
     #[error(transparent)]
     Headers(#[from] DecodeError),
@@ -36,11 +36,11 @@ pub enum ProtocolError {
 }
 
 /// A gRPC message: borrowed from the input, or owned if it spanned several frames.
-pub type Payload<'a> = Cow<'a, [u8]>;
+pub(crate) type Payload<'a> = Cow<'a, [u8]>;
 
 /// An event decoded from the input.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Event<'a> {
+pub(crate) enum Event<'a> {
     /// The peer's SETTINGS arrived: the connection is up.
     Ready,
     /// A response message arrived.
@@ -92,7 +92,7 @@ pub(super) struct Headers {
 
 /// A client connection. The caller writes [`Connection::output`] to the socket and passes received bytes to
 /// [`Connection::next_event`].
-pub struct Connection {
+pub(crate) struct Connection {
     pub(super) out: Vec<u8>,
     pub(super) headers: RequestHeaders,
     pub(super) decoder: StreamingDecoder,
@@ -113,7 +113,7 @@ impl Connection {
     /// Creates a connection to `authority` (`host:port`). `secure` selects the `https` scheme, and `token` is etcd's auth token.
     /// The output starts with the preface and our SETTINGS.
     #[must_use]
-    pub fn new(secure: bool, authority: String, token: Option<String>) -> Self {
+    pub(crate) fn new(secure: bool, authority: String, token: Option<String>) -> Self {
         let mut out = Vec::with_capacity(16 << 10);
         out.extend_from_slice(frame::PREFACE);
         let mut settings = Vec::new();
@@ -153,31 +153,37 @@ impl Connection {
     }
 
     /// Sets the auth token for subsequent calls.
-    pub fn set_token(&mut self, token: Option<String>) {
+    pub(crate) fn set_token(&mut self, token: Option<String>) {
         self.headers.set_token(token);
     }
 
     /// The bytes to send to the peer. The caller removes the bytes that it has written.
-    pub fn output(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn output(&mut self) -> &mut Vec<u8> {
         &mut self.out
     }
 
     /// Whether the connection accepts no new calls, after a GOAWAY or because its stream IDs are exhausted.
     #[must_use]
-    pub fn is_going_away(&self) -> bool {
+    pub(crate) fn is_going_away(&self) -> bool {
         self.going_away
     }
 
     /// The number of unfinished calls, including those that wait for a free stream.
     #[must_use]
-    pub fn calls(&self) -> usize {
+    pub(crate) fn calls(&self) -> usize {
         self.calls.len() + self.waiting.len()
     }
 
     /// Starts a call. `encode` appends its first message, and `end` half-closes the stream. The call's events carry `tag`.
     ///
     /// Must not be called once the connection is going away.
-    pub fn call(&mut self, method: Method, tag: u32, end: bool, encode: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn call(
+        &mut self,
+        method: Method,
+        tag: u32,
+        end: bool,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) {
         if self.calls.len() >= self.max_streams {
             let mut message = Vec::new();
             encode(&mut message);
@@ -202,7 +208,7 @@ impl Connection {
     }
 
     /// Sends another message on the streaming call with `tag`. Returns false if no such call is open.
-    pub fn send(&mut self, tag: u32, end: bool, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
+    pub(crate) fn send(&mut self, tag: u32, end: bool, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
         let open = self
             .calls
             .iter_mut()
@@ -216,7 +222,7 @@ impl Connection {
     }
 
     /// Cancels the call with `tag`. It produces no further events.
-    pub fn cancel(&mut self, tag: u32) {
+    pub(crate) fn cancel(&mut self, tag: u32) {
         self.waiting.retain(|waiting| waiting.tag != tag);
         let found = self
             .calls
@@ -229,7 +235,7 @@ impl Connection {
     }
 
     /// Drops all calls of a lost connection and returns their tags.
-    pub fn abandon(&mut self) -> Vec<u32> {
+    pub(crate) fn abandon(&mut self) -> Vec<u32> {
         let mut tags: Vec<u32> = self.calls.drain().map(|(_, call)| call.tag).collect();
         tags.extend(self.waiting.drain(..).map(|waiting| waiting.tag));
         tags.extend(self.ended.drain(..).map(|(tag, _)| tag));

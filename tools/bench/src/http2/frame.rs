@@ -11,19 +11,19 @@ pub const DATA: u8 = 0x0;
 /// HEADERS.
 pub const HEADERS: u8 = 0x1;
 /// RST_STREAM.
-pub const RST_STREAM: u8 = 0x3;
+pub(crate) const RST_STREAM: u8 = 0x3;
 /// SETTINGS.
 pub const SETTINGS: u8 = 0x4;
 /// PUSH_PROMISE.
-pub const PUSH_PROMISE: u8 = 0x5;
+pub(crate) const PUSH_PROMISE: u8 = 0x5;
 /// PING.
-pub const PING: u8 = 0x6;
+pub(crate) const PING: u8 = 0x6;
 /// GOAWAY.
-pub const GOAWAY: u8 = 0x7;
+pub(crate) const GOAWAY: u8 = 0x7;
 /// WINDOW_UPDATE.
 pub const WINDOW_UPDATE: u8 = 0x8;
 /// CONTINUATION.
-pub const CONTINUATION: u8 = 0x9;
+pub(crate) const CONTINUATION: u8 = 0x9;
 
 /// Flag of DATA and HEADERS: the sender is done with the stream.
 pub const END_STREAM: u8 = 0x1;
@@ -32,23 +32,23 @@ pub const ACK: u8 = 0x1;
 /// Flag of HEADERS and CONTINUATION: the header block is complete.
 pub const END_HEADERS: u8 = 0x4;
 /// Flag of DATA and HEADERS: the payload carries padding.
-pub const PADDED: u8 = 0x8;
+pub(crate) const PADDED: u8 = 0x8;
 /// Flag of HEADERS: the payload starts with five bytes of priority.
-pub const PRIORITY: u8 = 0x20;
+pub(crate) const PRIORITY: u8 = 0x20;
 
 /// Setting: size of the sender's HPACK decoding table, in bytes.
-pub const SETTINGS_HEADER_TABLE_SIZE: u16 = 0x1;
+pub(crate) const SETTINGS_HEADER_TABLE_SIZE: u16 = 0x1;
 /// Setting: whether push is permitted.
-pub const SETTINGS_ENABLE_PUSH: u16 = 0x2;
+pub(crate) const SETTINGS_ENABLE_PUSH: u16 = 0x2;
 /// Setting: streams the peer may have open at once.
-pub const SETTINGS_MAX_CONCURRENT_STREAMS: u16 = 0x3;
+pub(crate) const SETTINGS_MAX_CONCURRENT_STREAMS: u16 = 0x3;
 /// Setting: initial flow-control window of a stream, in bytes.
-pub const SETTINGS_INITIAL_WINDOW_SIZE: u16 = 0x4;
+pub(crate) const SETTINGS_INITIAL_WINDOW_SIZE: u16 = 0x4;
 /// Setting: largest frame payload accepted, in bytes.
-pub const SETTINGS_MAX_FRAME_SIZE: u16 = 0x5;
+pub(crate) const SETTINGS_MAX_FRAME_SIZE: u16 = 0x5;
 
 /// Error code: the stream is no longer wanted.
-pub const ERROR_CANCEL: u32 = 0x8;
+pub(crate) const ERROR_CANCEL: u32 = 0x8;
 
 /// A frame header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

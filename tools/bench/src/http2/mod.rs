@@ -5,19 +5,16 @@
 //! indexes, and returns messages as slices of the read buffer. It follows RFC 9113 and gRPC's HTTP/2 mapping, and uses
 //! [`reeve_http2::hpack`] for header compression.
 
-pub mod connection;
+pub(crate) mod connection;
 mod flow;
 pub mod frame;
 mod receive;
 mod request_headers;
 mod response;
-pub mod status;
+pub(crate) mod status;
 
 #[cfg(test)]
 mod connection_test;
 
-pub use connection::{Connection, Event, Payload, ProtocolError};
+pub(crate) use connection::{Connection, Event};
 pub use status::{Code, Status};
-
-#[allow(deprecated)]
-pub use crate::deprecated::hpack;

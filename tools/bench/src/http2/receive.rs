@@ -22,7 +22,7 @@ impl Connection {
     ///
     /// # Errors
     /// [`ProtocolError`] if the peer violates the protocol. The connection must then be closed.
-    pub fn next_event<'a>(
+    pub(crate) fn next_event<'a>(
         &mut self,
         input: &'a [u8],
         offset: &mut usize,

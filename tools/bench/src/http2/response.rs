@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-use super::status::{Code, Status, percent_decode};
+use super::status::{Code, Status};
 
 /// Length of the prefix of a gRPC message: a compression flag and a 32-bit length.
 pub(super) const PREFIX: usize = 5;
@@ -65,7 +65,11 @@ impl Call {
         match name {
             b":status" => self.http_status = Some(number(value)),
             b"grpc-status" => self.grpc_status = Some(number(value)),
-            b"grpc-message" if !value.is_empty() => self.grpc_message = percent_decode(value),
+            b"grpc-message" if !value.is_empty() => {
+                self.grpc_message = percent_encoding::percent_decode(value)
+                    .decode_utf8_lossy()
+                    .into_owned();
+            }
             _ => {}
         }
     }

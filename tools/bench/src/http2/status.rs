@@ -8,29 +8,25 @@ pub struct Code(pub u32);
 
 impl Code {
     /// Success.
-    pub const OK: Self = Self(0);
-    /// The call was cancelled.
-    pub const CANCELLED: Self = Self(1);
+    pub(crate) const OK: Self = Self(0);
     /// An error with no more specific code.
-    pub const UNKNOWN: Self = Self(2);
+    pub(crate) const UNKNOWN: Self = Self(2);
     /// The request is invalid.
-    pub const INVALID_ARGUMENT: Self = Self(3);
+    pub(crate) const INVALID_ARGUMENT: Self = Self(3);
     /// A deadline passed.
-    pub const DEADLINE_EXCEEDED: Self = Self(4);
+    pub(crate) const DEADLINE_EXCEEDED: Self = Self(4);
     /// The caller lacks permission.
-    pub const PERMISSION_DENIED: Self = Self(7);
-    /// A quota or other resource is exhausted.
-    pub const RESOURCE_EXHAUSTED: Self = Self(8);
+    pub(crate) const PERMISSION_DENIED: Self = Self(7);
     /// The revision is compacted, or in the future.
-    pub const OUT_OF_RANGE: Self = Self(11);
+    pub(crate) const OUT_OF_RANGE: Self = Self(11);
     /// The method does not exist.
-    pub const UNIMPLEMENTED: Self = Self(12);
+    pub(crate) const UNIMPLEMENTED: Self = Self(12);
     /// The peer broke the protocol.
-    pub const INTERNAL: Self = Self(13);
+    pub(crate) const INTERNAL: Self = Self(13);
     /// The service is temporarily unavailable.
-    pub const UNAVAILABLE: Self = Self(14);
+    pub(crate) const UNAVAILABLE: Self = Self(14);
     /// The caller is not authenticated.
-    pub const UNAUTHENTICATED: Self = Self(16);
+    pub(crate) const UNAUTHENTICATED: Self = Self(16);
 
     /// The code's name as grpc-go prints it.
     #[must_use]
@@ -53,7 +49,7 @@ pub struct Status {
 
 impl Status {
     /// Success.
-    pub const OK: Self = Self {
+    pub(crate) const OK: Self = Self {
         code: Code::OK,
         message: String::new(),
     };
@@ -75,7 +71,7 @@ impl Status {
 
     /// Whether the server rejected the auth token, so that authenticating again may help.
     #[must_use]
-    pub fn refuses_token(&self) -> bool {
+    pub(crate) fn refuses_token(&self) -> bool {
         !self.is_ok() && refuses_token(&self.message)
     }
 }
@@ -88,27 +84,6 @@ impl std::fmt::Display for Status {
 
 /// Whether `reason` is one of etcd's errors for a token that has expired or predates a change to users or roles.
 #[must_use]
-pub fn refuses_token(reason: &str) -> bool {
+pub(crate) fn refuses_token(reason: &str) -> bool {
     reason.contains("invalid auth token") || reason.contains("revision of auth store is old")
-}
-
-/// Decodes the percent-encoding of `grpc-message`; malformed escapes stay as they are.
-#[must_use]
-pub fn percent_decode(text: &[u8]) -> String {
-    let mut out = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((&byte, tail)) = rest.split_first() {
-        let escaped = match (byte, tail) {
-            (b'%', [high, low, ..]) => {
-                let digit = |byte: u8| char::from(byte).to_digit(16);
-                digit(*high)
-                    .zip(digit(*low))
-                    .map(|(high, low)| (high << 4 | low) as u8)
-            }
-            _ => None,
-        };
-        out.push(escaped.unwrap_or(byte));
-        rest = if escaped.is_some() { &tail[2..] } else { tail };
-    }
-    String::from_utf8_lossy(&out).into_owned()
 }

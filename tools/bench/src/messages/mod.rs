@@ -4,14 +4,11 @@
 pub mod requests;
 pub mod responses;
 
-#[allow(deprecated)]
-pub use crate::deprecated::answers;
-
 #[cfg(test)]
 mod messages_test;
 
 /// Appends a base-128 varint.
-pub fn varint(out: &mut Vec<u8>, mut value: u64) {
+pub(crate) fn varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;

@@ -77,7 +77,7 @@ impl Txn<'_> {
     }
 
     /// Compares the key's version for equality (0: the key does not exist).
-    pub fn if_version(&mut self, key: &[u8], version: i64) -> &mut Self {
+    pub(crate) fn if_version(&mut self, key: &[u8], version: i64) -> &mut Self {
         nested(self.0, 1, |out| {
             bytes(out, 3, key);
             // A oneof field must be written even if it is zero.
@@ -157,7 +157,7 @@ pub fn lock(out: &mut Vec<u8>, name: &[u8], lease: i64) {
 }
 
 /// Releases the lock whose ownership key is `key`.
-pub fn unlock(out: &mut Vec<u8>, key: &[u8]) {
+pub(crate) fn unlock(out: &mut Vec<u8>, key: &[u8]) {
     bytes(out, 1, key);
 }
 
@@ -169,6 +169,6 @@ pub fn campaign(out: &mut Vec<u8>, name: &[u8], lease: i64, value: &[u8]) {
 }
 
 /// Resigns the leadership identified by the `LeaderKey` from a campaign response.
-pub fn resign(out: &mut Vec<u8>, leader: &[u8]) {
+pub(crate) fn resign(out: &mut Vec<u8>, leader: &[u8]) {
     bytes(out, 1, leader);
 }

@@ -90,7 +90,7 @@ pub fn txn_succeeded(response: &[u8]) -> bool {
 }
 
 /// The keys that the range operations of a transaction returned.
-pub fn txn_keys(response: &[u8]) -> impl Iterator<Item = KeyValue<'_>> {
+pub(crate) fn txn_keys(response: &[u8]) -> impl Iterator<Item = KeyValue<'_>> {
     Fields(response)
         .filter(|(number, _)| *number == 3)
         .map(|(_, operation)| bytes_of(operation.bytes(), 1))
@@ -139,7 +139,7 @@ pub fn watch_head(response: &[u8]) -> WatchHead {
 
 /// The `cancel_reason` of a watch response; empty if there is none.
 #[must_use]
-pub fn watch_cancel_reason(response: &[u8]) -> String {
+pub(crate) fn watch_cancel_reason(response: &[u8]) -> String {
     String::from_utf8_lossy(bytes_of(response, 6)).into_owned()
 }
 
@@ -188,7 +188,7 @@ impl ServerStatus {
 }
 
 /// The `prev_kv` of each deletion event in a watch response that has one.
-pub fn watch_previous(response: &[u8]) -> impl Iterator<Item = KeyValue<'_>> {
+pub(crate) fn watch_previous(response: &[u8]) -> impl Iterator<Item = KeyValue<'_>> {
     const EVENTS: u32 = 11;
     Fields(response)
         .filter(|(number, _)| *number == EVENTS)

@@ -95,8 +95,8 @@ pub(crate) fn measure(
 
     document.print();
     printer::line(table::run(&run.outcome.result));
-    run.thread_costs.lines().for_each(printer::line);
-    let sections = run.thread_costs.html() + &run.sections;
+    run.outcome.thread_costs.lines().for_each(printer::line);
+    let sections = run.outcome.thread_costs.html() + &run.sections;
     write_files(&run.outcome, run, options, &document.html(), &sections)?;
     report.check()
 }

@@ -5,7 +5,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 
 use super::driver::{
     OPERATIONS, Repetition, ReplayDriver, Settings, Shared, WRITE, lease_id, lock,
@@ -25,11 +25,10 @@ use crate::observer::Observer;
 use crate::options::RunOptions;
 use crate::plan::{Group, Plan};
 use crate::result::RunResult;
-use crate::run::{Outcome, run_with_threads};
+use crate::run::{self, Outcome};
 use crate::servers::Servers;
 use crate::settle;
 use crate::target::Target;
-use crate::threads::ThreadCosts;
 
 const CONNECTIONS_PER_ENDPOINT: usize = 4;
 const COUNT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,9 +49,8 @@ pub(super) struct Sample {
 /// The result of a replay.
 #[derive(Serialize)]
 pub(crate) struct Playback {
-    #[serde(flatten, serialize_with = "result_only")]
+    #[serde(flatten)]
     pub(crate) outcome: Outcome,
-    pub(crate) thread_costs: ThreadCosts,
     /// How often the trace was replayed.
     pub(super) passes: u64,
     /// The writes that only an earlier write to their key held back.
@@ -64,10 +62,6 @@ pub(crate) struct Playback {
     /// The observer's part of the HTML report.
     #[serde(skip)]
     pub(super) sections: String,
-}
-
-fn result_only<S: Serializer>(outcome: &Outcome, serializer: S) -> Result<S::Ok, S::Error> {
-    outcome.result.serialize(serializer)
 }
 
 impl Playback {
@@ -175,7 +169,7 @@ impl Destination {
         observer.begin(&self.servers, Duration::ZERO, duration);
         let (measured, samples) =
             self.sample_during(|| self.run_phase(settings, duration, &shared, stop));
-        let (mut outcome, thread_costs) = measured?;
+        let mut outcome = measured?;
         let sections = observer.end(&self.servers);
         let result = &mut outcome.result;
         self.count_skipped_compactions(script, result);
@@ -194,7 +188,6 @@ impl Destination {
         let mut shared = lock(&shared);
         Ok(Playback {
             outcome,
-            thread_costs,
             samples,
             state_violation,
             event_violation: shared.violation.take(),
@@ -212,7 +205,7 @@ impl Destination {
         stop: &Arc<AtomicBool>,
     ) -> BenchResult<()> {
         for phase in [Phase::Leases, Phase::Keys] {
-            let (outcome, _) =
+            let outcome =
                 self.run_phase(Settings { phase, ..settings }, Duration::ZERO, shared, stop)?;
             if let Some(reason) = outcome.result.ended_early {
                 return Err(BenchError::Partial(format!("loading: {reason}")));
@@ -235,7 +228,7 @@ impl Destination {
         duration: Duration,
         shared: &Arc<Mutex<Shared>>,
         stop: &Arc<AtomicBool>,
-    ) -> BenchResult<(Outcome, ThreadCosts)> {
+    ) -> BenchResult<Outcome> {
         let is_measured = settings.phase == Phase::Changes;
         let mut run = self.run.clone();
         // With a total, the driver decides when the run ends.
@@ -258,7 +251,7 @@ impl Destination {
             to_load: Vec::new(),
             cost_per: Some(WRITE),
         };
-        run_with_threads(&plan, &run, &self.servers, stop)
+        run::run(&plan, &run, &self.servers, stop)
     }
 
     fn sample_during<T>(&self, work: impl FnOnce() -> T) -> (T, Vec<Sample>) {

@@ -132,7 +132,7 @@ impl Script {
 fn limit(run: &Playback) -> &'static str {
     let result = &run.outcome.result;
     match Bottleneck::of(result) {
-        _ if run.thread_costs.limit.is_some() => "its sequencer",
+        _ if run.outcome.thread_costs.limit.is_some() => "its sequencer",
         Some(Bottleneck::Generator) => "the load generator",
         Some(Bottleneck::Host) => "the host's cores",
         None if run.serialized_writes * 2 > result.operations[WRITE].count => {

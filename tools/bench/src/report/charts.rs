@@ -48,38 +48,38 @@ pub(crate) struct Pen {
 
 /// A named line.
 #[derive(Debug, Clone)]
-pub struct Line {
+pub(crate) struct Line {
     /// Name in the legend.
-    pub name: String,
+    pub(crate) name: String,
     /// Points in ascending x order. On a logarithmic axis, points with y = 0 leave a gap in the line.
-    pub points: Vec<(f64, f64)>,
+    pub(crate) points: Vec<(f64, f64)>,
 }
 
 /// How the axes are drawn.
 #[derive(Debug, Clone, Copy)]
-pub struct Axes<'a> {
+pub(crate) struct Axes<'a> {
     /// Label of the x axis.
-    pub x: &'a str,
+    pub(crate) x: &'a str,
     /// Label of the y axis.
-    pub y: &'a str,
+    pub(crate) y: &'a str,
     /// Whether the y axis is logarithmic.
-    pub log_y: bool,
+    pub(crate) log_y: bool,
     /// Positions of the vertical grid lines; chosen automatically if empty.
-    pub x_marks: &'a [f64],
+    pub(crate) x_marks: &'a [f64],
     /// Formats x values.
-    pub x_text: fn(&f64) -> String,
+    pub(crate) x_text: fn(&f64) -> String,
     /// Formats y values.
-    pub y_text: fn(&f64) -> String,
+    pub(crate) y_text: fn(&f64) -> String,
 }
 
 /// A line chart; empty text when there is nothing to draw.
 #[must_use]
-pub fn lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> String {
+pub(crate) fn lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> String {
     let pen = |index: usize| Pen {
         colour: COLOURS[index % COLOURS.len()],
         dash: None,
     };
-    lines_with(title, axes, lines, &pen)
+    draw_lines(title, axes, lines, &pen)
 }
 
 /// A chart with one line per server, which has the server's name.
@@ -89,7 +89,7 @@ pub(crate) fn server_lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> Stri
         colour: server_colour(&names, index),
         dash: None,
     };
-    lines_with(title, axes, lines, &pen)
+    draw_lines(title, axes, lines, &pen)
 }
 
 /// An SVG file with a chart, and lines of text below it.
@@ -110,7 +110,7 @@ pub(crate) fn standalone(chart: &str, captions: &[String]) -> String {
 }
 
 /// Like [`lines`]; `pen` gets the index of a line.
-pub(crate) fn lines_with(
+pub(crate) fn draw_lines(
     title: &str,
     axes: &Axes<'_>,
     lines: &[Line],

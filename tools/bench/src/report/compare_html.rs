@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use plotters::style::RGBColor;
 
-use super::charts::{Axes, Line, Pen, lines_with, server_colour, server_lines};
+use super::charts::{Axes, Line, Pen, draw_lines, server_colour, server_lines};
 use super::comparison::{Report, format_figure};
 use super::html::{LATENCY_OVER_RATE, PERCENTILES, escape, percentile_curve};
 use crate::figures::Measure;
@@ -133,7 +133,7 @@ impl Report<'_> {
                 });
             }
         }
-        lines_with("Latency over load", &LATENCY_OVER_RATE, &lines, &|index| {
+        draw_lines("Latency over load", &LATENCY_OVER_RATE, &lines, &|index| {
             pens[index]
         })
     }

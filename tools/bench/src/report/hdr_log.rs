@@ -17,7 +17,7 @@ const NANOS_PER_MILLI: f64 = 1e6;
 ///
 /// # Errors
 /// If a histogram cannot be serialized, which is not expected when writing to memory.
-pub fn text(result: &RunResult, collector: &Collector) -> io::Result<String> {
+pub(crate) fn text(result: &RunResult, collector: &Collector) -> io::Result<String> {
     let mut out = Vec::new();
     let mut serializer = V2DeflateSerializer::new();
     let interval = Duration::from_nanos(collector.interval());

@@ -13,14 +13,8 @@ height:auto;margin:.5em 0}.bad{background:#fdd;padding:.6em;border-left:4px soli
 .note{background:#ffd;padding:.6em;border-left:4px solid #cc0}code{background:#eee;padding:0 .3em}\
 .answer table{width:100%}.answer td{padding:.1em .8em}.answer td:nth-child(n+4):last-child{font-weight:bold}";
 
-/// The page of one run.
-#[must_use]
-pub fn run(result: &RunResult) -> String {
-    run_with(result, "", "")
-}
-
-/// Like [`run`], with an `answer` at the top, and more `sections` after the charts over time.
-pub(crate) fn run_with(result: &RunResult, answer: &str, sections: &str) -> String {
+/// The page of one run, with an `answer` at the top, and more `sections` after the charts over time.
+pub(crate) fn run(result: &RunResult, answer: &str, sections: &str) -> String {
     let busy = Vec::from_iter(result.operations.iter().filter(|one| one.count > 0));
     let curves = Vec::from_iter(busy.iter().map(|one| percentile_curve(&one.name, one)));
     let mut body = answer.to_owned() + &operations(result, &LATENCIES).html();
@@ -35,14 +29,8 @@ pub(crate) fn run_with(result: &RunResult, answer: &str, sections: &str) -> Stri
     )
 }
 
-/// The page of runs at several rates.
-#[must_use]
-pub fn campaign(campaign: &Campaign) -> String {
-    campaign_with(campaign, "")
-}
-
-/// Like [`campaign`], with more `sections` at the end.
-pub(crate) fn campaign_with(campaign: &Campaign, sections: &str) -> String {
+/// The page of runs at several rates, with more `sections` at the end.
+pub(crate) fn campaign(campaign: &Campaign, sections: &str) -> String {
     let Some((_, first)) = campaign.runs.first() else {
         return page("nothing was run", "");
     };

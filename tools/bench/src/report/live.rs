@@ -7,7 +7,7 @@ use crate::collector::LiveStats;
 use crate::report::table::latency;
 
 /// The line at the bottom of the terminal.
-pub struct LiveLine {
+pub(crate) struct LiveLine {
     bar: ProgressBar,
     workload: String,
 }
@@ -15,7 +15,7 @@ pub struct LiveLine {
 impl LiveLine {
     /// Creates a progress line for `workload`, hidden if `quiet` is set.
     #[must_use]
-    pub fn new(workload: &str, quiet: bool) -> Self {
+    pub(crate) fn new(workload: &str, quiet: bool) -> Self {
         let target = if quiet {
             ProgressDrawTarget::hidden()
         } else {
@@ -32,7 +32,7 @@ impl LiveLine {
     }
 
     /// Displays the statistics of the last second.
-    pub fn show(&mut self, seen: &LiveStats, since: Nanos) {
+    pub(crate) fn show(&mut self, seen: &LiveStats, since: Nanos) {
         let failed = match seen.failed {
             0 => String::new(),
             failed => format!("   {failed} failed"),
@@ -50,7 +50,7 @@ impl LiveLine {
     }
 
     /// Removes the line.
-    pub fn finish(&self) {
+    pub(crate) fn finish(&self) {
         self.bar.finish_and_clear();
     }
 }

@@ -1,14 +1,14 @@
 //! Output: the progress line, text tables and report files.
 
-pub mod charts;
+pub(crate) mod charts;
 pub mod compare_html;
 pub(crate) mod comparison;
 #[cfg(test)]
 mod comparison_test;
 pub(crate) mod document;
-pub mod hdr_log;
-pub mod html;
-pub mod live;
+pub(crate) mod hdr_log;
+pub(crate) mod html;
+pub(crate) mod live;
 pub mod number;
 pub mod printer;
 pub mod table;

@@ -4,9 +4,6 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-#[allow(deprecated)]
-pub use crate::deprecated::complain;
-
 static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
 
 /// Sends all further lines to standard error, because standard output carries a result file.

@@ -8,7 +8,8 @@ use comfy_table::{CellAlignment, Table};
 use super::document::Grid;
 use crate::result::{Campaign, OperationResult, RunResult};
 
-pub use crate::units::{cores, cost, latency, size};
+pub(crate) use crate::units::{cores, cost};
+pub use crate::units::{latency, size};
 
 /// A table with one text column followed by right-aligned numeric columns.
 #[must_use]

@@ -7,7 +7,7 @@ use crate::session::{Caller, Next, Session};
 
 /// What the clients compete for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Contest {
+pub(crate) enum Contest {
     /// Lock, then unlock.
     Lock,
     /// Campaign, then resign.
@@ -35,7 +35,7 @@ struct Client {
 
 /// The competing clients of one worker. Each acquisition and each release is measured as an operation, as is the one lease grant
 /// per client.
-pub struct ContentionSession {
+pub(crate) struct ContentionSession {
     contest: Contest,
     names: Vec<Vec<u8>>,
     ttl: i64,
@@ -46,16 +46,16 @@ pub struct ContentionSession {
 
 impl ContentionSession {
     /// Operation index of the lease grant.
-    pub const GRANT: usize = 0;
+    pub(crate) const GRANT: usize = 0;
     /// Operation index of the acquisition.
-    pub const ACQUIRE: usize = 1;
+    pub(crate) const ACQUIRE: usize = 1;
     /// Operation index of the release.
-    pub const RELEASE: usize = 2;
+    pub(crate) const RELEASE: usize = 2;
 
     /// Creates `clients` clients that compete for `names`, with leases of `ttl` seconds. Client `c` competes for name `c %
     /// names.len()`.
     #[must_use]
-    pub fn new(contest: Contest, names: Vec<Vec<u8>>, ttl: i64, clients: usize) -> Self {
+    pub(crate) fn new(contest: Contest, names: Vec<Vec<u8>>, ttl: i64, clients: usize) -> Self {
         assert!(!names.is_empty(), "at least one name is required");
         Self {
             contest,

@@ -9,7 +9,7 @@ use crate::pool::ConnectionId;
 use crate::session::{Caller, Next, Session};
 
 /// The clients of one worker.
-pub struct KeepAliveSession {
+pub(crate) struct KeepAliveSession {
     ttl: i64,
     leases: Vec<i64>,
     /// Every lease so far, including those that a client gave up after a failed renewal.
@@ -21,13 +21,13 @@ pub struct KeepAliveSession {
 
 impl KeepAliveSession {
     /// Operation index of the lease grant, made once per client.
-    pub const GRANT: usize = 0;
+    pub(crate) const GRANT: usize = 0;
     /// Operation index of the renewal.
-    pub const KEEP_ALIVE: usize = 1;
+    pub(crate) const KEEP_ALIVE: usize = 1;
 
     /// Creates `clients` clients on `connection_count` connections, with leases of `ttl` seconds.
     #[must_use]
-    pub fn new(ttl: i64, clients: usize, connection_count: usize) -> Self {
+    pub(crate) fn new(ttl: i64, clients: usize, connection_count: usize) -> Self {
         Self {
             ttl,
             leases: vec![0; clients],

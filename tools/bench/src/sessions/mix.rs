@@ -26,7 +26,7 @@ pub(crate) const KEYS_READ: &str = "keys read by ranges";
 
 /// What an operation does.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Action {
+pub(crate) enum Action {
     /// Puts a chosen key.
     Put,
     /// Puts a key that was never used.
@@ -71,38 +71,38 @@ pub enum Action {
 
 /// Options for an operation's reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ReadOptions {
+pub(crate) struct ReadOptions {
     /// Read without a quorum.
-    pub serializable: bool,
+    pub(crate) serializable: bool,
     /// Maximum number of keys; 0 means no limit.
-    pub limit: i64,
+    pub(crate) limit: i64,
     /// Omit the values.
-    pub keys_only: bool,
+    pub(crate) keys_only: bool,
     /// Return only the count.
-    pub count_only: bool,
+    pub(crate) count_only: bool,
     /// Read at this revision, 0 for the current one.
-    pub revision: i64,
+    pub(crate) revision: i64,
 }
 
 /// One operation of a mix.
 #[derive(Debug, Clone)]
-pub struct Entry {
+pub(crate) struct Entry {
     /// Index of the operation in the run's results.
-    pub operation: usize,
+    pub(crate) operation: usize,
     /// Relative frequency.
-    pub weight: f64,
+    pub(crate) weight: f64,
     /// The kind of request.
-    pub action: Action,
+    pub(crate) action: Action,
     /// Options for reads.
-    pub read: ReadOptions,
+    pub(crate) read: ReadOptions,
     /// The key space.
-    pub keys: Arc<KeySpace>,
+    pub(crate) keys: Arc<KeySpace>,
     /// How a key is chosen.
-    pub order: Order,
+    pub(crate) order: Order,
     /// The values it writes.
-    pub values: Arc<Values>,
+    pub(crate) values: Arc<Values>,
     /// Start each value with the send time, from which watchers measure latency.
-    pub stamped: bool,
+    pub(crate) stamped: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -135,7 +135,7 @@ struct Pass {
 }
 
 /// The clients of one worker.
-pub struct MixSession {
+pub(crate) struct MixSession {
     entries: Vec<Entry>,
     total_weight: f64,
     random: fastrand::Rng,
@@ -154,7 +154,7 @@ pub struct MixSession {
 impl MixSession {
     /// Creates `clients` clients that choose their operations from `entries`, which must not be empty.
     #[must_use]
-    pub fn new(entries: Vec<Entry>, clients: usize, seed: u64) -> Self {
+    pub(crate) fn new(entries: Vec<Entry>, clients: usize, seed: u64) -> Self {
         assert!(!entries.is_empty(), "a mix must have an operation");
         let total_weight = entries.iter().map(|entry| entry.weight).sum();
         Self {

@@ -1,5 +1,5 @@
 //! The client behaviour of each workload.
 
-pub mod contention;
-pub mod keep_alive;
-pub mod mix;
+pub(crate) mod contention;
+pub(crate) mod keep_alive;
+pub(crate) mod mix;

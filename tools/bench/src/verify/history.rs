@@ -8,7 +8,7 @@ use crate::clock::Nanos;
 
 /// A client's request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub enum Call {
+pub(crate) enum Call {
     /// Put `value`, which no other operation of the history writes.
     Put {
         /// The value.
@@ -34,65 +34,65 @@ pub enum Call {
 
 /// A key-value returned by a read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Found {
+pub(crate) struct Found {
     /// The value.
-    pub value: String,
+    pub(crate) value: String,
     /// Revision of the last put.
-    pub mod_revision: i64,
+    pub(crate) mod_revision: i64,
     /// Revision of the first put since the last deletion.
-    pub create_revision: i64,
+    pub(crate) create_revision: i64,
     /// Number of puts since the last deletion.
-    pub version: i64,
+    pub(crate) version: i64,
 }
 
 /// The server's response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Answer {
+pub(crate) struct Answer {
     /// `header.revision`.
-    pub revision: i64,
+    pub(crate) revision: i64,
     /// The key was written: put, deleted, or swapped.
-    pub wrote: bool,
+    pub(crate) wrote: bool,
     /// The key as read, `None` when it does not exist (or nothing was read).
-    pub found: Option<Found>,
+    pub(crate) found: Option<Found>,
 }
 
 /// One operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Operation {
+pub(crate) struct Operation {
     /// Index in the history.
-    pub id: usize,
+    pub(crate) id: usize,
     /// Index of the client that sent it.
-    pub client: usize,
+    pub(crate) client: usize,
     /// The endpoint that it was sent to.
-    pub endpoint: String,
+    pub(crate) endpoint: String,
     /// The key that it accesses.
-    pub key: String,
+    pub(crate) key: String,
     /// The request.
-    pub call: Call,
+    pub(crate) call: Call,
     /// When it was sent.
-    pub invoked: Nanos,
+    pub(crate) invoked: Nanos,
     /// When the response arrived; `None` if it never did.
-    pub returned: Option<Nanos>,
+    pub(crate) returned: Option<Nanos>,
     /// The response; `None` if the outcome is unknown.
-    pub answer: Option<Answer>,
+    pub(crate) answer: Option<Answer>,
 }
 
 impl Operation {
     /// Whether the operation is a write or a conditional write.
     #[must_use]
-    pub fn may_write(&self) -> bool {
+    pub(crate) fn may_write(&self) -> bool {
         !matches!(self.call, Call::Get { .. })
     }
 
     /// Whether the operation must respect real-time order relative to all other operations.
     #[must_use]
-    pub fn is_linearizable(&self) -> bool {
+    pub(crate) fn is_linearizable(&self) -> bool {
         !matches!(self.call, Call::Get { serializable: true })
     }
 
     /// The value it writes, `None` for deletions and reads.
     #[must_use]
-    pub fn value(&self) -> Option<&str> {
+    pub(crate) fn value(&self) -> Option<&str> {
         match &self.call {
             Call::Put { value } | Call::Swap { value, .. } => Some(value),
             _ => None,
@@ -158,33 +158,33 @@ impl fmt::Display for Operation {
 
 /// A change that the watcher saw.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Change {
+pub(crate) struct Change {
     /// The key.
-    pub key: String,
+    pub(crate) key: String,
     /// Its revision.
-    pub revision: i64,
+    pub(crate) revision: i64,
     /// The value, `None` for a deletion.
-    pub value: Option<String>,
+    pub(crate) value: Option<String>,
 }
 
 /// All recorded operations and events.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct History {
+pub(crate) struct History {
     /// The operations, by index.
-    pub operations: Vec<Operation>,
+    pub(crate) operations: Vec<Operation>,
     /// The watch events, in order of arrival.
-    pub changes: Vec<Change>,
+    pub(crate) changes: Vec<Change>,
     /// Whether the watcher caught up with the last acknowledged write.
-    pub watch_complete: bool,
+    pub(crate) watch_complete: bool,
 }
 
 /// A behaviour that a correct server cannot exhibit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Violation {
+pub(crate) struct Violation {
     /// The rule that was violated.
-    pub rule: &'static str,
+    pub(crate) rule: &'static str,
     /// Index of the violating operation.
-    pub operation: Option<usize>,
+    pub(crate) operation: Option<usize>,
     /// A description that lists the operations involved.
-    pub text: String,
+    pub(crate) text: String,
 }

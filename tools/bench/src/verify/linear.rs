@@ -15,7 +15,7 @@ const MAX_STATES: usize = 20_000_000;
 
 /// Checks every key of `history`. Returns the violations and the undecided keys.
 #[must_use]
-pub fn check(history: &History) -> (Vec<Violation>, Vec<String>) {
+pub(crate) fn check(history: &History) -> (Vec<Violation>, Vec<String>) {
     let mut keys: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
     for operation in history
         .operations

@@ -5,13 +5,13 @@
 //! exactly the state at its revision, and a watcher must see every write. [`linear`] ignores revisions and searches, per key, for
 //! an order of the operations that explains every value read.
 
-pub mod history;
-pub mod linear;
+pub(crate) mod history;
+pub(crate) mod linear;
 #[cfg(test)]
 mod linear_test;
-pub mod revisions;
+pub(crate) mod revisions;
 #[cfg(test)]
 mod revisions_test;
 mod runner;
 
-pub use runner::verify;
+pub(crate) use runner::verify;

@@ -19,7 +19,7 @@ type Writes<'a> = BTreeMap<&'a str, BTreeMap<i64, Write<'a>>>;
 
 /// Checks `history`. An empty result means that it is consistent with its revisions.
 #[must_use]
-pub fn check(history: &History) -> Vec<Violation> {
+pub(crate) fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     check_unique_revisions(history, &mut violations);
     check_real_time_order(history, &mut violations);

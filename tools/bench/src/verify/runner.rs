@@ -32,7 +32,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 /// # Errors
 /// [`BenchError::Violation`] when the history could not come from a correct server; other errors
 /// when it could not be recorded.
-pub fn verify(options: &VerifyOptions, stop: &Arc<AtomicBool>) -> BenchResult<()> {
+pub(crate) fn verify(options: &VerifyOptions, stop: &Arc<AtomicBool>) -> BenchResult<()> {
     if options.clients == 0 || options.keys == 0 {
         return Err(BenchError::Options(
             "--clients and --keys must be at least 1".into(),

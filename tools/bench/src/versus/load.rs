@@ -13,7 +13,6 @@ use crate::plan::warm_up;
 use crate::report::{printer, table};
 use crate::run::Outcome;
 use crate::summary::Limit;
-use crate::threads::ThreadCosts;
 
 /// As in etcd's published benchmarks.
 const MAX_CONNECTIONS: usize = 100;
@@ -84,7 +83,7 @@ pub(super) fn find_clients(
             run.warm_up = Some(warm_up(run).min(TRIAL_WARM_UP));
             run.duration = run.duration.min(TRIAL_DURATION);
         };
-        let result = contender.side.run(adjust, stop).ok()?.0.result;
+        let result = contender.side.run(adjust, stop).ok()?.result;
         printer::line(format!(
             "{name}, trial with {clients} clients: {:.0}/s",
             result.request_rate()
@@ -123,7 +122,7 @@ pub(super) fn find_rate(
     workload: &Workload,
     limit: Duration,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<(Outcome, ThreadCosts)> {
+) -> BenchResult<Outcome> {
     let name = &testbed.binaries[side].name;
     let mut search = RateSearch::new(workload.run_options(), limit);
     let (mut healthy, mut best, mut last) = (None, None, None);
@@ -145,7 +144,7 @@ pub(super) fn find_rate(
             outcome => outcome?,
         };
 
-        let result = &run.0.result;
+        let result = &run.result;
         printer::line(format!("{name}: {}", table::step(rate, result)));
         // A failure can outlast its rate, so the next rate gets a new cluster.
         healthy = result.failure().is_none().then_some([contender]);
@@ -156,7 +155,7 @@ pub(super) fn find_rate(
         }
     }
 
-    if let Some(((outcome, _), _)) = &mut last {
+    if let Some((outcome, _)) = &mut last {
         let why = format!("none of the tested rates kept p99 within {limit:?}");
         outcome.result.ended_early.get_or_insert(why);
     }

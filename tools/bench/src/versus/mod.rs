@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicBool;
 
 use self::options::VersusWorkload;
 use self::testbed::Testbed;
-use crate::campaign::{once, once_with_threads};
+use crate::campaign::once;
 use crate::cluster::Cluster;
 use crate::compactions::compact;
 use crate::error::{BenchError, BenchResult, check_stop};
@@ -147,7 +147,7 @@ fn measure(
         let put_key = |out: &mut Vec<u8>| requests::put(out, b"YOUR_KEY", &[b'v'; 256], 0);
         servers.client()?.call(Method::Put, put_key)?;
         compact(&servers, true)?;
-        testbed.measure(side, || once_with_threads(&workload, &servers, stop))
+        testbed.measure(side, || once(&workload, &servers, stop))
     };
     let case =
         run_rounds(options.rounds.into(), testbed.names(), run_on).unwrap_or_else(Case::failed);

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use reeve_api::etcdserverpb::{RangeRequest, RangeResponse};
-use reeve_bench::compare::figures_of;
+use reeve_bench::figures::figures_of;
 use reeve_bench::result::Comparison;
 use reeve_testing::assert_success;
 use reeve_testing::grpc::Client;

@@ -525,7 +525,7 @@ fn two_servers_are_compared() {
         &b.endpoint(),
         "--rounds",
         "3",
-        "--compare-json",
+        "--json",
         json.to_str().unwrap(),
         "put",
         "--total",

@@ -53,7 +53,7 @@ fn a_leader_with_a_slow_disk_transfers_leadership() {
     assert_consistent(test, &workload.finish(), &cluster);
 }
 
-/// The other members commit without the slow follower, which catches up when its disk recovers. `perf/run row 20` measures the
+/// The other members commit without the slow follower, which catches up when its disk recovers. `perf/run measure slow-follower` measures the
 /// performance impact.
 #[test]
 fn a_follower_with_a_slow_disk_does_not_block_commits() {
