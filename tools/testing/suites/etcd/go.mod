@@ -1,4 +1,4 @@
-module reeve.invalid/tools/suites/etcd
+module reeve.invalid/tools/testing/suites/etcd
 
 go 1.26.0
 

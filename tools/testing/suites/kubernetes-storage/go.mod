@@ -1,4 +1,4 @@
-module reeve.invalid/tools/suites/kubernetes-storage
+module reeve.invalid/tools/testing/suites/kubernetes-storage
 
 go 1.27.0
 
