@@ -13,6 +13,7 @@ const MAX_IDENTITY_BYTES: u64 = 1 << 20;
 
 /// A key is unusable, or does not decrypt a file. The messages never contain a key.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages are the documentation")]
 pub enum KeyError {
     #[error(
         "invalid --encrypt-to: expected an age public key (age1...), as printed by age-keygen -y"
@@ -50,6 +51,7 @@ fn parse_recipient(key: &str) -> Result<Recipient, KeyError> {
 }
 
 impl Recipients {
+    /// Parses the age public keys of `--encrypt-to`.
     pub fn parse(keys: &[String]) -> Result<Self, KeyError> {
         let parsed = keys.iter().map(|key| parse_recipient(key.trim()));
         let sorted =
@@ -64,6 +66,7 @@ impl Recipients {
         Ok(recipients)
     }
 
+    /// Whether there is no key, so that files are not encrypted.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -88,6 +91,7 @@ impl Recipients {
 pub struct Identities(Vec<Box<dyn age::Identity + Send + Sync>>);
 
 impl Identities {
+    /// Reads the age identity files of `--identity`.
     pub fn load(paths: &[PathBuf]) -> Result<Self, KeyError> {
         let mut all = Vec::new();
         for path in paths {
@@ -106,6 +110,7 @@ impl Identities {
         Ok(Identities(all))
     }
 
+    /// Writes the plaintext of an age file to `output`.
     pub fn decrypt(&self, encrypted: impl Read, output: &mut impl Write) -> Result<(), KeyError> {
         if self.0.is_empty() {
             return Err(KeyError::NoIdentity);

@@ -2,11 +2,11 @@
 //! a retention count.
 //!
 //! The caller fetches the snapshots, so this crate does not connect to the cluster.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
-#[doc(hidden)]
 pub mod archive;
 mod check;
-#[doc(hidden)]
 mod encryption;
 mod error;
 mod freshness;
@@ -17,15 +17,11 @@ mod schedule;
 mod scheduled;
 mod storage;
 
-pub use error::BackupError;
-
-#[doc(hidden)]
+pub use archive::Job;
 pub use encryption::{Identities, KeyError, Recipients, is_encrypted_file};
-
-#[doc(hidden)]
-pub use {archive::Job, name::ClusterLabel};
-
+pub use error::BackupError;
 pub use freshness::Freshness;
+pub use name::ClusterLabel;
 pub use scheduled::{Fetched, run};
 
 use std::io::Write as _;

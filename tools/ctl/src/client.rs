@@ -135,8 +135,8 @@ impl Client {
         Ok(RawResponse { path, bytes })
     }
 
-    /// The random number that a cluster got when it was created, restored or imported. `None` for etcd, for a cluster with members
-    /// of release 0.2.0, and after an error.
+    /// The random number that a cluster got when it was created, restored or imported. `None` for etcd, for a cluster that has not
+    /// committed the number yet, and after an error.
     pub(crate) async fn cluster_identity(&self) -> Option<u64> {
         let request = RevisionTimesRequest::default();
         let call = self

@@ -1,8 +1,8 @@
 //! Opens the file that `snapshot status`, `snapshot restore` and `hashkv` read: a snapshot, or a copy of `member/snap/db`.
 
-use crate::failure::Failure;
 use crate::snapshot_file::SnapshotFile;
-use reeve_import::layout;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::layout;
 use std::path::Path;
 
 /// Opens a bbolt file. A page file is converted to one in the directory for temporary files.

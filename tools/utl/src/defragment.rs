@@ -1,12 +1,12 @@
 //! `defrag`: rewrites the trees into a new, dense page file, which replaces the old one.
 
-use crate::failure::Failure;
 use crate::member_files::{MemberFiles, disk, sizes, source, state};
+use reeve_datadir::failure::Failure;
+use reeve_datadir::layout::Layout;
 use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::members::MemberTable;
 use reeve_engine::pages::{PageAccessError, PageSource};
 use reeve_engine::snapshot::{BuildStatus, BuilderOptions, SnapshotBuilder, SnapshotReader};
-use reeve_import::layout::Layout;
 use std::io;
 use std::path::Path;
 

@@ -3,7 +3,6 @@
 //! A plain `snapshot save` is not enough. It may reach a member that still runs etcd and has none of the writes since the switch,
 //! or one that lags, and clients may write after it.
 
-use crate::failure::Failure;
 use crate::interruption::RemovedOnSignal;
 use crate::scratch::ScratchFile;
 use crate::snapshot_file::SnapshotFile;
@@ -15,10 +14,11 @@ use reeve_api::journalpb::{JournalRequest, journal_methods};
 use reeve_bbolt::schema;
 use reeve_cli::AtomicFile;
 use reeve_cli::client::{Client, Connection, describe_status, download_snapshot};
+use reeve_datadir::failure::Failure;
+use reeve_datadir::layout::Layout;
 use reeve_engine::members::MemberRecord;
 use reeve_import::Version;
 use reeve_import::export::write_for_version;
-use reeve_import::layout::Layout;
 use reeve_import::rollback::{EMPTY_V2_WARNING, FREEZE_MEMBER_ID, export_member};
 use reeve_import::switch::size::is_near_quota;
 use std::fmt::Write as _;

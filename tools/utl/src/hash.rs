@@ -1,10 +1,10 @@
 //! `hashkv`: computes the hash that `HashKV` returns for the same history.
 
 use crate::database_file;
-use crate::failure::Failure;
 use crate::history::{Compactions, each_change};
 use crc32c::crc32c_append;
 use reeve_bbolt::schema::RevisionKey;
+use reeve_datadir::failure::Failure;
 use std::collections::HashMap;
 use std::path::Path;
 

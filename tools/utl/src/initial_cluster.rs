@@ -1,8 +1,8 @@
 //! The initial membership of a new cluster, from etcd's bootstrap flags.
 
-use crate::failure::Failure;
 use crate::member_files::create_wal;
 use crate::member_flags::Membership;
+use reeve_datadir::failure::Failure;
 use reeve_engine::disk::FileDisk;
 use reeve_engine::members::MemberRecord;
 use reeve_engine::wal::Identity;

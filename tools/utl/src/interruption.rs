@@ -1,6 +1,6 @@
 //! Removes unfinished output when a signal ends the program, because it may hold decrypted data.
 
-use crate::failure::Failure;
+use reeve_datadir::failure::Failure;
 use signal_hook::consts::SIGTERM;
 use std::fs;
 use std::path::PathBuf;

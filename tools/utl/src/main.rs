@@ -24,9 +24,9 @@ mod v2_copy;
 mod verify;
 
 use clap::error::ErrorKind;
-use failure::Failure;
 use options::{Command, Format, Options, SnapshotCommand};
-use reeve_import::{failure, history, member_files, new_store, snapshot_file};
+use reeve_datadir::failure::Failure;
+use reeve_import::{history, member_files, new_store, snapshot_file};
 use std::io::Write as _;
 use std::process::ExitCode;
 

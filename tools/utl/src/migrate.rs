@@ -1,15 +1,15 @@
 //! `migrate` copies a stopped etcd member into a new data directory, or follows a running one ([`follow`]). `rollback` converts a
 //! data directory back to etcd's format.
 
-use crate::failure::Failure;
 use crate::follow::follow;
 use crate::initial_cluster::InitialCluster;
 use crate::member_flags::{MemberFlags, Membership};
 use crate::options::{ConnectionFlags, Migrate, Rollback};
 use crate::restore::{PostImport, create_data_directory};
+use reeve_datadir::failure::Failure;
+use reeve_datadir::layout::{Kind, Layout};
 use reeve_import::access::{V2Clients, WiderAccess};
 use reeve_import::etcd::EtcdMember;
-use reeve_import::layout::{Kind, Layout};
 use reeve_import::{Version, rollback};
 
 pub(crate) const NO_ETCD_DATA: &str = "no etcd data here: --from must be the data directory of a stopped etcd, or the URL of a running one (http://...)";

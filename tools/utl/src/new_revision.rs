@@ -1,7 +1,7 @@
 //! The revision at which a restored cluster starts.
 
-use crate::failure::Failure;
 use crate::options::Restore;
+use reeve_datadir::failure::Failure;
 
 /// What a restore does to the backup's revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! The command line: a superset of etcdutl 3.7's.
 
-use crate::failure::Failure;
 use crate::member_flags::{MemberFlags, Membership};
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use reeve_backup::archive::{ReadOptions, parse_time};
 use reeve_cli::Shell;
 use reeve_cli::client::{Connection, ask_password, login};
+use reeve_datadir::failure::Failure;
 use reeve_engine::btree::TreeId;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

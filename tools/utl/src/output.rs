@@ -1,10 +1,10 @@
 //! Output in etcdutl's formats.
 
-use crate::failure::Failure;
 use crate::hash::HistoryHash;
 use crate::options::Format;
 use crate::status::Status;
 use reeve_cli::{human_bytes, table};
+use reeve_datadir::failure::Failure;
 use reeve_node::CLUSTER_VERSION;
 
 /// The etcdutl version that this tool is compatible with.

@@ -2,12 +2,13 @@
 //!
 //! Opening a page file or a WAL may write to it. These may be read-only or belong to a running member, so only copies are opened.
 
-use crate::failure::Failure;
 use crate::scratch::{ScratchFile, work_directory};
 use crate::snapshot_file::SnapshotFile;
 use reeve_cli::counted;
+use reeve_datadir::failure::Failure;
 use reeve_datadir::files::{self, at};
-use reeve_datadir::layout::{WAL, has_reeve_segments};
+use reeve_datadir::layout::has_reeve_segments;
+use reeve_datadir::names::WAL;
 use reeve_import::export;
 use reeve_import::wal_replay::{Replayed, replay_to_database};
 use std::fs::File;

@@ -1,7 +1,6 @@
 //! `snapshot restore`: creates a data directory for a new cluster from a snapshot.
 
 use crate::database_file;
-use crate::failure::Failure;
 use crate::initial_cluster::InitialCluster;
 use crate::interruption::RemovedOnSignal;
 use crate::member_files::disk;
@@ -12,11 +11,13 @@ use crate::page_file;
 use crate::point_in_time;
 use crate::snapshot_file::SnapshotFile;
 use reeve_datadir::NewDirectory;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::layout;
 use reeve_datadir::names::RESTORING;
 use reeve_engine::jump::JumpState;
 use reeve_import::contents::import_database;
 use reeve_import::etcd::EtcdMember;
-use reeve_import::{layout, lineage, restored_term};
+use reeve_import::{lineage, restored_term};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -223,7 +224,7 @@ fn fill(
             warn("the backup is of a drill, but without --drill the restored cluster is not one");
         }
         source.is_drill = is_drill;
-        lineage::inherit_from(&mut store, file, source)?;
+        lineage::inherit(&mut store, file, source)?;
     }
     let mut replayed = String::new();
     if let PostImport::ReplayWal(member) = post_import {

@@ -1,6 +1,6 @@
 //! Temporary files and directories for keys and values.
 
-use crate::failure::Failure;
+use reeve_datadir::failure::Failure;
 use reeve_engine::disk::descriptor_path;
 use std::fs::{File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

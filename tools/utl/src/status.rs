@@ -1,10 +1,10 @@
 //! `snapshot status`: reads and hashes the whole file.
 
 use crate::database_file;
-use crate::failure::Failure;
 use crate::history::each_change;
 use crc32c::crc32c_append;
 use reeve_bbolt::schema;
+use reeve_datadir::failure::Failure;
 use std::collections::HashSet;
 use std::path::Path;
 

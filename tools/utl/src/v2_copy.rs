@@ -1,10 +1,10 @@
 //! `rollback --copy-v2-keys`: fills the v2 store of an etcd to which a cluster has gone back. etcd's snapshots cannot hold that
 //! store, so the keys arrive as v3 keys and are written again through the v2 API.
 
-use crate::failure::Failure;
 use reeve_api::etcdserverpb::{self as pb, auth_methods, kv_methods};
 use reeve_api::journalpb::{JournalRequest, journal_methods};
 use reeve_cli::client::{Client, Connection, describe_status};
+use reeve_datadir::failure::Failure;
 use reeve_v2::client::{self, ClientError, Reply, encode_key};
 use reeve_v2::export::{Creation, Exporter};
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! `verify`: checks the checksum of every page and WAL record.
 
-use crate::failure::Failure;
 use crate::member_files::{MemberFiles, disk, state};
+use reeve_datadir::failure::Failure;
 use std::path::Path;
 
 pub(crate) fn verify(data_dir: &Path, wal_dir: Option<&Path>) -> Result<String, Failure> {

@@ -1,5 +1,7 @@
 //! Code shared by `reevectl` and `reeveutl`: the client, atomic file creation, tables and sizes in etcd's format, and shell
 //! completion. The proxies and `reeve-bench` also use its parsing of boolean flags.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 mod atomic_file;
 pub mod client;
@@ -14,7 +16,6 @@ pub use completion::{Shell, completion};
 pub use go_booleans::with_go_booleans;
 pub use join_all::join_all;
 pub use reeve_client::escape_controls;
-#[doc(hidden)]
 pub use reorder::reordered;
 pub use signals::{ending_signals, is_ignored};
 
@@ -63,7 +64,6 @@ pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
 ///
 /// # Errors
 /// None; the signature is that of a clap value parser.
-#[doc(hidden)]
 pub fn list_item(text: &str) -> Result<String, std::convert::Infallible> {
     Ok(text.trim().trim_matches('"').to_owned())
 }

@@ -1,5 +1,7 @@
 //! A small client of the etcd v3 API, for the command-line tools, tests and cluster discovery. Responses are returned as bytes for
 //! the caller to decode. Without the default feature `grpc`, only the HTTP/1.1 client and the settings remain.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 mod connection;
 #[cfg(feature = "grpc")]

@@ -13,7 +13,6 @@ pub fn escape_controls(text: &str) -> String {
 ///
 /// # Errors
 /// An error of kind [`io::ErrorKind::InvalidData`] that names the remedy.
-#[doc(hidden)]
 pub fn check_not_tls(first_bytes: &[u8]) -> io::Result<()> {
     const ALERT_RECORD: [u8; 2] = [21, 3];
     if first_bytes.starts_with(&ALERT_RECORD) {

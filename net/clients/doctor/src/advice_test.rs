@@ -414,16 +414,6 @@ fn history_that_only_grows_is_reported_with_the_time_until_the_quota() {
 }
 
 #[test]
-fn a_member_without_a_report_still_counts_for_the_quorum() {
-    let (severity, text) = single_finding(|member| {
-        member.status = Err("404".to_owned());
-        member.lacks_report = true;
-    });
-    assert_eq!(severity, Severity::Note);
-    assert!(text.contains("m2 runs an older release"), "{text}");
-}
-
-#[test]
 fn unreachable_members_are_rated_against_the_quorum() {
     let lost = |member: &mut Member| member.status = Err("refused".to_owned());
     let found = findings_after(|cluster| lost(&mut cluster.members[2]));

@@ -167,19 +167,6 @@ pub(crate) fn unreachable(
     is_catching_up: bool,
 ) -> Finding {
     let name = member.display_name();
-    if member.lacks_report {
-        let text = phrase!(
-            "older-release",
-            "{name} runs an older release that does not report its status to peers",
-            name = name
-        );
-        let advice = phrase!(
-            "upgrade-or-use-reevectl",
-            "Upgrade it, or use `reevectl console`."
-        );
-        return Finding::new(Severity::Note, text, advice);
-    }
-
     let text = phrase!(
         "unreachable",
         "member {id} {name} is unreachable: {error}",

@@ -18,8 +18,7 @@ const APPLIED: &str = "etcd_server_apply_duration_seconds_count";
 const START_TIME: &str = "process_start_time_seconds";
 
 /// The metrics that the check of the history reads. etcd has them too.
-#[doc(hidden)]
-pub const HISTORY_METRICS: [&str; 6] = [
+pub(crate) const HISTORY_METRICS: [&str; 6] = [
     REVISION,
     COMPACTED_REVISION,
     KEYS,

@@ -1,6 +1,6 @@
 //! Reports slow fsyncs and frequent elections of the last minute.
 //!
-//! etcd and earlier releases have only totals since their start. Their findings say so.
+//! etcd has only totals since its start. Its findings say so.
 
 use crate::finding::{Finding, Severity};
 use crate::metrics::{self, Latency};

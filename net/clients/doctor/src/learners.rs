@@ -5,7 +5,6 @@ use crate::phrase::phrase;
 use crate::{ClusterState, Finding, Member, Severity, metrics};
 
 /// The gauge with a member's `--max-learners`.
-#[doc(hidden)]
 pub const MAX_LEARNERS_METRIC: &str = "reeve_server_max_learners";
 
 /// One more voter tolerates one more failure only if it makes the number of voters odd.

@@ -17,9 +17,7 @@ fn reaches(from: &Member, to: &Member) -> Option<bool> {
 /// Whether the member responds to the caller, or to any peer.
 pub(crate) fn is_running(cluster: &ClusterState, member: &Member) -> bool {
     let mut peers = cluster.members.iter();
-    member.status.is_ok()
-        || member.lacks_report
-        || peers.any(|peer| reaches(peer, member) == Some(true))
+    member.status.is_ok() || peers.any(|peer| reaches(peer, member) == Some(true))
 }
 
 /// Whether a peer confirms that the member is unreachable.

@@ -13,7 +13,7 @@ pub const REEVE_VERSION: &str = "reeve_version";
 /// The metric whose label is the commit.
 pub const REEVE_COMMIT: &str = "reeve_commit";
 /// Whether each peer is connected.
-pub const ACTIVE_PEERS: &str = "etcd_network_active_peers";
+pub(crate) const ACTIVE_PEERS: &str = "etcd_network_active_peers";
 /// The WAL fsyncs of the last minute, by a duration that they have exceeded.
 pub const RECENT_FSYNCS: &str = "reeve_recent_wal_fsyncs";
 /// The leader changes of the last minute.
@@ -54,7 +54,7 @@ pub fn needed_metrics(text: &str) -> String {
         NAMES
             .iter()
             .chain(&crate::CATCH_UP_METRICS)
-            .chain(&crate::HISTORY_METRICS)
+            .chain(&crate::history::HISTORY_METRICS)
             .chain(&crate::paging::METRICS)
             .chain(&crate::ranks::METRICS)
             .chain(&[crate::MAX_LEARNERS_METRIC, crate::limits::COUNT_METRIC])

@@ -31,8 +31,6 @@ pub struct Member {
     pub endpoint: String,
     /// Its status, or the error from querying it.
     pub status: Result<pb::StatusResponse, String>,
-    /// The member is up, but its release does not report a status to peers.
-    pub lacks_report: bool,
     /// The response bodies of its HTTP endpoints (`metrics`, `health`, `version`), by endpoint name.
     pub http_responses: Vec<(&'static str, Result<String, String>)>,
     /// The offset of its clock from the local clock, in seconds, accurate to half a second.
@@ -67,7 +65,6 @@ impl Member {
             is_learner,
             endpoint: String::new(),
             status: Err("it has never been started".to_owned()),
-            lacks_report: false,
             http_responses: Vec::new(),
             clock_offset_seconds: None,
             client_limits: Vec::new(),
@@ -96,7 +93,7 @@ impl Member {
         page.and_then(|(_, page)| page.as_deref().ok())
     }
 
-    /// WAL fsync latency in the last minute. For etcd and earlier releases, it is since the member started.
+    /// WAL fsync latency in the last minute. For etcd, it is since the member started.
     #[must_use]
     pub fn wal_fsync_latency(&self) -> Option<Latency> {
         let text = self.metrics()?;
@@ -119,7 +116,6 @@ impl Member {
     }
 
     /// The bytes that count against the quota: the whole file on etcd, and otherwise the pages in use.
-    #[doc(hidden)]
     #[must_use]
     pub fn quota_usage(&self, status: &pb::StatusResponse) -> i64 {
         if self.is_etcd() {

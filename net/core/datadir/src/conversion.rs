@@ -17,7 +17,6 @@
 //! [`Layout::pages`] and [`Layout::reeve_wal`] find the data after every step, so a member can run even if a step fails.
 
 use crate::failure::Failure;
-use crate::files;
 use crate::names::{
     CONVERT, FENCE, FIRST_ETCD_SEGMENT, IMPORTED, LOG, Layout, NEVER_MARKED, PAGES_LINK,
     RETIRED_LOG, WAL, WAL_MARKER, holds_records, is_reeve_segment,
@@ -89,7 +88,7 @@ impl State {
     }
 
     /// Creates the missing markers. Without the page file, the link would dangle, and etcd would create a new database through it.
-    fn write_markers(&self) -> Plan {
+    pub(crate) fn write_markers(&self) -> Plan {
         let link = Symlink(PAGES_LINK.into(), Some(FENCE));
         let link = Plan::of(&self.snap, CreateDirectory).and(&self.database, link);
         let is_real = |name: &str| name.ends_with(".wal") && !self.is_copied_segment(name);
@@ -186,7 +185,6 @@ impl State {
 impl Layout {
     /// Converts the directory if it has the old layout, and writes the guard. Resumes an interrupted conversion. Returns whether
     /// there was anything to convert. The caller holds the lock on `member`, and [`State::start`] has accepted the directory.
-    #[doc(hidden)]
     pub fn convert(&self) -> Result<bool, Failure> {
         let mut state = self.inspect();
         let is_old = (state.has_old_pages() || state.has_old_wal()) && !state.lacks_markers();
@@ -204,7 +202,6 @@ impl Layout {
     }
 
     /// Updates the hard link after a snapshot or a defragmentation has replaced the page file, which also frees the old file.
-    #[doc(hidden)]
     pub fn refresh_downgrade_links(&self) -> Result<(), Failure> {
         let state = self.inspect();
         let temporary = self.member.join("reeve.link");
@@ -214,16 +211,4 @@ impl Layout {
             .only_if(state.has_page_link() && !state.old_pages.is_same(&state.database));
         (relink.run()).or_else(|_| state.remove_downgrade_links().run())
     }
-}
-
-/// Whether the directory `member` has a `snap/db`, which [`write_markers`] and an import both create.
-#[must_use]
-pub fn has_markers(member: &Path) -> bool {
-    files::exists(&Layout::of_member(member.to_owned(), None).database())
-}
-
-/// Creates the markers `snap/db` and `wal/*.wal` in a directory `member` that has the page file `reeve.pages`. Never replaces data.
-pub fn write_markers(member: &Path) -> Result<(), Failure> {
-    let state = Layout::of_member(member.to_owned(), None).inspect();
-    state.write_markers().run()
 }

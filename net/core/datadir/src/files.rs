@@ -55,7 +55,6 @@ pub fn create_directory(path: &Path) -> Result<(), Failure> {
 }
 
 /// [`create_directory`], with the underlying error.
-#[doc(hidden)]
 pub fn create_components(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         // An earlier process may have created the directory and crashed before the fsync. The parent may not be readable.
@@ -76,7 +75,6 @@ pub fn create_components(path: &Path) -> io::Result<()> {
 
 /// Creates a directory for page files or WAL segments, unless it exists. On btrfs, disables copy-on-write for its new files, or a
 /// full disk would block even the writes that free space. The WAL and the pages have their own checksums.
-#[doc(hidden)]
 pub fn create_data_directory(path: &Path) -> io::Result<()> {
     create_components(path)?;
     if let Some((directory, flags)) = open_if_copy_on_write(path) {
@@ -87,7 +85,6 @@ pub fn create_data_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Whether btrfs allocates new space for every write to this file, or to the new files in this directory.
-#[doc(hidden)]
 pub fn is_copy_on_write(path: &Path) -> bool {
     open_if_copy_on_write(path).is_some()
 }
@@ -115,7 +112,6 @@ pub fn replace(path: &Path, content: &[u8]) -> Result<(), Failure> {
 }
 
 /// [`replace`], with this temporary file.
-#[doc(hidden)]
 pub fn replace_through(temporary: &Path, path: &Path, content: &[u8]) -> Result<(), Failure> {
     // A leftover may belong to another user.
     let _ = fs::remove_file(temporary);
@@ -149,7 +145,6 @@ pub(crate) fn has_attribute(path: &Path, attributes: StatxAttributes) -> bool {
 }
 
 /// Gives a file the owner of `model`. Only root can, and the files of any other user stay that user's.
-#[doc(hidden)]
 pub fn copy_owner(model: &Path, path: &Path) {
     if let Ok(model) = model.metadata()
         && !Optional::Owner.is_fatal()
@@ -166,7 +161,6 @@ pub fn copy_owner(model: &Path, path: &Path) {
 }
 
 /// Like [`Path::canonicalize`]. That calls `faccessat2` for a trailing slash, for which an older seccomp filter kills the process.
-#[doc(hidden)]
 #[must_use]
 pub fn resolve(path: &Path) -> Option<PathBuf> {
     path.components().as_path().canonicalize().ok()
@@ -178,7 +172,7 @@ pub fn is_same_file(one: &Path, other: &Path) -> bool {
 }
 
 /// Whether files can be renamed or linked from one existing directory to another. Modifies nothing.
-pub fn can_rename_between(from: &Path, to: &Path) -> bool {
+pub(crate) fn can_rename_between(from: &Path, to: &Path) -> bool {
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
     // Two mounts of one file system have the same device. Linux compares the mounts before it looks up the file.
     let name = "reeve.no-such-file";
@@ -188,7 +182,7 @@ pub fn can_rename_between(from: &Path, to: &Path) -> bool {
 }
 
 /// Atomically makes `to` a hard link to the file `from` or, where that is not possible, a copy of it.
-pub fn link_or_copy(from: &Path, to: &Path) -> Result<(), Failure> {
+pub(crate) fn link_or_copy(from: &Path, to: &Path) -> Result<(), Failure> {
     // Renaming one link of a file onto another would do nothing.
     if !to.is_symlink() && is_same_file(from, to) {
         return sync_parent(to);
@@ -246,7 +240,7 @@ pub fn names(directory: &Path) -> Result<Vec<String>, Failure> {
 }
 
 /// Moves the selected entries of the directory `from` to the directory `to`, which is created if necessary.
-pub fn move_entries(
+pub(crate) fn move_entries(
     from: &Path,
     to: &Path,
     is_selected: impl Fn(&str) -> bool,
@@ -266,7 +260,7 @@ pub fn move_entries(
 
 /// Moves the selected files out of a WAL directory, into its subdirectory `<owner>-original-wal`. Returns that subdirectory if there
 /// were any. Can be repeated after an interruption.
-pub fn keep_inside(
+pub(crate) fn keep_inside(
     directory: &Path,
     owner: &str,
     is_selected: impl Fn(&str) -> bool,
@@ -278,7 +272,7 @@ pub fn keep_inside(
 }
 
 /// Renames a directory to `name`, or to `name.2` and so on if that exists. Returns the new path.
-pub fn keep_as(directory: &Path, name: &str) -> Result<PathBuf, Failure> {
+pub(crate) fn keep_as(directory: &Path, name: &str) -> Result<PathBuf, Failure> {
     let (mut path, mut number) = (directory.with_file_name(name), 1);
     while exists(&path) {
         number += 1;

@@ -93,7 +93,6 @@ impl State {
 
 impl Layout {
     /// Whether an import can keep etcd's database with a hard link. Otherwise it needs the time and the space for a copy.
-    #[doc(hidden)]
     #[must_use]
     pub fn can_link_database(&self) -> bool {
         let link = self.member.join(TRIAL);

@@ -8,6 +8,8 @@
 //! 3. `Plan::run` executes the steps, each of them durably. `Plan::check` finds beforehand whether this user may.
 //!
 //! After a crash or an I/O error, the next inspection leads to the rest of the operation. All functions do blocking file I/O.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 mod conversion;
 pub mod failure;
@@ -15,7 +17,6 @@ pub mod files;
 mod import;
 pub mod layout;
 pub mod lock;
-#[doc(hidden)]
 pub mod names;
 mod permissions;
 mod plan;
@@ -26,15 +27,11 @@ mod rollback;
 mod start;
 mod state;
 
-pub use refusal::DataDirectoryError;
-#[doc(hidden)]
-pub use {
-    plan::Plan,
-    refusal::{REBUILD_ADVICE, Reason, Refusal},
-    restore::NewDirectory,
-    start::Start,
-    state::State,
-};
+pub use plan::Plan;
+pub use refusal::{DataDirectoryError, REBUILD_ADVICE, Reason, Refusal};
+pub use restore::NewDirectory;
+pub use start::Start;
+pub use state::State;
 
 #[cfg(test)]
 mod test_faults;

@@ -16,7 +16,6 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Opens a lock file, and creates it if necessary.
-#[doc(hidden)]
 pub fn open(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.create(true).truncate(false).write(true).mode(0o600);
@@ -24,7 +23,6 @@ pub fn open(path: &Path) -> io::Result<File> {
 }
 
 /// Locks `file`. Returns `false` if another process does not release the lock in time.
-#[doc(hidden)]
 pub fn try_for(file: &File, timeout: Duration) -> io::Result<bool> {
     let deadline = Instant::now() + timeout;
     loop {

@@ -56,7 +56,7 @@ pub const IMPORT_STATUS: &str = "switch.json";
 /// The file in [`MEMBER`] that names the etcd version that was imported.
 pub(crate) const IMPORTED: &str = "reeve.imported";
 /// The directory in [`MEMBER`] of a rollback in progress.
-pub const ROLLBACK: &str = "reeve.rollback";
+pub(crate) const ROLLBACK: &str = "reeve.rollback";
 /// [`ROLLBACK`] until etcd's files in it are complete.
 pub const ROLLBACK_DRAFT: &str = "reeve.rollback.new";
 /// The file with which a permission check tries a directory.
@@ -80,9 +80,9 @@ pub(crate) const WAL_MARKER: &[u8] = b"This member has data. Its WAL is Reeve's,
 /// The file paths in a member's data directory.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    #[doc(hidden)]
+    /// The directory `member`, or the one that will become it.
     pub member: PathBuf,
-    #[doc(hidden)]
+    /// The value of `--wal-dir`.
     pub wal_dir: Option<PathBuf>,
 }
 
@@ -94,7 +94,6 @@ impl Layout {
     }
 
     /// The paths for a directory that is, or will become, the directory `member`.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_member(member: PathBuf, wal_dir: Option<&Path>) -> Self {
         let wal_dir = wal_dir.map(Path::to_path_buf);

@@ -120,7 +120,6 @@ impl NewDirectory {
 
 impl Layout {
     /// Marks the page file and the WAL as the result of one restore.
-    #[doc(hidden)]
     pub fn mark_restored(&self) -> Result<(), Failure> {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         let token = format!("{} {}\n", now.as_nanos(), std::process::id());

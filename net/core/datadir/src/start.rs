@@ -82,7 +82,6 @@ impl State {
     }
 
     /// Removes the record of a divergence if restored data, on which no member has started yet, has replaced the diverged data.
-    #[doc(hidden)]
     pub fn forget_replaced_divergence(&self) -> Plan {
         let is_new_restore = self.snap.has(RESTORED) && !self.snap.has(ORIGIN);
         (self.member.remove_files(|name| name == FENCED)).only_if(is_new_restore)

@@ -226,7 +226,6 @@ impl State {
 
 impl Layout {
     /// Reads the state of the directory. Changes nothing.
-    #[doc(hidden)]
     #[must_use]
     pub fn inspect(&self) -> State {
         let read = |path: PathBuf| Entry::read(path, &self.member);
@@ -257,22 +256,15 @@ impl Layout {
     }
 
     /// The directory in which Reeve's WAL is, or will be created.
-    #[doc(hidden)]
     #[must_use]
     pub fn reeve_wal(&self) -> PathBuf {
         self.inspect().reeve_wal().path.clone()
     }
 
     /// The path at which the page file is, or will be created.
-    #[doc(hidden)]
     #[must_use]
     pub fn pages(&self) -> PathBuf {
         self.inspect().pages().path.clone()
-    }
-
-    /// Whether `member/snap/db` is the fence.
-    pub fn is_fenced(&self) -> bool {
-        has_bytes_at(&self.database(), 0, FENCE)
     }
 }
 
@@ -305,7 +297,6 @@ pub fn has_reeve_segments(directory: &Path) -> bool {
 }
 
 /// Whether a directory contains a complete WAL segment, or cannot be read and so may contain one.
-#[doc(hidden)]
 pub fn has_wal(directory: &Path) -> bool {
     let is_segment = |name: &String| name.ends_with(".wal");
     files::names(directory).map_or(true, |names| names.iter().any(is_segment))

@@ -44,7 +44,7 @@ fn member(cluster: &ClusterState, member: &Member) -> Value {
         "name": member.name,
         "endpoint": member.endpoint,
         "learner": member.is_learner,
-        "up": member.status.is_ok() || member.lacks_report,
+        "up": member.status.is_ok(),
         "status": status,
         "counters": member.metrics().map(counters),
         "certificates": Vec::from_iter(member.certificates.iter().map(certificate)),

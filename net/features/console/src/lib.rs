@@ -2,6 +2,8 @@
 //!
 //! The server and `reevectl console` each supply a [`Backend`]. Every request reaches the cluster through it with the user's own
 //! credentials, so the console grants no permissions of its own. The front end's source is in `web/`.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 mod assets;
 mod backend;

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 /// A kind of request that etcd refused and Reeve would accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum WiderAccess {
     /// etcd's v2 API required authentication, and its users and roles are not imported.
     V2Auth,

@@ -1,6 +1,5 @@
 //! Imports the history, leases, users and roles of an etcd database. Its members and alarms are not imported.
 
-use crate::failure::Failure;
 use crate::history::Compactions;
 use crate::new_store::NewStore;
 use crate::packed_history::each_packed_change;
@@ -8,6 +7,7 @@ use crate::snapshot_file::SnapshotFile;
 use prost::Message;
 use reeve_api::{authpb, leasepb};
 use reeve_bbolt::schema;
+use reeve_datadir::failure::Failure;
 use reeve_engine::auth::{
     Access, AuthState, Permission, RoleRecord, Secret, UserRecord, import_role, import_state,
     import_user,

@@ -1,8 +1,8 @@
 //! Reads the history from an etcd database: the records of the `key` bucket, and the compaction revisions.
 
-use crate::failure::Failure;
 use crate::snapshot_file::SnapshotFile;
 use reeve_bbolt::schema::{self, RevisionKey};
+use reeve_datadir::failure::Failure;
 use reeve_engine::mvcc::{KeyValue, NEVER_COMPACTED};
 
 /// The compaction revisions; [`NEVER_COMPACTED`] if there was no compaction.

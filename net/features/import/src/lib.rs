@@ -5,9 +5,10 @@
 //! - [`switch`] migrates a data directory to Reeve in place, and [`rollback`] converts it back.
 //! - [`election`] chooses the member whose data the migrated cluster starts from, and [`origin`] records the result.
 //! - [`access`] lists the requests that etcd refused and Reeve would accept.
-//! - [`layout`] describes the data directory at each step.
 //!
 //! All functions do blocking file I/O. None uses the network.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 pub mod access;
 pub mod contents;
@@ -15,14 +16,12 @@ pub mod election;
 pub mod etcd;
 pub mod export;
 pub mod history;
-#[doc(hidden)]
 pub mod installer;
 pub mod lineage;
 pub mod member_files;
 pub mod new_store;
 pub mod origin;
 mod packed_history;
-pub mod restore_marker;
 pub mod rollback;
 pub mod snapshot_file;
 pub mod switch;
@@ -31,9 +30,5 @@ mod version;
 pub mod volume;
 pub mod wal_replay;
 
-pub use reeve_datadir::{failure, layout};
-#[doc(hidden)]
 pub use term::restored_term;
 pub use version::Version;
-
-use reeve_datadir::{files, lock};

@@ -1,11 +1,11 @@
 //! Carries a cluster's lineage from its store into a snapshot, and from there into the store of a restored cluster.
 
-use crate::failure::Failure;
 use crate::new_store::NewStore;
 use crate::snapshot_file::SnapshotFile;
 use prost::Message as _;
 use reeve_api::journalpb::ClusterLineage;
 use reeve_bbolt::schema;
+use reeve_datadir::failure::Failure;
 use reeve_engine::btree::View;
 use reeve_engine::command::IDENTITY_FORMAT;
 use reeve_engine::lineage::Lineage;
@@ -41,31 +41,25 @@ pub fn read(file: &SnapshotFile) -> Result<Lineage, Failure> {
     })
 }
 
-/// Makes a newly imported store the successor of `source`.
-pub fn inherit(store: &mut NewStore<'_>, source: Lineage) -> Result<(), Failure> {
-    inherit_up_to(store, source, i64::MAX)
-}
-
-/// Like [`inherit`], but only up to the revision at which Reeve took the snapshot `file`. Release 0.4.0 does not record that.
-#[doc(hidden)]
-pub fn inherit_from(
+/// Makes a newly imported store the successor of `source`, up to the revision at which Reeve took the snapshot `file`.
+pub fn inherit(
     store: &mut NewStore<'_>,
     file: &SnapshotFile,
     source: Lineage,
 ) -> Result<(), Failure> {
-    match file.meta_number(SNAPSHOT_REVISION)?.cast_signed() {
-        revision @ 1.. => inherit_up_to(store, source, revision),
-        _ => inherit(store, source),
-    }
-}
-
-fn inherit_up_to(store: &mut NewStore<'_>, source: Lineage, limit: i64) -> Result<(), Failure> {
+    // The snapshots of release 0.4.0 do not record that revision.
+    let limit = match file.meta_number(SNAPSHOT_REVISION)?.cast_signed() {
+        revision @ 1.. => revision,
+        _ => i64::MAX,
+    };
     let revision = store.read(State::load)?.revision.min(limit);
     let lineage = source.successor(revision);
     if lineage.predecessors.is_empty() && !lineage.is_drill {
         return Ok(());
     }
+
     store.change(|store| lineage.save(store))?;
+
     // Backups need the new identity to record the succession. A member that has never started would count as a release without
     // identities, and delay it until the last member is up.
     for mut member in store.read(MemberTable::load)?.members.into_values() {

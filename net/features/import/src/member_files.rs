@@ -1,13 +1,11 @@
 //! Offline access to the files in a data directory.
 
-pub use reeve_datadir::layout::{FENCED, LOG, MEMBER, MEMBER_LOCK, PAGES, WAL_LOCK};
-
-use crate::failure::Failure;
-use crate::files;
-use crate::layout::{Layout, is_reeve_segment};
 use crate::volume::{DEFAULT_REQUEST_BYTES, Volume};
 use reeve_datadir::Reason;
-use reeve_datadir::names::RESTORED;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::files;
+use reeve_datadir::layout::{Layout, is_reeve_segment};
+use reeve_datadir::names::{MEMBER_LOCK, RESTORED, WAL_LOCK};
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
 use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::mvcc::State;
@@ -190,8 +188,8 @@ pub fn create_wal(
 /// Locks a directory through the lock file `name` in it, as the server does.
 pub fn lock(directory: &Path, name: &str, in_use: &str) -> Result<File, Failure> {
     let path = directory.join(name);
-    let file = crate::lock::open(&path).map_err(|error| Failure::at(&path, error))?;
-    crate::lock::acquire(file, &path, in_use)
+    let file = reeve_datadir::lock::open(&path).map_err(|error| Failure::at(&path, error))?;
+    reeve_datadir::lock::acquire(file, &path, in_use)
 }
 
 #[cfg(test)]

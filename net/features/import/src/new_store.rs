@@ -1,8 +1,8 @@
 //! Fills a page file offline, with exclusive access.
 
-use crate::failure::Failure;
 use crate::member_files::{sizes, source};
 use bytes::Bytes;
+use reeve_datadir::failure::Failure;
 use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{OpenedStore, Store, TreeId, View as _};
 use reeve_engine::disk::{FileDisk, FileHandle, Operation};

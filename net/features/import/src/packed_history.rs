@@ -1,9 +1,9 @@
 //! Reads the history of an etcd database and compresses its values on several threads, which is most of an import's work.
 
-use crate::failure::Failure;
 use crate::history::each_change;
 use crate::snapshot_file::SnapshotFile;
 use reeve_bbolt::schema::RevisionKey;
+use reeve_datadir::failure::Failure;
 use reeve_engine::mvcc::{ImportPacker, KeyValue};
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -3,13 +3,13 @@
 use crate::etcd::messages::{ConfState, Metadata, WalSnapshot};
 use crate::etcd::{v2, wal};
 use crate::export::write_database;
-use crate::failure::Failure;
-use crate::files::{self, exists};
 use crate::member_files::{MemberFiles, disk};
 use crate::new_store::NewStore;
 use crate::switch::Switch;
 use crate::version::Version;
 use crate::wal_replay::{load_members, replay};
+use reeve_datadir::failure::Failure;
+use reeve_datadir::files::{self, exists};
 use reeve_datadir::layout::Kind;
 use reeve_datadir::names::{DATABASE, FENCED, FIRST_ETCD_SEGMENT, Layout, ROLLBACK_DRAFT};
 use reeve_engine::command::RangeRequest;
@@ -20,11 +20,9 @@ use std::path::Path;
 
 /// The member ID of the NOSPACE alarm with which `reeveutl rollback --from` freezes a cluster. While that alarm is active, members
 /// also refuse deletions, lease revocations and auth changes, because the saved snapshot would lack them.
-#[doc(hidden)]
 pub const FREEZE_MEMBER_ID: u64 = u64::MAX;
 
 /// The line that both forms of the rollback print if the store has v2 keys.
-#[doc(hidden)]
 pub const EMPTY_V2_WARNING: &str = "warning: etcd's v2 API will be empty until you run `reeveutl rollback --copy-v2-keys`, which needs etcd 3.4 or 3.5\n";
 
 /// Converts a data directory so that etcd can start on it. Returns a message for the operator.
@@ -62,7 +60,6 @@ pub fn roll_back(
 }
 
 /// What an etcd database that was written from a member's files holds.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Exported {
     /// The etcd version that the file is for.
@@ -81,7 +78,6 @@ pub struct Exported {
 }
 
 /// Writes all that a stopped member has to a new etcd database. The member can still start afterwards.
-#[doc(hidden)]
 pub fn export_member(
     layout: &Layout,
     version: Option<Version>,

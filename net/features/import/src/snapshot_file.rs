@@ -1,9 +1,9 @@
 //! Reads a snapshot file or an etcd database file.
 
-use crate::failure::Failure;
 use crate::version::Version;
 use aws_lc_rs::digest::{Context, SHA256};
 use reeve_bbolt::{Bucket, Database, FileError, HASH_BYTES, Source, schema};
+use reeve_datadir::failure::Failure;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
@@ -102,7 +102,7 @@ impl SnapshotFile {
     }
 
     /// A number in the bucket `meta`; 0 if it is absent.
-    pub fn meta_number(&self, key: &[u8]) -> Result<u64, Failure> {
+    pub(crate) fn meta_number(&self, key: &[u8]) -> Result<u64, Failure> {
         let Some(bytes) = self.value(schema::META, key)? else {
             return Ok(0);
         };

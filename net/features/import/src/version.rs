@@ -22,7 +22,6 @@ impl Version {
     pub const NEWEST: Version = Version(3, 7);
 
     /// The newest version whose files can be read. Its schema is that of [`Version::NEWEST`].
-    #[doc(hidden)]
     pub const NEWEST_READABLE: Version = Version(3, 8);
 
     /// The second number of the version.

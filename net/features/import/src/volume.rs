@@ -2,8 +2,8 @@
 //!
 //! The sizes depend on the volume's capacity and not on its free space, so they are the same at every start and in every tool.
 
-use crate::files;
-use crate::layout::Layout;
+use reeve_datadir::files;
+use reeve_datadir::layout::Layout;
 use reeve_engine::wal::{DEFAULT_SEGMENT_BYTES, largest_entry};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -71,7 +71,6 @@ impl Volume {
 }
 
 /// The space of an empty page file in `directory`: its reserve, and what it preallocates beyond that.
-#[doc(hidden)]
 #[must_use]
 pub fn empty_store_bytes(directory: &Path) -> u64 {
     Volume::of(directory).reserve_bytes() + 16 * MIB
@@ -79,7 +78,6 @@ pub fn empty_store_bytes(directory: &Path) -> u64 {
 
 /// Finds a volume of the data directory without the free space for a store with `store_bytes` in use and two WAL segments. Returns
 /// its path, and the MiB that are needed and free. `allocated` is the space that the store has taken already.
-#[doc(hidden)]
 #[must_use]
 pub fn find_shortage(
     layout: &Layout,

@@ -1,10 +1,10 @@
 //! Applies a member's WAL to its store offline.
 
 use crate::export::write_database;
-use crate::failure::Failure;
 use crate::member_files::{disk, open_wal, sizes, source};
 use crate::new_store::NewStore;
 use crate::version::Version;
+use reeve_datadir::failure::Failure;
 use reeve_engine::apply::Applier;
 use reeve_engine::btree::Store;
 use reeve_engine::disk::FileDisk;

@@ -61,13 +61,9 @@ pub trait Backend {
     /// Logs a warning.
     fn warn(&self, message: &'static str, error: &str);
     /// Counts an expired node in the server's metrics.
-    #[doc(hidden)]
-    fn count_expiry(&self) {}
+    fn count_expiry(&self);
     /// The bytes in use and the quota; `None` without a quota.
-    #[doc(hidden)]
-    fn space(&self) -> Option<(u64, u64)> {
-        None
-    }
+    fn space(&self) -> Option<(u64, u64)>;
 }
 
 /// A failed v3 call.

@@ -8,6 +8,8 @@
 //! - [`Service`] routes HTTP requests to the store, `members` and `stats`.
 //! - [`client`] is a v2 client, for `reevectl` and for v2 discovery.
 //! - [`import`] converts etcd's v2 store by replaying its WAL through the same `rules`, and [`export`] converts the keys back.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 mod backend;
 pub mod client;

@@ -207,10 +207,6 @@ fn query_peer(client: &PeerClient, cluster: u64, urls: &[String], member: &mut M
         let (sent, started) = (unix_time(), Instant::now());
         let offset = |reported| clock_offset(reported, sent, started.elapsed());
         let error = match client.request("GET", &url, REPORT) {
-            Ok(response) if response.status == 404 => {
-                member.lacks_report = true;
-                "its release does not report its status".to_owned()
-            }
             Ok(response) if response.status != 200 => {
                 format!("{url}: HTTP status {}", response.status)
             }

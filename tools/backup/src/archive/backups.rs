@@ -19,8 +19,11 @@ use std::path::Path;
 pub struct BackupFile {
     /// Its path or URL.
     pub file: String,
+    /// Its contents, as a local file.
     pub snapshot: Snapshot,
+    /// The compact revision of the snapshot.
     pub compacted: i64,
+    /// The last revision in the snapshot.
     pub revision: i64,
     /// The identity of its cluster; 0 if it has none.
     pub identity: u64,

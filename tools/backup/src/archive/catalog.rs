@@ -18,6 +18,7 @@ use twox_hash::XxHash3_64;
 /// The point to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
+    /// The last state that was backed up.
     Latest,
     /// The last state that has this revision.
     Revision(i64),
@@ -38,6 +39,7 @@ impl fmt::Display for Target {
 /// The files of one history.
 #[derive(Clone, Debug)]
 pub struct History {
+    /// The ID, which `--history` selects.
     pub id: HistoryId,
     /// The identity in the ID, or else the one that the cluster got later; 0 if there is none.
     pub identity: u64,
@@ -226,6 +228,7 @@ pub struct Cluster {
     /// The time of its last backup.
     pub last_ms: i64,
     pub(super) last_revision: i64,
+    /// The clusters that it was restored or moved from.
     pub succession: Succession,
     /// It was restored as a drill, and has not been adopted.
     pub is_drill: bool,
@@ -337,6 +340,7 @@ impl Catalog {
         cluster
     }
 
+    /// The cluster with this identity, if the archive knows it.
     pub fn cluster(&self, identity: u64) -> Option<&Cluster> {
         self.clusters.iter().find(|own| own.identity == identity)
     }
@@ -345,6 +349,7 @@ impl Catalog {
         self.clusters.iter().filter(|own| is_wanted(own)).collect()
     }
 
+    /// The histories of the cluster with this identity.
     pub fn histories_of(&self, identity: u64) -> impl Iterator<Item = &History> {
         let all = self.histories.iter();
         all.filter(move |history| history.cluster_key() == identity)
@@ -377,6 +382,7 @@ impl Catalog {
         obsolete.map(Marker::to_string).collect()
     }
 
+    /// The history with this ID, if the archive has it.
     pub fn history(&self, id: HistoryId) -> Option<&History> {
         self.histories.iter().find(|history| history.id == id)
     }

@@ -8,18 +8,22 @@ use twox_hash::XxHash3_64;
 /// A point in a history: the state after one Raft entry, at a time at which no later entry had been acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Position {
+    /// The Raft index of the entry.
     #[prost(uint64, tag = "1")]
     pub index: u64,
     /// The state digest after the entry; 0 if it is unknown.
     #[prost(fixed64, tag = "2")]
     pub digest: u64,
+    /// The revision after the entry.
     #[prost(int64, tag = "3")]
     pub revision: i64,
+    /// The time, in milliseconds since the Unix epoch.
     #[prost(int64, tag = "4")]
     pub time_ms: i64,
 }
 
 impl Position {
+    /// The position right after `entry`.
     pub fn after(entry: &Entry) -> Self {
         Position {
             index: entry.index,
@@ -50,8 +54,10 @@ impl std::fmt::Display for Position {
 /// What one Raft entry changed.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Change {
+    /// The entry's record in the member's journal.
     #[prost(message, required, tag = "1")]
     pub entry: Entry,
+    /// The watch events of its changes to keys.
     #[prost(message, repeated, tag = "2")]
     pub events: Vec<Event>,
 }

@@ -8,6 +8,7 @@ use reeve_api::journalpb::ClockChange;
 
 /// Why an archive cannot be read or written.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages are the documentation")]
 pub enum ArchiveError {
     #[error(transparent)]
     Storage(#[from] BackupError),

@@ -17,6 +17,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(30);
 /// How the archiver's keys relate to those of a history's newest files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Keys {
+    /// The files were written with the same keys.
     Same,
     /// The archiver's keys can restore nothing until it has taken a snapshot.
     Changed,

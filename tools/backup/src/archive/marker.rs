@@ -7,17 +7,28 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marker {
     /// The cluster of a history without an identity has got this one.
-    Identity { history: HistoryId, identity: u64 },
+    Identity {
+        /// The history whose ID has no identity.
+        history: HistoryId,
+        /// The identity that its cluster got later.
+        identity: u64,
+    },
     /// Two copies of a cluster have both continued the history after `after_index`. One of them stopped at `last_index`.
     Fork {
+        /// The history that both copies have written to.
         history: HistoryId,
+        /// The last Raft index that the copies share.
         after_index: u64,
+        /// The last Raft index of the copy that stopped.
         last_index: u64,
     },
     /// An archiver has tried to take a snapshot at this Raft index. Any snapshot from there on makes the marker obsolete.
     Attempt {
+        /// The history that lacks the snapshot.
         history: HistoryId,
+        /// The Raft index at the attempt.
         index: u64,
+        /// The time of the attempt, in milliseconds since the Unix epoch.
         time_ms: u64,
     },
 }

@@ -11,7 +11,9 @@ use std::hash::{BuildHasher as _, RandomState};
 /// Identifies a history: an unbroken sequence of one cluster's changes. Later histories sort after earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HistoryId {
+    /// When the history began, in milliseconds since the Unix epoch.
     pub started_ms: i64,
+    /// The cluster ID, which a restored cluster can share with its predecessor.
     pub cluster_id: u64,
     /// The random number that the cluster got when it was created, restored or imported; 0 if it had none, as in release 0.2.0.
     pub identity: u64,

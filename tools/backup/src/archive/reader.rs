@@ -29,6 +29,7 @@ pub struct ReadOptions {
     /// Read this history, as listed by `reevectl backup status`, and the later ones of its cluster
     #[arg(long, value_name = "ID")]
     pub history: Option<String>,
+    /// Where to find a bucket
     #[command(flatten)]
     pub s3: S3Options,
 }
@@ -52,6 +53,7 @@ pub struct Archive {
 }
 
 impl Archive {
+    /// Opens the archive in a directory or at `s3://BUCKET/PREFIX`.
     pub async fn open(location: &str, options: &ReadOptions) -> Result<Self, ArchiveError> {
         let region = options.s3.s3_region.as_deref().unwrap_or_default();
         Ok(Archive {
@@ -276,10 +278,12 @@ impl<'a> ChangeReader<'a> {
         }
     }
 
+    /// The history that is being read.
     pub fn history(&self) -> &History {
         &self.history
     }
 
+    /// The position up to which changes have been read.
     pub fn position(&self) -> Position {
         self.position
     }

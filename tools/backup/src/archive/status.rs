@@ -18,6 +18,7 @@ const LISTINGS: u32 = 3;
 
 /// Something that is wrong with the backups at a location.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages are the documentation")]
 pub enum Defect {
     #[error(transparent)]
     Unrestorable(ArchiveError),
@@ -52,9 +53,13 @@ pub enum Defect {
 /// A backup that is a single snapshot.
 #[derive(Debug)]
 pub struct SnapshotBackup {
+    /// The file's name.
     pub file: String,
+    /// The identity of its cluster; 0 if it has none.
     pub identity: u64,
+    /// The last revision in the snapshot.
     pub revision: i64,
+    /// When it was taken, in milliseconds since the Unix epoch.
     pub time_ms: i64,
 }
 
@@ -65,7 +70,9 @@ pub struct Status {
     pub histories: Vec<(History, Cluster)>,
     /// Oldest first, without those of drills next to their original.
     pub backups: Vec<SnapshotBackup>,
+    /// The defects that make the check fail.
     pub errors: Vec<Defect>,
+    /// The defects that are only reported.
     pub warnings: Vec<Defect>,
 }
 

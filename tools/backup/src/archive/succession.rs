@@ -12,6 +12,7 @@ pub struct Succession {
     pub revision: i64,
     /// Newest first.
     pub predecessors: Vec<u64>,
+    /// The cluster was restored with `--drill`.
     pub is_drill: bool,
 }
 

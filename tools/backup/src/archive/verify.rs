@@ -17,13 +17,22 @@ use std::path::Path;
 pub enum Verified {
     /// A snapshot of a continuous backup, and the changes up to the next snapshot.
     Range {
+        /// The position of the snapshot.
         first: Position,
+        /// The position at the end of the range.
         last: Position,
+        /// The number of changes that were replayed.
         changes: u64,
+        /// The number of keys after the replay.
         keys: usize,
     },
     /// A backup that is a single snapshot.
-    Backup { file: String, revision: i64 },
+    Backup {
+        /// Its path or URL.
+        file: String,
+        /// The last revision in the snapshot.
+        revision: i64,
+    },
 }
 
 impl Archive {

@@ -41,7 +41,9 @@ pub struct Job {
 /// The end of a history, from which an archiver can continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tail {
+    /// The history to continue.
     pub history: HistoryId,
+    /// Its last position.
     pub position: Position,
 }
 
@@ -62,6 +64,7 @@ pub struct Writer {
 }
 
 impl Writer {
+    /// Opens the destination, and creates the directories for temporary files.
     pub async fn open(options: &Options, job: Job) -> Result<Self, ArchiveError> {
         let endpoint = options.s3_endpoint.as_deref();
         let storage = Storage::open(&options.place, endpoint, &options.s3_region).await?;
@@ -180,10 +183,12 @@ impl Writer {
         Ok(())
     }
 
+    /// Whether the queue of changes to store has reached its size limit.
     pub fn is_full(&self) -> bool {
         self.queued_bytes.get() >= MAX_QUEUED_BYTES
     }
 
+    /// Whether all queued changes have been stored.
     pub fn is_flushed(&self) -> bool {
         self.queue.borrow().is_empty()
     }
@@ -251,6 +256,7 @@ impl Writer {
         blocking(check).await
     }
 
+    /// Encodes the snapshot, and stores it at this position of a history.
     pub async fn store_snapshot(&self, snapshot: Snapshot, at: Tail) -> Result<(), ArchiveError> {
         let (directory, recipients) = (self.staging_directory.clone(), self.job.recipients.clone());
         let encode = move || {
@@ -267,6 +273,7 @@ impl Writer {
         Ok(())
     }
 
+    /// Stores the file that records `marker`.
     pub async fn store_marker(&self, marker: Marker) -> Result<(), ArchiveError> {
         Ok(self.storage.mark(vec![marker.to_string()]).await?)
     }

@@ -260,9 +260,7 @@ async fn sample(client: &Client, request: pb::SampleRequest) -> Result<pb::Sampl
 
 fn describe(status: Status) -> Failure {
     if status.code() == Code::Unimplemented {
-        return Failure::error(
-            "this endpoint does not report its clients: it is etcd, a proxy or an older Reeve",
-        );
+        return Failure::error("this endpoint does not report its clients: it is etcd or a proxy");
     }
     status.into()
 }

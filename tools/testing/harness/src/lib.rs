@@ -1,6 +1,8 @@
 //! Support for tests that run servers: processes, clients, certificates, and comparisons with etcd.
 //!
 //! The test targets in `net/server/tests` and those of the proxy and the tools share this crate. It does not depend on `reeve-net`.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
-#[doc(hidden)]
+/// For [`await_until`](crate::await_until), whose callers need not depend on tokio.
 pub use tokio::time::sleep;
 
 const MIN_DELAY: Duration = Duration::from_millis(5);

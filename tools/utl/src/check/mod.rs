@@ -6,9 +6,9 @@ mod rehearsal;
 mod settings;
 mod trial;
 
-use crate::failure::Failure;
 use crate::options::{Format, Migrate};
 use reeve_cli::{escape_controls, human_bytes};
+use reeve_datadir::failure::Failure;
 use reeve_import::access::WiderAccess;
 use reeve_import::installer::{self, BuiltInEtcd};
 use reeve_import::switch::rehearsal::Outcome;

@@ -4,8 +4,8 @@
 use super::settings::{self, Settings};
 use super::trial::Trial;
 use super::{Findings, cluster};
-use crate::failure::Failure;
 use crate::options::Migrate;
+use reeve_datadir::failure::Failure;
 use reeve_datadir::files::is_same_file;
 use reeve_import::switch::rehearsal::{MemberPaths, Outcome, Request, Scratch};
 use std::fs::{File, TryLockError};

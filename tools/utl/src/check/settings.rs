@@ -1,6 +1,6 @@
 //! Finds the flags, the environment and the user with which a member runs.
 
-use crate::failure::Failure;
+use reeve_datadir::failure::Failure;
 use reeve_datadir::files::is_same_file;
 use reeve_import::switch::rehearsal::User;
 use std::collections::BTreeMap;

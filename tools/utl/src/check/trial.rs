@@ -2,13 +2,14 @@
 //! values compress, so no estimate is reliable.
 
 use super::Findings;
-use crate::failure::Failure;
 use crate::initial_cluster::InitialCluster;
-use crate::member_files::{PAGES, disk};
+use crate::member_files::disk;
 use crate::member_flags::Membership;
 use crate::new_store::NewStore;
 use crate::snapshot_file::SnapshotFile;
 use reeve_cli::human_bytes;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::names::PAGES;
 use reeve_import::contents::import_database;
 use reeve_import::switch::size::used_bytes;
 use std::fs::Permissions;

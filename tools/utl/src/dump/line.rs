@@ -1,6 +1,6 @@
 //! Output lines made of named fields, printed as text or JSON.
 
-use crate::failure::Failure;
+use reeve_datadir::failure::Failure;
 use reeve_engine::mvcc::Field;
 use serde_json::{Map, Value};
 use std::fmt::{Display, Write as _};

@@ -2,13 +2,14 @@
 
 use super::command;
 use super::line::{Line, Lines};
-use crate::failure::Failure;
-use crate::member_files::{WAL_LOCK, lock};
+use crate::member_files::lock;
 use crate::options::MemberDirectory;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::layout::Layout;
+use reeve_datadir::names::WAL_LOCK;
 use reeve_engine::disk::BLOCK_BYTES;
 use reeve_engine::mvcc::Field;
 use reeve_engine::wal::{Entry, Finding, Inspected, Record, SegmentInspector};
-use reeve_import::layout::Layout;
 use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};

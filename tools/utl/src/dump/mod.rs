@@ -6,9 +6,9 @@ mod line;
 mod log;
 mod trees;
 
-use crate::failure::Failure;
 use crate::options::DumpCommand;
 use line::Lines;
+use reeve_datadir::failure::Failure;
 
 /// Streams its output to stdout, and therefore returns an empty string.
 pub(crate) fn dump(command: &DumpCommand, is_json: bool) -> Result<String, Failure> {

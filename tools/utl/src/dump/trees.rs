@@ -1,13 +1,14 @@
 //! Dumps the pages or records of the trees in the page file.
 
 use super::line::{Line, Lines};
-use crate::failure::Failure;
-use crate::member_files::{MEMBER_LOCK, disk, lock, sizes, source};
+use crate::member_files::{disk, lock, sizes, source};
 use crate::options::MemberDirectory;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::layout::Layout;
+use reeve_datadir::names::MEMBER_LOCK;
 use reeve_engine::btree::{Entry, InspectedPage, Store, TreeId, TreeInspector, blocking_read};
 use reeve_engine::mvcc::describe_row;
 use reeve_engine::pages::{Corruption, PageSpace};
-use reeve_import::layout::Layout;
 
 /// What to print for a tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

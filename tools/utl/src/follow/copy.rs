@@ -1,10 +1,10 @@
 //! The new member's store while it replicates etcd.
 
-use crate::failure::Failure;
 use crate::initial_cluster::InitialCluster;
 use crate::new_store::NewStore;
 use crate::snapshot_file::SnapshotFile;
 use reeve_api::mvccpb::{Event, event::EventType};
+use reeve_datadir::failure::Failure;
 use reeve_engine::auth::{AuthState, role_names, user_names};
 use reeve_engine::btree::TreeId;
 use reeve_engine::disk::FileDisk;

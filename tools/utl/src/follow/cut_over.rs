@@ -3,8 +3,8 @@
 
 use super::Replication;
 use super::source::{FollowError, is_compacted_error};
-use crate::failure::Failure;
 use crate::hash::hash;
+use reeve_datadir::failure::Failure;
 use reeve_engine::mvcc::KvHash;
 use std::fmt::{self, Display, Formatter};
 

@@ -1,7 +1,7 @@
 //! The record of a migration in progress: the source cluster's ID and the new member's identity.
 
-use crate::failure::Failure;
 use crate::member_flags::Membership;
+use reeve_datadir::failure::Failure;
 use reeve_datadir::files;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

@@ -1,9 +1,9 @@
 //! Keys of the v2 API, which neither a snapshot nor a watch of a running etcd contains.
 
 use super::report::Report;
-use crate::failure::Failure;
 use crate::v2_copy::V2Api;
 use reeve_cli::client::{Address, Connection};
+use reeve_datadir::failure::Failure;
 use reeve_v2::client::ClientError;
 use serde_json::Value;
 

@@ -2,7 +2,6 @@
 
 mod replay;
 
-use crate::failure::Failure;
 use crate::interruption::RemovedOnSignal;
 use crate::options::BackupOptions;
 use crate::scratch::work_directory;
@@ -11,6 +10,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use reeve_backup::archive::{Archive, ArchiveError, Target, describe_time};
 use reeve_backup::{Identities, is_encrypted_file};
 use reeve_cli::{AtomicFile, counted};
+use reeve_datadir::failure::Failure;
 use reeve_import::export;
 use reeve_import::member_files::disk;
 use replay::Replay;

@@ -4,7 +4,6 @@
 //! Here each change must also be the next version of its key in this store, so the store cannot differ from the cluster unnoticed.
 
 use super::archive_failure;
-use crate::failure::Failure;
 use crate::initial_cluster::InitialCluster;
 use crate::member_flags::Membership;
 use crate::new_store::NewStore;
@@ -13,6 +12,7 @@ use reeve_api::journalpb::AuthChanged;
 use reeve_api::journalpb::auth_changed::Action;
 use reeve_api::journalpb::entry::Effect;
 use reeve_backup::archive::{ArchiveError, Change};
+use reeve_datadir::failure::Failure;
 use reeve_engine::apply::Applier;
 use reeve_engine::btree::TreeId;
 use reeve_engine::command::{Access, AuthCommand, Body, Encoder, Header, Permission, Secret};
@@ -48,7 +48,7 @@ impl<'a> Replay<'a> {
             identity,
             ..lineage::read(snapshot)?
         };
-        lineage::inherit_from(&mut store, snapshot, source)?;
+        lineage::inherit(&mut store, snapshot, source)?;
         let state = store.read(State::load)?;
         Ok(Replay {
             history: HistoryImport::from_state(&state),

@@ -25,7 +25,6 @@ const MAX_RESPONSE_BYTES: usize = 16 << 10;
 ///
 /// # Errors
 /// The connection fails, or the proxy is invalid or refuses it. A direct connection is never the fallback.
-#[doc(hidden)]
 pub async fn dial_tcp(authority: &str, timeout: Duration) -> io::Result<TcpStream> {
     let variable = |name: &str| {
         let names = [name.to_owned(), name.to_lowercase()];

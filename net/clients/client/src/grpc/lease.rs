@@ -11,7 +11,6 @@ use tonic::Status;
 
 /// Why a lease was not renewed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LeaseError {
     /// The lease has expired or was revoked.
     #[error("etcdserver: requested lease not found")]

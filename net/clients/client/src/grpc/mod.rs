@@ -1,7 +1,6 @@
 //! The gRPC client, and the dialing of its connections.
 
 mod address;
-mod deprecated;
 mod dial;
 mod duplex;
 mod endpoint;
@@ -16,16 +15,11 @@ mod tls;
 mod watch;
 
 pub use address::{Address, with_default_host};
-#[allow(deprecated)]
-pub use deprecated::{anybody, comes_from, described, harmless, is_lost, plain};
-#[doc(hidden)]
 pub use dial::dial_tcp;
 pub use error_text::{ConnectError, describe_status, is_caused_by, is_unavailable};
 pub use lease::{LeaseError, LeaseKeeper};
-#[doc(hidden)]
 pub use no_proxy::is_direct;
 pub use raw::Raw;
-#[doc(hidden)]
 pub use tonic::Status;
 pub use watch::{Watch, WatchStream};
 

@@ -5,7 +5,6 @@ use ipnet::IpNet;
 use std::net::IpAddr;
 
 /// Whether `authority` is reached without a proxy, given the comma-separated `exclusions`.
-#[doc(hidden)]
 #[must_use]
 pub fn is_direct(authority: &str, exclusions: &str) -> bool {
     let (authority, exclusions) = (authority.to_lowercase(), exclusions.to_lowercase());

@@ -39,7 +39,6 @@ async fn open(
 }
 
 /// A watch that ends with its stream, for a caller that has its own rules for resuming.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct WatchStream(Duplex);
 

@@ -3,7 +3,6 @@
 use super::Verdict::Serves;
 use super::{PAGE_FILE, Placement, SEGMENTS, Site, put, reeve};
 use crate::files::{self, exists, is_same_file};
-use crate::layout::write_markers;
 use crate::names::{CONVERT, FIRST_ETCD_SEGMENT, LOG, Layout, PAGES, RECORD, WAL};
 use std::fs;
 
@@ -101,7 +100,7 @@ fn the_downgrade_links_follow_the_page_file_until_they_are_removed() {
     assert!(is_same_file(&link, &layout.database()));
     layout.inspect().remove_downgrade_links().run().unwrap();
     assert!(!layout.inspect().has_downgrade_links() && layout.member.join(LOG).is_file());
-    // A program that still writes markers must not replace the page file.
-    write_markers(&layout.member).unwrap();
+    // Markers must never replace the page file.
+    layout.inspect().write_markers().run().unwrap();
     assert_eq!(reeve(layout), Serves);
 }

@@ -7,7 +7,7 @@ mod permissions;
 mod states;
 
 use crate::Start;
-use crate::layout::{has_reeve_segments, write_markers};
+use crate::layout::has_reeve_segments;
 use crate::names::{FIRST_ETCD_SEGMENT, LOG, Layout, PAGES, RECORD, WAL};
 use std::collections::BTreeMap;
 use std::fs;
@@ -98,7 +98,8 @@ impl Site {
     /// As 5540004e leaves it.
     fn old(placement: Placement) -> Self {
         let site = Site::unmarked(placement);
-        write_markers(&site.layout.member).unwrap();
+        let without_wal_dir = Layout::of_member(site.layout.member.clone(), None);
+        without_wal_dir.inspect().write_markers().run().unwrap();
         site
     }
 

@@ -1,12 +1,12 @@
 //! etcd's alarms. They determine which replayed requests fail, but are not imported.
 
 use super::messages::Request;
-use crate::failure::Failure;
 use crate::snapshot_file::SnapshotFile;
 use crate::version::Version;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction, request_op};
 use reeve_bbolt::schema;
+use reeve_datadir::failure::Failure;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

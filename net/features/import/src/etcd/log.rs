@@ -7,8 +7,8 @@
 use super::messages::Entry;
 use super::wal::{self, MAX_KEPT_BYTES, Selection};
 use crate::election::Position;
-use crate::failure::Failure;
 use prost::Message as _;
+use reeve_datadir::failure::Failure;
 use std::path::PathBuf;
 
 /// The Raft log in the WAL of a stopped etcd member.

@@ -20,14 +20,14 @@ pub use v2_keys::V2Summary;
 pub(crate) use alarms::Alarms;
 
 use crate::election::Position;
-use crate::failure::Failure;
-use crate::files::{self, at};
-use crate::layout::{Kind, Layout, etcd_segment_name};
 use crate::new_store::NewStore;
 use crate::snapshot_file::SnapshotFile;
 use crate::version::Version;
 use messages::NORMAL;
 use reeve_bbolt::schema;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::files::{self, at};
+use reeve_datadir::layout::{Kind, Layout, etcd_segment_name};
 use reeve_engine::wal::Identity;
 use std::fs::{File, TryLockError};
 use std::path::Path;

@@ -3,9 +3,9 @@
 //! Older releases do not check nested transactions, or the `lease` and `prev_kv` of a put in a transaction. A data directory does
 //! not record the patch release that wrote it, so the outcome of such a transaction cannot be determined from the WAL.
 
-use crate::failure::Failure;
 use crate::new_store::NewStore;
 use reeve_api::etcdserverpb::{TxnRequest, request_op::Request};
+use reeve_datadir::failure::Failure;
 use reeve_engine::auth::{AuthState, Caller, Need, PermissionCache, PermissionCheck};
 use reeve_engine::mvcc::{Budget, Step};
 

@@ -6,11 +6,11 @@
 use super::messages::{ClusterRequest, Entry, NORMAL};
 use super::v2::{self, V2Store};
 use super::wal::WalContents;
-use crate::failure::Failure;
 use crate::snapshot_file::SnapshotFile;
 use crate::version::Version;
 use prost::Message as _;
 use reeve_bbolt::schema;
+use reeve_datadir::failure::Failure;
 use serde_json::Value;
 
 /// The request with which a member publishes its name, each time that it starts.

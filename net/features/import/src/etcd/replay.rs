@@ -3,7 +3,6 @@
 use super::alarms::{Alarms, Restrictions, Verdict};
 use super::messages::{Entry, InternalRequest, Request};
 use super::permissions::older_etcd_may_write;
-use crate::failure::Failure;
 use crate::new_store::NewStore;
 use crate::snapshot_file::SnapshotFile;
 use crate::version::Version;
@@ -12,6 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use prost::Message as _;
 use reeve_api::etcdserverpb as pb;
+use reeve_datadir::failure::Failure;
 use reeve_engine::apply::Applier;
 use reeve_engine::auth::{Access, AuthRefusal, Caller, Permission, ROOT, Secret, load_role};
 use reeve_engine::command::{AuthCommand, Body, Compact, Encoder, Header, LeaseGrant, LeaseRevoke};

@@ -5,9 +5,9 @@ use super::messages::{
     CONF_CHANGE, ConfState, Entry, NORMAL, RaftSnapshot, SnapFile, SnapshotMetadata, WalSnapshot,
 };
 use super::wal::WalContents;
-use crate::failure::Failure;
 use crate::version::Version;
 use prost::Message;
+use reeve_datadir::failure::Failure;
 use reeve_engine::members::MemberRecord;
 use serde::Deserialize;
 use serde::de::IgnoredAny;

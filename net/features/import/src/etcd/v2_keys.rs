@@ -3,9 +3,9 @@
 use super::messages::CONF_CHANGE;
 use super::replay::Commands;
 use super::v2::V2Store;
-use crate::failure::Failure;
 use crate::volume::stored_bytes;
 use bytes::Bytes;
+use reeve_datadir::failure::Failure;
 use reeve_engine::command::{Body, Put};
 use reeve_v2::import::{ImportError, Store};
 

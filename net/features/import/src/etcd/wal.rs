@@ -6,11 +6,11 @@
 //! ```
 
 use super::messages::{Entry, HardState, Metadata, Record, WalSnapshot};
-use crate::failure::Failure;
-use crate::layout::etcd_segment_name;
 use crc32c::crc32c_append;
 use prost::Message;
 use prost::encoding::decode_varint;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::layout::etcd_segment_name;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};

@@ -7,12 +7,12 @@ mod tables;
 pub use contents::{Contents, Halt};
 pub use retarget::write_for_version;
 
-use crate::failure::Failure;
-use crate::files::{self, at};
 use crate::member_files::disk;
 use crate::new_store::NewStore;
 use crate::version::Version;
 use reeve_bbolt::{FileWriter, Layout};
+use reeve_datadir::failure::Failure;
+use reeve_datadir::files::{self, at};
 use reeve_engine::mvcc::{Budget, State};
 use std::io::{self, Write};
 use std::path::Path;

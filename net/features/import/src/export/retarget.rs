@@ -2,11 +2,11 @@
 //! newer than its own.
 
 use super::{CHUNK_BYTES, tables};
-use crate::failure::Failure;
 use crate::snapshot_file::SnapshotFile;
 use crate::version::Version;
 use aws_lc_rs::digest::{Context, SHA256};
 use reeve_bbolt::{FileWriter, Layout, schema};
+use reeve_datadir::failure::Failure;
 use std::io::Write;
 use std::path::Path;
 
@@ -19,7 +19,11 @@ pub fn write_for_version(
     path: &Path,
 ) -> Result<Vec<u8>, Failure> {
     let layout = run_pass(file, version, FileWriter::measuring(), &mut |_| Ok(()))?;
-    let mut write = |bytes: &[u8]| output.write_all(bytes).map_err(crate::files::at(path));
+    let mut write = |bytes: &[u8]| {
+        output
+            .write_all(bytes)
+            .map_err(reeve_datadir::files::at(path))
+    };
     let mut digest = Context::new(&SHA256);
     run_pass(file, version, FileWriter::writing(layout), &mut |bytes| {
         digest.update(bytes);

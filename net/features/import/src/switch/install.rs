@@ -2,10 +2,11 @@
 
 use super::{Switch, threaded_disk};
 use crate::election::Stage;
-use crate::failure::Failure;
-use crate::files::{self, exists};
-use crate::member_files::{PAGES, create_wal};
+use crate::member_files::create_wal;
 use crate::term::restored_term;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::files::{self, exists};
+use reeve_datadir::names::PAGES;
 use reeve_engine::pages::create_page_file;
 use reeve_engine::wal::{HardState, Record as WalRecord};
 use std::path::PathBuf;

@@ -11,10 +11,8 @@
 //!    directory to `etcd-original`.
 
 mod install;
-#[doc(hidden)]
 pub mod rehearsal;
 mod restore;
-#[doc(hidden)]
 pub mod size;
 mod status;
 mod store;
@@ -23,13 +21,13 @@ pub use status::{Status, VoterHash};
 
 use crate::election::{Imported, Report, Stage};
 use crate::etcd::{EtcdLog, EtcdMember, Extent, V2Summary};
-use crate::failure::Failure;
-use crate::files::{self, at};
-use crate::layout::{IMPORT, Kind, Layout, is_reeve_segment};
 use crate::version::Version;
 use crate::volume::DEFAULT_REQUEST_BYTES;
 use reeve_bbolt::schema;
-use reeve_datadir::names::{DATABASE, IMPORT_STATUS, SNAP};
+use reeve_datadir::failure::Failure;
+use reeve_datadir::files::{self, at};
+use reeve_datadir::layout::{Kind, Layout, is_reeve_segment};
+use reeve_datadir::names::{DATABASE, IMPORT, IMPORT_STATUS, SNAP};
 use reeve_engine::disk::{Access, FileDisk};
 use reeve_engine::wal::Identity;
 use reeve_node::RestoredMembers;
@@ -46,7 +44,6 @@ pub struct Switch {
     /// The server's `--max-request-bytes`, on which the space for the WAL depends.
     pub max_request_bytes: u64,
     /// The server's space quota, which the imported data must stay below; 0 if there is none.
-    #[doc(hidden)]
     pub quota_bytes: u64,
     /// The space for the v2 keys, which are added only after the directory has been fenced.
     v2_bytes: u64,
@@ -109,7 +106,6 @@ impl Switch {
 
     /// Checks that the v2 store can be imported, and counts it in all later checks of the size. Call it before the directory is
     /// fenced.
-    #[doc(hidden)]
     pub fn check_v2_store(&mut self) -> Result<V2Summary, Failure> {
         let summary = self.source.as_ref().map(|source| source.v2.summary());
         let summary = summary.transpose()?.unwrap_or_default();
@@ -118,7 +114,6 @@ impl Switch {
     }
 
     /// Whether etcd's database has v3 authentication enabled. True if that is unknown.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_authentication(&self) -> bool {
         let flag = |source: &EtcdMember| source.file.value(schema::AUTH, schema::AUTH_ENABLED);
@@ -127,7 +122,6 @@ impl Switch {
     }
 
     /// The oldest etcd release that the member can have run last. `None` if the directory was already fenced.
-    #[doc(hidden)]
     #[must_use]
     pub fn etcd_release(&self) -> Option<Version> {
         self.source.as_ref().map(|source| source.release)

@@ -4,9 +4,9 @@ use super::Switch;
 use super::size::used_bytes;
 use crate::election::Stage;
 use crate::etcd::{EtcdMember, Extent, Replayed};
-use crate::failure::Failure;
-use crate::layout::Layout;
-use crate::member_files::PAGES;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::layout::Layout;
+use reeve_datadir::names::PAGES;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -94,14 +94,12 @@ impl Scratch {
 
 impl Switch {
     /// Like [`Switch::open`], for a rehearsal. The directory must be etcd's.
-    #[doc(hidden)]
     pub fn open_for_rehearsal(layout: Layout, scratch: Scratch) -> Result<Self, Failure> {
         let source = scratch.read(&layout)?;
         Self::of_source(layout, source, Some(scratch))
     }
 
     /// Completes the import of a rehearsal with this member's log. Also returns the bytes in use.
-    #[doc(hidden)]
     pub fn complete_rehearsal(mut self) -> Result<(Replayed, u64), Failure> {
         assert!(self.scratch.is_some(), "this is not a rehearsal");
         self.status.report.stage = Stage::Fenced;

@@ -4,18 +4,18 @@
 use super::{Switch, threaded_disk};
 use crate::contents::import_database;
 use crate::election::{Imported, Stage};
-use crate::failure::Failure;
 use crate::history::{Compactions, current_revision};
-use crate::member_files::PAGES;
+use crate::lineage;
 use crate::new_store::NewStore;
 use crate::snapshot_file::SnapshotFile;
-use crate::{files, lineage};
 use reeve_bbolt::schema::{self, RevisionKey};
+use reeve_datadir::failure::Failure;
+use reeve_datadir::files;
+use reeve_datadir::names::PAGES;
 use reeve_engine::jump::JumpState;
 
 impl Switch {
     /// Whether etcd's files were restored from a snapshot, and no leader has added to them. False once the directory is fenced.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_unused_restore(&self) -> bool {
         self.source
@@ -24,7 +24,6 @@ impl Switch {
     }
 
     /// Whether the database has a cluster identity, which only Reeve writes.
-    #[doc(hidden)]
     pub fn is_from_reeve(&self) -> Result<bool, Failure> {
         let Some(source) = &self.source else {
             return Ok(false);
@@ -34,7 +33,6 @@ impl Switch {
 
     /// Imports an unused restore and fences the directory, after which [`Switch::install`] can run. `progress` is called with the size of
     /// each record. Returns the revision.
-    #[doc(hidden)]
     pub fn import_restore(&mut self, progress: &mut dyn FnMut(u64)) -> Result<i64, Failure> {
         assert!(self.is_unused_restore(), "the WAL's entries would be lost");
         // The restore may have run without the member's `--wal-dir`.
@@ -48,7 +46,7 @@ impl Switch {
         let summary = import_database(&source.file, &mut store, &members, 0, progress)?;
         let mut inherited = lineage::read(&source.file)?;
         inherited.is_drill = false;
-        lineage::inherit_from(&mut store, &source.file, inherited)?;
+        lineage::inherit(&mut store, &source.file, inherited)?;
         if !was_bumped_by_restore(&source.file)? {
             store.change(|store| JumpState::Due.save(store))?;
         }

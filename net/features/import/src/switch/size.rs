@@ -1,8 +1,8 @@
 //! Compares the size of imported data with the space quota, for the server and `reeveutl migrate --check`.
 
 use super::threaded_disk;
-use crate::failure::Failure;
 use crate::new_store::NewStore;
+use reeve_datadir::failure::Failure;
 use std::path::Path;
 
 /// The size of a store relative to etcd's database if the keys are long and the values are small. Most stores are smaller.

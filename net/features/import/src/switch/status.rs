@@ -2,8 +2,8 @@
 
 use crate::election::{Imported, Position, Report, Stage};
 use crate::etcd::{Alarms, EtcdMember, Membership};
-use crate::failure::Failure;
 use crate::history::{Compactions, current_revision};
+use reeve_datadir::failure::Failure;
 use reeve_engine::members::MemberRecord;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -28,34 +28,30 @@ pub struct Status {
     pub(super) alarms: Alarms,
     /// The applied index and the revision of this member's etcd database.
     pub(super) database: (u64, i64),
-    /// Set once the member has imported its data. Earlier releases do not report it.
+    /// Set once the member has imported its data. A status that an earlier release stored lacks it.
     #[serde(default)]
     pub(super) sizes: Option<Sizes>,
     /// The compact revision of this member's etcd database, or 0.
     #[serde(default)]
     compacted: i64,
     /// The hash of that database, once a member with peers has imported it.
-    #[doc(hidden)]
     #[serde(default)]
     pub hash: Option<VoterHash>,
     /// Another voter has had the same hash.
-    #[doc(hidden)]
     #[serde(default)]
     pub is_compared: bool,
     /// Two voters that this member has found to have different data.
-    #[doc(hidden)]
     #[serde(default)]
     pub dispute: Option<(u64, u64)>,
     /// The files are imported as a restore, in which every member keeps its data and its vote.
     #[serde(default)]
     pub(super) is_restore: bool,
-    /// The members that have published client URLs in this member's etcd database. Earlier releases do not report them.
+    /// The members that have published client URLs in this member's etcd database. A status that an earlier release stored lacks them.
     #[serde(default)]
     started: BTreeSet<u64>,
 }
 
 /// The `HashKV` of an etcd member.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoterHash {
     /// The last revision that the hash covers, and the compact revision or 0.
@@ -144,14 +140,12 @@ impl Status {
     }
 
     /// The revision of this member's etcd database, and its compact revision or 0.
-    #[doc(hidden)]
     #[must_use]
     pub fn database_revisions(&self) -> (i64, i64) {
         (self.database.1, self.compacted)
     }
 
     /// Whether the two databases cannot have resulted from one log, in which each entry adds at most one revision.
-    #[doc(hidden)]
     #[must_use]
     pub fn revision_contradicts(&self, peer: &Status) -> bool {
         let (older, newer) = (
@@ -162,14 +156,12 @@ impl Status {
     }
 
     /// Whether this member's database equals that of `peer`, and is not from an earlier point in the log.
-    #[doc(hidden)]
     #[must_use]
     pub fn confirms(&self, peer: &Status) -> bool {
         self.hash.is_some() && self.hash == peer.hash && self.database.0 >= peer.database.0
     }
 
     /// Whether `member` has served under etcd. `None` if it is not a member, or if this member is not known to have served.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_started(&self, member: u64) -> Option<bool> {
         let is_known = self.started.contains(&self.report.member)
@@ -178,7 +170,6 @@ impl Status {
     }
 
     /// The bytes in use after this member's import; 0 before it.
-    #[doc(hidden)]
     #[must_use]
     pub fn imported_bytes(&self) -> u64 {
         self.sizes.map_or(0, |sizes| sizes.imported_bytes)

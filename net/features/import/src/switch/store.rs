@@ -9,13 +9,13 @@ use super::{Status, Switch, threaded_disk};
 use crate::contents::import_database;
 use crate::election::{Imported, Stage};
 use crate::etcd::{Alarms, EtcdMember, Extent, LogSuffix, Replayed};
-use crate::failure::Failure;
-use crate::files;
 use crate::history::each_change;
-use crate::member_files::PAGES;
 use crate::new_store::NewStore;
 use crate::origin::Origin;
 use crate::volume::{find_shortage, stored_bytes};
+use reeve_datadir::failure::Failure;
+use reeve_datadir::files;
+use reeve_datadir::names::PAGES;
 use reeve_engine::btree::TreeId;
 use reeve_engine::command::DOWNGRADE_FORMAT;
 use reeve_engine::members::{AgreedVersion, remove_member, save_version};
@@ -107,13 +107,11 @@ impl Switch {
     }
 
     /// Records that another voter has the same data, for the peers to see.
-    #[doc(hidden)]
     pub fn record_match(&mut self) {
         self.status.is_compared = true;
     }
 
     /// Records that two voters have different data, for the peers to see. A fenced member keeps the record across restarts.
-    #[doc(hidden)]
     pub fn record_dispute(&mut self, voters: (u64, u64)) -> Result<(), Failure> {
         let is_new = self.status.dispute.replace(voters).is_none();
         if is_new && self.report().stage != Stage::Ready {
@@ -123,7 +121,6 @@ impl Switch {
     }
 
     /// Withdraws the record of [`Switch::record_dispute`].
-    #[doc(hidden)]
     pub fn end_dispute(&mut self) -> Result<(), Failure> {
         if self.status.dispute.take().is_some() && self.report().stage != Stage::Ready {
             self.save()?;
@@ -140,14 +137,13 @@ impl Switch {
 
     /// Whether there is enough free space for a snapshot of the data, going by the size of etcd's database. Reads no records.
     #[must_use]
-    pub fn has_space_for_snapshot(&self) -> bool {
+    pub(super) fn has_space_for_snapshot(&self) -> bool {
         let bytes = self.database_bytes().saturating_mul(GROWTH_FACTOR);
         self.check_free_space(bytes, 0).is_ok()
     }
 
     /// Whether a snapshot of the data will fit on the disk and below the quota, going by the imports of these peers and by how much
     /// larger etcd's database is here. Reads no records.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_expected_to_fit(&self, peers: &[Status]) -> bool {
         // etcd extends its file 16 MiB ahead of the pages that it uses, which would hide the growth.

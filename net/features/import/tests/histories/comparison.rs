@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::Command;
 
 use reeve_api::etcdserverpb::*;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::layout::Layout;
 use reeve_import::election::Stage;
-use reeve_import::failure::Failure;
-use reeve_import::layout::Layout;
 use reeve_import::switch::{Status, Switch};
 use reeve_testing::server::{Launch, Membership};
 

@@ -174,6 +174,10 @@ mod tests {
             unreachable!()
         }
         fn warn(&self, _: &'static str, _: &str) {}
+        fn count_expiry(&self) {}
+        fn space(&self) -> Option<(u64, u64)> {
+            None
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 
 use crate::runtime::log::DisplayValue;
 use reeve_datadir::files::sync_parent;
-use reeve_datadir::layout::ORIGIN;
+use reeve_datadir::names::ORIGIN;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};

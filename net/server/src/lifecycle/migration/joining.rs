@@ -15,7 +15,7 @@ use crate::runtime::tls::Credentials;
 use crate::runtime::transport::{Listener, UrlListener};
 use crate::services::{Cluster, errors};
 use futures_lite::FutureExt as _;
-use reeve_import::layout::PENDING_PROMOTION;
+use reeve_datadir::names::PENDING_PROMOTION;
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;

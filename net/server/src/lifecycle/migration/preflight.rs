@@ -7,9 +7,9 @@ use crate::config::Config;
 use crate::replica::auth::Authentication;
 use crate::replica::peer::http::PeerClient;
 use crate::runtime::tls::Credentials;
+use reeve_datadir::failure::Failure;
 use reeve_import::access::{V2Clients, WiderAccess};
 use reeve_import::etcd::V2Summary;
-use reeve_import::failure::Failure;
 use reeve_import::switch::Switch;
 
 pub(super) const NO_HARD_LINK: &str =

@@ -3,7 +3,8 @@
 use super::fatal_error::FatalError;
 use super::lock::{Locks, await_release, unusable};
 use super::old_layout;
-use reeve_datadir::layout::{Layout, MEMBER_LOCK, WAL_LOCK, has_wal};
+use reeve_datadir::layout::{Layout, has_wal};
+use reeve_datadir::names::{MEMBER_LOCK, WAL_LOCK};
 use reeve_datadir::{DataDirectoryError, Refusal, Start, files};
 use reeve_engine::disk::{Directory, Namespace};
 use std::path::{Path, PathBuf};

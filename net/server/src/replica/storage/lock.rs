@@ -4,7 +4,7 @@
 //! those of the next process. The disk backend therefore holds the lock too
 //! ([`FileDisk::hold`](reeve_engine::disk::FileDisk::hold)), and startup waits briefly until the backend has released it.
 
-use reeve_datadir::layout::WAL_LOCK;
+use reeve_datadir::names::WAL_LOCK;
 use reeve_datadir::{DataDirectoryError, lock};
 use std::fs::File;
 use std::io;

@@ -13,7 +13,7 @@ use reeve_api::etcdserverpb::{
 };
 
 use super::workload::{compact, delete, put};
-use reeve_import::layout::Layout;
+use reeve_datadir::layout::Layout;
 use reeve_testing::grpc::Client;
 
 /// The prefix of the keys that make the store large.

@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use reeve_import::layout::{Kind, Layout};
+use reeve_datadir::layout::{Kind, Layout};
 
 use super::rolling::{FORWARDING, WAITING, await_serving, etcd_cluster, replace};
 use super::split_brain::{await_success, copy_directory};

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use reeve_datadir::layout::Layout;
 use reeve_import::election::{Imported, Stage};
-use reeve_import::layout::Layout;
 use reeve_import::switch::Switch;
 
 use super::secured::{INITIAL_CHECK, Secured};

@@ -3,8 +3,8 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use reeve_datadir::layout::{Layout, is_page_file};
 use reeve_import::election::Stage;
-use reeve_import::layout::{Layout, is_page_file};
 use reeve_import::switch::Switch;
 
 use super::{

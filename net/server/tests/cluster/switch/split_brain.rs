@@ -6,8 +6,8 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
+use reeve_datadir::layout::Layout;
 use reeve_import::election::Stage;
-use reeve_import::layout::Layout;
 use reeve_import::switch::Switch;
 
 use super::rolling::{FORWARDING, WAITING, await_serving, etcd_cluster, replace, restore};

@@ -6,8 +6,8 @@
 
 use std::path::PathBuf;
 
+use reeve_datadir::layout::Layout;
 use reeve_import::election::{Imported, Stage};
-use reeve_import::layout::Layout;
 use reeve_import::switch::Switch;
 
 use super::rolling::{

@@ -56,7 +56,7 @@ impl Members {
         let (name, text) = (self.name(endpoint), describe_status(status));
         match status.code() {
             Code::Unimplemented => Interruption::Refused(format!(
-                "{name} does not support continuous backup: it is etcd, a proxy or an earlier release of Reeve"
+                "{name} does not support continuous backup: it is etcd or a proxy"
             )),
             Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument => {
                 Interruption::Refused(format!(
@@ -78,13 +78,13 @@ impl Members {
         response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))
     }
 
-    /// The predecessors of the source's cluster. A member of release 0.3.0 or earlier knows none.
+    /// The predecessors of the source's cluster.
     pub(super) async fn lineage(&self, source: Source) -> Result<ClusterLineage, Interruption> {
         let call = self.call(source.endpoint, lineage_methods::GET, &LineageRequest {});
-        let response: LineageResponse = match call.await {
-            Err(status) if status.code() == Code::Unimplemented => LineageResponse::default(),
-            result => result.map_err(|status| self.failure(source.endpoint, &status))?,
-        };
+        let response: LineageResponse = call
+            .await
+            .map_err(|status| self.failure(source.endpoint, &status))?;
+
         let lineage = response.lineage.unwrap_or_default();
         let is_empty = lineage.predecessors.is_empty() && !lineage.is_drill;
         if !is_empty && (source.identity == 0 || source.identity != lineage.identity) {
@@ -121,7 +121,7 @@ impl Members {
         request: &JournalRequest,
     ) -> Result<JournalResponse, Interruption> {
         let (found, response) = self.read(source.endpoint, request).await?;
-        // A cluster gets its identity when its last member has been upgraded.
+        // The cluster may have got its identity since the last read.
         let identity = if source.identity == 0 {
             0
         } else {

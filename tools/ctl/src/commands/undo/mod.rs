@@ -254,7 +254,7 @@ fn explain_compaction(failure: Failure, options: &Undo, source: &[String]) -> Fa
     ))
 }
 
-/// Release 0.2.0 restored these keys, and a script may not show the preview.
+/// A script may not show the preview, which lists these keys.
 fn warn_of_live_leases(plan: &Plan) {
     let reasons = plan.skipped.iter().map(|(_, reason)| reason);
     let count = reasons.filter(|reason| **reason == Skip::LiveLease).count();

@@ -62,7 +62,7 @@ impl Lookup {
             // The member read its clock at some moment during the request.
             let own_ms = response.now_ms.min(now_ms()).max(sent_ms);
             let offset_ms = response.now_ms.saturating_sub(own_ms);
-            let differs = response.now_ms != 0 && offset_ms.saturating_abs() > TOLERANCE_MS;
+            let differs = offset_ms.saturating_abs() > TOLERANCE_MS;
             Ok((response, differs.then_some(offset_ms)))
         });
         let results: Vec<Result<_, Status>> = join_all(calls).await;
@@ -77,7 +77,7 @@ impl Lookup {
         Err(match results.into_iter().find_map(Result::err) {
             Some(status) if status.code() != Code::Unimplemented => status.into(),
             _ => Failure::error(
-                "the server does not record times: it is etcd, a proxy or an earlier release of Reeve. Use --to-revision",
+                "the server does not record times: it is etcd or a proxy. Use --to-revision",
             ),
         })
     }
@@ -88,8 +88,8 @@ impl Lookup {
         lists.map(Vec::as_slice).find(|list| !list.is_empty())
     }
 
-    /// Members agree on times, but one that has installed a snapshot knows fewer. Under a leader of release 0.2.0, a member that was
-    /// lagging reports too low a revision, so the highest one is right.
+    /// Members agree on times, but one that has installed a snapshot knows fewer. For times stored under a leader of release 0.2.0,
+    /// a member that was lagging reports too low a revision, so the highest one is right.
     fn best(&self) -> Option<&RevisionAtResponse> {
         let known = self
             .responses

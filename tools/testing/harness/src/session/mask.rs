@@ -128,7 +128,7 @@ impl Mask {
     }
 
     /// Masks the cluster and member IDs in decimal, hexadecimal and protobuf form.
-    pub fn hide_identifiers(&mut self, cluster: u64, member: u64) {
+    pub(super) fn hide_identifiers(&mut self, cluster: u64, member: u64) {
         let mut pattern = String::from("(?-u)[\\x10-\\x30]");
         for (tag, value, name) in [(0x08, cluster, "cluster"), (0x10, member, "member")] {
             self.hide(&value.to_string(), name);

@@ -61,7 +61,7 @@ fn page_file(
 
     let imported = import_database(&file, &mut store, members, 0, &mut |_| {})?;
     store.change(|store| JumpState::Due.save(store))?;
-    lineage::inherit_from(&mut store, &file, lineage::read(&file)?)?;
+    lineage::inherit(&mut store, &file, lineage::read(&file)?)?;
     store.finish(members.applied())?;
     Ok((fs::read(&pages)?, imported.revision))
 }
