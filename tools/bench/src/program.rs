@@ -47,7 +47,7 @@ pub fn main() -> ExitCode {
     let must_finish = has_servers || matches!(invocation, Invocation::Record(_));
     for signal in [SIGINT, SIGTERM]
         .into_iter()
-        .chain((must_finish && !reeve_cli::is_ignored(SIGHUP)).then_some(SIGHUP))
+        .chain((must_finish && !reeve_platform::signals::is_ignored(SIGHUP)).then_some(SIGHUP))
     {
         // A second signal terminates the process immediately, unless that would leave servers and their data behind, or a truncated trace.
         if !must_finish {

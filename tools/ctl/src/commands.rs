@@ -15,12 +15,14 @@ mod clients;
 mod continuous;
 mod copy;
 mod current_member;
+mod defragment;
 mod endpoint;
 mod export;
 mod groups;
 mod history;
 mod import;
 mod keys;
+mod leader;
 mod lease;
 mod lines;
 mod maintenance;
@@ -36,6 +38,7 @@ mod removal;
 mod replace;
 mod session;
 mod snapshot;
+mod targets;
 mod txn;
 mod undo;
 mod usage;
@@ -70,7 +73,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::Defrag { data_dir, .. } if !data_dir.is_empty() => {
             Err(offline::defragment(&data_dir))
         }
-        Command::Defrag { cluster, .. } => endpoint::defragment(context, cluster).await,
+        Command::Defrag { cluster, .. } => defragment::run(context, cluster).await,
         Command::Alarm { command } => maintenance::alarm(context, command).await,
         Command::MoveLeader { args } => maintenance::move_leader(context, &args).await,
         Command::Downgrade { command } => maintenance::downgrade(context, command).await,

@@ -25,7 +25,7 @@ pub(crate) fn handle_as_init() {
 /// Removes unfinished output files before a signal ends the process. A command that calls [`take_over`] drops them instead.
 pub(crate) fn remove_files_on_signal() -> Result<(), Failure> {
     let mut ending = reeve_cli::ending_signals();
-    ending.retain(|signal| !reeve_cli::is_ignored(*signal));
+    ending.retain(|signal| !reeve_platform::signals::is_ignored(*signal));
     let mut signals = Signals::new(ending).map_err(|error| Failure::error(error.to_string()))?;
     IS_UNHANDLED.store(false, Ordering::SeqCst);
 

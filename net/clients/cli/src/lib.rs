@@ -7,17 +7,15 @@ mod atomic_file;
 pub mod client;
 mod completion;
 mod go_booleans;
-mod join_all;
 mod reorder;
 mod signals;
 
 pub use atomic_file::{AtomicFile, create_private_directory, remove_unfinished_files, sync_parent};
 pub use completion::{Shell, completion};
 pub use go_booleans::with_go_booleans;
-pub use join_all::join_all;
 pub use reeve_client::escape_controls;
 pub use reorder::reordered;
-pub use signals::{ending_signals, is_ignored};
+pub use signals::ending_signals;
 
 /// Renders a table in etcdctl's style.
 #[must_use]

@@ -53,7 +53,7 @@ pub enum Defect {
 /// A backup that is a single snapshot.
 #[derive(Debug)]
 pub struct SnapshotBackup {
-    /// The file's name.
+    /// Its path or URL.
     pub file: String,
     /// The identity of its cluster; 0 if it has none.
     pub identity: u64,

@@ -7,9 +7,10 @@ use crate::failure::Failure;
 use crate::go_json::{OrderedObject, escaped};
 use crate::options::{Format, Top};
 use crate::output::{columns, print, print_stderr, terminal};
+use futures_util::future::join_all;
 use reeve_api::clientspb::{self as pb, clients_methods};
 use reeve_api::etcdserverpb::{MemberListRequest, MemberListResponse, cluster_methods};
-use reeve_cli::{human_bytes, join_all};
+use reeve_cli::human_bytes;
 use std::time::Duration;
 use tonic::{Code, Status};
 

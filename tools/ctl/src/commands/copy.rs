@@ -12,10 +12,10 @@ use crate::options::Copy;
 use crate::output::{Text, print, print_stderr};
 use crate::progress::{Progress, Unit};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use reeve_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request, response_op::Response};
 use reeve_api::mvccpb::KeyValue;
-use reeve_cli::join_all;
 use std::cell::RefCell;
 
 /// Keys per transaction. Each key needs two comparisons and up to two operations, and etcd allows 128 comparisons and 128

@@ -69,7 +69,7 @@ async fn most_advanced(mut clients: Vec<Client>) -> Option<Client> {
         return clients.pop();
     }
 
-    let statuses = reeve_cli::join_all(clients.iter().map(status)).await;
+    let statuses = futures_util::future::join_all(clients.iter().map(status)).await;
     let responding = clients.into_iter().zip(statuses);
     let applied =
         responding.filter_map(|(client, status)| Some((client, status.ok()?.raft_applied_index)));

@@ -1,6 +1,6 @@
 //! The `alarm`, `move-leader` and `downgrade` commands.
 
-use super::{Context, endpoint, require_no_arguments, single_argument};
+use super::{Context, leader, require_no_arguments, single_argument};
 use crate::failure::Failure;
 use crate::options::{AlarmCommand, DowngradeCommand};
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
@@ -42,7 +42,7 @@ pub(super) async fn move_leader(context: &Context, args: &[String]) -> Result<()
         ))
     })?;
     let display = context.display()?;
-    let Some((client, leader)) = endpoint::leader(context).await? else {
+    let Some((client, leader)) = leader::find(context).await? else {
         let endpoints = context.globals.endpoints.join(" ");
         return Err(Failure::arguments(format!(
             "no leader endpoint given at [{endpoints}]"

@@ -9,6 +9,7 @@
 use super::lines::Line;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use encoding_rs::{Encoding, UTF_8};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::io::{self, BufRead, Cursor, Read as _, Take};
@@ -85,13 +86,13 @@ impl Records {
     pub(super) fn new(mut input: Box<dyn BufRead>) -> Result<Self, RecordError> {
         let mut start = Vec::new();
         (&mut input).take(DETECTION_BYTES).read_to_end(&mut start)?;
-        if matches!(start[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-            return Err(RecordError::Utf16);
+        if let Some((encoding, mark_length)) = Encoding::for_bom(&start) {
+            if encoding != UTF_8 {
+                return Err(RecordError::Utf16);
+            }
+            start.drain(..mark_length);
         }
-        let start = start
-            .strip_prefix("\u{feff}".as_bytes())
-            .unwrap_or(&start)
-            .to_vec();
+
         let format = detect(&start);
         let input: Box<dyn BufRead> = Box::new(Cursor::new(start).chain(input));
         Ok(Records {
@@ -367,9 +368,18 @@ mod tests {
             let error = read(text, 0).unwrap_err();
             assert!(error.starts_with(expected), "{error}");
         }
-        assert_eq!(
-            read(*b"\xff\xfe[\0", 0),
-            Err(RecordError::Utf16.to_string())
-        );
+    }
+
+    #[test]
+    fn input_that_is_not_utf8_is_refused() {
+        for utf16 in [*b"\xff\xfe[\0", *b"\xfe\xff\0["] {
+            assert_eq!(read(utf16, 0), Err(RecordError::Utf16.to_string()));
+        }
+
+        let latin1 = b"{\"key\":\"caf\xe9\",\"value\":\"\"}";
+        for mark in ["", "\u{feff}"] {
+            let error = read([mark.as_bytes(), latin1].concat(), 0).unwrap_err();
+            assert!(error.starts_with("line 1: invalid unicode"), "{error}");
+        }
     }
 }

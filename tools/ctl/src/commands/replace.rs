@@ -4,15 +4,15 @@
 //! The progress is derived from the member list alone, so the command can be run again after any interruption.
 
 use super::member::{cluster_variables, urls};
-use super::{Context, endpoint};
+use super::{Context, leader, targets};
 use crate::client::{BULK_RETRY_TIMEOUT, Client};
 use crate::failure::Failure;
 use crate::go_text::readable;
 use crate::options::Replace;
 use crate::output::{print, print_stderr};
+use futures_util::future::join_all;
 use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
-use reeve_cli::join_all;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -286,7 +286,7 @@ async fn progress(context: &Context, client: &Client, member: &pb::Member) -> St
 /// Whether the member list at `url` lacks the member `id`. From this host, an advertised URL can lead to another cluster. That may
 /// even have the same cluster ID and old member IDs, but not the ID of a new member, which depends on the time of its addition.
 async fn lacks_member(context: &Context, url: &str, id: u64) -> Result<bool, Failure> {
-    let client = endpoint::client(context, url).await?;
+    let client = targets::client(context, url).await?;
     let request = pb::MemberListRequest::default();
     let response = client.call(cluster_methods::MEMBER_LIST, &request).await?;
     let list: pb::MemberListResponse = response.read()?;
@@ -307,7 +307,7 @@ async fn remove(
         (!is_foreign).then(|| url.clone())
     });
     let mut urls: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
-    if let Some((leader, id)) = endpoint::find_leader_among(context, &urls).await
+    if let Some((leader, id)) = leader::find_among(context, &urls).await
         && id == old.id
     {
         let request = pb::MoveLeaderRequest { target_id: new };

@@ -1,5 +1,7 @@
 //! Finds the descendants of this process. A subreaper keeps them all, even those that start a new session or lose their parent.
 
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -19,11 +21,11 @@ impl Descendants {
         let mut children = BTreeMap::<i32, Vec<i32>>::new();
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         for id in entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok()) {
-            let stat = fs::read(format!("/proc/{id}/stat")).unwrap_or_default();
-            if let Some(parent) = parent_if_running(&String::from_utf8_lossy(&stat))
+            if let Ok(stat) = Stat::from_file(format!("/proc/{id}/stat"))
+                && is_running(&stat)
                 && !unrelated.contains(&id)
             {
-                children.entry(parent).or_default().push(id);
+                children.entry(stat.ppid).or_default().push(id);
             }
         }
 
@@ -51,14 +53,9 @@ impl Descendants {
     }
 }
 
-/// Reads the contents of `/proc/PID/stat`.
-fn parent_if_running(stat: &str) -> Option<i32> {
-    // The program's name is in parentheses, and can contain anything.
-    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
-    let (state, parent, threads) = (*fields.first()?, *fields.get(1)?, *fields.get(17)?);
-    // A process whose first thread has exited also appears as a zombie.
-    let has_exited = state == "Z" && threads == "1";
-    parent.parse().ok().filter(|_| !has_exited)
+/// A process whose first thread has exited also appears as a zombie.
+fn is_running(stat: &Stat) -> bool {
+    stat.state != 'Z' || stat.num_threads != 1
 }
 
 #[cfg(test)]
@@ -66,13 +63,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_cannot_hide_a_process() {
-        let stat = |name: &str, state: &str, threads: u32| {
-            format!("9 ({name}) {state} 7 9 9 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 5")
+    fn neither_a_name_nor_an_exited_first_thread_hides_a_process() {
+        let parent_if_running = |name: &str, state: &str, threads: u32| {
+            let rest = " 0".repeat(32);
+            let line =
+                format!("9 ({name}) {state} 7 9 9 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads}{rest}");
+            let stat = Stat::from_read(line.as_bytes()).unwrap();
+            is_running(&stat).then_some(stat.ppid)
         };
-        assert_eq!(parent_if_running(&stat("a) Z 1 (b", "S", 1)), Some(7));
-        assert_eq!(parent_if_running(&stat("a", "Z", 2)), Some(7));
-        assert_eq!(parent_if_running(&stat("a", "Z", 1)), None);
-        assert_eq!(parent_if_running(""), None);
+        assert_eq!(parent_if_running("a) Z 1 (b", "S", 1), Some(7));
+        assert_eq!(parent_if_running("a", "Z", 2), Some(7));
+        assert_eq!(parent_if_running("a", "Z", 1), None);
     }
 }

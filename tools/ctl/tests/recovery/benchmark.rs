@@ -66,7 +66,7 @@ fn write(server: &Server, count: u32, interval: Duration) -> Vec<(i64, Instant)>
                 .push((response.header.unwrap().revision, Instant::now()));
         }
     });
-    run(reeve_cli::join_all(writers));
+    run(futures_util::future::join_all(writers));
     acknowledged.take()
 }
 

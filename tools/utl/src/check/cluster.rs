@@ -3,9 +3,9 @@
 use super::trial::Trial;
 use super::{Findings, http};
 use crate::snapshot_file::SnapshotFile;
+use futures_util::future::join_all;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
 use reeve_cli::client::{Client, Connection, describe_status, save_snapshot};
-use reeve_cli::join_all;
 use reeve_datadir::failure::Failure;
 use reeve_import::Version;
 use std::path::Path;

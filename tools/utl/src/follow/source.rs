@@ -1,11 +1,11 @@
 //! Requests to the source etcd.
 
 use super::report;
+use futures_util::future::join_all;
 use reeve_api::etcdserverpb::{
     self as pb, auth_methods, cluster_methods, kv_methods, lease_methods, maintenance_methods,
 };
 use reeve_cli::client::{Client, Connection, SnapshotError, describe_status, save_snapshot};
-use reeve_cli::join_all;
 use reeve_datadir::failure::Failure;
 use reeve_engine::auth::AuthState;
 use reeve_engine::lease::LeaseRow;

@@ -7,12 +7,12 @@ use super::forks::{FORK_REASON, has_diverged};
 use super::members::Source;
 use super::{Archiver, Interruption, RETRY_DELAY};
 use crate::output::{print, print_stderr};
+use futures_util::future::join_all;
 use reeve_api::journalpb::{JournalRequest, JournalResponse};
 use reeve_backup::BackupError;
 use reeve_backup::archive::{
     ArchiveError, Catalog, History, HistoryId, Keys, Position, Tail, Writer,
 };
-use reeve_cli::join_all;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

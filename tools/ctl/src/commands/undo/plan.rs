@@ -17,9 +17,10 @@ use crate::failure::Failure;
 use crate::go_text::quoted;
 use crate::options::{ExpiredLeases, LiveLeases, Undo};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use reeve_api::etcdserverpb::{self as pb, lease_methods};
 use reeve_api::mvccpb::KeyValue;
-use reeve_cli::{counted, join_all};
+use reeve_cli::counted;
 use std::collections::BTreeSet;
 
 /// The number of leases that are looked up at once.

@@ -4,13 +4,13 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::print_stderr;
+use futures_util::future::join_all;
 use reeve_api::clock::TOLERANCE_MS;
 use reeve_api::journalpb::{
     RevisionAtRequest, RevisionAtResponse, RevisionTimesRequest, RevisionTimesResponse,
     journal_methods,
 };
 use reeve_backup::archive::format_time;
-use reeve_cli::join_all;
 use tonic::{Code, Status};
 
 pub(super) const USE_ARCHIVE: &str = "use --from with a backup";
