@@ -35,12 +35,6 @@ pub trait Host {
     fn command_format(&self) -> u64;
     /// Replaces the precision of lease checkpoints, which is longer than a simulated lease.
     fn lease_checkpoint_precision_ms(&self) -> Option<u64>;
-    /// Never called.
-    #[deprecated(note = "deletes are applied in log order")]
-    #[allow(deprecated)]
-    fn background_deletes(&self) -> reeve_node::BackgroundDeleteOptions {
-        reeve_node::BackgroundDeleteOptions::default()
-    }
     /// Ready with the signal number once the process has received a stop signal.
     fn poll_stop_signal(&self, context: &mut Context<'_>) -> Poll<i32>;
 

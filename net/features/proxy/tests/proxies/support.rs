@@ -31,9 +31,11 @@ pub fn etcd(name: &str) -> Option<PathBuf> {
 
 /// A command that runs the proxy with these arguments.
 pub fn proxy(args: &[&str]) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    // With one test thread, the proxy runs on the main thread, so every thread blocks the stop signals.
-    command.args(["--exact", "program", "--nocapture", "--test-threads=1"]);
+    // The test harness has a thread before the proxy starts, and that one must block the stop signals too.
+    let mut command = Command::new("env");
+    command.arg("--block-signal=TERM,INT");
+    command.arg(std::env::current_exe().unwrap());
+    command.args(["--exact", "program", "--nocapture"]);
     command.env("PROXY_WORDS", [&["reeve"][..], args].concat().join("\n"));
     command
 }

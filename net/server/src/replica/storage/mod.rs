@@ -21,7 +21,6 @@ pub use reeve_datadir::DataDirectoryError;
 pub(crate) use cache_size::{
     cache_share, certain_memory_limit, dirty_page_bytes, dirty_share, memory_limit, recovered_bytes,
 };
-#[doc(hidden)]
 pub use fatal_error::FatalError;
 pub(crate) use file_watch::FileWatch;
 pub(crate) use log_size::padding_bytes;

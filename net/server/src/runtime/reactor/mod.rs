@@ -28,9 +28,7 @@ pub(crate) use names::{NameResolver, Requester};
 pub use panics::end_with_reactors;
 pub(crate) use signal::{Signal, Waiters};
 pub use signals::{end_by_signal, stop_signal};
-#[doc(hidden)]
-pub use stop::Stop;
-pub use stop::StopSignal;
+pub use stop::{Stop, StopSignal};
 
 use executor::Executor;
 use panics::REACTOR_THREAD;
