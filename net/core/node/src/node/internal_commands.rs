@@ -36,3 +36,26 @@ impl InternalCommands {
         command
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node_message::from_hex;
+
+    /// The bytes were recorded from an earlier release.
+    #[test]
+    fn lease_checkpoints_are_encoded_as_in_an_earlier_release() {
+        let checkpoints = [
+            LeaseCheckpoint { id: 7, seconds: 90 },
+            LeaseCheckpoint::reset(-2),
+        ];
+        let command = InternalCommands::default().encode_lease_checkpoints("3.7.0", &checkpoints);
+        let recorded = from_hex(
+            "1c00000052564331000012000e00000000000000000000000700080012000000000000081000000000000a00\
+             180008000c0004000a000000200000001000000008000000000000000000000005000000332e372e30000000\
+             2000000007000000000000005a00000000000000feffffffffffffff000000000000000000000000",
+        );
+        assert_eq!(command, recorded);
+        assert!(LeaseCheckpoint::all_in(&recorded).eq(checkpoints));
+    }
+}

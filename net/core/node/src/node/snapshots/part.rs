@@ -379,4 +379,25 @@ mod tests {
         assert_eq!(ack.encode(), recorded);
         assert_eq!(Ack::decode(recorded), Ok(ack));
     }
+
+    /// The bytes were recorded from an earlier release.
+    #[test]
+    fn a_probe_is_encoded_as_in_an_earlier_release() {
+        let probe = super::super::probe::Probe {
+            number: 3,
+            sent_parts: 6,
+        };
+        let part = Part {
+            id: ID,
+            term: 2,
+            sequence: super::super::probe::PROBE_SEQUENCE,
+            content: Content::Middle(probe.encode()),
+        };
+        let recorded = crate::node_message::from_hex(
+            "070000000000000008000000000000000200000000000000ffffffffffffffff01\
+             03000000000000000600000000000000",
+        );
+        assert_eq!(part.encode(), recorded);
+        assert_eq!(Part::decode(recorded), Ok(part));
+    }
 }
