@@ -47,6 +47,7 @@ impl Effect {
         match body {
             Body::MemberAttributes(_)
             | Body::ClusterVersion(_)
+            | Body::LeaseCheckpoints(_)
             | Body::Alarm(_)
             | Body::Auth(_)
             | Body::Downgrade(_) => Effect::None,

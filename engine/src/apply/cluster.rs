@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Applied, Applier, Context};
-use crate::command::{AlarmChange, Body, Command, IDENTITY_FORMAT, TimeMark};
+use crate::command::{AlarmChange, Body, Command, IDENTITY_FORMAT, LeaseCheckpoints, TimeMark};
 use crate::jump::{Jump, JumpState};
 use crate::lineage::Lineage;
 use crate::members;
@@ -59,7 +59,13 @@ impl<W: Writer> Context<'_, W> {
             Ok(Body::MemberAttributes(attributes)) => {
                 members::set_attributes(self.store, &attributes)?.map(Applied::MemberAttributes)
             }
-            Ok(Body::ClusterVersion(version)) => {
+            Ok(
+                Body::ClusterVersion(version)
+                | Body::LeaseCheckpoints(LeaseCheckpoints {
+                    cluster_version: version,
+                    ..
+                }),
+            ) => {
                 if may_start && members::load_version(self.store)?.is_none() {
                     let term = self.applier.state.applied_term;
                     self.applier.origin.1 = save_start(self.store, term, command)?;

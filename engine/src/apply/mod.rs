@@ -314,7 +314,7 @@ impl ApplyTask {
         response: ResponseMode,
     ) -> Result<Self, CommandError> {
         let parsed = Command::parse(command)?;
-        let (effect, mut name) = (Effect::of(&parsed.body), parsed.body.name());
+        let (effect, name) = (Effect::of(&parsed.body), parsed.body.name());
         let work = match parsed.body {
             Body::Put(put) => Work::Put(PutWork::new(command, &put)),
             Body::DeleteRange(delete) => Work::DeleteRange(DeleteWork {
@@ -329,10 +329,7 @@ impl ApplyTask {
             Body::Compact(compact) => Work::Compact(compact),
             Body::LeaseGrant(grant) => Work::LeaseGrant(grant),
             Body::LeaseRevoke(revoke) => Work::LeaseRevoke(revoke, Deletes::default()),
-            Body::ClusterVersion(_) if LeaseCheckpoint::all_in(command).next().is_some() => {
-                name = "LeaseCheckpoint";
-                Work::LeaseCheckpoints(Vec::from_iter(LeaseCheckpoint::all_in(command)).into_iter())
-            }
+            Body::LeaseCheckpoints(body) => Work::LeaseCheckpoints(body.checkpoints.into_iter()),
             Body::MemberAttributes(_) | Body::ClusterVersion(_) | Body::Downgrade(_) => {
                 Work::Members
             }

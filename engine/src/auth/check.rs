@@ -50,6 +50,7 @@ impl<'a> Need<'a> {
             | Body::Compact(_)
             | Body::MemberAttributes(_)
             | Body::ClusterVersion(_)
+            | Body::LeaseCheckpoints(_)
             | Body::Downgrade(_)
             | Body::Alarm(_) => {}
         }

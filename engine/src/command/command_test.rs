@@ -2,9 +2,9 @@
 
 use super::{
     Access, Alarm, AlarmCause, AlarmChange, AuthCommand, Body, ClusterVersion, Command,
-    CommandError, Compact, Compare, CompareTarget, DeleteRange, Encoder, Header, LeaseGrant,
-    LeaseRevoke, MAX_TXN_DEPTH, MemberAttributes, Operation, Permission, Put, RangeRequest,
-    Relation, RequestId, Secret, SortOrder, SortTarget, Txn, size,
+    CommandError, Compact, Compare, CompareTarget, DeleteRange, Encoder, Header, LeaseCheckpoint,
+    LeaseCheckpoints, LeaseGrant, LeaseRevoke, MAX_TXN_DEPTH, MemberAttributes, Operation,
+    Permission, Put, RangeRequest, Relation, RequestId, Secret, SortOrder, SortTarget, Txn, size,
 };
 
 const HEADER: Header<'_> = Header {
@@ -114,6 +114,10 @@ fn bodies() -> Vec<Body<'static>> {
             version: b"3.7.0",
             format: 1,
             jump_floor: 3_000_000_000_000,
+        }),
+        Body::LeaseCheckpoints(LeaseCheckpoints {
+            checkpoints: vec![LeaseCheckpoint::reset(-2)],
+            cluster_version: ClusterVersion::default(),
         }),
         Body::Alarm(AlarmChange::default()),
         Body::Alarm(AlarmChange {

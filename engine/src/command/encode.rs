@@ -113,18 +113,6 @@ impl Encoder {
         Ok(self.finish(header, must_understand, member, body))
     }
 
-    /// Encodes lease checkpoints in a command that restates the cluster version. Requires cluster support for
-    /// [`LEASE_CHECKPOINT_FORMAT`](super::LEASE_CHECKPOINT_FORMAT).
-    pub fn encode_lease_checkpoints(
-        &mut self,
-        version: &ClusterVersion<'_>,
-        checkpoints: &[LeaseCheckpoint],
-    ) -> Bytes {
-        self.allowance = None;
-        let body = self.write_cluster_version(version, checkpoints);
-        self.finish(&Header::default(), 0, command::CLUSTER_VERSION, body)
-    }
-
     fn finish(
         &mut self,
         header: &Header<'_>,
@@ -185,6 +173,10 @@ impl Encoder {
             Body::ClusterVersion(body) => (
                 command::CLUSTER_VERSION,
                 self.write_cluster_version(body, &[]),
+            ),
+            Body::LeaseCheckpoints(body) => (
+                command::CLUSTER_VERSION,
+                self.write_cluster_version(&body.cluster_version, &body.checkpoints),
             ),
             Body::Alarm(body) => (command::ALARM, self.write_alarm(body)),
             Body::Auth(body) => (command::AUTH, auth::write(&mut self.builder, body)),

@@ -1,9 +1,8 @@
 //! Lease checkpoints: the remaining TTLs that a leader records, so that its successors do not start every lease again.
 //!
-//! [`Body`](super::Body) is a released enum that cannot gain a variant, so a cluster version command carries them, in a vector of
-//! pairs of little-endian `i64`: the lease ID and the seconds.
+//! They are stored as a field of a cluster version command, in a vector of pairs of little-endian `i64`: the lease ID and the seconds.
 
-use super::schema::{self, Fields, cluster_version, command};
+use super::{Body, ClusterVersion, Command};
 
 /// The first format with lease checkpoints.
 pub const LEASE_CHECKPOINT_FORMAT: u64 = 8;
@@ -12,6 +11,15 @@ pub const LEASE_CHECKPOINT_FORMAT: u64 = 8;
 pub const MAX_LEASE_CHECKPOINTS: usize = 256;
 
 pub(super) const CHECKPOINT_BYTES: usize = 16;
+
+/// Records the remaining TTLs of leases.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseCheckpoints<'a> {
+    /// At least one checkpoint, and at most [`MAX_LEASE_CHECKPOINTS`].
+    pub checkpoints: Vec<LeaseCheckpoint>,
+    /// The cluster version, which the command sets again after it has stored the checkpoints.
+    pub cluster_version: ClusterVersion<'a>,
+}
 
 /// The remaining TTL of one lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,19 +39,20 @@ impl LeaseCheckpoint {
 
     /// The checkpoints in an encoded command. Most commands have none.
     pub fn all_in(buffer: &[u8]) -> impl Iterator<Item = Self> {
-        let root = schema::verified_root(buffer).ok().flatten();
-        let root = root.filter(|root| root.byte(command::BODY_TYPE) == command::CLUSTER_VERSION);
-        let body = root.and_then(|root| root.node(command::BODY));
-        let bytes = body.map_or(&[][..], |body| {
-            body.bytes(cluster_version::LEASE_CHECKPOINTS)
-        });
+        match Command::parse(buffer).map(|command| command.body) {
+            Ok(Body::LeaseCheckpoints(body)) => body.checkpoints.into_iter(),
+            _ => Vec::new().into_iter(),
+        }
+    }
 
+    pub(super) fn decode_all(bytes: &[u8]) -> Vec<Self> {
         let (numbers, _) = bytes.as_chunks::<8>();
         let (pairs, _) = numbers.as_chunks::<2>();
-        pairs.iter().map(|[id, seconds]| LeaseCheckpoint {
+        let checkpoints = pairs.iter().map(|[id, seconds]| LeaseCheckpoint {
             id: i64::from_le_bytes(*id),
             seconds: i64::from_le_bytes(*seconds).max(0),
-        })
+        });
+        checkpoints.collect()
     }
 
     pub(super) fn encode_all(checkpoints: &[Self]) -> Vec<u8> {

@@ -36,7 +36,9 @@ pub use auth::AuthCommand;
 pub use encode::Encoder;
 pub use fast_path::changes_only_keys;
 pub use interval::Interval;
-pub use lease_checkpoints::{LEASE_CHECKPOINT_FORMAT, LeaseCheckpoint, MAX_LEASE_CHECKPOINTS};
+pub use lease_checkpoints::{
+    LEASE_CHECKPOINT_FORMAT, LeaseCheckpoint, LeaseCheckpoints, MAX_LEASE_CHECKPOINTS,
+};
 pub use mark::{IDENTITY_FORMAT, TimeMark};
 pub use parse::{CommandError, has_packed_values};
 pub use permission::{Access, Permission, Secret};
@@ -125,6 +127,8 @@ pub enum Body<'a> {
     LeaseGrant(LeaseGrant),
     /// Revokes a lease and deletes the keys attached to it.
     LeaseRevoke(LeaseRevoke),
+    /// Records the remaining TTLs of leases. Requires cluster support for [`LEASE_CHECKPOINT_FORMAT`].
+    LeaseCheckpoints(LeaseCheckpoints<'a>),
     /// Publishes a member's name and client URLs.
     MemberAttributes(MemberAttributes<'a>),
     /// Sets the cluster version.

@@ -13,6 +13,7 @@ impl Body<'_> {
             Self::Compact(_) => "Compaction",
             Self::LeaseGrant(_) => "LeaseGrant",
             Self::LeaseRevoke(_) => "LeaseRevoke",
+            Self::LeaseCheckpoints(_) => "LeaseCheckpoint",
             Self::MemberAttributes(_) => "ClusterMemberAttrSet",
             Self::ClusterVersion(_) => "ClusterVersionSet",
             Self::Downgrade(_) => "DowngradeInfoSet",

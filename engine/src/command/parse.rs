@@ -10,8 +10,9 @@ use super::schema::{
 };
 use super::{
     Alarm, AlarmCause, AlarmChange, Body, ClusterVersion, Command, Compact, Compare, CompareTarget,
-    DeleteRange, Downgrade, Header, LeaseGrant, LeaseRevoke, MAX_TXN_DEPTH, MemberAttributes,
-    Operation, Put, RangeRequest, Relation, RequestId, SortOrder, SortTarget, Txn, auth,
+    DeleteRange, Downgrade, Header, LeaseCheckpoint, LeaseCheckpoints, LeaseGrant, LeaseRevoke,
+    MAX_TXN_DEPTH, MemberAttributes, Operation, Put, RangeRequest, Relation, RequestId, SortOrder,
+    SortTarget, Txn, auth,
 };
 
 /// The must-understand bits that this release knows. A reader must reject a command with any other bit set.
@@ -136,17 +137,31 @@ fn read_body(root: Node<'_>) -> Result<Body<'_>, CommandError> {
             client_urls: body()?.bytes(member_attributes::CLIENT_URLS),
             format: body()?.unsigned(member_attributes::FORMAT),
         }),
-        command::CLUSTER_VERSION => Body::ClusterVersion(ClusterVersion {
-            version: body()?.bytes(cluster_version::VERSION),
-            format: body()?.unsigned(cluster_version::FORMAT),
-            jump_floor: body()?.unsigned(cluster_version::JUMP_FLOOR),
-        }),
+        command::CLUSTER_VERSION => read_cluster_version(body()?),
         command::ALARM => Body::Alarm(read_alarm(body()?)?),
         command::AUTH => Body::Auth(auth::read(body()?)?),
         command::DOWNGRADE => Body::Downgrade(Downgrade {
             target: body()?.bytes(downgrade::TARGET),
         }),
         _ => return Err(unknown("Command.body", member)),
+    })
+}
+
+/// Lease checkpoints share their table with the cluster version.
+fn read_cluster_version(node: Node<'_>) -> Body<'_> {
+    let version = ClusterVersion {
+        version: node.bytes(cluster_version::VERSION),
+        format: node.unsigned(cluster_version::FORMAT),
+        jump_floor: node.unsigned(cluster_version::JUMP_FLOOR),
+    };
+
+    let checkpoints = LeaseCheckpoint::decode_all(node.bytes(cluster_version::LEASE_CHECKPOINTS));
+    if checkpoints.is_empty() {
+        return Body::ClusterVersion(version);
+    }
+    Body::LeaseCheckpoints(LeaseCheckpoints {
+        checkpoints,
+        cluster_version: version,
     })
 }
 

@@ -27,6 +27,7 @@ pub fn quota_cost(body: &Body<'_>) -> u64 {
         | Body::LeaseRevoke(_)
         | Body::MemberAttributes(_)
         | Body::ClusterVersion(_)
+        | Body::LeaseCheckpoints(_)
         | Body::Alarm(_)
         | Body::Auth(_)
         | Body::Downgrade(_) => 0,
@@ -71,6 +72,7 @@ pub fn needs_space(body: &Body<'_>) -> bool {
         | Body::LeaseRevoke(_)
         | Body::MemberAttributes(_)
         | Body::ClusterVersion(_)
+        | Body::LeaseCheckpoints(_)
         | Body::Alarm(_)
         | Body::Auth(_)
         | Body::Downgrade(_) => false,
@@ -98,6 +100,7 @@ pub fn message_bytes(body: &Body<'_>) -> usize {
             bytes_field(attributes.name) + bytes_field(attributes.client_urls)
         }
         Body::ClusterVersion(version) => bytes_field(version.version),
+        Body::LeaseCheckpoints(body) => bytes_field(body.cluster_version.version),
         Body::Alarm(change) => {
             flag_field(true)
                 + number_field(change.alarm.member.cast_signed())

@@ -8,8 +8,7 @@ use super::revision::Revision;
 use super::revision_row::ChangeKind;
 use crate::btree::{Cursor, Entry, INTERLEAVED_KEYS, Record, Store, TreeId, View};
 use crate::command::{
-    Body, Command, CommandError, LeaseCheckpoint, LeaseGrant, LeaseRevoke, Operation, Put, Txn,
-    first_key,
+    Body, Command, CommandError, LeaseGrant, LeaseRevoke, Operation, Put, Txn, first_key,
 };
 use crate::lease;
 use crate::pages::{Outcome, PageAccessError, PageFault, prefetch_lines};
@@ -43,13 +42,17 @@ pub fn prefetch_keys(
             row(TreeId::Leases, &lease::lease_row_key(id));
             row(TreeId::LeaseKeys, &lease::lease_row_key(id));
         }
-        Body::ClusterVersion(_) => {
-            for checkpoint in LeaseCheckpoint::all_in(command) {
+        Body::LeaseCheckpoints(body) => {
+            for checkpoint in body.checkpoints {
                 row(TreeId::Leases, &lease::lease_row_key(checkpoint.id));
             }
         }
         // These commands are rare, and their few rows are normally in memory.
-        Body::MemberAttributes(_) | Body::Alarm(_) | Body::Auth(_) | Body::Downgrade(_) => {}
+        Body::MemberAttributes(_)
+        | Body::ClusterVersion(_)
+        | Body::Alarm(_)
+        | Body::Auth(_)
+        | Body::Downgrade(_) => {}
     }
     Ok(())
 }

@@ -86,6 +86,7 @@ fn request(data: &[u8]) -> Outcome<RaftRequest> {
         Body::LeaseRevoke(body) => request.lease_revoke.get_or_insert_default().id = body.id,
         Body::MemberAttributes(_)
         | Body::ClusterVersion(_)
+        | Body::LeaseCheckpoints(_)
         | Body::Alarm(_)
         | Body::Auth(_)
         | Body::Downgrade(_) => {}

@@ -177,6 +177,7 @@ impl Model {
             Body::LeaseRevoke(revoke) => self.revoke(*revoke),
             Body::MemberAttributes(_)
             | Body::ClusterVersion(_)
+            | Body::LeaseCheckpoints(_)
             | Body::Alarm(_)
             | Body::Auth(_)
             | Body::Downgrade(_) => {

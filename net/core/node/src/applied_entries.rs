@@ -5,18 +5,21 @@ use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::command::TimeMark;
 
 /// A Raft entry that was applied.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct AppliedEntry {
+    /// The Raft index of the entry.
     pub index: u64,
+    /// The Raft term of the entry.
     pub term: u64,
     /// Whether the entry holds a command. Only commands have marks.
     pub is_command: bool,
+    /// The time mark of the command, if it has one.
     pub mark: Option<TimeMark>,
     /// The state digest after the entry.
     pub digest: u64,
     /// The store's revision after the entry.
     pub revision: i64,
+    /// A hash of the changes that the entry has made to keys.
     pub key_changes_hash: u64,
     /// The user of a command that succeeded.
     pub user: Bytes,

@@ -122,7 +122,7 @@ pub enum NodeError {
 impl NodeError {
     /// Converts the stop reason of an operation that cannot wait for pages or space.
     #[must_use]
-    pub fn from_page_error(error: PageAccessError) -> Self {
+    pub(crate) fn from_page_error(error: PageAccessError) -> Self {
         match error {
             PageAccessError::Damage(corruption) => NodeError::Damage(*corruption),
             PageAccessError::BadRecord(record) => NodeError::BadRecord(record.to_string()),

@@ -13,6 +13,7 @@
 //! has applied an entry of a later term without seeing the command, the command is certainly lost and may be proposed again.
 
 use crate::AuthStamp;
+use crate::proposal::Proposal;
 use bytes::Bytes;
 use reeve_engine::command::{Command, RequestId};
 use reeve_raft::{MemberId, ProposalId};
@@ -39,8 +40,7 @@ const MAX_TERMS: usize = 2;
 pub(crate) struct Group {
     /// Identifies the group in a rejection.
     pub(crate) id: ProposalId,
-    /// The encoded commands.
-    pub(crate) commands: Vec<Bytes>,
+    pub(crate) proposal: Proposal,
 }
 
 /// A group that has been sent.
@@ -134,17 +134,14 @@ impl Forwarding {
         }
 
         let waiting = std::mem::take(&mut self.waiting);
-        let mut groups = self.split(waiting, term);
+        let mut groups = self.split(waiting, None, term);
         if let Some((stamp, commands)) = self.stamped.take() {
-            for mut group in self.split(commands, term) {
-                stamp.add_to(&mut group.commands);
-                groups.push(group);
-            }
+            groups.extend(self.split(commands, Some(stamp), term));
         }
         groups
     }
 
-    fn split(&mut self, waiting: Vec<Bytes>, term: u64) -> Vec<Group> {
+    fn split(&mut self, waiting: Vec<Bytes>, stamp: Option<AuthStamp>, term: u64) -> Vec<Group> {
         let mut groups = Vec::new();
         let mut commands = Vec::new();
         let mut bytes = 0;
@@ -153,22 +150,23 @@ impl Forwarding {
             commands.push(command);
             if bytes >= GROUP_BYTES {
                 bytes = 0;
-                groups.push(self.close(std::mem::take(&mut commands), term));
+                groups.push(self.close(std::mem::take(&mut commands), stamp, term));
             }
         }
         if !commands.is_empty() {
-            groups.push(self.close(commands, term));
+            groups.push(self.close(commands, stamp, term));
         }
         groups
     }
 
-    fn close(&mut self, commands: Vec<Bytes>, term: u64) -> Group {
+    fn close(&mut self, commands: Vec<Bytes>, stamp: Option<AuthStamp>, term: u64) -> Group {
         let parsed = commands
             .iter()
             .filter_map(|bytes| Command::parse(bytes).ok());
         let requests = parsed.map(|command| command.header.request).collect();
         let id = self.record(requests, term);
-        Group { id, commands }
+        let proposal = Proposal { stamp, commands };
+        Group { id, proposal }
     }
 
     /// Returns the requests of a rejected group; none if the group is unknown or has expired.
@@ -441,7 +439,10 @@ mod tests {
             forwarding.add(Bytes::from(vec![0; GROUP_BYTES / 2]));
         }
         let groups = forwarding.take_groups(1);
-        let sizes: Vec<_> = groups.iter().map(|group| group.commands.len()).collect();
+        let sizes: Vec<_> = groups
+            .iter()
+            .map(|group| group.proposal.commands.len())
+            .collect();
         assert_eq!(sizes, [2, 2, 1]);
         assert!(forwarding.take_groups(1).is_empty());
         assert_eq!(forwarding.in_flight.len(), 3);

@@ -11,13 +11,14 @@
 //! A request may get no response if messages are lost or the leader changes, so the host must time it out. Definite rejections are
 //! reported immediately. If a command has to wait for disk space, the host retries it after each [`Node::tick`], and when
 //! [`Turn::take_retry_proposals`] returns true.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 mod applied_entries;
 mod apply;
 mod apply_wait;
 mod auth_stamp;
 mod checkpoint_reason;
-mod deprecated;
 mod error;
 mod forwarding;
 pub mod identity;
@@ -29,6 +30,7 @@ mod node_message;
 pub mod phrases;
 mod planted;
 mod prefetch;
+mod proposal;
 mod reads;
 mod recent_digests;
 pub mod requests;
@@ -36,41 +38,30 @@ mod restored;
 mod usable_checkpoints;
 mod writes;
 
+pub use applied_entries::AppliedEntry;
 pub use apply::{CommandResult, LongEntry};
-#[doc(hidden)]
+pub use apply_wait::ApplyWait;
 pub use auth_stamp::AuthStamp;
 pub use checkpoint_reason::CheckpointReason;
-#[allow(deprecated)]
-pub use deprecated::{
-    Answered, BackgroundDeleteOptions, LeaseAnswer, LeaseQuestion, Measured, Parcel, ParcelError,
-    TooManyQuestions,
-};
 pub use error::NodeError;
 pub use measured::{AppliedCommands, Measurements, Transfer, TransferStep};
 pub use membership::{
     FOUNDING_TERM, MemberAction, MemberChange, MembersChanged, last_known_others,
 };
 pub use node::{
-    AutoCompaction, CLUSTER_VERSION, CheckpointOptions, LeaseRequest, LeaseResponse, Node,
-    PageFiles, ProposalRefusal, PublishedRoot, SnapshotOptions, Started, Status, StepRefusal,
-    TooManyLeaseRequests, Turn, recover_page_files,
+    AutoCompaction, CLUSTER_VERSION, CatchUpStatus, CheckpointOptions, HandoverWait,
+    LeaseCheckpointOptions, LeaseRequest, LeaseResponse, LogRetention, Node, Obstacle, PageFiles,
+    ProposalRefusal, PublishedRoot, SnapshotOptions, Stall, Started, Status, StepRefusal,
+    TooManyLeaseRequests, Turn, TurnStage, force_with_jump, has_other_voters, recover_page_files,
+    reset_copied_checkpoints,
 };
-#[doc(hidden)]
-pub use node::{CatchUpStatus, HandoverWait, LogRetention, Obstacle, Stall, TurnStage};
 pub use node_message::{NodeMessage, NodeMessageError};
 pub use planted::Planted;
 pub use reeve_engine::members::{AgreedVersion, MemberRecord, MemberTable};
 pub use restored::RestoredMembers;
 pub use usable_checkpoints::usable_checkpoints;
 
-#[doc(hidden)]
-pub use applied_entries::AppliedEntry;
-#[doc(hidden)]
-pub use apply_wait::ApplyWait;
-#[doc(hidden)]
-pub use node::{force_with_jump, has_other_voters, reset_copied_checkpoints};
-
-/// Settings of a node. They should be the same on all members, except for the ID, seed and nonce.
+/// Settings of a node. They should be the same on all members, except for the ID, seed, nonce and leader rank.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
     /// This member's ID; not 0.
@@ -117,6 +108,14 @@ pub struct NodeOptions {
     pub comparison_ticks: u64,
     /// Automatic compaction, which runs while this member is the leader.
     pub auto_compaction: Option<AutoCompaction>,
+    /// Whether and how precisely this member records the remaining TTLs of leases while it leads.
+    pub lease_checkpoints: LeaseCheckpointOptions,
+    /// If set, the node releases memory and WAL space when its load is low, and writes checkpoints by time as well as by size.
+    pub load_retention: Option<LogRetention>,
+    /// This member's leader rank. A leader hands over to a fit voter of a lower rank.
+    pub leader_rank: u32,
+    /// Whether commits and checkpoints are delayed when the volume appears to be at an IOPS limit.
+    pub detects_iops_limit: bool,
     /// A deliberate bug, used to verify that the tests detect it.
     pub planted: Planted,
 }

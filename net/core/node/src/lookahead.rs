@@ -76,6 +76,7 @@ impl Lookahead {
             | Body::Compact(_)
             | Body::MemberAttributes(_)
             | Body::ClusterVersion(_)
+            | Body::LeaseCheckpoints(_)
             | Body::Downgrade(_)
             | Body::Alarm(_) => {}
         }

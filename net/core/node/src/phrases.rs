@@ -14,10 +14,8 @@ pub const SNAPSHOT_NOT_STORED: &str = "cannot be stored";
 /// A snapshot from the leader has replaced the store.
 pub const SNAPSHOT_INSTALLED: &str = "installed a snapshot";
 /// A leader gives up on a member that catches up too slowly for the rate of writes.
-#[doc(hidden)]
 pub const CATCH_UP_TOO_SLOW: &str = "it is too slow to catch up";
 /// A leader gives up on a member that has stopped catching up.
-#[doc(hidden)]
 pub const CATCH_UP_STALLED: &str = "it has stopped making progress";
 /// An automatic compaction will be retried.
 pub const AUTO_COMPACTION_FAILED: &str = "failed auto";

@@ -126,7 +126,7 @@ impl World {
         };
         Ok(running
             .node
-            .submit_lease_request(number, lease_request)
+            .submit_lease_request(number, lease_request, None)
             .is_ok())
     }
 

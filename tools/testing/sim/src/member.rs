@@ -15,8 +15,8 @@ use reeve_engine::pages::{Outcome, PageAccessError, PageSpace, create_page_file}
 use reeve_engine::rows::run_to_end;
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_node::{
-    AutoCompaction, CheckpointOptions, MemberRecord, Node, NodeOptions, Turn, recover_page_files,
-    usable_checkpoints,
+    AutoCompaction, CheckpointOptions, LeaseCheckpointOptions, LogRetention, MemberRecord, Node,
+    NodeOptions, Turn, recover_page_files, usable_checkpoints,
 };
 use reeve_raft::{FollowerCommit, MemberId};
 use reeve_simulated_disk::{
@@ -278,10 +278,9 @@ impl Member {
             cluster_id: 1,
             member_id: self.id,
         };
-        let follows_load = options.seed / 36 % 2 == 1;
         let wal = WalOptions {
             segment_bytes: options.segment_bytes,
-            shortest_segment_bytes: follows_load.then_some(SHORT_SEGMENT_BYTES),
+            shortest_segment_bytes: follows_load(options).then_some(SHORT_SEGMENT_BYTES),
             stock: [0, 4][(options.seed / 18 % 2) as usize],
             cache_bytes: options.log_cache_bytes,
             ..WalOptions::new(identity)
@@ -315,19 +314,6 @@ impl Member {
         node.keep_events(true);
         if options.seed / 2 % 2 == 1 {
             node.set_follower_commit(FollowerCommit::Offer);
-        }
-        if options.has_lease_checkpoints {
-            node.set_lease_checkpoint_precision(2000);
-            if !(self.id + self.incarnation).is_multiple_of(4) {
-                node.enable_lease_checkpoints();
-            }
-        } else if !options.seed.is_multiple_of(7) {
-            // The server's default, under which these leases are too short for checkpoints.
-            node.enable_lease_checkpoints();
-        }
-        node.set_leader_rank(options.rank_of(self.id));
-        if follows_load {
-            node.follow_load(reeve_node::LogRetention::OnDemand);
         }
         Ok(RunningMember {
             reader: node.reader(),
@@ -376,7 +362,26 @@ impl Member {
                 .seed
                 .is_multiple_of(3)
                 .then_some(AutoCompaction::Periodic(Duration::from_secs(5))),
+            lease_checkpoints: self.lease_checkpoint_options(options),
+            load_retention: follows_load(options).then_some(LogRetention::OnDemand),
+            leader_rank: options.rank_of(self.id),
+            detects_iops_limit: true,
             planted: options.planted,
+        }
+    }
+
+    fn lease_checkpoint_options(&self, options: &Options) -> LeaseCheckpointOptions {
+        if options.has_lease_checkpoints {
+            return LeaseCheckpointOptions {
+                is_enabled: !(self.id + self.incarnation).is_multiple_of(4),
+                precision_ms: 2000,
+            };
+        }
+
+        // The server's precision, under which these leases are too short for checkpoints.
+        LeaseCheckpointOptions {
+            is_enabled: !options.seed.is_multiple_of(7),
+            ..LeaseCheckpointOptions::default()
         }
     }
 
@@ -473,4 +478,8 @@ fn stopped(error: PageAccessError) -> super::Finding {
 
 fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
+}
+
+fn follows_load(options: &Options) -> bool {
+    options.seed / 36 % 2 == 1
 }

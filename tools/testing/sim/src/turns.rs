@@ -53,7 +53,7 @@ impl World {
             self.checks.sent(&message)?;
             self.transmit(message);
         }
-        for node_message in turn.node_messages_mut().drain(..) {
+        for node_message in turn.node_messages.drain(..) {
             self.transmit_node_message(id, node_message);
         }
         for is_background in [false, true] {
@@ -65,7 +65,7 @@ impl World {
         } else if turn.work_later && self.deferred.insert(id) {
             self.schedule(MILLISECOND, Event::DeferredWork(id));
         }
-        for answered in turn.results_mut().drain(..) {
+        for answered in turn.results.drain(..) {
             self.respond_to_command(id, answered);
         }
         for number in turn.reads.drain(..) {
@@ -74,7 +74,7 @@ impl World {
         for request in turn.refused.drain(..) {
             self.park(id, request.sequence);
         }
-        for (number, reply) in turn.lease_responses_mut().drain(..) {
+        for (number, reply) in turn.lease_responses.drain(..) {
             self.respond_to_lease_request(number, reply);
         }
         Ok(())
@@ -82,7 +82,7 @@ impl World {
 
     /// Counts a member's info messages and warnings. An unexpected warning fails the run.
     fn check_log_messages(&mut self, id: MemberId, turn: &mut Turn) -> SimResult {
-        for report in turn.info_messages_mut().drain(..) {
+        for report in turn.info_messages.drain(..) {
             if report.contains(phrases::SNAPSHOT_INSTALLED) {
                 self.summary.count("snapshots installed");
             } else if report.contains(phrases::CATCH_UP_STALLED) {
@@ -91,7 +91,7 @@ impl World {
         }
         let disk_faults = &self.members[&id].disk_faults;
         let has_disk_fault = disk_faults.is_full(self.now) || disk_faults.has_failed.get();
-        for warning in turn.warnings_mut().drain(..) {
+        for warning in turn.warnings.drain(..) {
             if warning.contains(phrases::SLOW_DISK) {
                 self.summary.count("transfers due to a slow disk");
             } else if warning.contains(phrases::NO_PROGRESS) {

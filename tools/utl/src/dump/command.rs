@@ -2,7 +2,7 @@
 
 use super::line::Line;
 use reeve_engine::command::{
-    AuthCommand, Body, Command, LeaseCheckpoint, Operation, has_packed_values,
+    AuthCommand, Body, ClusterVersion, Command, Operation, has_packed_values,
 };
 use reeve_engine::mvcc::Field;
 use reeve_engine::value::unpacked_length;
@@ -15,7 +15,6 @@ pub(super) fn describe(line: Line, data: &[u8]) -> Line {
         Ok(command) => command,
         Err(error) => return line.text("damage", error),
     };
-    let word = |line: Line, word| line.with("command", Field::Word(word));
     match &command.body {
         Body::Put(put) => {
             let line = word(line, "put").bytes("key", put.key);
@@ -70,16 +69,24 @@ pub(super) fn describe(line: Line, data: &[u8]) -> Line {
         Body::MemberAttributes(member) => word(line, "member_attributes")
             .with("member", Field::Id(member.member.cast_signed()))
             .bytes("name", member.name),
-        Body::ClusterVersion(version) => match LeaseCheckpoint::all_in(data).count() {
-            0 if version.jump_floor != 0 => {
-                word(line, "revision_jump").number("floor", version.jump_floor)
-            }
-            0 => word(line, "cluster_version").bytes("version", version.version),
-            leases => word(line, "lease_checkpoint").number("leases", leases),
-        },
+        Body::ClusterVersion(version) => describe_cluster_version(line, version),
+        Body::LeaseCheckpoints(body) => {
+            word(line, "lease_checkpoint").number("leases", body.checkpoints.len())
+        }
         Body::Alarm(change) => word(line, "alarm").text("change", format!("{change:?}")),
         Body::Auth(auth) => word(line, "auth").text("change", describe_auth(auth)),
         Body::Downgrade(downgrade) => word(line, "downgrade").bytes("target", downgrade.target),
+    }
+}
+
+fn word(line: Line, word: &'static str) -> Line {
+    line.with("command", Field::Word(word))
+}
+
+fn describe_cluster_version(line: Line, version: &ClusterVersion<'_>) -> Line {
+    match version.jump_floor {
+        0 => word(line, "cluster_version").bytes("version", version.version),
+        floor => word(line, "revision_jump").number("floor", floor),
     }
 }
 

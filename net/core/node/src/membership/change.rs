@@ -49,7 +49,7 @@ pub struct MemberChange {
 impl MemberChange {
     /// Encodes the change for a Raft entry.
     #[must_use]
-    pub fn to_configuration_change(&self) -> ConfigurationChange {
+    pub(crate) fn to_configuration_change(&self) -> ConfigurationChange {
         let mut flags = 0;
         let mut limit = 0;
         let mut record = MemberRecord::default();

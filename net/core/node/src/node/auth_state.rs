@@ -4,7 +4,7 @@
 //! A confirmation is a ReadIndex request. It completes once this member has the committed entries up to the read index, and none of
 //! the unapplied ones changes the auth state. If the entries do not arrive (a full disk, a snapshot transfer), the member asks the
 //! leader for its applied index and auth state. When the leader is at or past the read index and has the same auth state, no entry
-//! in between changes any permission, so the confirmation completes too. A leader of an older release ignores the request.
+//! in between changes any permission, so the confirmation completes too.
 //!
 //! The request has no body. The response is the applied index (u64), the auth revision (u64) and the auth-enabled flag (u8),
 //! little-endian.

@@ -66,7 +66,6 @@ pub fn has_other_voters(
 ///
 /// # Errors
 /// [`NodeError`].
-#[doc(hidden)]
 pub fn reset_copied_checkpoints(
     wal: &mut Wal,
     store: &Store,

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use reeve_engine::command::{
     Body, ClusterVersion, Encoder, Header, LEASE_CHECKPOINT_FORMAT, LeaseCheckpoint,
+    LeaseCheckpoints,
 };
 
 #[derive(Debug, Default)]
@@ -13,7 +14,7 @@ pub(super) struct InternalCommands {
 impl InternalCommands {
     /// Encodes a command without a request ID, so that no member returns its result to a client.
     pub(super) fn encode(&mut self, body: &Body<'_>) -> Bytes {
-        self.encode_with(&Header::default(), body)
+        self.encode_with_header(&Header::default(), body)
     }
 
     pub(super) fn encode_lease_checkpoints(
@@ -21,15 +22,18 @@ impl InternalCommands {
         version: &str,
         checkpoints: &[LeaseCheckpoint],
     ) -> Bytes {
-        let version = ClusterVersion {
+        let cluster_version = ClusterVersion {
             version: version.as_bytes(),
             format: LEASE_CHECKPOINT_FORMAT,
             jump_floor: 0,
         };
-        self.encoder.encode_lease_checkpoints(&version, checkpoints)
+        self.encode(&Body::LeaseCheckpoints(LeaseCheckpoints {
+            checkpoints: checkpoints.to_vec(),
+            cluster_version,
+        }))
     }
 
-    pub(super) fn encode_with(&mut self, header: &Header<'_>, body: &Body<'_>) -> Bytes {
+    pub(super) fn encode_with_header(&mut self, header: &Header<'_>, body: &Body<'_>) -> Bytes {
         let Ok(command) = self.encoder.encode(header, body) else {
             unreachable!("failed to encode an internal command");
         };

@@ -124,10 +124,10 @@ pub(super) struct IopsLimit {
 }
 
 impl IopsLimit {
-    /// Never detects a limit.
-    pub(super) fn disabled() -> Self {
+    /// Without detection, commits and checkpoints are never delayed.
+    pub(super) fn new(is_detecting: bool) -> Self {
         IopsLimit {
-            backoff_until_ms: u64::MAX,
+            backoff_until_ms: if is_detecting { 0 } else { u64::MAX },
             ..IopsLimit::default()
         }
     }

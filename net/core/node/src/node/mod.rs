@@ -15,10 +15,12 @@ mod forced_jump_test;
 mod forcing;
 mod full_disk;
 mod held_appends;
+mod inputs;
 mod internal_commands;
 mod invariants;
 mod iops_limit;
 mod jump;
+mod lease_proposals;
 mod leases;
 mod log_io;
 mod lost_files;
@@ -29,10 +31,8 @@ mod reading;
 mod recovery;
 mod replication;
 mod retention;
-mod settings;
 mod snapshots;
 mod status;
-mod step;
 mod storage;
 mod sweep_debt;
 mod time_marks;
@@ -43,22 +43,15 @@ mod wal_space;
 pub use auto_compaction::AutoCompaction;
 pub use checkpoint_options::CheckpointOptions;
 pub use entry_size::ProposalRefusal;
-#[doc(hidden)]
 pub use forcing::{force_with_jump, has_other_voters, reset_copied_checkpoints};
-pub use leases::{LeaseRequest, LeaseResponse, TooManyLeaseRequests};
-#[doc(hidden)]
+pub use inputs::StepRefusal;
+pub use leases::{LeaseCheckpointOptions, LeaseRequest, LeaseResponse, TooManyLeaseRequests};
 pub use progress::{HandoverWait, Obstacle, Stall};
 pub use recovery::Started;
-#[doc(hidden)]
 pub use retention::LogRetention;
-#[doc(hidden)]
-pub use snapshots::CatchUpStatus;
-pub use snapshots::{PageFiles, SnapshotOptions, recover_page_files};
+pub use snapshots::{CatchUpStatus, PageFiles, SnapshotOptions, recover_page_files};
 pub use status::Status;
-pub use step::StepRefusal;
-#[doc(hidden)]
-pub use turn::TurnStage;
-pub use turn::{PublishedRoot, Turn};
+pub use turn::{PublishedRoot, Turn, TurnStage};
 pub use version::CLUSTER_VERSION;
 
 use crate::forwarding::{DedupTable, Forwarding};
@@ -134,6 +127,7 @@ impl<D: Disk> Node<D> {
         self.raft.tick();
         self.forwarding.tick();
         self.leases.requests.tick(self.raft.is_leader());
+        self.leases.answering.tick();
         self.reads.auth.tick();
         self.incoming.tick();
         self.corruption_checks.tick();
@@ -173,7 +167,6 @@ impl<D: Disk> Node<D> {
     }
 
     /// Like [`turn`](Self::turn), but returns early if responses or messages would otherwise wait for a slice of background work.
-    #[doc(hidden)]
     pub fn begin_turn(&mut self, now_ms: u64, turn: &mut Turn) -> Result<TurnStage, NodeError> {
         self.serve_requests(now_ms, turn)?;
 
@@ -205,7 +198,6 @@ impl<D: Disk> Node<D> {
     }
 
     /// Runs the rest of a turn that has reached [`TurnStage::BeforeBackgroundWork`].
-    #[doc(hidden)]
     pub fn finish_turn(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         // 5. Background work may modify the store only while all applied entries are published. The entries that it proposes
         //    wait for the next `exchange`.
@@ -233,9 +225,7 @@ impl<D: Disk> Node<D> {
         let (raft, marks) = (&mut self.raft, &mut self.time_marks);
         (self.version_proposals).propose_if_due(raft, marks, &self.storage.pipeline, &self.options);
         self.receive_snapshot(now_ms, turn)?;
-        let (requests, lessor) = (&mut self.leases.requests, &mut self.leases.lessor);
-        let (checkpoints, appended) = (&mut self.leases.checkpoints, &self.leases.appended);
-        requests.start(&mut self.raft, lessor, checkpoints, appended, now_ms, turn);
+        self.leases.start_requests(&mut self.raft, now_ms, turn);
         Ok(())
     }
 

@@ -43,12 +43,12 @@ impl Reads {
         self.highest_index = indexes.fold(self.highest_index, u64::max);
         reads.retain(|read| read.id != PROBE);
         self.auth.take_from(reads);
-        leases.requests.take_from(reads);
+        leases.answering.take_from(reads);
         self.waiting.await_index(reads.drain(..));
     }
 
-    /// The ready reads include the ReadIndex rounds of lease requests, which `end_rounds` must then remove before the host sees
-    /// them. Both `end_rounds` and `advance` rely on the scan of the unpublished entries.
+    /// The ready reads include the ReadIndex rounds of lease requests, which `answer_requests` must then remove before the host sees
+    /// them. Both `answer_requests` and `advance` rely on the scan of the unpublished entries.
     pub(super) fn complete(
         &mut self,
         raft: &Raft,
@@ -73,19 +73,10 @@ impl Reads {
         waiting.take_ready(readable_index, &mut turn.reads);
         lookahead.published(applied);
         let scanned = lookahead.scanned();
-        if leases.requests.waits_beyond(scanned) || auth.waits_beyond(scanned) {
+        if leases.answering.waits_beyond(scanned) || auth.waits_beyond(scanned) {
             turn.work_left |= lookahead.scan(pipeline.unpublished_after(scanned));
         }
-        let (requests, lessor) = (&mut leases.requests, &mut leases.lessor);
-        requests.answer_confirmed(
-            raft,
-            lessor,
-            &mut leases.checkpoints,
-            &leases.appended,
-            now_ms,
-            turn,
-        );
-        requests.end_rounds(applied, lessor, lookahead, waiting, now_ms, turn);
+        leases.answer_requests(raft, lookahead, waiting, now_ms, turn);
         auth.advance(raft, pipeline, lookahead, turn);
     }
 

@@ -16,8 +16,11 @@ impl<D: Disk> Node<D> {
     /// Forwards the queued proposals to the leader. Then drains Raft and executes its output until there is none left.
     pub(super) fn exchange(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         let (raft, output, storage) = (&mut self.raft, &mut self.output, &mut self.storage);
-        for Group { id, commands } in self.forwarding.take_groups(raft.term()) {
-            if raft.forward(id, EntryKind::Command, commands).is_err() {
+        for Group { id, proposal } in self.forwarding.take_groups(raft.term()) {
+            if raft
+                .forward(id, EntryKind::Command, proposal.encode())
+                .is_err()
+            {
                 turn.refused.extend(self.forwarding.refused(id));
             }
         }
@@ -83,7 +86,7 @@ impl<D: Disk> Node<D> {
                     self.background.housekeeping.await_all();
                 }
                 self.forwarding.answered(result.request);
-                turn.results_mut().push(result);
+                turn.results.push(result);
             }
         }
 
@@ -135,7 +138,7 @@ impl<D: Disk> Node<D> {
         self.storage.pipeline.set_response_limit(response_limit);
         self.corruption_checks.discard_digests();
         self.leases.lessor = lessor;
-        self.leases.requests.changed();
+        self.leases.answering.changed();
         if self.raft.is_leader() {
             self.leases.lessor.promote(self.options.election_ms, now_ms);
         }

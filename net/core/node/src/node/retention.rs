@@ -27,7 +27,6 @@ const RETAINED_WAL_DIVISOR: u64 = 4;
 const COPY_WINDOW_MS: u64 = 60_000;
 
 /// How long Raft entries from before the last checkpoint are retained.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogRetention {
     /// `keep_entries` entries are always retained.
@@ -65,7 +64,7 @@ impl Load {
 #[derive(Debug)]
 pub(super) struct Retention {
     options: CheckpointOptions,
-    /// Set by [`Retention::follow_load`].
+    /// `None` unless the node follows its load.
     load: Option<Load>,
     /// The last checkpoint has not truncated the WAL, because that would have freed no segment.
     is_truncation_deferred: bool,
@@ -74,17 +73,8 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    pub(super) fn new(options: CheckpointOptions) -> Self {
-        Retention {
-            options,
-            load: None,
-            is_truncation_deferred: false,
-            free_bytes: u64::MAX,
-        }
-    }
-
-    pub(super) fn follow_load(&mut self, retention: LogRetention) {
-        self.load = Some(Load {
+    pub(super) fn new(options: CheckpointOptions, load_retention: Option<LogRetention>) -> Self {
+        let load = load_retention.map(|retention| Load {
             retention,
             has_unreachable_peer: false,
             next_release_ms: 0,
@@ -92,6 +82,12 @@ impl Retention {
             wal_bytes: 0,
             recent_checkpoints: VecDeque::new(),
         });
+        Retention {
+            options,
+            load,
+            is_truncation_deferred: false,
+            free_bytes: u64::MAX,
+        }
     }
 
     pub(super) fn set_has_unreachable_peer(&mut self, has_unreachable_peer: bool) {

@@ -34,9 +34,8 @@ pub struct Status {
     pub used_bytes: u64,
     /// Whether the disk is full, so that requests that grow the store must be rejected.
     pub no_space: bool,
-    /// See [`Self::waits_for_space`].
-    #[deprecated(note = "use `waits_for_space`")]
-    pub waits_for_room: bool,
+    /// Whether applying has been stalled for a while by lack of disk space.
+    pub waits_for_space: bool,
     /// Whether this member is a learner.
     pub learner: bool,
     /// Whether the cluster version is committed.
@@ -45,18 +44,8 @@ pub struct Status {
     pub auth: AuthState,
 }
 
-impl Status {
-    /// Whether applying has been stalled for a while by lack of disk space.
-    #[must_use]
-    #[allow(deprecated, reason = "replaces direct use of the field")]
-    pub fn waits_for_space(&self) -> bool {
-        self.waits_for_room
-    }
-}
-
 impl<D: Disk> Node<D> {
     /// The node's current status.
-    #[allow(deprecated, reason = "fills in every field")]
     #[must_use]
     pub fn status(&self) -> Status {
         Status {
@@ -69,7 +58,7 @@ impl<D: Disk> Node<D> {
             file_bytes: self.storage.store.occupied_bytes(),
             used_bytes: self.storage.store.used_bytes(),
             no_space: self.storage.is_disk_full(),
-            waits_for_room: self.admission.waits_for_space(),
+            waits_for_space: self.admission.waits_for_space(),
             learner: self.members().is_learner(self.options.member_id),
             version_settled: self.member_records().version.is_some(),
             auth: self.storage.pipeline.applier().auth(),
@@ -82,42 +71,36 @@ impl<D: Disk> Node<D> {
     }
 
     /// What this member has been waiting for, if it has made no progress for three election timeouts.
-    #[doc(hidden)]
     #[must_use]
     pub fn stall(&self) -> Option<Stall> {
         self.progress.stall()
     }
 
     /// Whether this member cannot serve current reads while another one leads, so that its clients should use another member.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_left_behind(&self) -> bool {
         self.progress.is_left_behind()
     }
 
     /// This member's leader rank.
-    #[doc(hidden)]
     #[must_use]
     pub fn leader_rank(&self) -> u32 {
         self.progress.ranks.host.rank
     }
 
     /// On a leader, why each voter of a better leader rank does not lead.
-    #[doc(hidden)]
     #[must_use]
     pub fn handover_waits(&self) -> Vec<HandoverWait> {
         self.progress.ranks.waits(&self.raft)
     }
 
     /// On a leader, the order in which the leader ranks prefer a successor; lower is better. Without ranks, all peers are equal.
-    #[doc(hidden)]
     #[must_use]
     pub fn successor_order(&self, peer: &PeerStatus) -> u64 {
         self.progress.ranks.successor_order(peer)
     }
 
     /// Whether a planned transfer has just begun in a cluster with leader ranks.
-    #[doc(hidden)]
     #[must_use]
     pub fn expects_new_leader(&self) -> bool {
         self.progress.ranks.expects_new_leader()
@@ -169,7 +152,6 @@ impl<D: Disk> Node<D> {
     }
 
     /// Bytes written to the WAL since startup, including padding.
-    #[doc(hidden)]
     #[must_use]
     pub fn total_wal_bytes(&self) -> u64 {
         self.storage.wal.statistics().blocks * BLOCK_BYTES as u64
@@ -183,7 +165,6 @@ impl<D: Disk> Node<D> {
     }
 
     /// On a leader, the members that receive a snapshot or the entries after it.
-    #[doc(hidden)]
     pub fn catching_up(&self) -> impl Iterator<Item = super::CatchUpStatus> + '_ {
         self.outgoing.statuses()
     }
@@ -208,7 +189,6 @@ impl<D: Disk> Node<D> {
     }
 
     /// The origin of this member's log; `None` while it has none, or waits for its first snapshot to be installed.
-    #[doc(hidden)]
     #[must_use]
     pub fn origin(&self) -> Option<LogOrigin> {
         let (applier, wal) = (self.storage.pipeline.applier(), &self.storage.wal);
@@ -226,7 +206,6 @@ impl<D: Disk> Node<D> {
 
     /// The keys that unpublished entries may attach to these leases, up to at least the read index of every completed
     /// [confirmation](Self::confirm_auth_state). `None` if they are unknown or too many.
-    #[doc(hidden)]
     #[must_use]
     pub fn pending_lease_keys(&self, leases: &[i64]) -> Option<Vec<Bytes>> {
         self.reads.pending_lease_keys(leases)
@@ -257,14 +236,12 @@ impl<D: Disk> Node<D> {
     }
 
     /// The number and the total size of the requests of other members that were applied since the last call.
-    #[doc(hidden)]
     pub fn take_foreign_commands(&mut self) -> (u64, u64) {
         let totals = std::mem::take(&mut self.storage.pipeline.foreign_commands);
         (totals.count, totals.bytes)
     }
 
     /// What committed entries have been waiting for since the last turn, if there are any.
-    #[doc(hidden)]
     #[must_use]
     pub fn apply_wait(&self) -> Option<ApplyWait> {
         if self.incoming.is_installing() {
@@ -275,7 +252,6 @@ impl<D: Disk> Node<D> {
     }
 
     /// While a checkpoint is being written, the applied index of the one before it.
-    #[doc(hidden)]
     #[must_use]
     pub fn superseded_checkpoint(&self) -> Option<u64> {
         let is_running = self.checkpoints.file.is_checkpointing();
@@ -284,7 +260,6 @@ impl<D: Disk> Node<D> {
 
     /// Takes the entries that were applied since the last call. The first call starts collecting them, as does the first call
     /// after a snapshot was installed.
-    #[doc(hidden)]
     pub fn take_applied_entries(&mut self) -> std::vec::Drain<'_, crate::AppliedEntry> {
         self.storage.pipeline.take_applied_entries()
     }

@@ -99,7 +99,7 @@ impl Storage {
 #[cfg(test)]
 pub(super) mod testing {
     use super::*;
-    use crate::{CheckpointOptions, NodeOptions, Planted, SnapshotOptions};
+    use crate::{CheckpointOptions, LeaseCheckpointOptions, NodeOptions, Planted, SnapshotOptions};
     use reeve_engine::apply::Applier;
     use reeve_engine::btree::StoreOptions;
     use reeve_engine::disk::{Disk, FileHandle};
@@ -132,6 +132,10 @@ pub(super) mod testing {
             snapshots: SnapshotOptions::default(),
             comparison_ticks: 0,
             auto_compaction: None,
+            lease_checkpoints: LeaseCheckpointOptions::default(),
+            load_retention: None,
+            leader_rank: 0,
+            detects_iops_limit: true,
             planted: Planted::default(),
         }
     }

@@ -24,7 +24,6 @@ pub struct PublishedRoot {
 }
 
 /// How far [`Node::begin_turn`](super::Node::begin_turn) has run a turn.
-#[doc(hidden)]
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurnStage {
@@ -37,9 +36,8 @@ pub enum TurnStage {
 /// The output of a turn. The host passes the same value to every turn, and anything that it has not drained stays in it.
 #[derive(Debug, Default)]
 pub struct Turn {
-    /// See [`Self::results`].
-    #[deprecated(note = "use `results` or `results_mut`")]
-    pub answers: Vec<CommandResult>,
+    /// Results that may be sent to clients. Their entries are durable on a quorum, applied and published.
+    pub results: Vec<CommandResult>,
     /// The published roots that advanced the revision, oldest first.
     pub published: Vec<PublishedRoot>,
     /// Pages that must be loaded before applying can continue. Call [`Node::pages_arrived`](super::Node::pages_arrived) afterwards.
@@ -56,19 +54,17 @@ pub struct Turn {
     pub work_left: bool,
     /// Throttled work is pending: run another turn in a millisecond or two.
     pub work_later: bool,
-    /// See [`Self::warnings`].
-    #[deprecated(note = "use `warnings` or `warnings_mut`")]
-    pub notices: Vec<String>,
-    /// See [`Self::info_messages`].
-    #[deprecated(note = "use `info_messages` or `info_messages_mut`")]
-    pub reports: Vec<String>,
+    /// Warnings to log.
+    pub warnings: Vec<String>,
+    /// Informational messages to log.
+    pub info_messages: Vec<String>,
     /// Entries that took more than one event loop iteration to be applied.
     pub long_entries: Vec<LongEntry>,
     /// Raft messages to other members. They may be sent immediately, and losing one is safe.
     pub messages: Vec<Message>,
-    /// See [`Self::node_messages`].
-    #[deprecated(note = "use `node_messages` or `node_messages_mut`")]
-    pub parcels: Vec<NodeMessage>,
+    /// Messages to other members that are not Raft messages. The recipient passes them to
+    /// [`Node::step_node_message`](super::Node::step_node_message).
+    pub node_messages: Vec<NodeMessage>,
     /// Reads that may be served from the currently published root.
     pub reads: Vec<ReadId>,
     /// Requests that the leader rejected, or that were lost in a leader change. They will never be applied and get no result.
@@ -77,12 +73,10 @@ pub struct Turn {
     pub leadership: Option<Leadership>,
     /// Membership changes that were applied or rejected.
     pub members: Vec<MembersChanged>,
-    /// See [`Self::lease_responses`].
-    #[deprecated(note = "use `lease_responses` or `lease_responses_mut`")]
-    pub lease_answers: Vec<(u64, LeaseResponse)>,
+    /// Responses to lease requests, with the host's IDs.
+    pub lease_responses: Vec<(u64, LeaseResponse)>,
     /// See [`Self::take_retry_proposals`].
-    #[deprecated(note = "use `take_retry_proposals`")]
-    pub room_settled: bool,
+    may_retry_proposals: bool,
     /// Changes to auth tokens. The host stores the tokens, and must apply these before it sends this turn's responses.
     pub token_changes: Vec<TokenChange>,
     /// Leases revoked since the host last reset this counter.
@@ -94,93 +88,36 @@ pub struct Turn {
     pub measured: Measurements,
 }
 
-#[allow(deprecated, reason = "the accessors replace direct use of the fields")]
 impl Turn {
-    /// Results that may be sent to clients. Their entries are durable on a quorum, applied and published.
-    #[must_use]
-    pub fn results(&self) -> &[CommandResult] {
-        &self.answers
-    }
-
-    /// [`Self::results`], for draining.
-    pub fn results_mut(&mut self) -> &mut Vec<CommandResult> {
-        &mut self.answers
-    }
-
-    /// Messages to other members that are not Raft messages. The recipient passes them to
-    /// [`Node::step_node_message`](super::Node::step_node_message).
-    #[must_use]
-    pub fn node_messages(&self) -> &[NodeMessage] {
-        &self.parcels
-    }
-
-    /// [`Self::node_messages`], for draining.
-    pub fn node_messages_mut(&mut self) -> &mut Vec<NodeMessage> {
-        &mut self.parcels
-    }
-
-    /// Responses to lease requests, with the host's IDs.
-    #[must_use]
-    pub fn lease_responses(&self) -> &[(u64, LeaseResponse)] {
-        &self.lease_answers
-    }
-
-    /// [`Self::lease_responses`], for draining.
-    pub fn lease_responses_mut(&mut self) -> &mut Vec<(u64, LeaseResponse)> {
-        &mut self.lease_answers
-    }
-
-    /// Warnings to log.
-    #[must_use]
-    pub fn warnings(&self) -> &[String] {
-        &self.notices
-    }
-
-    /// [`Self::warnings`], for draining.
-    pub fn warnings_mut(&mut self) -> &mut Vec<String> {
-        &mut self.notices
-    }
-
-    /// Informational messages to log.
-    #[must_use]
-    pub fn info_messages(&self) -> &[String] {
-        &self.reports
-    }
-
-    /// [`Self::info_messages`], for draining.
-    pub fn info_messages_mut(&mut self) -> &mut Vec<String> {
-        &mut self.reports
-    }
-
     /// Whether commands that were rejected with [`ProposalRefusal::AwaitsRoom`](crate::ProposalRefusal::AwaitsRoom), or lost in a
     /// leader change, may be proposed again now. Clears that signal.
     pub fn take_retry_proposals(&mut self) -> bool {
-        std::mem::take(&mut self.room_settled)
+        std::mem::take(&mut self.may_retry_proposals)
     }
 
     /// Whether there is output that a client or a peer waits for.
     pub(crate) fn has_output(&self) -> bool {
-        !(self.answers.is_empty()
+        !(self.results.is_empty()
             && self.reads.is_empty()
             && self.published.is_empty()
-            && self.lease_answers.is_empty()
+            && self.lease_responses.is_empty()
             && self.messages.is_empty()
-            && self.parcels.is_empty())
+            && self.node_messages.is_empty())
     }
 
     pub(crate) fn retry_proposals_if(&mut self, may_succeed: bool) {
-        self.room_settled |= may_succeed;
+        self.may_retry_proposals |= may_succeed;
     }
 
     pub(crate) fn send(&mut self, to: MemberId, kind: u8, body: &[u8]) {
-        self.parcels.push(NodeMessage::new(to, kind, body));
+        self.node_messages.push(NodeMessage::new(to, kind, body));
     }
 
     pub(crate) fn warn(&mut self, message: String) {
-        self.notices.push(message);
+        self.warnings.push(message);
     }
 
     pub(crate) fn info(&mut self, message: String) {
-        self.reports.push(message);
+        self.info_messages.push(message);
     }
 }

@@ -86,7 +86,7 @@ impl VersionProposals {
             format,
             jump_floor: if jumps { floor_at(marks.time_ms()) } else { 0 },
         });
-        let command = InternalCommands::default().encode_with(&START_HEADER, &body);
+        let command = InternalCommands::default().encode_with_header(&START_HEADER, &body);
         let identity = if needs_identity { own } else { 0 };
         let proposed = marks.propose_with_identity(raft, command, identity);
         // A rejected proposal is retried in the next turn.

@@ -132,27 +132,20 @@ fn is_snapshot(request: &Request<'_>) -> bool {
 
 #[test]
 fn a_slow_receiver_that_the_quorum_needs_installs_its_first_snapshot() {
-    for has_keepalives in [true, false] {
-        let mut race = Race::new(5, |cluster| {
-            if !has_keepalives {
-                // Like a leader of release 0.4.0.
-                cluster.adjust_options = |options| options.snapshots.resend_ticks = u64::MAX;
-            }
-        });
-        let term = race.cluster.node(race.leader).status().term;
-        race.cluster
-            .partitioned
-            .insert(1 + 2 + 3 - race.leader - race.follower);
-        race.delay_snapshot_syncs(12);
-        race.cluster.propose(
-            race.leader,
-            &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 500 }),
-        );
-        assert!(race.run_until("has caught up", |_| {}) > 240);
-        race.assert_first_attempt_succeeded();
-        assert_eq!(race.cluster.node(race.leader).status().term, term);
-        assert!(race.cluster.node(race.follower).lessor().contains(9));
-    }
+    let mut race = Race::new(5, |_| {});
+    let term = race.cluster.node(race.leader).status().term;
+    race.cluster
+        .partitioned
+        .insert(1 + 2 + 3 - race.leader - race.follower);
+    race.delay_snapshot_syncs(12);
+    race.cluster.propose(
+        race.leader,
+        &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 500 }),
+    );
+    assert!(race.run_until("has caught up", |_| {}) > 240);
+    race.assert_first_attempt_succeeded();
+    assert_eq!(race.cluster.node(race.leader).status().term, term);
+    assert!(race.cluster.node(race.follower).lessor().contains(9));
 }
 
 #[test]

@@ -115,7 +115,7 @@ fn agree_on_format(cluster: &mut Cluster) {
 }
 
 /// Encodes a node message of `kind` whose body consists of `numbers`.
-fn encode_node_message(kind: u8, numbers: &[u64]) -> Bytes {
+pub(super) fn encode_node_message(kind: u8, numbers: &[u64]) -> Bytes {
     let mut bytes = vec![1, kind, 0, 0];
     bytes.extend(numbers.iter().flat_map(|number| number.to_le_bytes()));
     bytes.extend_from_slice(&xxh3_64(&bytes).to_le_bytes());
@@ -124,13 +124,13 @@ fn encode_node_message(kind: u8, numbers: &[u64]) -> Bytes {
 
 /// The node message kind of a digest response.
 const DIGEST_RESPONSE: u8 = 33;
-/// The node message kinds of the legacy report and the current report.
-const LEGACY_REPORT: u8 = 34;
+/// The node message kinds of the short report and the full report.
+const SHORT_REPORT: u8 = 34;
 const REPORT: u8 = 35;
 
 #[test]
 fn a_false_report_fences_no_member() {
-    for kind in [LEGACY_REPORT, REPORT] {
+    for kind in [SHORT_REPORT, REPORT] {
         let mut cluster = Cluster::new(3, 0, 1 << 20);
         let leader = cluster.leader().unwrap();
         cluster.put(leader, b"a", b"1");
@@ -354,13 +354,7 @@ mod planted {
     ) -> Option<Result<Applied, Refusal>> {
         let request = cluster.propose(id, body);
         cluster.settle();
-        let answers = cluster
-            .members
-            .get_mut(&id)
-            .unwrap()
-            .turn
-            .results_mut()
-            .drain(..);
+        let answers = cluster.members.get_mut(&id).unwrap().turn.results.drain(..);
         let mut matching = answers.filter(|result| result.request == request);
         matching.next().map(|result| result.outcome)
     }
@@ -560,7 +554,7 @@ mod planted {
     fn a_lost_report_is_resent_without_new_writes() {
         let (mut cluster, defective) = cluster(3, Cluster::follower);
         let leader = cluster.leader().unwrap();
-        cluster.drop_filters = BTreeSet::from([(leader, LEGACY_REPORT)]);
+        cluster.drop_filters = BTreeSet::from([(leader, REPORT)]);
         write(&mut cluster);
         for _ in 0..100 {
             cluster.tick();

@@ -84,9 +84,8 @@ impl Cluster {
 
     fn take_lease_responses(&mut self, id: MemberId) -> Vec<(u64, LeaseResponse)> {
         let turn = &mut self.members.get_mut(&id).unwrap().turn;
-        turn.lease_responses_mut()
-            .sort_by_key(|(request, _)| *request);
-        std::mem::take(turn.lease_responses_mut())
+        turn.lease_responses.sort_by_key(|(request, _)| *request);
+        std::mem::take(&mut turn.lease_responses)
     }
 }
 
@@ -99,7 +98,7 @@ fn only_renewals_of_the_affected_leases_wait_for_a_large_revocation() {
     for id in members {
         for lease in [LARGE, OTHER, THIRD, NEW, UNKNOWN] {
             let node = cluster.node(id);
-            node.submit_lease_request(lease as u64, KeepAlive(lease))
+            node.submit_lease_request(lease as u64, KeepAlive(lease), None)
                 .unwrap();
         }
     }
@@ -152,7 +151,8 @@ fn changes_that_are_applied_but_unpublished_still_delay_their_requests() {
     let node = cluster.node(leader);
     assert!(node.lessor().contains(OTHER));
     node.confirm_auth_state(1).unwrap();
-    node.submit_lease_request(1, KeepAlive(OTHER)).unwrap();
+    node.submit_lease_request(1, KeepAlive(OTHER), None)
+        .unwrap();
     cluster.run_round_trips();
     assert!(cluster.members[&leader].turn.reads.is_empty());
     assert_eq!(cluster.take_lease_responses(leader), []);

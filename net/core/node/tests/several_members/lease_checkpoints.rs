@@ -12,10 +12,16 @@ const TTL: i64 = 600;
 /// A cluster in which member 1 leads and has the gate, and a lease was granted `age` seconds ago.
 fn cluster_with_lease(format: u64, age: u64) -> Cluster {
     let mut cluster = Cluster::configured(3, 0, 1 << 20, 1 << 20, |cluster| {
+        open_gate(cluster);
         cluster.comparison_ticks = 0;
     });
     grant_lease(&mut cluster, format, age);
     cluster
+}
+
+/// Makes member 1 write checkpoints.
+fn open_gate(cluster: &mut Cluster) {
+    cluster.lease_checkpoint_writers.insert(1);
 }
 
 fn grant_lease(cluster: &mut Cluster, format: u64, age: u64) {
@@ -23,7 +29,6 @@ fn grant_lease(cluster: &mut Cluster, format: u64, age: u64) {
         cluster.publish(id, format);
     }
     cluster.lead(1);
-    cluster.node(1).enable_lease_checkpoints();
     cluster.propose(
         1,
         &Body::LeaseGrant(LeaseGrant {
@@ -120,8 +125,11 @@ fn nothing_is_written_before_all_members_have_the_gate_or_for_short_leases() {
 
 #[test]
 fn a_long_lease_expires_despite_a_leader_change_every_20_seconds() {
-    let mut cluster = cluster_with_lease(LEASE_CHECKPOINT_FORMAT, 0);
-    (1..=3).for_each(|id| cluster.node(id).enable_lease_checkpoints());
+    let mut cluster = Cluster::configured(3, 0, 1 << 20, 1 << 20, |cluster| {
+        cluster.lease_checkpoint_writers.extend(1..=3);
+        cluster.comparison_ticks = 0;
+    });
+    grant_lease(&mut cluster, LEASE_CHECKPOINT_FORMAT, 0);
     let mut age = 0;
     while cluster.remaining().is_some() {
         cluster.lead(age / 20 % 3 + 1);
@@ -162,7 +170,7 @@ fn an_idle_cluster_writes_the_checkpoints_of_all_leases_together() {
 #[test]
 fn a_new_leader_limits_the_rate_of_checkpoints() {
     const LEASES: i64 = 12_000;
-    let mut cluster = Cluster::with_segments(1, 0, 1 << 20, 8 << 20);
+    let mut cluster = Cluster::configured(1, 0, 1 << 20, 8 << 20, open_gate);
     grant_lease(&mut cluster, LEASE_CHECKPOINT_FORMAT, 0);
     for id in 100..100 + LEASES {
         cluster.propose(1, &Body::LeaseGrant(LeaseGrant { id, ttl: TTL }));
@@ -172,7 +180,6 @@ fn a_new_leader_limits_the_rate_of_checkpoints() {
     }
     cluster.restart(1);
     cluster.wait_until(|cluster| cluster.leader().is_some());
-    cluster.node(1).enable_lease_checkpoints();
 
     let committed = cluster.node(1).status().committed;
     cluster.pass_seconds(9);
@@ -211,7 +218,10 @@ fn a_new_leader_respects_a_reset_that_it_has_not_applied() {
     let mut cluster = cluster_with_lease(LEASE_CHECKPOINT_FORMAT, 300);
     cluster.partitioned.insert(3);
     let renewal = LeaseRequest::KeepAlive(LEASE);
-    cluster.node(1).submit_lease_request(1, renewal).unwrap();
+    cluster
+        .node(1)
+        .submit_lease_request(1, renewal, None)
+        .unwrap();
     cluster.run_until_stored(1, 2);
     cluster.partitioned = [1].into();
     assert!(cluster.checkpoint_on(2).is_some());
@@ -227,7 +237,10 @@ fn a_renewal_at_a_new_leader_resets_a_checkpoint_that_it_has_not_applied() {
     cluster.partitioned = [1].into();
 
     let renewal = LeaseRequest::KeepAlive(LEASE);
-    cluster.node(2).submit_lease_request(1, renewal).unwrap();
+    cluster
+        .node(2)
+        .submit_lease_request(1, renewal, None)
+        .unwrap();
     cluster.wait_until(|cluster| cluster.leader() == Some(2));
     assert_eq!(cluster.lease_answers(2), RENEWED);
     assert_eq!(cluster.remaining(), Some(TTL));
@@ -263,6 +276,7 @@ fn a_new_lease_does_not_inherit_the_checkpoint_of_its_id() {
 /// Only member 3 is left. It has missed a reset, and has the checkpoint in its page file or only in its log.
 fn cluster_with_lagging_survivor(is_in_page_file: bool) -> Cluster {
     let mut cluster = Cluster::configured(3, 0, 1 << 20, 1 << 20, |cluster| {
+        open_gate(cluster);
         cluster.comparison_ticks = 0;
         cluster.checkpoint_entries = if is_in_page_file { 1 } else { 1 << 20 };
     });
@@ -319,7 +333,7 @@ fn a_bump_resets_the_checkpoints_even_if_the_next_start_has_no_flag() {
 #[test]
 fn a_copy_resets_its_checkpoints_only_if_it_has_no_peers() {
     for voters in [1, 3] {
-        let mut cluster = Cluster::new(voters, 0, 1 << 20);
+        let mut cluster = Cluster::configured(voters, 0, 1 << 20, 64 << 10, open_gate);
         grant_lease(&mut cluster, LEASE_CHECKPOINT_FORMAT, 100);
         assert!(cluster.checkpoint_on(1).is_some());
 
@@ -335,10 +349,9 @@ fn a_copy_resets_its_checkpoints_only_if_it_has_no_peers() {
 
 #[test]
 fn a_member_gets_the_checkpoints_of_many_leases_in_a_snapshot() {
-    let mut cluster = Cluster::new(3, 0, 0);
+    let mut cluster = Cluster::configured(3, 0, 0, 64 << 10, open_gate);
     (1..=3).for_each(|id| cluster.publish(id, LEASE_CHECKPOINT_FORMAT));
     cluster.lead(1);
-    cluster.node(1).enable_lease_checkpoints();
     cluster.partitioned.insert(3);
     for id in -300..300 {
         cluster.propose(

@@ -1,6 +1,7 @@
 //! Lease requests on leaders and followers.
 
 use super::Cluster;
+use super::corruption_check::encode_node_message;
 use reeve_engine::command::{AuthCommand, Body, LeaseGrant, LeaseRevoke, Put};
 use reeve_node::{AuthStamp, LeaseRequest, LeaseResponse};
 use reeve_raft::MemberId;
@@ -8,13 +9,7 @@ use reeve_raft::MemberId;
 impl Cluster {
     pub(super) fn lease_answers(&mut self, id: MemberId) -> Vec<(u64, LeaseResponse)> {
         self.settle();
-        std::mem::take(
-            self.members
-                .get_mut(&id)
-                .unwrap()
-                .turn
-                .lease_responses_mut(),
-        )
+        std::mem::take(&mut self.members.get_mut(&id).unwrap().turn.lease_responses)
     }
 
     pub(super) fn submit_lease_request(
@@ -22,7 +17,9 @@ impl Cluster {
         id: MemberId,
         request: LeaseRequest,
     ) -> Vec<(u64, LeaseResponse)> {
-        self.node(id).submit_lease_request(1, request).unwrap();
+        self.node(id)
+            .submit_lease_request(1, request, None)
+            .unwrap();
         self.lease_answers(id)
     }
 
@@ -42,7 +39,7 @@ impl Cluster {
 
         let renewal = LeaseRequest::KeepAlive(lease);
         self.node(id)
-            .submit_stamped_lease_request(1, renewal, Some(stamp))
+            .submit_lease_request(1, renewal, Some(stamp))
             .unwrap();
         let responses = self.lease_answers(id);
         let outcome = (responses, self.node(id).take_refused_lease_requests());
@@ -132,22 +129,22 @@ fn an_auth_change_invalidates_stamps_before_the_leader_has_committed_it() {
 }
 
 #[test]
-fn no_stamp_is_sent_to_a_leader_that_is_not_known_to_check_it() {
+fn a_leader_responds_to_a_member_that_asks_whether_it_checks_stamps() {
+    const KIND_LEASE_REQUESTS: u8 = 16;
     const KIND_STAMP_REFUSALS: u8 = 19;
-    // Like a leader of 0.6.0, the members do not respond to the question.
-    let mut cluster = Cluster::configured(3, 0, 1 << 20, 64 << 10, |cluster| {
-        cluster.drop_filters = (1..=3).map(|id| (id, KIND_STAMP_REFUSALS)).collect();
-    });
-    let follower = cluster.follower();
-    let stamp = cluster.stamp(follower);
-    assert!(!cluster.serves_stamp(follower, stamp));
+    let mut cluster = Cluster::new(3, 0, 1 << 20);
+    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+    let now_ms = cluster.now_ms;
+    let member = cluster.members.get_mut(&leader).unwrap();
+    let term = member.node.status().term;
 
-    // If only the response was lost, the next request repeats the question.
-    cluster.drop_filters.clear();
-    let (_, grant) = cluster.command(follower, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));
-    assert!(!cluster.node(follower).propose_stamped(grant, stamp));
-    cluster.settle();
-    assert!(cluster.serves_stamp(follower, stamp));
+    let question = encode_node_message(KIND_LEASE_REQUESTS, &[term]);
+    member.node.step_node_message(follower, &question).unwrap();
+    member.node.turn(now_ms, &mut member.turn).unwrap();
+
+    let response = encode_node_message(KIND_STAMP_REFUSALS, &[term]);
+    let mut sent = member.turn.node_messages.iter();
+    assert!(sent.any(|message| message.to == follower && message.bytes == response));
 }
 
 #[test]
@@ -188,7 +185,7 @@ fn a_pending_request_is_answered_by_the_next_leader() {
         );
     }
     let alive = |cluster: &Cluster, id: MemberId| {
-        cluster.members[&id].turn.lease_responses() == [(1, LeaseResponse::KeptAlive(50))]
+        cluster.members[&id].turn.lease_responses == [(1, LeaseResponse::KeptAlive(50))]
     };
     cluster.wait_until(|cluster| alive(cluster, follower));
     assert!(cluster.lease_answers(leader).is_empty());
@@ -208,12 +205,12 @@ fn a_keepalive_for_an_expired_lease_waits_for_the_revoke() {
     for id in [leader, follower] {
         cluster
             .node(id)
-            .submit_lease_request(1, LeaseRequest::KeepAlive(9))
+            .submit_lease_request(1, LeaseRequest::KeepAlive(9), None)
             .unwrap();
     }
     for id in [leader, follower] {
         cluster.wait_until(|cluster| {
-            cluster.members[&id].turn.lease_responses() == [(1, LeaseResponse::KeptAlive(0))]
+            cluster.members[&id].turn.lease_responses == [(1, LeaseResponse::KeptAlive(0))]
         });
         assert!(!cluster.members[&leader].node.lessor().contains(9));
     }
@@ -249,7 +246,7 @@ fn a_renewal_reports_the_ttl_of_a_new_lease_that_the_leader_has_yet_to_apply() {
     let renewal = LeaseRequest::KeepAlive(9);
     cluster
         .node(leader)
-        .submit_lease_request(1, renewal)
+        .submit_lease_request(1, renewal, None)
         .unwrap();
     cluster.loses_messages = None;
     cluster.idle_for(1000);
@@ -282,9 +279,9 @@ fn a_follower_that_returns_renews_a_lease_only_if_the_client_still_waits() {
         cluster.partitioned.insert(follower);
         let member = cluster.members.get_mut(&follower).unwrap();
         let renewal = LeaseRequest::KeepAlive(9);
-        member.node.submit_lease_request(1, renewal).unwrap();
+        member.node.submit_lease_request(1, renewal, None).unwrap();
         member.node.turn(cluster.now_ms, &mut member.turn).unwrap();
-        let in_socket = std::mem::take(member.turn.node_messages_mut());
+        let in_socket = std::mem::take(&mut member.turn.node_messages);
         assert!(!in_socket.is_empty());
         member.node.retain_lease_requests(|_| is_awaited);
 

@@ -26,7 +26,7 @@ impl Cluster {
         };
         self.node(by).change_member(&change).unwrap();
         self.settle();
-        let answers = self.members.get_mut(&by).unwrap().turn.results_mut();
+        let answers = &mut self.members.get_mut(&by).unwrap().turn.results;
         let mut matching = answers.drain(..).filter(|answer| answer.request == request);
         matching.next().unwrap().outcome
     }

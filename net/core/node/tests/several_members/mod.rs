@@ -33,8 +33,9 @@ use reeve_engine::pages::{PageSpace, create_page_file};
 use reeve_engine::rows::run_to_end;
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_node::{
-    AutoCompaction, CheckpointOptions, MemberRecord, Node, NodeError, NodeMessage, NodeOptions,
-    Planted, SnapshotOptions, StepRefusal, Turn, recover_page_files,
+    AutoCompaction, CheckpointOptions, LeaseCheckpointOptions, LogRetention, MemberRecord, Node,
+    NodeError, NodeMessage, NodeOptions, Planted, SnapshotOptions, StepRefusal, Turn,
+    recover_page_files,
 };
 use reeve_raft::{
     ChangeKind, ConfigurationChange, EntryKind, LogPoint, MemberId, Message, SnapshotPoint,
@@ -112,6 +113,10 @@ struct Cluster {
     auto_compaction: Option<AutoCompaction>,
     apply_bytes: u64,
     recovered_bytes: u64,
+    /// The members that write lease checkpoints while they lead.
+    lease_checkpoint_writers: BTreeSet<MemberId>,
+    /// The leader ranks with which members start.
+    ranks: BTreeMap<MemberId, u32>,
     /// Members with a planted bug.
     planted: BTreeMap<MemberId, Planted>,
 }
@@ -150,6 +155,13 @@ fn options(cluster: &Cluster, id: MemberId, nonce: u64) -> NodeOptions {
         },
         comparison_ticks: cluster.comparison_ticks,
         auto_compaction: cluster.auto_compaction,
+        lease_checkpoints: LeaseCheckpointOptions {
+            is_enabled: cluster.lease_checkpoint_writers.contains(&id),
+            ..LeaseCheckpointOptions::default()
+        },
+        load_retention: cluster.shortest_segment.map(|_| LogRetention::OnDemand),
+        leader_rank: cluster.ranks.get(&id).copied().unwrap_or(0),
+        detects_iops_limit: true,
         planted: cluster.planted.get(&id).copied().unwrap_or_default(),
     }
 }
@@ -210,9 +222,6 @@ fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
     started
         .node
         .set_follower_commit(reeve_raft::FollowerCommit::Offer);
-    if cluster.shortest_segment.is_some() {
-        started.node.follow_load(reeve_node::LogRetention::OnDemand);
-    }
     Ok(Member {
         node: started.node,
         space,
@@ -279,6 +288,8 @@ impl Cluster {
             auto_compaction: None,
             apply_bytes: 64 << 20,
             recovered_bytes: 64 << 20,
+            lease_checkpoint_writers: BTreeSet::new(),
+            ranks: BTreeMap::new(),
             planted: BTreeMap::new(),
         };
         configure(&mut cluster);
@@ -362,7 +373,7 @@ impl Cluster {
             node_messages.extend(
                 member
                     .turn
-                    .node_messages_mut()
+                    .node_messages
                     .drain(..)
                     .map(|node_message| (*id, node_message)),
             );
@@ -371,8 +382,8 @@ impl Cluster {
             let is_delayed = device.next_due().is_some_and(|due| due > device.now());
             busy |= member.node.disk().outstanding() > 0 && !is_delayed;
             messages.append(&mut member.turn.messages);
-            self.notices.append(member.turn.warnings_mut());
-            self.reports.append(member.turn.info_messages_mut());
+            self.notices.append(&mut member.turn.warnings);
+            self.reports.append(&mut member.turn.info_messages);
             self.refused.append(&mut member.turn.refused);
         }
         busy |= !messages.is_empty() || !node_messages.is_empty();
@@ -487,13 +498,7 @@ impl Cluster {
     }
 
     fn take_result(&mut self, id: MemberId, request: RequestId) -> Option<Applied> {
-        let answers = self
-            .members
-            .get_mut(&id)
-            .unwrap()
-            .turn
-            .results_mut()
-            .drain(..);
+        let answers = self.members.get_mut(&id).unwrap().turn.results.drain(..);
         let mut matching = answers.filter(|result| result.request == request);
         matching.next().map(|result| result.outcome.unwrap())
     }

@@ -50,8 +50,9 @@ impl Cluster {
 
     fn restart_with_rank(&mut self, id: MemberId) {
         let rank = self.node(id).leader_rank();
+        self.ranks.insert(id, rank);
         self.restart(id);
-        self.node(id).set_leader_rank(rank);
+        assert_eq!(self.node(id).leader_rank(), rank);
     }
 
     /// The number of ticks until a member leads.
@@ -127,7 +128,6 @@ fn a_favorite_takes_over_only_once_it_is_fit() {
             true => cluster.node(1).report_shutdown(),
             false => cluster.restart(1),
         }),
-        // An earlier release does not respond.
         (Obstacle::NoReport, |cluster, is_on| {
             let kinds = KINDS.into_iter().filter(|_| is_on);
             cluster.drop_filters = kinds.map(|kind| (1, kind)).collect();

@@ -6,13 +6,6 @@ use super::*;
 const KIND_PROBE_REPORT: u8 = 3;
 const PROBE_SEQUENCE: u64 = u64::MAX;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Receiver {
-    Current,
-    /// Like release 0.6.0, it does not respond to probes.
-    Released,
-}
-
 /// A transfer whose parts wait in the leader's queue until the test moves them.
 struct Link {
     race: Race,
@@ -21,20 +14,16 @@ struct Link {
 }
 
 impl Link {
-    fn new(receiver: Receiver, values: u32, adjust_options: fn(&mut NodeOptions)) -> Self {
+    fn new(values: u32, adjust_options: fn(&mut NodeOptions)) -> Self {
         let mut race = Race::new(values, |cluster| cluster.adjust_options = adjust_options);
         race.cluster.bulk_queue = Some(VecDeque::new());
-        if receiver == Receiver::Released {
-            let reports = (race.follower, KIND_PROBE_REPORT);
-            race.cluster.drop_filters.insert(reports);
-        }
         let arrivals = BTreeMap::new();
         Link { race, arrivals }
     }
 
     /// About 100 parts, of which 20 fit in the window.
-    fn with_small_parts(receiver: Receiver) -> Self {
-        Link::new(receiver, 20, |options| {
+    fn with_small_parts() -> Self {
+        Link::new(20, |options| {
             options.snapshots = SnapshotOptions {
                 part_bytes: 4000,
                 window_bytes: 80_000,
@@ -89,45 +78,39 @@ impl Link {
 
 #[test]
 fn a_slow_link_with_a_dropout_carries_each_part_once() {
-    for receiver in [Receiver::Current, Receiver::Released] {
-        let mut link = Link::with_small_parts(receiver);
-        link.carry_until(10);
-        link.carry(0, 50);
-        // Each part takes longer than the sender waits before it probes.
-        assert_eq!(link.finish(7), 0, "{receiver:?}");
-    }
+    let mut link = Link::with_small_parts();
+    link.carry_until(10);
+    link.carry(0, 50);
+    // Each part takes longer than the sender waits before it probes.
+    assert_eq!(link.finish(7), 0);
 }
 
 #[test]
 fn parts_that_wait_for_the_receivers_disk_are_not_resent() {
-    for receiver in [Receiver::Current, Receiver::Released] {
-        let link = Link::with_small_parts(receiver);
-        link.race.delay_snapshot_syncs(6);
-        assert_eq!(link.finish(1), 0, "{receiver:?}");
-    }
+    let link = Link::with_small_parts();
+    link.race.delay_snapshot_syncs(6);
+    assert_eq!(link.finish(1), 0);
 }
 
 #[test]
 fn the_parts_of_a_replaced_connection_are_resent() {
-    for receiver in [Receiver::Current, Receiver::Released] {
-        let mut link = Link::with_small_parts(receiver);
-        link.carry_until(10);
+    let mut link = Link::with_small_parts();
+    link.carry_until(10);
 
-        // For 3 s, the host drops the messages and reports that.
-        let (leader, follower) = (link.race.leader, link.race.follower);
-        for _ in 0..30 {
-            if link.queue().drain(..).count() > 0 {
-                link.race.cluster.node(leader).peer_unreachable(follower);
-            }
-            link.carry(0, 1);
+    // For 3 s, the host drops the messages and reports that.
+    let (leader, follower) = (link.race.leader, link.race.follower);
+    for _ in 0..30 {
+        if link.queue().drain(..).count() > 0 {
+            link.race.cluster.node(leader).peer_unreachable(follower);
         }
-        assert_eq!(link.finish(1), 0, "{receiver:?}");
+        link.carry(0, 1);
     }
+    assert_eq!(link.finish(1), 0);
 }
 
 #[test]
 fn a_part_that_is_lost_without_notice_is_resent_once() {
-    let mut link = Link::with_small_parts(Receiver::Current);
+    let mut link = Link::with_small_parts();
     link.carry_until(10);
     link.queue().remove(5).unwrap();
     // Several probes are queued before the first one gets its report.
@@ -138,7 +121,7 @@ fn a_part_that_is_lost_without_notice_is_resent_once() {
 /// The host also reports the loss of the peer's other connection.
 #[test]
 fn a_report_of_lost_messages_resends_no_part_that_is_on_its_way() {
-    let mut link = Link::with_small_parts(Receiver::Current);
+    let mut link = Link::with_small_parts();
     link.carry_until(10);
     let (leader, follower) = (link.race.leader, link.race.follower);
     link.race.cluster.node(leader).peer_unreachable(follower);
@@ -148,19 +131,20 @@ fn a_report_of_lost_messages_resends_no_part_that_is_on_its_way() {
 
 #[test]
 fn the_window_is_as_large_as_the_receiver_allows() {
-    for (receiver, window) in [
-        (Receiver::Current, 5 << 20),
-        (Receiver::Released, 3584 << 10),
-    ] {
-        let mut link = Link::new(receiver, 300, |options| {
+    for (are_reports_lost, window) in [(false, 5 << 20), (true, 3584 << 10)] {
+        let mut link = Link::new(300, |options| {
             options.snapshots = SnapshotOptions::default().with_memory(Some(320 << 20));
         });
+        if are_reports_lost {
+            let reports = (link.race.follower, KIND_PROBE_REPORT);
+            link.race.cluster.drop_filters.insert(reports);
+        }
         link.carry_until(1);
         link.carry(0, 3);
         let queued: usize = link.queue().iter().map(|(_, part)| part.bytes.len()).sum();
         assert!(
             (window..window + (66 << 10)).contains(&queued),
-            "{receiver:?}: {queued}"
+            "{window}: {queued}"
         );
     }
 }

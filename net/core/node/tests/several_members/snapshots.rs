@@ -211,7 +211,7 @@ fn an_unreadable_part_aborts_the_snapshot() {
     member.node.turn(now_ms, &mut member.turn).unwrap();
     let mut acks = member
         .turn
-        .node_messages()
+        .node_messages
         .iter()
         .filter(|node_message| node_message.bytes[1] == 2);
     let ack = acks.next().unwrap();

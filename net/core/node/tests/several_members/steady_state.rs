@@ -148,7 +148,7 @@ impl LoadedCluster {
         }
         cluster.run_turns();
         for member in cluster.members.values_mut() {
-            self.pending -= member.turn.results_mut().drain(..).count() as u64;
+            self.pending -= member.turn.results.drain(..).count() as u64;
             member.turn.published.clear();
         }
     }

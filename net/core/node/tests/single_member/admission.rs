@@ -54,7 +54,7 @@ pub(super) fn put_keys(member: &mut Member, keys: std::ops::Range<u32>, lease: i
         }
     }
     member.settle();
-    member.turn.results_mut().clear();
+    member.turn.results.clear();
 }
 
 /// Proposes a command and returns its result once it is applied, or the reason why admission rejected it.
@@ -70,7 +70,7 @@ pub(super) fn propose_and_apply(
         }
         member.now_ms += 100;
     }
-    let (status, notices) = (member.node.status(), member.turn.warnings());
+    let (status, notices) = (member.node.status(), &member.turn.warnings);
     panic!("admitted but not applied: {status:?} {notices:?}");
 }
 
@@ -112,11 +112,11 @@ fn an_oversized_delete_is_rejected_and_smaller_ones_free_space() {
     idle_for_seconds(&mut member, 3);
     device.set_capacity(device.used());
     fill_up(&mut member);
-    member.turn.warnings_mut().clear();
+    member.turn.warnings.clear();
     let refused = propose_and_apply(&mut member, &deletion(b"\0", b"\0"));
     assert_eq!(refused, Err(ProposalRefusal::NoSpace));
     idle_for_seconds(&mut member, 1);
-    let notices = member.turn.warnings().join("\n");
+    let notices = member.turn.warnings.join("\n");
     assert!(notices.contains("delete fewer keys at once"), "{notices}");
     // Deleting in batches succeeds without any more disk space.
     for first in (0..KEYS).step_by(100) {
@@ -317,8 +317,7 @@ fn a_failed_allocation_is_released_and_retried_smaller() {
     assert_eq!((refusals.get(), truncations.get()), (0, 1));
     assert!(!member.node.status().no_space);
     assert_eq!(
-        member.turn.warnings(),
-        [""; 0],
+        member.turn.warnings, [""; 0],
         "a successful retry must not log a disk-full warning"
     );
 }
@@ -363,8 +362,8 @@ fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
         idle_for_seconds(&mut restarted, 5);
         assert_eq!(restarted.all().len(), KEYS as usize);
         let status = restarted.node.status();
-        assert!(status.waits_for_space() && status.no_space);
-        let notices = restarted.turn.warnings().join("\n");
+        assert!(status.waits_for_space && status.no_space);
+        let notices = restarted.turn.warnings.join("\n");
         assert!(notices.contains("serializable reads continue"), "{notices}");
     }
     let mut restarted = Member::start_with(&device, eager_checkpoint_options());
@@ -373,7 +372,7 @@ fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
     device.set_capacity(u64::MAX);
     idle_for_seconds(&mut restarted, 5);
     assert_eq!(restarted.all(), []);
-    assert!(!restarted.node.status().waits_for_space());
+    assert!(!restarted.node.status().waits_for_space);
     restarted.put(b"after", b"1");
 }
 
@@ -422,5 +421,5 @@ fn roles_do_not_exhaust_the_reserve() {
     assert!(admitted > 10, "only {admitted} writes admitted");
     idle_for_seconds(&mut member, 10);
     let status = member.node.status();
-    assert!(status.applied == status.committed && !status.waits_for_space());
+    assert!(status.applied == status.committed && !status.waits_for_space);
 }

@@ -45,7 +45,7 @@ fn idle_until_flushed(member: &mut Member) {
         member.now_ms += 100;
         member.settle();
     }
-    member.turn.results_mut().clear();
+    member.turn.results.clear();
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn page_faults_of_a_batch_are_served_together() {
     let before = member.faults;
     propose(&mut member, (0..KEYS).step_by(40));
     member.settle();
-    assert_eq!(member.turn.results().len(), 50);
+    assert_eq!(member.turn.results.len(), 50);
     let waits = member.faults - before;
     assert!(waits > 0, "expected at least one page fault");
     assert!(waits <= 10, "50 puts blocked on page faults {waits} times");
@@ -128,7 +128,7 @@ fn a_turn_looks_ahead_by_a_bounded_number_of_rows() {
     let mut member = filled_member();
     propose(&mut member, 7..8);
     member.settle();
-    member.turn.results_mut().clear();
+    member.turn.results.clear();
     // One missing page, then thousands of rows that are in memory, then many missing pages.
     propose(&mut member, 1050..1051);
     let resident = key(7);
@@ -151,7 +151,7 @@ fn a_turn_looks_ahead_by_a_bounded_number_of_rows() {
     }
     assert_eq!(member.faulted_pages - pages, 1, "when applying");
     member.settle();
-    assert_eq!(member.turn.results().len(), 41);
+    assert_eq!(member.turn.results.len(), 41);
 }
 
 #[test]

@@ -261,7 +261,7 @@ fn compact_under_load(quota_percent: u64, load_ms: fn(&[PageFault]) -> u64) -> S
             load_batch(&mut member);
         }
 
-        for _ in member.turn.results_mut().drain(..) {
+        for _ in member.turn.results.drain(..) {
             let latency_ms = now_ms - proposed_at.pop_front().unwrap();
             slowdown.max_latency_ms = slowdown.max_latency_ms.max(latency_ms);
             slowdown.max_gap_ms = slowdown.max_gap_ms.max(now_ms - last_result_ms);
@@ -322,13 +322,10 @@ fn results_are_returned_before_the_slice_of_a_sweep() {
             .node
             .begin_turn(member.now_ms, &mut member.turn)
             .unwrap();
-        assert_eq!(
-            stage == TurnStage::Finished,
-            member.turn.results().is_empty()
-        );
+        assert_eq!(stage == TurnStage::Finished, member.turn.results.is_empty());
         if stage == TurnStage::BeforeBackgroundWork {
             assert!(member.turn.background_faults.is_empty());
-            early_results += member.turn.results().len();
+            early_results += member.turn.results.len();
             member
                 .node
                 .finish_turn(member.now_ms, &mut member.turn)

@@ -25,7 +25,7 @@ fn put(member: &mut Member, numbers: impl Iterator<Item = u32>) {
         }
     }
     member.settle();
-    member.turn.results_mut().clear();
+    member.turn.results.clear();
 }
 
 fn compact(member: &mut Member, physical: bool) {

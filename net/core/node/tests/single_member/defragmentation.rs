@@ -217,7 +217,7 @@ fn moving_pages_on_a_slow_disk_does_not_block_clients() {
         ..Put::default()
     }));
     turns(&mut member, 10);
-    let mut answers = member.turn.results().iter();
+    let mut answers = member.turn.results.iter();
     assert!(answers.any(|result| result.request.sequence == sequence));
     device.release();
 }

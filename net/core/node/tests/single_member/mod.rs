@@ -30,8 +30,8 @@ use reeve_engine::mvcc::{Budget, RangeTask, Step};
 use reeve_engine::pages::{CheckpointSummary, PageAccessError, PageSpace, create_page_file};
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_node::{
-    CheckpointOptions, MemberRecord, Node, NodeOptions, Planted, ProposalRefusal, SnapshotOptions,
-    Turn,
+    CheckpointOptions, LeaseCheckpointOptions, MemberRecord, Node, NodeOptions, Planted,
+    ProposalRefusal, SnapshotOptions, Turn,
 };
 use reeve_simulated_disk::{
     Delay, IoOutcome, Request, SimulatedDevice, SimulatedDisk, SimulatedPageFiles, SimulatedSource,
@@ -75,6 +75,10 @@ fn options() -> NodeOptions {
         snapshots: SnapshotOptions::default(),
         comparison_ticks: 0,
         auto_compaction: None,
+        lease_checkpoints: LeaseCheckpointOptions::default(),
+        load_retention: None,
+        leader_rank: 0,
+        detects_iops_limit: true,
         planted: Planted::default(),
     }
 }
@@ -250,7 +254,7 @@ impl Member {
     fn result_of(&mut self, sequence: u64) -> Option<Applied> {
         let result = self
             .turn
-            .results_mut()
+            .results
             .drain(..)
             .find(|result| result.request.sequence == sequence);
         result.map(|result| result.outcome.unwrap())
@@ -402,7 +406,7 @@ fn no_response_is_sent_before_the_wal_fsync() {
     for _ in 0..100 {
         member.node.turn(0, &mut member.turn).unwrap();
         assert!(
-            member.turn.results().is_empty(),
+            member.turn.results.is_empty(),
             "a response was sent before the fsync completed"
         );
         assert!(
@@ -412,7 +416,7 @@ fn no_response_is_sent_before_the_wal_fsync() {
     }
     device.release();
     member.node.turn(0, &mut member.turn).unwrap();
-    assert_eq!(member.turn.results().len(), 1);
+    assert_eq!(member.turn.results.len(), 1);
 }
 
 #[test]
@@ -444,7 +448,7 @@ fn acknowledged_writes_survive_a_power_loss_at_any_point() {
         restarted.settle();
         // Discard the results of replayed commands, which have the same request IDs as new ones in this test. A real startup draws
         // a new nonce.
-        restarted.turn.results_mut().clear();
+        restarted.turn.results.clear();
         assert_eq!(restarted.all(), expected, "seed {seed}");
         assert_eq!(restarted.put(b"next", b""), seed as i64 + 3);
     }

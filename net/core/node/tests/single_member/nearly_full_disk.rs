@@ -46,7 +46,7 @@ fn assert_applies_all_entries(member: &mut Member) {
     idle_for_seconds(member, 10);
     let status = member.node.status();
     assert!(
-        status.applied == status.committed && !status.waits_for_space(),
+        status.applied == status.committed && !status.waits_for_space,
         "{status:?}"
     );
 }
@@ -179,6 +179,6 @@ fn a_new_leader_leaves_space_for_entries_committed_earlier() {
     };
     assert_eq!(refusal, ProposalRefusal::NoSpace, "{admitted}");
     idle_for_seconds(&mut member, 10);
-    assert!(!member.node.status().waits_for_space(), "{admitted}");
+    assert!(!member.node.status().waits_for_space, "{admitted}");
     assert_eq!(member.all().len(), (COMMITTED + admitted) as usize);
 }

@@ -41,7 +41,7 @@ fn write(member: &mut Member, acknowledged: &mut Acknowledged, from: u64, count:
         }
     }
     member.settle();
-    member.turn.results_mut().clear();
+    member.turn.results.clear();
 }
 
 fn as_pairs(acknowledged: &Acknowledged) -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -124,7 +124,7 @@ fn a_power_loss_at_any_stage_of_a_checkpoint_loses_nothing() {
             device.lose_power_randomly(seed * 100 + restart);
             member = Member::start(&device);
             member.settle();
-            member.turn.results_mut().clear();
+            member.turn.results.clear();
             assert_eq!(
                 member.all(),
                 as_pairs(&expected),
@@ -282,7 +282,7 @@ fn small_deletes_on_a_full_disk_do_not_exhaust_the_reserve() {
         member.settle();
     }
     overwrite_until_full(&mut member, &device);
-    member.turn.results_mut().clear();
+    member.turn.results.clear();
     for number in (0..10_400).step_by(8) {
         let deleted = member.apply_command(&Body::DeleteRange(DeleteRange {
             key: &key(number),
@@ -306,7 +306,7 @@ fn the_wal_reuses_its_segments_on_a_full_disk() {
     let mut member = Member::start_with(&device, large);
     member.settle();
     overwrite_until_full(&mut member, &device);
-    member.turn.results_mut().clear();
+    member.turn.results.clear();
     let missing = vec![b'm'; 900];
     for _ in 0..6000 {
         member.apply_command(&Body::DeleteRange(DeleteRange {

@@ -23,7 +23,7 @@ fn apply(member: &mut Member, nonce: u64, body: &Body<'_>) -> (Option<Applied>, 
     let before = member.faulted_pages;
     member.node.propose(command).unwrap();
     member.settle();
-    let result = member.turn.results_mut().drain(..).next();
+    let result = member.turn.results.drain(..).next();
     let outcome = result.map(|result| result.outcome.unwrap());
     (outcome, member.faulted_pages - before)
 }

@@ -25,7 +25,7 @@ fn only_a_revocation_of_tokens_defers_the_next_write_to_another_turn() {
             value: b"new",
             ..Put::default()
         }));
-        while member.run_turn() && member.turn.results().is_empty() {}
+        while member.run_turn() && member.turn.results.is_empty() {}
         assert_eq!(member.turn.token_changes.len(), usize::from(is_deferred));
         assert_eq!(member.all().is_empty(), is_deferred);
 

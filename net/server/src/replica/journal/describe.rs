@@ -43,6 +43,7 @@ fn effect(body: &Body<'_>) -> Option<Effect> {
         // A restored cluster has its own members, version and alarms.
         Body::MemberAttributes(_)
         | Body::ClusterVersion(_)
+        | Body::LeaseCheckpoints(_)
         | Body::Downgrade(_)
         | Body::Alarm(_) => None,
     }

@@ -132,7 +132,7 @@ impl NodeStatus {
             file_bytes: status.file_bytes,
             used_bytes: status.used_bytes,
             no_space: status.no_space,
-            waits_for_space: status.waits_for_space(),
+            waits_for_space: status.waits_for_space,
             frozen: freeze::is_active(node.alarms()),
             defragmenting: node.is_defragmenting(),
             learner: status.learner,

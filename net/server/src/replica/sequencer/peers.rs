@@ -130,8 +130,7 @@ impl Peers {
 
         let mut refused: Vec<Message> = Vec::new();
         self.links.send(turn.messages.drain(..), &mut refused);
-        self.links
-            .send_node_messages(turn.node_messages_mut().drain(..));
+        self.links.send_node_messages(turn.node_messages.drain(..));
         self.links.flush();
 
         for message in refused {

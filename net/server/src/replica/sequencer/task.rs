@@ -228,7 +228,7 @@ impl Sequencer {
         self.proposals
             .propose_scheduled(&mut self.node, &mut self.reactors, now);
         self.lease_batches.submit(now, |number, request, stamp| {
-            let submitted = (self.node).submit_stamped_lease_request(number, request, stamp);
+            let submitted = (self.node).submit_lease_request(number, request, stamp);
             submitted.is_ok()
         });
     }
@@ -447,7 +447,7 @@ impl Sequencer {
         self.reactors.queue_reads(&mut self.turn);
         self.proposals
             .complete(&mut self.node, &mut self.turn, &mut self.reactors);
-        for (number, response) in std::mem::take(self.turn.lease_responses_mut()) {
+        for (number, response) in std::mem::take(&mut self.turn.lease_responses) {
             // Each response lets the node accept another waiting request.
             self.turn.work_left |= self.lease_batches.has_backlog();
             if let Some((sequence, responses)) = self.lease_batches.respond(number, response) {

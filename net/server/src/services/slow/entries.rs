@@ -54,6 +54,7 @@ fn body(body: &Body<'_>, to: &mut String) {
         Body::Alarm(_) => to.push_str("alarm"),
         Body::Downgrade(_) => to.push_str("downgrade_info_set"),
         Body::MemberAttributes(_) => to.push_str("cluster_member_attr_set"),
+        Body::LeaseCheckpoints(_) => to.push_str("lease_checkpoint"),
         Body::ClusterVersion(_) => to.push_str("cluster_version_set"),
     }
 }

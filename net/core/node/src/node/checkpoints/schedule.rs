@@ -27,7 +27,7 @@ pub(crate) struct Activity {
     pub(crate) is_installing: bool,
     /// Applying waits for pages to be loaded.
     pub(crate) waits_for_pages: bool,
-    /// The host has called `follow_load`.
+    /// The node follows its load.
     pub(crate) follows_load: bool,
     /// On a volume at its IOPS limit, the bytes that even the smallest write counts as.
     pub(crate) min_write_charge: Option<u64>,

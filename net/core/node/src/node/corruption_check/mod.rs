@@ -9,8 +9,7 @@
 //! An alarm records each reported member ([`alarm`]). If no digest has a majority, no member is fenced, but an alarm blocks writes
 //! until it is clear which members are correct.
 //!
-//! Digests that start at different indexes count as different: the members' logs have different origins, which the handshake
-//! cannot detect if one of them runs an earlier release.
+//! Digests that start at different indexes count as different: the members' logs have different origins.
 //!
 //! Messages may be lost, duplicated or delayed. That is safe, because a member's digest at an index never changes.
 
@@ -21,8 +20,8 @@ mod replies;
 mod wire;
 
 pub(super) use wire::{
-    DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, KIND_DIGEST_RESPONSE, KIND_LEGACY_REPORT,
-    KIND_REPORT, Report,
+    DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, KIND_DIGEST_RESPONSE, KIND_REPORT,
+    KIND_SHORT_REPORT, Report,
 };
 
 use super::Turn;
@@ -142,7 +141,7 @@ impl CorruptionChecks {
     ) {
         self.serve_digest_requests(pipeline, turn);
         self.handle_disarmed_alarms(pipeline);
-        turn.warnings_mut().append(&mut self.warnings);
+        turn.warnings.append(&mut self.warnings);
         if !self.differing.is_empty() {
             let members = raft.configuration();
             self.differing.retain(|member| members.contains(*member));
@@ -157,7 +156,7 @@ impl CorruptionChecks {
         // A leader needs no separate confirmation, because its own check gets the digests directly from all members.
         self.confirmation = None;
         if self.check.is_some() {
-            self.evaluate_check(raft, pipeline, turn);
+            self.evaluate_check(raft, turn);
         } else if self.interval_ticks > 0 && self.tick >= self.due_tick {
             self.due_tick = self.tick + self.interval_ticks;
             self.start_check(raft, pipeline, turn);
@@ -220,7 +219,7 @@ impl CorruptionChecks {
     }
 
     /// Evaluates the responses received so far, and resends unanswered requests.
-    fn evaluate_check(&mut self, raft: &Raft, pipeline: &Pipeline, turn: &mut Turn) {
+    fn evaluate_check(&mut self, raft: &Raft, turn: &mut Turn) {
         let Some(mut check) = self.check.take() else {
             return;
         };
@@ -234,7 +233,7 @@ impl CorruptionChecks {
             Some(digest) => {
                 self.result = CheckResult::Majority;
                 self.disarmed_split.clear();
-                self.report_differing(&mut check, digest, raft, pipeline, turn);
+                self.report_differing(&mut check, digest, raft, turn);
             }
             None if is_over => {
                 let split = check.split(voters);
@@ -295,7 +294,6 @@ impl CorruptionChecks {
         check: &mut Check,
         digest: Digest,
         raft: &Raft,
-        pipeline: &Pipeline,
         turn: &mut Turn,
     ) {
         let (agreeing, differing) = check.partition_by_digest(digest);
@@ -313,7 +311,7 @@ impl CorruptionChecks {
             agreeing: Some(agreeing),
             differing,
         };
-        broadcast_report(&report, raft, pipeline, turn);
+        broadcast_report(&report, raft, turn);
         let own = raft.id();
         self.note_differing(raft, own, &report);
         if report.differing.contains(&own) {
@@ -442,7 +440,7 @@ impl CorruptionChecks {
         }
     }
 
-    /// Whether a report is consistent and its agreeing members are a majority of the voters that this member knows. A legacy report
+    /// Whether a report is consistent and its agreeing members are a majority of the voters that this member knows. A short report
     /// does not list the agreeing members and always passes.
     fn lists_valid_majority(&self, report: &Report, raft: &Raft, pipeline: &Pipeline) -> bool {
         let Some(agreeing) = &report.agreeing else {
@@ -477,15 +475,10 @@ impl CorruptionChecks {
     }
 }
 
-/// Sends a report to all other members, each in the encoding that it supports.
-fn broadcast_report(report: &Report, raft: &Raft, pipeline: &Pipeline, turn: &mut Turn) {
-    let records = &pipeline.members().members;
+fn broadcast_report(report: &Report, raft: &Raft, turn: &mut Turn) {
+    let body = report.encode();
     for member in other_members(raft) {
-        if records.get(&member).map_or(0, |record| record.format) >= ALARM_FORMAT {
-            turn.send(member, KIND_REPORT, &report.encode());
-        } else {
-            turn.send(member, KIND_LEGACY_REPORT, &report.encode_legacy());
-        }
+        turn.send(member, KIND_REPORT, &body);
     }
 }
 

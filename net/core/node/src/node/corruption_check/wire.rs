@@ -10,8 +10,8 @@
 //!                                         u64  ID of each diverged member
 //! ```
 //!
-//! Older releases send and accept only the legacy report, which omits the agreeing members and their number. Numbers are
-//! little-endian.
+//! A short report omits the agreeing members and their number. A leader of the previous release sends it to a member that has not
+//! yet published its attributes. Numbers are little-endian.
 
 use crate::node_message::NodeMessageError;
 use bytes::{Buf as _, BufMut as _, Bytes};
@@ -23,7 +23,7 @@ pub(crate) const KIND_DIGEST_REQUEST: u8 = 32;
 /// Node message kind of a digest response.
 pub(crate) const KIND_DIGEST_RESPONSE: u8 = 33;
 /// Node message kind of a report that lists only the diverged members.
-pub(crate) const KIND_LEGACY_REPORT: u8 = 34;
+pub(crate) const KIND_SHORT_REPORT: u8 = 34;
 /// Node message kind of a report that lists agreeing and diverged members.
 pub(crate) const KIND_REPORT: u8 = 35;
 
@@ -85,7 +85,7 @@ pub(crate) struct Report {
     pub(crate) index: u64,
     /// The majority's digest.
     pub(crate) digest: Digest,
-    /// The members that have the majority's digest; `None` in a legacy report.
+    /// The members that have the majority's digest; `None` in a short report.
     pub(crate) agreeing: Option<Vec<MemberId>>,
     /// The members that have a different digest.
     pub(crate) differing: Vec<MemberId>,
@@ -100,16 +100,6 @@ impl Report {
         put(&mut body, self.index, self.digest);
         body.put_u64_le(agreeing.len() as u64);
         for member in agreeing.iter().chain(&self.differing) {
-            body.put_u64_le(*member);
-        }
-        body
-    }
-
-    /// Encodes the report in the legacy format.
-    pub(crate) fn encode_legacy(&self) -> Vec<u8> {
-        let mut body = Vec::with_capacity(RESPONSE_BYTES + NUMBER_BYTES * self.differing.len());
-        put(&mut body, self.index, self.digest);
-        for member in &self.differing {
             body.put_u64_le(*member);
         }
         body
@@ -137,7 +127,7 @@ impl Report {
         })
     }
 
-    pub(crate) fn decode_legacy(mut body: Bytes) -> Result<Self, NodeMessageError> {
+    pub(crate) fn decode_short(mut body: Bytes) -> Result<Self, NodeMessageError> {
         if body.len() < RESPONSE_BYTES || !body.len().is_multiple_of(NUMBER_BYTES) {
             return Err(NodeMessageError::Malformed(
                 "corruption verdict with an invalid length",
@@ -198,7 +188,7 @@ mod tests {
         };
         assert_eq!(DigestResponse::decode(reply.encode().into()), Ok(reply));
         for differing in [vec![], vec![1, u64::MAX]] {
-            let mut report = Report {
+            let report = Report {
                 index: 7,
                 digest: DIGEST,
                 agreeing: Some(vec![2, 3, 4]),
@@ -206,9 +196,6 @@ mod tests {
             };
             let round_tripped = Report::decode(report.encode().into());
             assert_eq!(round_tripped.as_ref(), Ok(&report));
-            let round_tripped = Report::decode_legacy(report.encode_legacy().into());
-            report.agreeing = None;
-            assert_eq!(round_tripped, Ok(report));
         }
     }
 
@@ -218,7 +205,7 @@ mod tests {
             let body = Bytes::from(vec![0; length]);
             assert!(DigestRequest::decode(body.clone()).is_err(), "{length}");
             assert!(DigestResponse::decode(body.clone()).is_err(), "{length}");
-            assert!(Report::decode_legacy(body.clone()).is_err(), "{length}");
+            assert!(Report::decode_short(body.clone()).is_err(), "{length}");
             assert!(Report::decode(body).is_err(), "{length}");
         }
     }
@@ -260,11 +247,10 @@ mod tests {
         assert_eq!(report.encode(), recorded);
         assert_eq!(Report::decode(recorded), Ok(report.clone()));
         let recorded = bytes("07000000000000000300000000000000ffffffffffffffff0500000000000000");
-        assert_eq!(report.encode_legacy(), recorded);
-        let legacy_report = Report {
+        let short_report = Report {
             agreeing: None,
             ..report
         };
-        assert_eq!(Report::decode_legacy(recorded), Ok(legacy_report));
+        assert_eq!(Report::decode_short(recorded), Ok(short_report));
     }
 }

@@ -13,9 +13,6 @@ use reeve_engine::command::{LeaseCheckpoint, MAX_LEASE_CHECKPOINTS};
 use reeve_engine::lease::Lessor;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The time that a leader change may add to a lease. Leases with no longer a TTL need no checkpoint. All members must agree on it.
-const PRECISION_MS: u64 = 60_000;
-
 /// The leases that one turn inspects.
 const LEASES_PER_TURN: usize = 4096;
 
@@ -24,6 +21,25 @@ const MAX_PENDING_ENTRIES: usize = 8;
 
 /// After a scan that has written many checkpoints, the next one waits so long that their average rate stays below this.
 const CHECKPOINTS_PER_SECOND: u64 = 4000;
+
+/// Settings for lease checkpoints.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseCheckpointOptions {
+    /// Whether this member writes checkpoints while it leads, once the cluster has agreed on their format. It resets them in any case.
+    pub is_enabled: bool,
+    /// The time that a leader change may add to a lease. Leases with no longer a TTL need no checkpoint. All members must agree on
+    /// it, so only simulations change it.
+    pub precision_ms: u64,
+}
+
+impl Default for LeaseCheckpointOptions {
+    fn default() -> Self {
+        LeaseCheckpointOptions {
+            is_enabled: true,
+            precision_ms: 60_000,
+        }
+    }
+}
 
 /// A pass over all leases, which can take many turns.
 #[derive(Clone, Copy, Debug)]
@@ -72,9 +88,7 @@ impl Leading {
 
 #[derive(Debug)]
 pub(crate) struct LeaseCheckpoints {
-    /// Whether this member writes checkpoints. It resets them in any case.
-    pub(crate) is_enabled: bool,
-    pub(crate) precision_ms: u64,
+    options: LeaseCheckpointOptions,
     election_ms: u64,
     leading: Option<Leading>,
     planted: Planted,
@@ -83,8 +97,7 @@ pub(crate) struct LeaseCheckpoints {
 impl LeaseCheckpoints {
     pub(super) fn new(options: &crate::NodeOptions) -> Self {
         LeaseCheckpoints {
-            is_enabled: false,
-            precision_ms: PRECISION_MS,
+            options: options.lease_checkpoints,
             election_ms: options.election_ms,
             leading: None,
             planted: options.planted,
@@ -141,7 +154,8 @@ impl LeaseCheckpoints {
     /// Whether an unapplied entry of an earlier term may change this lease's deadline.
     pub(super) fn is_deadline_unknown(&self, lessor: &Lessor, id: i64) -> bool {
         let is_new_leader = (self.leading.as_ref()).is_some_and(|leading| !leading.has_resumed);
-        is_new_leader && (lessor.granted_ttl(id)).is_some_and(|ttl| is_long(ttl, self.precision_ms))
+        is_new_leader
+            && (lessor.granted_ttl(id)).is_some_and(|ttl| is_long(ttl, self.options.precision_ms))
     }
 
     /// Whether a renewal of this lease survives a leader change. If it needs a reset for that, one is scheduled.
@@ -169,7 +183,7 @@ impl LeaseCheckpoints {
 
     /// Whether [`Self::scan`] has work to do now.
     pub(crate) fn can_scan(&self, now_ms: u64) -> bool {
-        let leading = self.leading.as_ref().filter(|_| self.is_enabled);
+        let leading = self.leading.as_ref().filter(|_| self.options.is_enabled);
         leading.is_some_and(|leading| {
             leading.has_resumed
                 && now_ms >= leading.next_scan_ms
@@ -186,7 +200,7 @@ impl LeaseCheckpoints {
         is_settled: impl Fn(i64) -> bool,
         now_ms: u64,
     ) -> Vec<LeaseCheckpoint> {
-        let (mut found, precision_ms) = (Vec::new(), self.precision_ms);
+        let (mut found, precision_ms) = (Vec::new(), self.options.precision_ms);
         let Some(leading) = &mut self.leading else {
             return found;
         };

@@ -4,12 +4,14 @@
 //! commits, and a client's write never queues behind more than one window of revokes. While there is a backlog, each grant adds one
 //! revoke to the next batch, so that clients cannot create leases faster than they are revoked.
 
+mod answering;
 mod appended;
 mod checkpoints;
 mod requests;
 mod silences;
 mod wire;
 
+pub use checkpoints::LeaseCheckpointOptions;
 pub use requests::TooManyLeaseRequests;
 pub(super) use wire::{
     KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES, KIND_STAMP_REFUSALS, KIND_STAMPED_LEASE_REQUESTS,
@@ -20,6 +22,9 @@ use super::internal_commands::InternalCommands;
 use super::{CLUSTER_VERSION, Turn};
 use crate::NodeOptions;
 use crate::apply::{CommandResult, Pipeline};
+use crate::lookahead::Lookahead;
+use crate::reads::WaitingReads;
+use answering::Answering;
 use appended::AppendedChanges;
 use bytes::Bytes;
 use checkpoints::LeaseCheckpoints;
@@ -46,6 +51,7 @@ const RETRY_MS: u64 = 10;
 pub(super) struct Leases {
     pub(super) lessor: Lessor,
     pub(super) requests: LeaseRequests,
+    pub(super) answering: Answering,
     pub(super) appended: AppendedChanges,
     pub(super) checkpoints: LeaseCheckpoints,
     next_check_ms: u64,
@@ -61,6 +67,7 @@ impl Leases {
         Leases {
             lessor,
             requests: LeaseRequests::new(options.incarnation, options.election_ticks),
+            answering: Answering::new(options.election_ticks),
             appended: AppendedChanges::new(options.planted),
             checkpoints: LeaseCheckpoints::new(options),
             next_check_ms: 0,
@@ -73,6 +80,7 @@ impl Leases {
     /// Handles a change of the term, the leader or this member's role.
     pub(super) fn follow_leadership(&mut self, role: Role, options: &NodeOptions, now_ms: u64) {
         self.requests.restart();
+        self.answering.restart();
         // The revokes in the window may never be applied.
         self.pending_revokes.clear();
         self.grants_in_backlog = None;
@@ -85,6 +93,57 @@ impl Leases {
             _ => self.lessor.demote(),
         }
         (self.checkpoints).restart(role == Role::Leader, &mut self.lessor, now_ms);
+    }
+
+    /// Processes new requests on the leader, or forwards them to it.
+    pub(super) fn start_requests(&mut self, raft: &mut Raft, now_ms: u64, turn: &mut Turn) {
+        let (requests, answering) = (&mut self.requests, &mut self.answering);
+        if requests.is_idle() && answering.is_idle() {
+            return;
+        }
+
+        requests.deliver_responses(turn);
+        if !raft.is_leader() {
+            if let Some(leader) = raft.leader() {
+                requests.forward(leader, raft.term(), turn);
+            }
+        } else if self.lessor.is_primary() {
+            answering.send_refusals(raft.term(), turn);
+            answering.queue_local_requests(raft, &self.appended, requests);
+            answering.process(
+                raft,
+                requests,
+                &mut self.lessor,
+                &mut self.checkpoints,
+                now_ms,
+            );
+        }
+    }
+
+    /// Responds to the requests for which the leadership is confirmed, by the request itself or by a round.
+    pub(super) fn answer_requests(
+        &mut self,
+        raft: &Raft,
+        lookahead: &Lookahead,
+        reads: &mut WaitingReads,
+        now_ms: u64,
+        turn: &mut Turn,
+    ) {
+        let Leases {
+            lessor,
+            requests,
+            answering,
+            appended,
+            checkpoints,
+            ..
+        } = self;
+
+        let confirmed =
+            answering.take_self_confirmed(raft, lessor, checkpoints, appended, now_ms, turn);
+        answering.respond(confirmed, requests, lessor, now_ms, turn);
+
+        let confirmed = answering.take_answerable(raft.applied_index(), lookahead, reads, turn);
+        answering.respond(confirmed, requests, lessor, now_ms, turn);
     }
 
     /// Records an applied command, if it has granted or revoked a lease.
@@ -103,8 +162,8 @@ impl Leases {
             }
             _ => return,
         }
-        self.requests.changed();
-        turn.work_left |= self.requests.has_blocked();
+        self.answering.changed();
+        turn.work_left |= self.answering.has_blocked();
     }
 
     /// Records the published lease checkpoints, after the grants and revocations.
@@ -122,8 +181,8 @@ impl Leases {
 
         let index = pipeline.applier().state().applied_index;
         if (self.checkpoints).note_applied(index, is_term_applied, lessor, now_ms) {
-            self.requests.changed();
-            turn.work_left |= self.requests.has_blocked();
+            self.answering.changed();
+            turn.work_left |= self.answering.has_blocked();
         }
     }
 
@@ -197,6 +256,7 @@ impl Leases {
     /// Asserts the invariants that hold between turns.
     pub(super) fn check_invariants(&self) {
         self.requests.check_invariants();
+        self.answering.check_invariants();
     }
 }
 

@@ -4,14 +4,14 @@ use crate::AuthStamp;
 use crate::node_message::NodeMessageError;
 use bytes::{Buf, BufMut, BytesMut};
 
-/// Node message kind of requests to the leader. A message without requests asks whether the leader checks auth stamps: a leader of an
-/// older release ignores it, and a newer one responds with [`KIND_STAMP_REFUSALS`].
+/// Node message kind of requests to the leader. Members of the previous release send no auth stamps until the leader has responded
+/// to a message without requests, with [`KIND_STAMP_REFUSALS`].
 pub(crate) const KIND_LEASE_REQUESTS: u8 = 16;
 /// Node message kind of the leader's responses.
 pub(crate) const KIND_LEASE_RESPONSES: u8 = 17;
 /// Node message kind of requests with an auth stamp: the stamp, followed by the body of [`KIND_LEASE_REQUESTS`].
 pub(crate) const KIND_STAMPED_LEASE_REQUESTS: u8 = 18;
-/// Node message kind of a leader that checks auth stamps: its term, followed by the numbers of the requests that it has refused.
+/// Node message kind of refusals: the leader's term, followed by the numbers of the requests whose stamps it has refused.
 pub(crate) const KIND_STAMP_REFUSALS: u8 = 19;
 
 /// Maximum number of requests or responses in one node message.

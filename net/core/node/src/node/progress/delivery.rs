@@ -4,7 +4,7 @@
 //! A heartbeat response says how much the follower has received, durable or not, so slow disks are not mistaken for that. The
 //! leader sends queries to a follower that receives nothing, which thereby learns that it lacks entries. The follower responds with
 //! a report only if data is arriving although its log does not show that: over a slow link, for a snapshot, or on a full disk.
-//! It also responds if it reaches too few voters to elect another leader. Releases before 0.4.0 do not respond.
+//! It also responds if it reaches too few voters to elect another leader.
 //!
 //! A member that has stepped down sends large queries over the bulk lane, and yields in elections until all are answered.
 //!
@@ -22,7 +22,7 @@ pub(in crate::node) const KIND_DELIVERY_REPORT: u8 = 65;
 /// Larger than a jumbo frame.
 const PADDING: [u8; 10_000] = [0; 10_000];
 
-/// How long a member that has stepped down waits for a report. Its peers may run an earlier release, or have been removed.
+/// How long a member that has stepped down waits for a report. Its peers may have been removed.
 const MAX_SUSPICION_MS: u64 = 300_000;
 
 /// A follower as its leader sees it.
@@ -241,7 +241,8 @@ impl Delivery {
                 bulk: true,
                 ..NodeMessage::new(*to, KIND_DELIVERY_QUERY, &PADDING)
             };
-            (turn.node_messages_mut()).extend(suspicion.voters.iter().map(query));
+            turn.node_messages
+                .extend(suspicion.voters.iter().map(query));
         }
     }
 

@@ -44,7 +44,6 @@ const SLOW_WAL_LAG_MS: u64 = 500;
 const SLOW_WAL_TIMEOUT_MS: u64 = 2500;
 
 /// What a stalled member waits for.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stall {
     /// An operation on the WAL.
@@ -155,7 +154,7 @@ impl Progress {
             tick_ms: (options.election_ms / u64::from(options.election_ticks.max(1))).max(1),
             timeout_ms,
             delivery: Delivery::new(options.election_ms, timeout_ms),
-            ranks: Ranks::new(timeout_ms),
+            ranks: Ranks::new(options.leader_rank, timeout_ms),
             planted: options.planted,
             ..Progress::default()
         }

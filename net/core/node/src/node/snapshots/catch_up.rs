@@ -19,9 +19,7 @@ const MIN_SPACE_BYTES: u64 = 1 << 20;
 const MAX_LAG_MS: u64 = 1000;
 
 /// The progress of a member that catches up.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CatchUpStatus {
     /// The member's ID.
     pub member: MemberId,

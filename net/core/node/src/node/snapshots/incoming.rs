@@ -6,7 +6,7 @@
 use super::install::{Installation, Installed, TOKEN_BUILDER, TOKEN_RENAME};
 use super::meter::{Meter, Sample};
 use super::part::{Ack, AckStatus, Content, KIND_ACK, Part, SnapshotId};
-use super::probe::{KIND_PROBE_REPORT, MAX_MISSING_PARTS, PROBE_SEQUENCE, Probe, ProbeReport};
+use super::probe::{KIND_PROBE_REPORT, MAX_MISSING_PARTS, Probe, ProbeReport};
 use super::{PageFiles, page_files};
 use crate::measured::{Transfer, TransferStep};
 use crate::node::Turn;
@@ -308,8 +308,8 @@ impl Incoming {
             let to = receiving.from;
             self.send_ack(to, ack);
         }
-        turn.node_messages_mut().append(&mut self.node_messages);
-        turn.info_messages_mut().append(&mut self.info_messages);
+        turn.node_messages.append(&mut self.node_messages);
+        turn.info_messages.append(&mut self.info_messages);
         turn.measured.note_transfers(&mut self.transfers);
     }
 
@@ -328,42 +328,57 @@ impl Incoming {
             sequence,
             content,
         } = part;
-        if let Some(receiving) = &mut self.receiving
-            && (receiving.from, receiving.id) == (from, id)
-            && !receiving.is_aborting()
-        {
-            receiving.silent_ticks = 0;
+        if let Some(receiving) = self.note_arrival(from, id) {
             let window = options.snapshots.window_bytes;
-            if let (PROBE_SEQUENCE, Content::Middle(payload)) = (sequence, &content)
-                && let Some(probe) = Probe::decode(payload)
-            {
-                let report = receiving.report(probe, window).encode();
-                let message = NodeMessage::new(from, KIND_PROBE_REPORT, &report);
-                return self.node_messages.push(message);
-            }
             return receiving.buffer_part(sequence, content, window.saturating_mul(2));
         }
-        if let Some((last_sender, last, status)) = self.last_finished
-            && (last_sender, last) == (from, id)
-        {
-            return self.end(from, id, status);
-        }
+
         match content {
-            Content::First(point) => {
+            Content::First(point) if self.final_status(from, id).is_none() => {
                 self.begin_receiving((from, id, term), point, raft, storage, options)
             }
-            // The sender sends later parts only after the first was acknowledged. A later part of an unknown transfer therefore
-            // means that this member has lost the transfer's state.
-            Content::Middle(_) | Content::Last(_) => {
-                let (accepted_parts, status) = (0, AckStatus::Unknown);
-                let ack = Ack {
-                    id,
-                    accepted_parts,
-                    status,
-                };
-                self.send_ack(from, ack);
-            }
+            _ => self.reject(from, id),
         }
+    }
+
+    /// Responds to a probe with the parts that are missing.
+    pub(crate) fn handle_probe(&mut self, from: MemberId, probe: Probe, options: &NodeOptions) {
+        let Some(receiving) = self.note_arrival(from, probe.id) else {
+            return self.reject(from, probe.id);
+        };
+
+        let report = receiving.report(probe, options.snapshots.window_bytes);
+        let message = NodeMessage::new(from, KIND_PROBE_REPORT, &report.encode());
+        self.node_messages.push(message);
+    }
+
+    /// Records that a message of a transfer has arrived. Returns that transfer if it is running.
+    fn note_arrival(&mut self, from: MemberId, id: SnapshotId) -> Option<&mut IncomingSnapshot> {
+        let receiving = self.receiving.as_mut()?;
+        if (receiving.from, receiving.id) != (from, id) || receiving.is_aborting() {
+            return None;
+        }
+        receiving.silent_ticks = 0;
+        Some(receiving)
+    }
+
+    /// The status with which a transfer has ended, if it is the last finished one.
+    fn final_status(&self, from: MemberId, id: SnapshotId) -> Option<AckStatus> {
+        let (last_sender, last_id, status) = self.last_finished?;
+        ((last_sender, last_id) == (from, id)).then_some(status)
+    }
+
+    /// Responds to a message of a transfer that is not running.
+    ///
+    /// The sender sends later parts and probes only after the first part was acknowledged. If the transfer has not finished, this
+    /// member has therefore lost its state.
+    fn reject(&mut self, from: MemberId, id: SnapshotId) {
+        let ack = Ack {
+            id,
+            accepted_parts: 0,
+            status: self.final_status(from, id).unwrap_or(AckStatus::Unknown),
+        };
+        self.send_ack(from, ack);
     }
 
     /// Fails the transfer that an undecodable part belongs to. Such a part may come from a newer release.

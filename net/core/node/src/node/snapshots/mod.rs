@@ -30,5 +30,5 @@ pub use reeve_engine::snapshot::PageFiles;
 pub(crate) use incoming::Incoming;
 pub(crate) use install::{Installed, TOKEN_CLOSE, owns};
 pub(crate) use outgoing::Outgoing;
-pub(crate) use part::{Ack, KIND_ACK, KIND_PART, Part};
-pub(crate) use probe::{KIND_PROBE_REPORT, ProbeReport};
+pub(crate) use part::{Ack, KIND_ACK, KIND_PART};
+pub(crate) use probe::{KIND_PROBE_REPORT, ProbeReport, TransferMessage};

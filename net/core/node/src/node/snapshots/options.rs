@@ -26,7 +26,7 @@ pub struct SnapshotOptions {
     pub log_bytes: u64,
 }
 
-/// The window for a receiver that has not stated its own. Releases up to 0.4.0 buffer 4 MiB and drop further parts.
+/// The smallest window of any member, which applies until the receiver has stated its own.
 pub(super) const MIN_WINDOW_BYTES: usize = 3584 << 10;
 /// Fills 1.6 Gbit/s at a round trip of 80 ms, like the window for entries.
 const MAX_WINDOW_BYTES: usize = 16 << 20;
@@ -55,7 +55,6 @@ impl SnapshotOptions {
     }
 
     /// Sizes the window for a member that may use this many bytes of memory.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_memory(mut self, bytes: Option<u64>) -> Self {
         let share = bytes.and_then(|bytes| usize::try_from(bytes / 64).ok());

@@ -93,12 +93,8 @@ impl Outgoing {
         self.catching_up.get_mut(&peer)?.transfer.as_mut()
     }
 
-    /// Handles a lost connection or dropped messages.
+    /// Handles a lost connection.
     pub(crate) fn link_lost(&mut self, peer: MemberId) {
-        if let Some(transfer) = self.transfer_to(peer) {
-            transfer.link_lost();
-        }
-
         // The peer may have restarted with more disk space.
         if let Some(backoff) = self.backoffs.get_mut(&peer) {
             backoff.storage_failures = 0;
@@ -213,7 +209,7 @@ impl Outgoing {
             let Some(transfer) = &mut catch_up.transfer else {
                 continue;
             };
-            transfer.recover_losses(self.tick, options.resend_ticks, turn.node_messages_mut());
+            transfer.recover_losses(self.tick, options.resend_ticks, &mut turn.node_messages);
             if self.waits_for_pages {
                 continue;
             }
@@ -221,7 +217,7 @@ impl Outgoing {
                 parts,
                 options,
                 &mut self.byte_budget,
-                turn.node_messages_mut(),
+                &mut turn.node_messages,
             );
             match sent.map_err(NodeError::from_page_error)? {
                 SendStatus::Throttled => {}
@@ -332,7 +328,7 @@ impl Outgoing {
             store.used_bytes(),
         );
         let mut transfer = OutgoingSnapshot::new(peer, id, raft.term(), store.reader(), self.tick);
-        transfer.send(Content::First(snapshot), turn.node_messages_mut());
+        transfer.send(Content::First(snapshot), &mut turn.node_messages);
         let free = files.free_bytes();
         let catch_up = CatchUp::new(transfer, storage, free, &self.options, self.tick, now_ms);
         self.record_transfer(peer, TransferStep::Begun);

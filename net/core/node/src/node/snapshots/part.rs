@@ -53,13 +53,12 @@ impl SnapshotId {
         }
     }
 
-    /// The command format whose page layouts the receiver may use. The stream has it too, but only after the keys. Older releases
-    /// send 0, and treat the number as opaque.
+    /// The command format whose page layouts the receiver may use. The stream has it too, but only after the keys.
     pub(crate) fn format(self) -> u64 {
         self.number >> FORMAT_SHIFT
     }
 
-    /// The approximate length of the stream, for progress reports. Releases up to 0.4.0 send 0.
+    /// The approximate length of the stream, for progress reports.
     pub(crate) fn estimated_bytes(self) -> u64 {
         ((self.number >> SIZE_SHIFT) & MAX_SIZE) << 20
     }
@@ -378,26 +377,5 @@ mod tests {
             crate::node_message::from_hex("07000000000000000800000000000000030000000000000005");
         assert_eq!(ack.encode(), recorded);
         assert_eq!(Ack::decode(recorded), Ok(ack));
-    }
-
-    /// The bytes were recorded from an earlier release.
-    #[test]
-    fn a_probe_is_encoded_as_in_an_earlier_release() {
-        let probe = super::super::probe::Probe {
-            number: 3,
-            sent_parts: 6,
-        };
-        let part = Part {
-            id: ID,
-            term: 2,
-            sequence: super::super::probe::PROBE_SEQUENCE,
-            content: Content::Middle(probe.encode()),
-        };
-        let recorded = crate::node_message::from_hex(
-            "070000000000000008000000000000000200000000000000ffffffffffffffff01\
-             03000000000000000600000000000000",
-        );
-        assert_eq!(part.encode(), recorded);
-        assert_eq!(Part::decode(recorded), Ok(part));
     }
 }

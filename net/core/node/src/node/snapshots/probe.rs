@@ -11,10 +11,9 @@
 //!                                          32  u64  the sequence number of each missing part
 //! ```
 //!
-//! Numbers are little-endian. Releases up to 0.6.0 send no report. To them a probe is a part whose turn never comes, which shows that
-//! the sender is alive.
+//! Numbers are little-endian.
 
-use super::part::SnapshotId;
+use super::part::{Content, Part, SnapshotId};
 use crate::node_message::NodeMessageError;
 use bytes::{Buf, BufMut, Bytes};
 
@@ -22,30 +21,58 @@ use bytes::{Buf, BufMut, Bytes};
 pub(crate) const KIND_PROBE_REPORT: u8 = 3;
 
 /// The sequence number that marks a part as a probe.
-pub(super) const PROBE_SEQUENCE: u64 = u64::MAX;
+const PROBE_SEQUENCE: u64 = u64::MAX;
 
 /// The maximum number of missing parts in a report. The next probe finds the others.
 pub(super) const MAX_MISSING_PARTS: usize = 1024;
 
+/// What the sender of a snapshot sends in a node message of the kind [`KIND_PART`](super::KIND_PART).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum TransferMessage {
+    Part(Part),
+    Probe(Probe),
+}
+
+impl TransferMessage {
+    pub(crate) fn decode(body: Bytes) -> Result<Self, NodeMessageError> {
+        let part = Part::decode(body)?;
+        let (PROBE_SEQUENCE, Content::Middle(payload)) = (part.sequence, &part.content) else {
+            return Ok(TransferMessage::Part(part));
+        };
+
+        let truncated = |_| NodeMessageError::Malformed("truncated probe");
+        let mut payload = &payload[..];
+        Ok(TransferMessage::Probe(Probe {
+            id: part.id,
+            term: part.term,
+            number: payload.try_get_u64_le().map_err(truncated)?,
+            sent_parts: payload.try_get_u64_le().map_err(truncated)?,
+        }))
+    }
+}
+
 /// Asks the receiver which of the parts sent so far it lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Probe {
+pub(crate) struct Probe {
+    pub(super) id: SnapshotId,
+    /// The sender's term.
+    pub(super) term: u64,
     /// Counts the probes of a transfer, from 1.
     pub(super) number: u64,
     pub(super) sent_parts: u64,
 }
 
 impl Probe {
-    pub(super) fn encode(self) -> Bytes {
+    pub(super) fn encode(self) -> Vec<u8> {
         let fields = [self.number, self.sent_parts];
-        fields.into_iter().flat_map(u64::to_le_bytes).collect()
-    }
-
-    pub(super) fn decode(mut payload: &[u8]) -> Option<Self> {
-        Some(Probe {
-            number: payload.try_get_u64_le().ok()?,
-            sent_parts: payload.try_get_u64_le().ok()?,
-        })
+        let payload = fields.into_iter().flat_map(u64::to_le_bytes).collect();
+        let part = Part {
+            id: self.id,
+            term: self.term,
+            sequence: PROBE_SEQUENCE,
+            content: Content::Middle(payload),
+        };
+        part.encode()
     }
 }
 
@@ -106,17 +133,38 @@ mod tests {
     use super::*;
     use crate::node_message::from_hex;
 
+    /// The bytes were recorded from an earlier release.
     #[test]
-    fn the_encoding_is_as_documented_and_truncation_is_rejected() {
+    fn a_probe_is_encoded_as_in_an_earlier_release() {
         let probe = Probe {
+            id: SnapshotId {
+                incarnation: 7,
+                number: 8,
+            },
+            term: 2,
             number: 3,
             sent_parts: 6,
         };
-        let bytes = from_hex("03000000000000000600000000000000");
-        assert_eq!(probe.encode(), bytes);
-        assert_eq!(Probe::decode(&bytes), Some(probe));
-        assert_eq!(Probe::decode(&bytes[..15]), None);
+        let recorded = from_hex(
+            "070000000000000008000000000000000200000000000000ffffffffffffffff01\
+             03000000000000000600000000000000",
+        );
+        assert_eq!(probe.encode(), recorded);
 
+        for end in 0..recorded.len() {
+            assert!(
+                TransferMessage::decode(recorded.slice(..end)).is_err(),
+                "{end}"
+            );
+        }
+        assert_eq!(
+            TransferMessage::decode(recorded),
+            Ok(TransferMessage::Probe(probe))
+        );
+    }
+
+    #[test]
+    fn a_report_is_encoded_as_documented_and_truncation_is_rejected() {
         let report = ProbeReport {
             id: SnapshotId {
                 incarnation: 1,

@@ -10,7 +10,7 @@
 use super::SnapshotOptions;
 use super::options::MIN_WINDOW_BYTES;
 use super::part::{Content, KIND_PART, Part, SnapshotId};
-use super::probe::{PROBE_SEQUENCE, Probe, ProbeReport};
+use super::probe::{Probe, ProbeReport};
 use crate::node_message::{NodeMessage, encode_node_message};
 use bytes::Bytes;
 use reeve_engine::btree::{Pinned, Reader};
@@ -43,27 +43,14 @@ pub(super) struct OutgoingSnapshot {
     pub(super) last_ack_tick: u64,
     /// The tick of the last probe, resend or acknowledged part.
     last_progress_tick: u64,
-    receiver: Receiver,
+    /// The window that the receiver has stated.
+    receiver_window_bytes: usize,
     /// The number of probes sent so far.
     probes: u64,
+    /// Reports on the probes up to this one are outdated, because parts were resent after them.
+    outdated_probes: u64,
     /// The sequence numbers of the parts to resend in the next turn, in ascending order.
     lost: Vec<u64>,
-}
-
-/// How the sender learns that parts were lost.
-#[derive(Clone, Copy, Debug)]
-enum Receiver {
-    /// It has not responded to a probe, and may run a release up to 0.6.0. Only the host's reports of lost messages cause a resend.
-    Silent {
-        /// The parts before this one were sent before the last such report.
-        suspect_parts: u64,
-    },
-    /// It reports the parts that it lacks.
-    Reporting {
-        window_bytes: usize,
-        /// Reports on the probes up to this one are outdated, because parts were resent after them.
-        outdated_probes: u64,
-    },
 }
 
 /// Why a transfer stopped sending in this turn.
@@ -103,21 +90,11 @@ impl OutgoingSnapshot {
             acknowledged_bytes: 0,
             last_ack_tick: tick,
             last_progress_tick: tick,
-            receiver: Receiver::Silent { suspect_parts: 0 },
+            receiver_window_bytes: MIN_WINDOW_BYTES,
             probes: 0,
+            outdated_probes: 0,
             lost: Vec::new(),
         }
-    }
-
-    fn encode(&self, sequence: u64, content: Content) -> Bytes {
-        let (id, term) = (self.id, self.term);
-        let part = Part {
-            id,
-            term,
-            sequence,
-            content,
-        };
-        encode_node_message(KIND_PART, &part.encode())
     }
 
     fn message(&self, bytes: Bytes) -> NodeMessage {
@@ -129,7 +106,14 @@ impl OutgoingSnapshot {
     }
 
     pub(super) fn send(&mut self, content: Content, node_messages: &mut Vec<NodeMessage>) -> u64 {
-        let bytes = self.encode(self.next, content);
+        let part = Part {
+            id: self.id,
+            term: self.term,
+            sequence: self.next,
+            content,
+        };
+        let bytes = encode_node_message(KIND_PART, &part.encode());
+
         self.unacknowledged.push_back((self.next, bytes.clone()));
         self.unacknowledged_bytes += bytes.len();
         self.next += 1;
@@ -152,10 +136,7 @@ impl OutgoingSnapshot {
         node_messages: &mut Vec<NodeMessage>,
     ) -> Result<SendStatus, PageAccessError> {
         let is_first_unacknowledged = self.is_first_unacknowledged();
-        let window_bytes = options.window_bytes.min(match self.receiver {
-            Receiver::Silent { .. } => MIN_WINDOW_BYTES,
-            Receiver::Reporting { window_bytes, .. } => window_bytes,
-        });
+        let window_bytes = options.window_bytes.min(self.receiver_window_bytes);
 
         for _ in 0..parts {
             let is_full = self.unacknowledged_bytes >= window_bytes;
@@ -212,33 +193,25 @@ impl OutgoingSnapshot {
             return self.resend(|_| is_stalled, node_messages);
         }
 
-        match &mut self.receiver {
-            // Waiting for a stall limits the attempts while the connection is down.
-            Receiver::Silent { suspect_parts } if is_stalled => {
-                let suspect_parts = std::mem::take(suspect_parts);
-                self.resend(|sequence| sequence < suspect_parts, node_messages);
-            }
-            Receiver::Reporting {
-                outdated_probes, ..
-            } if !self.lost.is_empty() => {
-                *outdated_probes = self.probes;
-                let lost = std::mem::take(&mut self.lost);
-                self.resend(
-                    |sequence| lost.binary_search(&sequence).is_ok(),
-                    node_messages,
-                );
-            }
-            Receiver::Silent { .. } | Receiver::Reporting { .. } => {}
+        if !self.lost.is_empty() {
+            self.outdated_probes = self.probes;
+            let lost = std::mem::take(&mut self.lost);
+            self.resend(
+                |sequence| lost.binary_search(&sequence).is_ok(),
+                node_messages,
+            );
         }
 
         // The first probe asks for the receiver's window.
         if is_stalled || self.probes == 0 {
             self.probes += 1;
             let probe = Probe {
+                id: self.id,
+                term: self.term,
                 number: self.probes,
                 sent_parts: self.next,
             };
-            let bytes = self.encode(PROBE_SEQUENCE, Content::Middle(probe.encode()));
+            let bytes = encode_node_message(KIND_PART, &probe.encode());
             node_messages.push(self.message(bytes));
         }
     }
@@ -251,26 +224,10 @@ impl OutgoingSnapshot {
         node_messages.extend(lost.map(|(_, bytes)| self.message(bytes.clone())));
     }
 
-    /// Handles the host's report that messages to the receiver may have been lost.
-    pub(super) fn link_lost(&mut self) {
-        if let Receiver::Silent { suspect_parts } = &mut self.receiver {
-            *suspect_parts = self.next;
-        }
-    }
-
     /// Handles the response to a probe.
     pub(super) fn handle_report(&mut self, report: ProbeReport) {
-        let outdated_probes = match self.receiver {
-            Receiver::Silent { .. } => 0,
-            Receiver::Reporting {
-                outdated_probes, ..
-            } => outdated_probes,
-        };
-        self.receiver = Receiver::Reporting {
-            window_bytes: usize::try_from(report.window_bytes).unwrap_or(usize::MAX),
-            outdated_probes,
-        };
-        if report.probe_number > outdated_probes {
+        self.receiver_window_bytes = usize::try_from(report.window_bytes).unwrap_or(usize::MAX);
+        if report.probe_number > self.outdated_probes {
             self.lost = report.missing;
         }
     }

@@ -14,7 +14,8 @@ use crate::runtime::log::DisplayValue;
 use reeve_engine::origin::LogOrigin;
 use reeve_engine::wal::{Identity, Notice};
 use reeve_node::{
-    CheckpointOptions, Node, NodeError, NodeOptions, Planted, SnapshotOptions, Started,
+    CheckpointOptions, LeaseCheckpointOptions, Node, NodeError, NodeOptions, Planted,
+    SnapshotOptions, Started,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -135,7 +136,6 @@ impl Member {
         (self.published.journal).open_file(self.directory(), &started.node);
         let response_limit = crate::runtime::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
-        started.node.follow_load(self.config.log_retention());
 
         prefetch_for_replay(&mut started);
         if let Some(stored) = stored {
@@ -281,6 +281,13 @@ impl Member {
             comparison_ticks: self.corruption_check_ticks(),
             // The auto-compaction flags were validated when the configuration was loaded.
             auto_compaction: config.auto_compaction().unwrap_or_default(),
+            lease_checkpoints: LeaseCheckpointOptions {
+                is_enabled: config.feature_gates.lease_checkpoint(),
+                ..LeaseCheckpointOptions::default()
+            },
+            load_retention: Some(config.log_retention()),
+            leader_rank: config.settings().leader_rank,
+            detects_iops_limit: config.settings().detect_iops_limit,
             planted: Planted::default(),
         }
     }

@@ -72,21 +72,14 @@ impl Member {
         (links, port)
     }
 
-    /// Applies the settings that a node takes after its start.
-    fn configure_node(&self, node: &mut Node<TimedDisk>) {
+    /// Applies `--initial-election-tick-advance`.
+    fn advance_election_ticks(&self, node: &mut Node<TimedDisk>) {
         if self.config.initial_election_tick_advance && node.members().voters().len() != 1 {
             // Fast-forward to the first election. A new cluster has no leader, and in a running cluster the peers reject the vote
             // request and keep their leader.
             for _ in 1..self.node_options().election_ticks {
                 node.tick();
             }
-        }
-        if self.config.feature_gates.lease_checkpoint() {
-            node.enable_lease_checkpoints();
-        }
-        node.set_leader_rank(self.config.settings().leader_rank);
-        if !self.config.settings().detect_iops_limit {
-            node.ignore_iops_limit();
         }
     }
 
@@ -98,7 +91,7 @@ impl Member {
         http: HttpHandler,
     ) -> Result<(reactor::Detached<()>, Vec<NodeAccess>), SetupError> {
         let (mut node, pager) = (recovered.started.node, recovered.pager);
-        self.configure_node(&mut node);
+        self.advance_election_ticks(&mut node);
         let watch = node.disk().namespace().cloned().map(FileWatch::start);
         let (links, port) = self.start_links(http);
         if node.consensus().last_point().term > FOUNDING_TERM {

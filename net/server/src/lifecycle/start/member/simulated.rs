@@ -61,6 +61,9 @@ impl Member {
             self.record_jump(wal, store, &mut disk).map_err(failure)?;
         }
 
+        if let Some(precision_ms) = host.lease_checkpoint_precision_ms() {
+            options.lease_checkpoints.precision_ms = precision_ms;
+        }
         let started = Node::start(
             options,
             disk,
@@ -71,10 +74,6 @@ impl Member {
         let mut started = started.map_err(failure)?;
         let response_limit = crate::runtime::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
-        started.node.follow_load(self.config.log_retention());
-        if let Some(precision_ms) = host.lease_checkpoint_precision_ms() {
-            started.node.set_lease_checkpoint_precision(precision_ms);
-        }
         host.store_opened(started.node.reader());
         Ok(Recovered {
             started,

@@ -68,10 +68,10 @@ impl Monitors {
         self.compactions.update(node, changes, now);
         record_measurements(&mut turn.measured);
 
-        for message in turn.info_messages_mut().drain(..) {
+        for message in turn.info_messages.drain(..) {
             crate::info!(message);
         }
-        for warning in turn.warnings_mut().drain(..) {
+        for warning in turn.warnings.drain(..) {
             crate::warn!(warning);
         }
     }

@@ -196,7 +196,7 @@ impl Proposals {
         self.scheduler.record_foreign_entries(count, bytes);
 
         let now = Instant::now();
-        for result in turn.results_mut().drain(..) {
+        for result in turn.results.drain(..) {
             let sequence = result.request.sequence;
             record_trace_point(PutTracePoint::Applied);
             self.parked.applied(sequence);

@@ -1,8 +1,7 @@
 //! Leader ranks: a leader hands over to a voter of a better (lower) rank that has stayed fit. Elections ignore the ranks.
 //!
 //! A follower with a rank above 0 announces it to its leader. A leader that has such a rank, or knows of one, queries all voters,
-//! and each reports its rank and whether it is fit. A cluster without ranks therefore exchanges none of these messages. Releases
-//! before 0.7.0 do not respond, so they never receive the leadership because of their rank.
+//! and each reports its rank and whether it is fit. A cluster without ranks therefore exchanges none of these messages.
 //!
 //! A leader tells all voters of a planned transfer. From these notices, every member computes the same `backoff`, which keeps
 //! leadership from circling, and the target of an operator's transfer learns that it must keep the leadership.
@@ -30,7 +29,6 @@ const PROBATION_MS: u64 = 10_000;
 const HOLD_MS: u64 = 600_000;
 
 /// Why a leader does not hand over to a voter.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// The voter does not respond to queries.
@@ -75,7 +73,6 @@ impl Obstacle {
 }
 
 /// A voter that has, or may have, a better rank than the leader, but cannot take over yet.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HandoverWait {
     /// The voter.
@@ -139,11 +136,13 @@ pub(in crate::node) struct Ranks {
 }
 
 impl Ranks {
-    pub(super) fn new(timeout_ms: u64) -> Self {
-        Ranks {
+    pub(super) fn new(rank: u32, timeout_ms: u64) -> Self {
+        let mut ranks = Ranks {
             timeout_ms,
             ..Ranks::default()
-        }
+        };
+        ranks.host.rank = rank;
+        ranks
     }
 
     fn is_cluster_ranked(&self) -> bool {
@@ -280,7 +279,7 @@ impl Ranks {
     }
 
     pub(in crate::node) fn flush(&mut self, turn: &mut Turn) {
-        turn.node_messages_mut().append(&mut self.outbox);
+        turn.node_messages.append(&mut self.outbox);
     }
 
     /// Queries the voters, or announces this member's rank to a leader that has not asked for it.
@@ -430,7 +429,7 @@ impl Ranks {
             return 0;
         }
 
-        // A voter that has never reported may run an earlier release, so only one that has stopped reporting is unwell.
+        // A voter may not have been queried yet, so only one that has stopped reporting is unwell.
         let standing = self.term.standings.get(&peer.member);
         let has_gone_silent = standing.is_some_and(|standing| self.is_stale(standing));
         let is_unwell = has_gone_silent
