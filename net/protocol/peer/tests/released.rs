@@ -314,6 +314,47 @@ fn handshakes_with_an_origin_match_0_4_0() {
     assert_eq!(Welcome::read_origin(&next()).unwrap(), origin);
 }
 
+/// The messages of follower commit, in the order of their recording.
+fn follower_commit_bodies() -> [Body; 6] {
+    let context = ReadContext {
+        incarnation: 0x0a0b_0c0d_0e0f,
+        number: 99 | 1 << 63,
+    };
+    let response = |round| Body::HeartbeatResponse {
+        round,
+        commit: 58,
+        matched: 59,
+    };
+    [
+        Body::Heartbeat {
+            round: 57 | 1 << 63,
+        },
+        Body::AppendResponse { index: 55 },
+        response(57 | 1 << 63),
+        response(57 | 3 << 62),
+        Body::ReadIndex { context },
+        Body::ReadIndexResponse { context, index: 60 },
+    ]
+}
+
+#[test]
+fn follower_commit_matches_the_released_bytes() {
+    let recorded = include_str!("released/cf40ecef-follower-commit").lines();
+    let bodies = follower_commit_bodies();
+    assert_eq!(recorded.clone().count(), bodies.len());
+
+    for (body, theirs) in bodies.into_iter().zip(recorded) {
+        let item = Item::Message(Message {
+            from: 0xa1,
+            to: 0xb2,
+            term: 9,
+            body,
+        });
+        assert_eq!(hexadecimal(&encode(&item)), theirs, "{item:?}");
+        assert_eq!(decode(&bytes_of(theirs)), item);
+    }
+}
+
 /// Earlier releases computed checksums with `xxhash-rust`. XXH3 has a separate algorithm for each of several ranges of lengths, and
 /// large payloads are hashed in parts.
 #[test]
