@@ -34,10 +34,6 @@ pub struct Config {
     pub memory_bytes: u64,
     /// Maximum number of reads that wait for a leader or a heartbeat round.
     pub max_waiting_reads: usize,
-    /// Enables lease reads: the nanoseconds for which a confirmed heartbeat round proves leadership. Must be shorter than
-    /// `election_ticks` by more than the clock drift. Enable it on all members or on none, because a restarted member withholds its
-    /// vote for `election_ticks` only if it has this setting.
-    pub lease_nanoseconds: Option<u64>,
     /// Seed for the randomized election timeouts. Each member should have a different seed.
     pub seed: u64,
     /// Identifies this process. It must differ from every earlier start of this member: use a random number or a durable counter.
@@ -62,7 +58,6 @@ impl Config {
             apply_bytes: 64 << 20,
             memory_bytes: 64 << 20,
             max_waiting_reads: 1 << 16,
-            lease_nanoseconds: None,
             seed: id,
             incarnation: 0,
             #[cfg(any(test, feature = "planted-bugs"))]
@@ -97,7 +92,6 @@ impl Config {
 /// A member's part in follower commit, by which a follower of a cluster with two or three voters commits an entry once it and the
 /// leader have it on disk. See [`Raft::set_follower_commit`](crate::Raft::set_follower_commit).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FollowerCommit {
     /// The member neither makes nor accepts offers.
     #[default]

@@ -5,9 +5,11 @@
 //! # Overview
 //!
 //! Each member of a cluster owns one [`Raft`], which it creates from a [`Config`] and the [`Recovered`] state of its disk. The
-//! crate implements elections with pre-vote, pipelined replication, ReadIndex and lease reads, learners, single-member
-//! configuration changes, leadership transfer, [follower commit](FollowerCommit) and the coordination of snapshots. The application provides the storage, the network,
-//! the timer and the state machine.
+//! crate implements elections with pre-vote, pipelined replication, ReadIndex, learners, single-member configuration changes,
+//! leadership transfer, [follower commit](FollowerCommit) and the coordination of snapshots. The application provides the storage,
+//! the network, the timer and the state machine.
+//!
+//! Only the names that the example below uses are supported. Everything else is internal to Reeve, and can change in any release.
 //!
 //! | To | Call | Then handle |
 //! |---|---|---|

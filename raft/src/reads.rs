@@ -22,8 +22,6 @@ pub(crate) struct Round {
     pub(crate) number: u64,
     /// The highest index that any member may have committed when the round began.
     pub(crate) exposed: u64,
-    /// A time before any of its heartbeats were sent.
-    pub(crate) started_at: u64,
     pub(crate) readers: Vec<Reader>,
 }
 
@@ -79,13 +77,12 @@ impl Reads {
     }
 
     /// Starts a round for all waiting reads.
-    pub(crate) fn begin(&mut self, exposed: u64, started_at: u64) {
+    pub(crate) fn begin(&mut self, exposed: u64) {
         self.last_round += 1;
         let readers = std::mem::take(&mut self.waiting);
         self.rounds.push_back(Round {
             number: self.last_round,
             exposed,
-            started_at,
             readers,
         });
     }

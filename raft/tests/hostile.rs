@@ -224,8 +224,7 @@ impl Host {
             12 => self
                 .raft
                 .entries_unavailable(LogReadPurpose::Peer(1 + random.below(4))),
-            13 => drop(self.raft.lease_read(random.below(1000))),
-            14..17 => self.persist(),
+            13..17 => self.persist(),
             17..19 => self.apply(),
             _ => {
                 // Mostly use the current term. If every message raised the term, the member would always be a follower.
@@ -403,7 +402,6 @@ fn no_message_causes_a_panic() {
         let mut random = Random::new(seed);
         let config = Config {
             pre_vote: seed % 2 == 0,
-            lease_nanoseconds: (seed % 3 == 0).then_some(100),
             memory_bytes: if seed % 5 == 0 { 0 } else { 1 << 20 },
             max_append_bytes: 100,
             inflight_bytes: 200,

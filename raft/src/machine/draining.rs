@@ -59,7 +59,6 @@ impl Raft {
     }
 
     /// Evicts the applied and durable entries up to `index` from memory, although `memory_bytes` is not reached.
-    #[doc(hidden)]
     pub fn evict_through(&mut self, index: u64) {
         let evictable = self.applied_index().min(self.writes.durable_index());
         self.log.evict(index.min(evictable), 0);

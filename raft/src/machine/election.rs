@@ -21,11 +21,6 @@ impl Election {
             elapsed: 0,
             heartbeat_elapsed: 0,
             timeout: 0,
-            withhold_vote_ticks: if config.lease_nanoseconds.is_some() {
-                config.election_ticks
-            } else {
-                0
-            },
             votes: std::collections::BTreeMap::new(),
             transfer: false,
             is_early_pre_vote: false,
@@ -49,7 +44,6 @@ impl Raft {
     /// Advances the timers by one tick. If the process was paused, the application should drop the missed ticks instead of
     /// delivering them late.
     pub fn tick(&mut self) {
-        self.election.withhold_vote_ticks = self.election.withhold_vote_ticks.saturating_sub(1);
         self.election.elapsed = self.election.elapsed.saturating_add(1);
         self.expire_held_messages();
         self.reads.tick(self.config.election_ticks);
@@ -93,16 +87,14 @@ impl Raft {
         self.election.heartbeat_elapsed += 1;
         if self.election.heartbeat_elapsed >= self.config.heartbeat_ticks {
             self.election.heartbeat_elapsed = 0;
-            self.heartbeat_all();
+            self.send_heartbeats();
         }
     }
 
-    /// Starts an election without waiting for the timeout, for example at startup. Has no effect on a leader or a learner, while a
-    /// committed configuration entry is unapplied, or, with lease reads, while the leader is alive.
+    /// Starts an election without waiting for the timeout, for example at startup. Has no effect on a leader or a learner, or
+    /// while a committed configuration entry is unapplied.
     pub fn campaign(&mut self) {
-        if self.role != Role::Leader
-            && !(self.config.lease_nanoseconds.is_some() && self.in_lease())
-        {
+        if self.role != Role::Leader {
             self.campaign_now();
         }
     }
@@ -132,10 +124,10 @@ impl Raft {
     /// A wrong report is safe. The pre-vote fails unless a quorum has lost the leader too, and the next
     /// heartbeat ends it. The election timer keeps running, so failover is never later than without
     /// the report. Has no effect without [`Config::pre_vote`], where a campaign would depose a healthy
-    /// leader, or with [`Config::lease_nanoseconds`], where the leader relies on the full timeout.
+    /// leader.
     pub fn peer_down(&mut self, peer: MemberId) {
         let follows_peer = self.role == Role::Follower && self.leader == Some(peer);
-        if !follows_peer || !self.config.pre_vote || self.config.lease_nanoseconds.is_some() {
+        if !follows_peer || !self.config.pre_vote {
             return;
         }
         self.set_leader(None);
@@ -296,7 +288,6 @@ impl Raft {
         self.role = Role::Follower;
         self.set_leader(leader);
         self.leading = LeaderState::default();
-        self.lease.confirmed = None;
         self.election.elapsed = 0;
         self.election.votes.clear();
         self.randomize_election_timeout();
@@ -326,7 +317,6 @@ impl Raft {
             last_at_checks: [next - 1; 2],
             ..LeaderState::default()
         };
-        self.lease.confirmed = None;
         let own_id = self.config.id;
         for member in self
             .configuration
@@ -352,18 +342,19 @@ impl Raft {
         self.election.timeout = election + self.election.random.below(election);
     }
 
-    /// Whether this member must withhold its vote because it considers the current leader alive (thesis, sections 4.2.3 and 6.4.1).
-    pub(super) fn in_lease(&self) -> bool {
+    /// Whether this member must withhold its vote because it considers the current leader alive (thesis, section 4.2.3).
+    pub(super) fn has_live_leader(&self) -> bool {
         let is_leader_alive =
             self.leader.is_some() && self.election.elapsed < self.config.election_ticks;
-        self.role == Role::Leader || is_leader_alive || self.election.withhold_vote_ticks > 0
+        self.role == Role::Leader || is_leader_alive
     }
 
     pub(super) fn handle_pre_vote(&mut self, from: MemberId, term: u64, last: LogPoint) {
         let campaign_term = term + 1;
         let own_last = self.log.last();
-        let mut granted =
-            campaign_term > self.hard.term && last.is_up_to_date_with(own_last) && !self.in_lease();
+        let mut granted = campaign_term > self.hard.term
+            && last.is_up_to_date_with(own_last)
+            && !self.has_live_leader();
         // All followers learn of a leader's crash at the same moment, so no random timeout separates their campaigns. To avoid a
         // split vote, the member with the more up-to-date log takes priority, and with equal logs the one with the lower ID.
         if self.role == Role::PreCandidate

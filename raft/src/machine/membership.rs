@@ -91,8 +91,6 @@ impl Raft {
         {
             self.leading.transfer = None;
         }
-        self.lease.confirmed = None;
-        self.lease.invalid_up_to = self.reads.last_round();
         self.advance_commit();
         self.confirm_rounds();
     }
@@ -169,7 +167,6 @@ impl Raft {
         if ready && !transfer.timeout_now_sent {
             transfer.timeout_now_sent = true;
             let to = transfer.to;
-            self.leading.may_be_deposed = true;
             self.send(to, Body::TimeoutNow);
         }
     }

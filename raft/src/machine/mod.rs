@@ -49,7 +49,6 @@ pub struct Raft {
     following: FollowerState,
     leading: LeaderState,
     reads: Reads,
-    lease: Lease,
     follower_commit: FollowerCommit,
     /// See [`Raft::follower_commits`].
     follower_commits: u64,
@@ -76,8 +75,6 @@ struct Election {
     heartbeat_elapsed: u32,
     /// The randomized election timeout.
     timeout: u32,
-    /// Ticks for which a restarted member still withholds its vote, if lease reads are enabled.
-    withhold_vote_ticks: u32,
     votes: BTreeMap<MemberId, bool>,
     /// The current campaign was requested by the leader, or follows an early pre-vote.
     transfer: bool,
@@ -147,8 +144,6 @@ struct LeaderState {
     /// The commit index when this leader applied its own removal. It remains leader only until a majority of the remaining voters
     /// has reached that commit index.
     leaving: Option<u64>,
-    /// A `TimeoutNow` was sent in this term, so another member may be elected at any time.
-    may_be_deposed: bool,
     /// A buffer for quorum calculations, with one value per voter.
     scratch: Vec<u64>,
 }
@@ -158,16 +153,6 @@ struct Transfer {
     to: MemberId,
     elapsed: u32,
     timeout_now_sent: bool,
-}
-
-/// The state of the leader's read lease.
-#[derive(Debug, Default)]
-struct Lease {
-    now: u64,
-    /// The start time of the latest heartbeat round that a quorum has confirmed.
-    confirmed: Option<u64>,
-    /// Heartbeat rounds up to this number do not extend the lease.
-    invalid_up_to: u64,
 }
 
 /// Pending output other than messages.
@@ -216,7 +201,6 @@ impl Raft {
             following: FollowerState::default(),
             leading: LeaderState::default(),
             reads: Reads::default(),
-            lease: Lease::default(),
             follower_commit: FollowerCommit::default(),
             follower_commits: 0,
             outbox: Vec::new(),

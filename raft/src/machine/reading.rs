@@ -1,4 +1,4 @@
-//! Linearizable reads: ReadIndex rounds, lease reads, and forwarding from followers.
+//! Linearizable reads: ReadIndex rounds, and forwarding from followers.
 
 use super::Raft;
 use crate::error::ReadError;
@@ -34,34 +34,6 @@ impl Raft {
             && self.apply.applied >= self.leading.term_start
     }
 
-    /// Sets the time, in nanoseconds of a monotonic clock that keeps running during suspend. With lease reads, call it before
-    /// [`tick`](Self::tick) and [`drain`](Self::drain): the lease that a heartbeat round grants starts at the last time set before
-    /// that round.
-    pub fn observe_time(&mut self, now: u64) {
-        self.lease.now = self.lease.now.max(now);
-    }
-
-    /// The index from which a read may be served without any message, or `None` if the lease does not
-    /// hold (thesis, section 6.4.1). `now` must have been read after the request arrived.
-    pub fn lease_read(&mut self, now: u64) -> Option<u64> {
-        self.observe_time(now);
-        let lease = self.config.lease_nanoseconds?;
-        // Two kinds of member can become leader before the lease expires: the target of a transfer, and a member that a
-        // configuration change makes the only voter.
-        let may_be_deposed = self.leading.may_be_deposed
-            || self.is_leaving()
-            || self.apply.first_configuration().is_some();
-        if !self.is_term_committed() || may_be_deposed || self.exposed_index() > self.hard.commit {
-            return None;
-        }
-        let end = if self.is_alone() {
-            u64::MAX
-        } else {
-            self.lease.confirmed?.saturating_add(lease)
-        };
-        (self.lease.now < end).then_some(self.hard.commit)
-    }
-
     /// Starts one heartbeat round for all waiting reads, unless the maximum number of rounds is already in flight.
     pub(super) fn serve_reads(&mut self) {
         // A confirmed round may have been waiting for the commit index.
@@ -76,18 +48,8 @@ impl Raft {
             let readers = self.reads.take_waiting();
             self.respond_to_readers(readers, self.hard.commit);
         } else if self.reads.can_begin() {
-            self.begin_round();
+            self.reads.begin(self.exposed_index());
             self.send_heartbeats();
-        }
-    }
-
-    pub(super) fn begin_round(&mut self) {
-        assert!(
-            self.is_term_committed(),
-            "a read round must wait for a commit in the current term"
-        );
-        if self.reads.can_begin() {
-            self.reads.begin(self.exposed_index(), self.lease.now);
         }
     }
 
@@ -112,9 +74,6 @@ impl Raft {
         while self.may_end_round(confirmed)
             && let Some(round) = self.reads.finish()
         {
-            if round.number > self.lease.invalid_up_to {
-                self.lease.confirmed = self.lease.confirmed.max(Some(round.started_at));
-            }
             self.respond_to_readers(round.readers, round.exposed.min(self.hard.commit));
         }
     }

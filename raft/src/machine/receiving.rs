@@ -51,7 +51,7 @@ impl Raft {
                 transfer: false,
                 ..
             }
-        ) && self.in_lease()
+        ) && self.has_live_leader()
         {
             return false;
         }

@@ -217,13 +217,6 @@ impl Raft {
         }
     }
 
-    pub(super) fn heartbeat_all(&mut self) {
-        if self.config.lease_nanoseconds.is_some() && self.is_term_committed() {
-            self.begin_round();
-        }
-        self.send_heartbeats();
-    }
-
     pub(super) fn send_heartbeats(&mut self) {
         let round = self.reads.last_round() | self.heartbeat_flag();
         let (from, term) = (self.config.id, self.hard.term);

@@ -127,8 +127,7 @@ impl Raft {
     }
 
     /// On a leader, the best target for a transfer: the active voter with the highest match index.
-    #[must_use]
-    pub fn best_successor(&self) -> Option<MemberId> {
+    pub(super) fn best_successor(&self) -> Option<MemberId> {
         self.peers()
             .filter(|peer| !peer.learner && peer.active)
             .max_by_key(|peer| (peer.matched, std::cmp::Reverse(peer.member)))

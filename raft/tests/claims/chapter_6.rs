@@ -318,39 +318,6 @@ fn a_late_response_does_not_complete_a_later_read() {
     assert!(lab.drain_output(2).reads.is_empty());
 }
 
-/// 6.4.1: a lease starts when the round is sent and ends after the configured time.
-#[test]
-fn a_lease_starts_when_the_heartbeat_round_is_sent() {
-    let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| {
-        config.lease_nanoseconds = Some(100)
-    });
-    (1..=3).for_each(|id| lab.tick(id, 9));
-    lab.tick(2, 1);
-    lab.tick(3, 1);
-    lab.wire.clear();
-    while lab.role(1) == Role::Follower {
-        lab.tick(1, 1);
-    }
-    lab.run();
-    assert_eq!(lab.role(1), Role::Leader);
-    assert_eq!(
-        lab.raft(1).lease_read(1000),
-        None,
-        "a lease must wait for a confirmed heartbeat round"
-    );
-    lab.raft(1).observe_time(1010);
-    lab.tick(1, 1);
-    lab.raft(1).observe_time(1050);
-    lab.run();
-    assert_eq!(lab.raft(1).lease_read(1109), Some(1));
-    assert_eq!(lab.raft(1).lease_read(1110), None);
-    assert_eq!(
-        lab.raft(2).lease_read(1060),
-        None,
-        "a follower must not have a lease"
-    );
-}
-
 /// A single voter's state machine contains every acknowledged write.
 #[test]
 fn a_single_voter_reads_without_a_heartbeat_round() {

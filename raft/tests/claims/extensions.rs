@@ -298,26 +298,20 @@ fn followers_of_a_crashed_leader_do_not_split_the_vote() {
     }
 }
 
-/// Without pre-vote, a wrong `peer_down` report would depose the leader. With lease reads, it would break the follower's promise
-/// not to vote during the lease.
+/// Without pre-vote, a wrong `peer_down` report would depose the leader.
 #[test]
-fn a_peer_reported_down_is_ignored_where_an_early_election_is_unsafe() {
-    let adjustments: [fn(&mut reeve_raft::Config); 2] = [
-        |config| config.pre_vote = false,
-        |config| config.lease_nanoseconds = Some(500_000_000),
-    ];
-    for adjust in adjustments {
-        let mut lab = Lab::with(&[1, 2, 3], &[], &[], adjust);
-        while lab.raft(2).leader().is_none() {
-            (1..=3).for_each(|id| lab.tick(id, 1));
-            lab.run();
-        }
-        let before = [1, 2, 3].map(|id| lab.raft(id).leadership());
-        for (id, peer) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
-            lab.raft(id).peer_down(peer);
-        }
-        assert_eq!([1, 2, 3].map(|id| lab.raft(id).leadership()), before);
+fn a_peer_reported_down_is_ignored_without_pre_vote() {
+    let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
+    while lab.raft(2).leader().is_none() {
+        (1..=3).for_each(|id| lab.tick(id, 1));
+        lab.run();
     }
+
+    let before = [1, 2, 3].map(|id| lab.raft(id).leadership());
+    for (id, peer) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
+        lab.raft(id).peer_down(peer);
+    }
+    assert_eq!([1, 2, 3].map(|id| lab.raft(id).leadership()), before);
 }
 
 #[test]

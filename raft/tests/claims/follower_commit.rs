@@ -343,25 +343,3 @@ fn counter(message: &Message) -> u64 {
         _ => 0,
     }
 }
-
-#[test]
-fn a_lease_read_waits_for_uncommitted_offers() {
-    let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| {
-        config.lease_nanoseconds = Some(1000);
-    });
-    for id in 1..=3 {
-        lab.host(id).set_follower_commit(FollowerCommit::Offer);
-    }
-    for id in [2, 3] {
-        // A member that has just started withholds its vote.
-        lab.tick(id, 10);
-    }
-    lab.wire.clear();
-    lab.tick(1, 20);
-    lab.run();
-    heartbeat(&mut lab);
-    assert_eq!(lab.raft(1).lease_read(0), Some(1));
-
-    commit_unnoticed(&mut lab);
-    assert_eq!(lab.raft(1).lease_read(0), None);
-}

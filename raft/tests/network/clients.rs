@@ -50,21 +50,12 @@ impl World {
         if self.random.chance(400) {
             id = self.some_leader().unwrap_or(id);
         }
-        let clock = self.clock(id);
         let floor = self.checks.committed_index();
         self.counter += 1;
         let counter = self.counter;
         let node = self.nodes.get_mut(&id).unwrap();
         if !node.host.is_up() || node.paused_until > self.now {
             return Ok(());
-        }
-        if let Some(index) = node.host.raft().lease_read(clock) {
-            self.summary.lease_reads += 1;
-            if index < floor {
-                return Err(format!(
-                    "{id} reads by lease at {index}, but {floor} was committed"
-                ));
-            }
         }
         if node.host.raft().read_index(counter).is_ok() {
             node.reads.insert(counter, floor);

@@ -58,9 +58,6 @@ impl Options {
         config.memory_bytes = r.pick(&[0, 200, 2000, 1 << 20]);
         config.max_uncommitted_bytes = r.pick(&[200, 5000, 1 << 20]);
         config.heartbeat_ticks = r.pick(&[1, 2, 3]);
-        // Clocks run up to 5 % fast or slow (see `world`), so a lease of 80 % of the election timeout is safe.
-        let lease = u64::from(config.election_ticks) * TICK * 1000 * 8 / 10;
-        config.lease_nanoseconds = r.chance(400).then_some(lease);
         let every = |r: &mut Random, permille, average| {
             if r.chance(permille) {
                 r.between(average / 3, average * 2)

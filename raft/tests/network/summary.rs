@@ -9,7 +9,6 @@ pub(crate) struct Summary {
     pub(crate) committed: u64,
     pub(crate) follower_commits: u64,
     pub(crate) reads: u64,
-    pub(crate) lease_reads: u64,
     pub(crate) crashes: u64,
     pub(crate) cuts: u64,
     pub(crate) pauses: u64,
@@ -30,7 +29,6 @@ impl Summary {
         self.committed += other.committed;
         self.follower_commits += other.follower_commits;
         self.reads += other.reads;
-        self.lease_reads += other.lease_reads;
         self.crashes += other.crashes;
         self.cuts += other.cuts;
         self.pauses += other.pauses;
@@ -50,7 +48,6 @@ impl Summary {
             self.committed,
             self.follower_commits,
             self.reads,
-            self.lease_reads,
             self.crashes,
             self.cuts,
             self.pauses,

@@ -282,20 +282,13 @@ impl World {
         self.drain_output(id)
     }
 
-    pub(crate) fn clock(&self, id: MemberId) -> u64 {
-        // The result is in nanoseconds.
-        self.now * self.nodes[&id].clock_rate_permille + 7_000_000 * id
-    }
-
     fn tick(&mut self, id: MemberId) -> Result<(), String> {
-        let clock = self.clock(id);
         let node = self.nodes.get_mut(&id).unwrap();
         let (wait, clock_rate_permille) = (
             node.paused_until.saturating_sub(self.now),
             node.clock_rate_permille,
         );
         if wait == 0 && node.host.is_up() {
-            node.host.raft().observe_time(clock);
             node.host.raft().tick();
         }
         self.schedule(wait.max(TICK * 1000 / clock_rate_permille), Event::Tick(id));
@@ -327,12 +320,10 @@ impl World {
 
     /// Drains a member's output, checks it, and schedules the resulting events.
     pub(crate) fn drain_output(&mut self, id: MemberId) -> Result<(), String> {
-        let clock = self.clock(id);
         let node = self.nodes.get_mut(&id).unwrap();
         if !node.host.is_up() || node.paused_until > self.now {
             return Ok(());
         }
-        node.host.raft().observe_time(clock);
         let drained = node.host.drain();
         let raft = node.host.raft.as_ref().unwrap();
         if let Some(write) = &drained.wrote {

@@ -13,7 +13,7 @@
 //! | `run`, `run quietly` | runs until the cluster is idle |
 //! | `cut A B ..`, `heal` | partitions members; ends the partition |
 //! | `propose M text [n]`, `forward M text`, `change M kind X`, `transfer M X` | submits requests |
-//! | `read M id ..`, `time M ns`, `lease M ns` | reads; sets a member's clock |
+//! | `read M id ..` | reads |
 //! | `disk M term .. [term=T] [vote=V] [commit=C]` | starts a member with a log of these terms |
 //! | `crash M [n]`, `restart M` | crashes a member after n writes reached the disk; restarts it |
 //! | `checkpoint M`, `compact M keep` | saves the state machine; drops old entries |

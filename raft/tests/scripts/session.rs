@@ -154,14 +154,6 @@ impl Session {
                 self.print_line(&format!("{id}: {bytes} bytes in memory, from {first} on"));
                 return;
             }
-            "time" => host.raft().observe_time(words.number()),
-            "lease" => {
-                let answer = match host.raft().lease_read(words.number()) {
-                    Some(index) => format!("{id}: lease read at {index}"),
-                    None => format!("{id}: no lease"),
-                };
-                self.print_line(&answer);
-            }
             "crash" => {
                 host.crash(words.number_or(0) as usize, 0);
                 self.log_reads.retain(|(at, _)| *at != id);
@@ -458,7 +450,6 @@ fn set_option(config: &mut Config, name: &str, value: &str) {
         "apply_bytes" => config.apply_bytes = number(),
         "memory_bytes" => config.memory_bytes = number(),
         "max_waiting_reads" => config.max_waiting_reads = number() as usize,
-        "lease" => config.lease_nanoseconds = Some(number()),
         _ => panic!("unknown option {name}"),
     }
 }
