@@ -182,7 +182,9 @@ pub use error::{
     ConfigurationError, LogReadError, ProposeError, ReadError, StartError, StepError, TransferError,
 };
 pub use machine::Raft;
-pub use message::{Body, MAX_PLAUSIBLE, MAX_TERM_LEAP, Message, ReadContext, SnapshotPoint};
+pub use message::{
+    Body, MAX_PLAUSIBLE, MAX_TERM_LEAP, Message, ReadContext, Report, SnapshotPoint,
+};
 pub use output::{
     HardState, Leadership, LogRead, LogReadPurpose, Output, PeerPhase, PeerStatus, ReadReady, Role,
 };

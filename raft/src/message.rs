@@ -19,20 +19,6 @@ pub const MAX_TERM_LEAP: u64 = 1 << 32;
 /// Snapshots above this index are rejected, so that the log after a snapshot can still grow.
 pub(crate) const MAX_SNAPSHOT_INDEX: u64 = MAX_PLAUSIBLE / 2;
 
-// Follower commit adds no kind of message and no field, so that members without it need not know of it. It uses the highest bits of
-// two counters instead, which such members echo or never set.
-
-/// In the round of a heartbeat: the leader makes offers, and asks for a report.
-pub(crate) const ASKS_FOR_REPORT: u64 = 1 << 63;
-
-/// In the round of a heartbeat response: it is a report. Its commit index covers everything that the sender has ever committed in
-/// this term, and the sender accepts offers.
-pub(crate) const IS_REPORT: u64 = 1 << 62;
-
-/// In [`ReadContext::number`] of a request: the sender accepts a provisional read index, which may not be committed yet. In a
-/// response: the index is provisional.
-pub(crate) const PROVISIONAL: u64 = 1 << 63;
-
 /// A message from one member to another. Any message may be lost, duplicated, delayed or reordered. Delivering [`Body::Append`]
 /// messages in order saves the leader from probing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,8 +41,19 @@ pub struct Message {
 pub struct ReadContext {
     /// [`Config::incarnation`](crate::Config::incarnation) of the requesting process.
     pub incarnation: u64,
-    /// A counter within that process. Its highest bit is a flag of follower commit.
+    /// A counter within that process.
     pub number: u64,
+}
+
+/// Whether a heartbeat response is a report, which [follower commit](crate::FollowerCommit) needs for reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Report {
+    /// The heartbeat did not ask for one.
+    NotRequested,
+    /// The sender accepts no offers, or does not know what it committed before its restart.
+    Declined,
+    /// The commit index covers everything that the sender has ever committed in this term, and the sender accepts offers.
+    Given,
 }
 
 /// The content of a message.
@@ -96,8 +93,7 @@ pub enum Body {
         /// The leader's commit index.
         commit: u64,
     },
-    /// The sender's log matches the leader's and is durable up to `index`. From the leader, this is an offer: see
-    /// [`FollowerCommit`](crate::FollowerCommit).
+    /// The sender's log matches the leader's and is durable up to `index`.
     AppendResponse {
         /// The last index that matches and is durable.
         index: u64,
@@ -109,11 +105,18 @@ pub enum Body {
         /// The last point of the sender's log that may agree with the leader's.
         hint: LogPoint,
     },
+    /// The leader's log is durable up to `index`, and the leader and the recipient are a quorum: see
+    /// [`FollowerCommit`](crate::FollowerCommit).
+    Offer {
+        /// The recipient may commit up to this index, once the entries are durable there too.
+        index: u64,
+    },
     /// The leader is alive.
     Heartbeat {
-        /// The latest ReadIndex round. A response confirms it and all earlier rounds. The two highest bits are flags of follower
-        /// commit.
+        /// The latest ReadIndex round. A response confirms it and all earlier rounds.
         round: u64,
+        /// The leader makes offers, and asks for a [`Report`].
+        wants_report: bool,
     },
     /// The response to [`Body::Heartbeat`].
     HeartbeatResponse {
@@ -124,6 +127,8 @@ pub enum Body {
         /// The index up to which the sender has verified, in this term, that its log matches the leader's. These entries need not
         /// be durable.
         matched: u64,
+        /// Whether `commit` is a report.
+        report: Report,
     },
     /// Everything up to this point is committed. There is no response; if this message is lost, the leader notices from the next
     /// heartbeat response.
@@ -143,6 +148,8 @@ pub enum Body {
     ReadIndex {
         /// Returned in the response.
         context: ReadContext,
+        /// The response may have a provisional index.
+        accepts_provisional: bool,
     },
     /// The response to [`Body::ReadIndex`].
     ReadIndexResponse {
@@ -150,6 +157,8 @@ pub enum Body {
         context: ReadContext,
         /// Reads are valid once this index is applied.
         index: u64,
+        /// The index is an offer that is not committed yet, and may never be.
+        is_provisional: bool,
     },
     /// Proposals that a follower forwards to the leader.
     Propose {
@@ -176,6 +185,7 @@ impl Body {
             self,
             Self::Append { .. }
                 | Self::Commit { .. }
+                | Self::Offer { .. }
                 | Self::Heartbeat { .. }
                 | Self::Snapshot { .. }
                 | Self::TimeoutNow

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use reeve_raft::{
     Body, ChangeKind, Config, ConfigurationChange, ConfigurationState, Entry, EntryKind, HardState,
     LogPoint, LogReadPurpose, MAX_PLAUSIBLE, MAX_TERM_LEAP, Message, Output, Raft, ReadContext,
-    Recovered, SnapshotPoint,
+    Recovered, Report, SnapshotPoint,
 };
 use reeve_tier::Random;
 
@@ -89,7 +89,7 @@ fn body(random: &mut Random, raft: &Raft) -> Body {
         number: number(random, 3),
     };
     let granted = random.below(2) == 0;
-    match random.below(20) {
+    match random.below(21) {
         0 => Body::PreVote {
             last: point(random, raft),
         },
@@ -111,11 +111,14 @@ fn body(random: &mut Random, raft: &Raft) -> Body {
         },
         6 => Body::Heartbeat {
             round: number(random, 3),
+            wants_report: granted,
         },
         7 => Body::HeartbeatResponse {
             round: number(random, 3),
             commit: number(random, raft.commit_index()),
             matched: number(random, near),
+            report: [Report::NotRequested, Report::Declined, Report::Given]
+                [random.below(3) as usize],
         },
         8 => Body::Commit {
             point: point(random, raft),
@@ -131,10 +134,14 @@ fn body(random: &mut Random, raft: &Raft) -> Body {
             }
         }
         10 => Body::TimeoutNow,
-        11 => Body::ReadIndex { context },
+        11 => Body::ReadIndex {
+            context,
+            accepts_provisional: granted,
+        },
         12 => Body::ReadIndexResponse {
             context,
             index: number(random, near),
+            is_provisional: granted,
         },
         13 => Body::Propose {
             id: random.next(),
@@ -147,6 +154,9 @@ fn body(random: &mut Random, raft: &Raft) -> Body {
         },
         14 => Body::ProposeRefused { id: random.next() },
         15 => Body::NewerTerm,
+        16 => Body::Offer {
+            index: number(random, near),
+        },
         _ => append(random, raft),
     }
 }
@@ -334,7 +344,10 @@ fn a_message_with_a_term_too_far_ahead_is_rejected() {
         from: 2,
         to: 1,
         term: MAX_TERM_LEAP,
-        body: Body::Heartbeat { round: 1 },
+        body: Body::Heartbeat {
+            round: 1,
+            wants_report: false,
+        },
     };
     assert!(raft.step(heartbeat).is_ok());
     assert_eq!(raft.term(), MAX_TERM_LEAP);
@@ -370,6 +383,7 @@ fn an_out_of_range_read_index_is_rejected() {
                 number: 1,
             },
             index: MAX_PLAUSIBLE + 1,
+            is_provisional: false,
         },
     };
     assert!(raft.step(message).is_err());

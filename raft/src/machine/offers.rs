@@ -7,8 +7,8 @@
 use super::Raft;
 use crate::MemberId;
 use crate::config::FollowerCommit;
-use crate::message::{ASKS_FOR_REPORT, Body, IS_REPORT};
-use crate::output::{PeerPhase, Role};
+use crate::message::{Body, Report};
+use crate::output::PeerPhase;
 use crate::planted::PlantedBug;
 
 impl Raft {
@@ -49,7 +49,7 @@ impl Raft {
                 self.is_confirmed_by_request(peer) || self.planted(PlantedBug::OfferWithoutQuorum);
             if is_useful && is_safe {
                 progress.offered = index;
-                self.send(peer, Body::AppendResponse { index });
+                self.send(peer, Body::Offer { index });
             }
         }
         self.leading.progress = peers;
@@ -74,11 +74,9 @@ impl Raft {
         peers.fold(self.hard.commit, |index, peer| index.max(peer.offered))
     }
 
-    /// The flag that a leader adds to the round of its heartbeats.
-    pub(super) fn heartbeat_flag(&self) -> u64 {
-        let needs_reports = self.follower_commit == FollowerCommit::Offer
-            || self.exposed_index() > self.hard.commit;
-        if needs_reports { ASKS_FOR_REPORT } else { 0 }
+    /// On a leader, whether its heartbeats ask for reports.
+    pub(super) fn wants_reports(&self) -> bool {
+        self.follower_commit == FollowerCommit::Offer || self.exposed_index() > self.hard.commit
     }
 
     /// On a leader, handles the commit index in a heartbeat response. `round` is `None` unless the response is a report.
@@ -106,27 +104,35 @@ impl Raft {
         ahead.all(|peer| peer.reported_round >= round)
     }
 
-    /// On a follower, the round with which to respond to a heartbeat.
-    pub(super) fn echo_round(&mut self, round: u64) -> u64 {
-        self.following.expects_offers =
-            round & ASKS_FOR_REPORT != 0 && self.follower_commit != FollowerCommit::Off;
+    /// On a follower, responds to a heartbeat.
+    pub(super) fn handle_heartbeat(&mut self, from: MemberId, round: u64, wants_report: bool) {
+        self.following.expects_offers = wants_report && self.follower_commit != FollowerCommit::Off;
 
         // An earlier process may have committed the recovered entries of this term on an offer, without writing its commit index.
         let recovered = self.recovered_last;
         let knows_its_commits = recovered.term < self.hard.term
             || recovered.index <= self.hard.commit
             || self.planted(PlantedBug::ReportForgetsRestart);
-        if self.following.expects_offers && knows_its_commits {
-            round | IS_REPORT
+        let report = if !wants_report {
+            Report::NotRequested
+        } else if self.following.expects_offers && knows_its_commits {
+            Report::Given
         } else {
-            round
-        }
+            Report::Declined
+        };
+
+        let response = Body::HeartbeatResponse {
+            round,
+            commit: self.hard.commit,
+            matched: self.following.matched,
+            report,
+        };
+        self.send(from, response);
     }
 
-    /// Records an offer. A former leader may still receive acknowledgements of its term, which are not offers.
-    pub(super) fn handle_offer(&mut self, from: MemberId, index: u64) {
-        let is_from_leader = self.role == Role::Follower && self.leader == Some(from);
-        if is_from_leader && self.follower_commit != FollowerCommit::Off {
+    /// On a follower, records its leader's offer.
+    pub(super) fn handle_offer(&mut self, index: u64) {
+        if self.follower_commit != FollowerCommit::Off {
             self.following.offer = self.following.offer.max(index);
         }
     }

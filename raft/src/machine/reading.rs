@@ -2,7 +2,7 @@
 
 use super::Raft;
 use crate::error::ReadError;
-use crate::message::{Body, PROVISIONAL, ReadContext};
+use crate::message::{Body, ReadContext};
 use crate::output::Role;
 use crate::planted::PlantedBug;
 use crate::quorum;
@@ -91,7 +91,12 @@ impl Raft {
             match reader {
                 Reader::Local(_) => self.reads.complete_local(reader, index),
                 Reader::Peer(member, context) => {
-                    self.send(member, Body::ReadIndexResponse { context, index });
+                    let response = Body::ReadIndexResponse {
+                        context,
+                        index,
+                        is_provisional: false,
+                    };
+                    self.send(member, response);
                 }
             }
         }
@@ -103,18 +108,21 @@ impl Raft {
             return;
         };
         if self.reads.can_forward() {
-            let flag = if self.following.expects_offers {
-                PROVISIONAL
-            } else {
-                0
-            };
-            let number = self.reads.forward() | flag;
-            let context = ReadContext {
-                incarnation: self.config.incarnation,
-                number,
-            };
-            self.send(leader, Body::ReadIndex { context });
+            let number = self.reads.forward();
+            self.request_read_index(leader, number, self.following.expects_offers);
         }
+    }
+
+    fn request_read_index(&mut self, leader: MemberId, number: u64, accepts_provisional: bool) {
+        let context = ReadContext {
+            incarnation: self.config.incarnation,
+            number,
+        };
+        let request = Body::ReadIndex {
+            context,
+            accepts_provisional,
+        };
+        self.send(leader, request);
     }
 
     /// Repeats the requests that have had no response for three heartbeat intervals, because a reconnection loses messages. A request
@@ -126,32 +134,31 @@ impl Raft {
         };
         let interval = self.config.heartbeat_ticks.saturating_mul(3);
         for number in self.reads.overdue(interval) {
-            let context = ReadContext {
-                incarnation: self.config.incarnation,
-                number,
-            };
-            self.send(leader, Body::ReadIndex { context });
+            self.request_read_index(leader, number, false);
         }
     }
 
-    pub(super) fn handle_read_index(&mut self, from: MemberId, context: ReadContext) {
+    pub(super) fn handle_read_index(
+        &mut self,
+        from: MemberId,
+        context: ReadContext,
+        accepts_provisional: bool,
+    ) {
         if self.role != Role::Leader || !self.configuration.contains(from) {
             return;
         }
-        let index = self.exposed_index();
-        let accepts_provisional = context.number & PROVISIONAL != 0;
-        let unflagged = ReadContext {
-            number: context.number & !PROVISIONAL,
-            ..context
-        };
 
-        let is_confirmed = self.is_confirmed_by_request(from);
-        if is_confirmed && index == self.hard.commit {
-            self.respond_to_readers([Reader::Peer(from, unflagged)], index);
-        } else if is_confirmed && accepts_provisional {
-            self.respond_to_readers([Reader::Peer(from, context)], index);
+        let index = self.exposed_index();
+        let is_provisional = index > self.hard.commit;
+        if self.is_confirmed_by_request(from) && (accepts_provisional || !is_provisional) {
+            let response = Body::ReadIndexResponse {
+                context,
+                index,
+                is_provisional,
+            };
+            self.send(from, response);
         } else if self.reads.len() < self.config.max_waiting_reads {
-            self.reads.add(Reader::Peer(from, unflagged));
+            self.reads.add(Reader::Peer(from, context));
         }
     }
 
@@ -171,15 +178,20 @@ impl Raft {
             && (is_quorum || self.planted(PlantedBug::ReadConfirmedByMinority))
     }
 
-    pub(super) fn handle_read_index_response(&mut self, context: ReadContext, index: u64) {
+    pub(super) fn handle_read_index_response(
+        &mut self,
+        context: ReadContext,
+        index: u64,
+        is_provisional: bool,
+    ) {
         if context.incarnation != self.config.incarnation {
             return;
         }
-        let number = context.number & !PROVISIONAL;
-        if context.number == number || self.planted(PlantedBug::ProvisionalIndexReleased) {
-            self.reads.handle_response(number, index);
+
+        if is_provisional && !self.planted(PlantedBug::ProvisionalIndexReleased) {
+            self.reads.hold_until(context.number, index);
         } else {
-            self.reads.hold_until(number, index);
+            self.reads.handle_response(context.number, index);
         }
     }
 

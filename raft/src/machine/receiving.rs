@@ -85,9 +85,11 @@ impl Raft {
                 self.send(from, Body::NewerTerm);
             }
             Body::Propose { id, .. } => self.send(from, Body::ProposeRefused { id }),
-            Body::ReadIndexResponse { context, index } => {
-                self.handle_read_index_response(context, index)
-            }
+            Body::ReadIndexResponse {
+                context,
+                index,
+                is_provisional,
+            } => self.handle_read_index_response(context, index, is_provisional),
             Body::ProposeRefused { id } => self.requests.refused.push(id),
             _ => {}
         }
@@ -146,18 +148,11 @@ impl Raft {
                     },
                 );
             }
-            Body::Heartbeat { round } => {
-                let round = self.echo_round(round);
-                let (commit, matched) = (self.hard.commit, self.following.matched);
-                self.send(
-                    from,
-                    Body::HeartbeatResponse {
-                        round,
-                        commit,
-                        matched,
-                    },
-                );
-            }
+            Body::Offer { index } => self.handle_offer(index),
+            Body::Heartbeat {
+                round,
+                wants_report,
+            } => self.handle_heartbeat(from, round, wants_report),
             Body::Commit { point } => {
                 if self.log.term(point.index) == Some(point.term) {
                     self.commit_to(point.index);
@@ -165,16 +160,18 @@ impl Raft {
             }
             Body::Snapshot { point } => self.handle_snapshot(point),
             Body::TimeoutNow => self.handle_timeout_now(),
-            Body::ReadIndex { context } => self.handle_read_index(from, context),
-            Body::ReadIndexResponse { context, index } => {
-                self.handle_read_index_response(context, index)
-            }
+            Body::ReadIndex {
+                context,
+                accepts_provisional,
+            } => self.handle_read_index(from, context, accepts_provisional),
+            Body::ReadIndexResponse {
+                context,
+                index,
+                is_provisional,
+            } => self.handle_read_index_response(context, index, is_provisional),
             Body::Propose { id, kind, data } => self.handle_proposal(from, id, kind, data),
             Body::ProposeRefused { id } => self.requests.refused.push(id),
             Body::NewerTerm => {}
-            Body::AppendResponse { index } if self.role != Role::Leader => {
-                self.handle_offer(from, index);
-            }
             Body::AppendResponse { .. }
             | Body::AppendRejected { .. }
             | Body::HeartbeatResponse { .. } => return self.handle_follower_response(from, &body),
@@ -199,8 +196,9 @@ impl Raft {
                 round,
                 commit,
                 matched,
+                report,
             } => {
-                self.handle_heartbeat_response(from, round, commit, matched);
+                self.handle_heartbeat_response(from, round, commit, matched, report);
                 Ok(())
             }
             _ => unreachable!("the message is not a response to a leader"),

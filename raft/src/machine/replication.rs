@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::entry::{Entry, EntryKind, LogPoint};
 use crate::error::{LogReadError, ProposeError, StepError};
 use crate::log::Log;
-use crate::message::{ASKS_FOR_REPORT, Body, IS_REPORT, Message};
+use crate::message::{Body, Message, Report};
 use crate::output::{LogRead, LogReadPurpose, PeerPhase, Role};
 use crate::planted::PlantedBug;
 use crate::progress::Progress;
@@ -191,9 +191,9 @@ impl Raft {
         round: u64,
         commit: u64,
         matched: u64,
+        report: Report,
     ) {
-        let is_report = round & IS_REPORT != 0;
-        let round = (round & !(ASKS_FOR_REPORT | IS_REPORT)).min(self.reads.last_round());
+        let round = round.min(self.reads.last_round());
         let Some(progress) = self.leading.progress.get_mut(&from) else {
             return;
         };
@@ -202,7 +202,7 @@ impl Raft {
         progress.known_commit = progress.known_commit.max(commit);
         progress.round = progress.round.max(round);
 
-        self.handle_report(from, is_report.then_some(round), commit);
+        self.handle_report(from, (report == Report::Given).then_some(round), commit);
         self.confirm_rounds();
         self.finish_leaving();
     }
@@ -218,10 +218,12 @@ impl Raft {
     }
 
     pub(super) fn send_heartbeats(&mut self) {
-        let round = self.reads.last_round() | self.heartbeat_flag();
         let (from, term) = (self.config.id, self.hard.term);
         let peers = self.leading.progress.keys();
-        let body = Body::Heartbeat { round };
+        let body = Body::Heartbeat {
+            round: self.reads.last_round(),
+            wants_report: self.wants_reports(),
+        };
         self.outbox.extend(peers.map(|&to| Message {
             from,
             to,

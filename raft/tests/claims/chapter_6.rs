@@ -1,7 +1,7 @@
 //! Thesis, chapter 6: client interaction.
 
 use bytes::Bytes;
-use reeve_raft::{Body, EntryKind, ProposeError, ReadContext, ReadError, Role};
+use reeve_raft::{Body, EntryKind, ProposeError, ReadContext, ReadError, Report, Role};
 
 use super::lab::Lab;
 
@@ -90,13 +90,14 @@ fn a_new_leader_does_not_read_before_it_has_committed() {
             round: 0,
             commit: 0,
             matched: 0,
+            report: Report::NotRequested,
         },
     );
-    assert!(!lab.sent(1, 2).contains(&Body::Heartbeat { round: 1 }));
+    assert!(!lab.sent(1, 2).contains(&heartbeat(1)));
     lab.flush(1);
     lab.inject(2, 1, 1, Body::AppendResponse { index: 1 });
     assert!(
-        lab.sent(1, 2).contains(&Body::Heartbeat { round: 1 }),
+        lab.sent(1, 2).contains(&heartbeat(1)),
         "the heartbeat round must start after the first commit"
     );
 }
@@ -113,6 +114,7 @@ fn a_read_waits_for_a_round_of_heartbeats_with_a_majority() {
             round: 1,
             commit: 1,
             matched: 1,
+            report: Report::NotRequested,
         };
         let message = reeve_raft::Message {
             from: peer,
@@ -137,14 +139,15 @@ fn reads_share_a_round_but_never_join_one_that_was_already_sent() {
     lab.raft(1).read_index(1).unwrap();
     lab.raft(1).read_index(2).unwrap();
     lab.drain_output(1);
-    assert_eq!(lab.sent(1, 2), [Body::Heartbeat { round: 1 }]);
+    assert_eq!(lab.sent(1, 2), [heartbeat(1)]);
     lab.raft(1).read_index(3).unwrap();
     lab.drain_output(1);
-    assert_eq!(lab.sent(1, 2), [Body::Heartbeat { round: 2 }]);
+    assert_eq!(lab.sent(1, 2), [heartbeat(2)]);
     let first = Body::HeartbeatResponse {
         round: 1,
         commit: 1,
         matched: 1,
+        report: Report::NotRequested,
     };
     lab.host(1)
         .step(
@@ -178,6 +181,7 @@ fn a_round_counts_voters_only() {
             round: 1,
             commit: 1,
             matched: 1,
+            report: Report::NotRequested,
         };
         lab.host(1)
             .step(
@@ -245,10 +249,28 @@ fn a_follower_reads_through_the_leader() {
         incarnation: 1,
         number: 1,
     };
-    assert_eq!(lab.sent(2, 1), [Body::ReadIndex { context }]);
-    let answer = Body::ReadIndexResponse { context, index: 1 };
     assert_eq!(
-        lab.inject(2, 1, 1, Body::ReadIndex { context }),
+        lab.sent(2, 1),
+        [Body::ReadIndex {
+            context,
+            accepts_provisional: false
+        }]
+    );
+    let answer = Body::ReadIndexResponse {
+        context,
+        index: 1,
+        is_provisional: false,
+    };
+    assert_eq!(
+        lab.inject(
+            2,
+            1,
+            1,
+            Body::ReadIndex {
+                context,
+                accepts_provisional: false
+            }
+        ),
         std::slice::from_ref(&answer)
     );
     lab.host(2)
@@ -273,12 +295,12 @@ fn a_late_response_does_not_complete_a_later_read() {
     lab.elect(1);
     lab.raft(2).read_index(4).unwrap();
     lab.drain_output(2);
-    let [Body::ReadIndex { context: first }] = lab.sent(2, 1)[..] else {
+    let [Body::ReadIndex { context: first, .. }] = lab.sent(2, 1)[..] else {
         panic!()
     };
     // Without a response, the reads are forwarded again under a new number.
     for _ in 0..10 {
-        lab.inject(1, 2, 1, Body::Heartbeat { round: 0 });
+        lab.inject(1, 2, 1, heartbeat(0));
         lab.tick(2, 1);
     }
     let again: Vec<_> = lab
@@ -286,7 +308,13 @@ fn a_late_response_does_not_complete_a_later_read() {
         .into_iter()
         .filter(|body| matches!(body, Body::ReadIndex { .. }))
         .collect();
-    let [.., Body::ReadIndex { context: second }] = again[..] else {
+    let [
+        ..,
+        Body::ReadIndex {
+            context: second, ..
+        },
+    ] = again[..]
+    else {
         panic!("{again:?}")
     };
     assert_ne!(first, second);
@@ -297,13 +325,14 @@ fn a_late_response_does_not_complete_a_later_read() {
         Body::ReadIndexResponse {
             context: first,
             index: 1,
+            is_provisional: false,
         },
     );
     assert!(lab.drain_output(2).reads.is_empty());
     // A response to a request from before the restart does not count either.
     lab.host(2).crash(0, 0);
     lab.host(2).restart(0);
-    lab.inject(1, 2, 1, Body::Heartbeat { round: 0 });
+    lab.inject(1, 2, 1, heartbeat(0));
     lab.raft(2).read_index(5).unwrap();
     lab.drain_output(2);
     lab.inject(
@@ -313,6 +342,7 @@ fn a_late_response_does_not_complete_a_later_read() {
         Body::ReadIndexResponse {
             context: second,
             index: 1,
+            is_provisional: false,
         },
     );
     assert!(lab.drain_output(2).reads.is_empty());

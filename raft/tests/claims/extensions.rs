@@ -1,9 +1,9 @@
 //! Thesis, section 9.6 (pre-vote) and chapter 10 (performance), and the requirements of asynchronous storage.
 
 use bytes::Bytes;
-use reeve_raft::{Body, PeerPhase, Role};
+use reeve_raft::{Body, PeerPhase, Report, Role};
 
-use super::lab::{Lab, append, at, hard};
+use super::lab::{Lab, append, at, hard, heartbeat};
 
 /// 9.6: a pre-vote changes neither the term nor the vote, on the candidate or on the voter.
 #[test]
@@ -62,7 +62,7 @@ fn a_pre_vote_is_refused_where_a_vote_would_be() {
             "{term} {last:?}"
         );
     }
-    lab.inject(3, 2, 3, Body::Heartbeat { round: 0 });
+    lab.inject(3, 2, 3, heartbeat(0));
     let responses = lab.inject(1, 2, 3, Body::PreVote { last: at(2, 2) });
     assert_eq!(
         responses,
@@ -344,7 +344,7 @@ fn a_leader_that_steps_down_is_succeeded_by_a_voter_without_its_last_entries() {
 fn messages_do_not_pile_up_while_a_new_term_is_not_durable() {
     let mut lab = Lab::of(&[1, 2, 3]);
     for _ in 0..1000 {
-        assert_eq!(lab.inject(1, 2, 5, Body::Heartbeat { round: 0 }), []);
+        assert_eq!(lab.inject(1, 2, 5, heartbeat(0)), []);
         lab.tick(2, 1);
     }
     let responses = lab.flush(2).messages.len();
@@ -364,6 +364,7 @@ fn a_probe_is_repeated_without_its_entries() {
             round,
             commit,
             matched,
+            report: Report::NotRequested,
         };
         match &lab.inject(3, 1, 1, response)[..] {
             [Body::Append { entries, .. }] => entries.len(),

@@ -2,7 +2,7 @@
 
 use reeve_raft::{Body, StepError};
 
-use super::lab::{Lab, append, at, hard};
+use super::lab::{Lab, append, at, hard, heartbeat};
 
 /// A cluster whose member 2 is in term 3 and has a durable log with entries of the given terms.
 fn follower(terms: &[u64]) -> Lab {
@@ -94,7 +94,7 @@ fn the_response_is_sent_after_the_entries_are_durable() {
 fn a_heartbeat_response_does_not_wait_for_an_fsync() {
     let mut lab = follower(&[1]);
     lab.inject(1, 2, 3, append(at(1, 1), &[3], 1));
-    let responses = lab.inject(1, 2, 3, Body::Heartbeat { round: 5 });
+    let responses = lab.inject(1, 2, 3, heartbeat(5));
     assert_eq!(
         responses,
         [Body::HeartbeatResponse {

@@ -1,9 +1,9 @@
 //! Figure 2: state, and the rules for servers.
 
 use bytes::Bytes;
-use reeve_raft::{Body, EntryKind, PeerPhase, ReadContext, Role, SnapshotPoint};
+use reeve_raft::{Body, EntryKind, PeerPhase, ReadContext, Report, Role, SnapshotPoint};
 
-use super::lab::{Lab, append, at, bodies, hard, vote};
+use super::lab::{Lab, append, at, bodies, hard, heartbeat, vote};
 use crate::support::configuration;
 
 #[test]
@@ -31,15 +31,24 @@ fn any_message_with_a_newer_term_converts_the_recipient_to_follower() {
             hint: at(0, 0),
         },
         Body::Commit { point: at(1, 1) },
-        Body::Heartbeat { round: 0 },
+        Body::Offer { index: 0 },
+        heartbeat(0),
         Body::HeartbeatResponse {
             round: 0,
             commit: 0,
             matched: 0,
+            report: Report::NotRequested,
         },
         Body::Snapshot { point },
-        Body::ReadIndex { context },
-        Body::ReadIndexResponse { context, index: 0 },
+        Body::ReadIndex {
+            context,
+            accepts_provisional: false,
+        },
+        Body::ReadIndexResponse {
+            context,
+            index: 0,
+            is_provisional: false,
+        },
         Body::Propose {
             id: 1,
             kind: EntryKind::Command,
@@ -119,7 +128,7 @@ fn a_follower_that_hears_neither_leader_nor_candidate_becomes_candidate() {
     lab.tick(2, 9);
     lab.inject_and_fsync(1, 2, 1, vote(at(0, 0)));
     lab.tick(2, 9);
-    lab.inject(1, 2, 1, Body::Heartbeat { round: 0 });
+    lab.inject(1, 2, 1, heartbeat(0));
     lab.tick(2, 9);
     assert_eq!(lab.role(2), Role::Follower);
 }
@@ -232,7 +241,7 @@ fn a_leader_sends_an_append_at_once_and_then_heartbeats() {
     lab.tick(1, 1);
     assert_eq!(lab.sent(1, 2), []);
     lab.tick(1, 1);
-    assert_eq!(lab.sent(1, 2), [Body::Heartbeat { round: 0 }]);
+    assert_eq!(lab.sent(1, 2), [heartbeat(0)]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! With two or three voters, a follower commits an entry that it and the leader have on disk, and reads cover such entries.
 
-use reeve_raft::{Body, ChangeKind, Config, FollowerCommit, MemberId, Message};
+use reeve_raft::{Body, ChangeKind, Config, FollowerCommit, MemberId, Message, Report};
 
 use super::lab::{Lab, append, at, change, hard};
 
@@ -225,7 +225,7 @@ fn commit_after_offer_over_old_entry(adjust: impl Fn(&mut Config)) -> u64 {
     lab.restart_with_log(2, &[1, 1], hard(1, None));
 
     lab.inject_and_fsync(1, 2, 2, append(at(1, 1), &[], 1));
-    lab.inject(1, 2, 2, Body::AppendResponse { index: 3 });
+    lab.inject(1, 2, 2, Body::Offer { index: 3 });
     lab.raft(2).commit_index()
 }
 
@@ -301,10 +301,9 @@ fn offers_continue_without_a_follower_and_pause_while_it_catches_up() {
 }
 
 fn is_offer(message: &Message) -> bool {
-    message.from == 1 && matches!(message.body, Body::AppendResponse { .. })
+    matches!(message.body, Body::Offer { .. })
 }
 
-/// [`FollowerCommit::Off`] behaves like a release without follower commit.
 #[test]
 fn a_member_that_does_not_take_part_gets_no_offers_and_only_committed_read_indexes() {
     let mut lab = offering(&[1, 2, 3], &[]);
@@ -331,15 +330,20 @@ fn a_leader_that_makes_no_offers_sends_and_receives_no_flags() {
     lab.raft(2).read_index(1).unwrap();
     lab.drain_output(2);
     while let Some(message) = lab.wire.pop_front() {
-        assert!(counter(&message) < 100, "{message:?}");
+        assert!(!has_flag(&message), "{message:?}");
         lab.deliver(message);
     }
 }
 
-fn counter(message: &Message) -> u64 {
+fn has_flag(message: &Message) -> bool {
     match message.body {
-        Body::Heartbeat { round } | Body::HeartbeatResponse { round, .. } => round,
-        Body::ReadIndex { context } | Body::ReadIndexResponse { context, .. } => context.number,
-        _ => 0,
+        Body::Heartbeat { wants_report, .. } => wants_report,
+        Body::HeartbeatResponse { report, .. } => report != Report::NotRequested,
+        Body::ReadIndex {
+            accepts_provisional,
+            ..
+        } => accepts_provisional,
+        Body::ReadIndexResponse { is_provisional, .. } => is_provisional,
+        _ => false,
     }
 }

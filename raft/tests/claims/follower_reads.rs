@@ -73,7 +73,18 @@ fn a_new_leader_does_not_respond_before_it_has_committed() {
         incarnation: 1,
         number: 1,
     };
-    assert_eq!(lab.inject(2, 1, 1, Body::ReadIndex { context }), []);
+    assert_eq!(
+        lab.inject(
+            2,
+            1,
+            1,
+            Body::ReadIndex {
+                context,
+                accepts_provisional: false
+            }
+        ),
+        []
+    );
 }
 
 /// Member 2 takes over from member 1, which learns nothing of it, and commits index 3. `isolated` hear nothing either.

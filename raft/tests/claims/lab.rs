@@ -233,6 +233,13 @@ pub(crate) fn append(previous: LogPoint, terms: &[u64], commit: u64) -> Body {
     }
 }
 
+pub(crate) fn heartbeat(round: u64) -> Body {
+    Body::Heartbeat {
+        round,
+        wants_report: false,
+    }
+}
+
 pub(crate) fn vote(last: LogPoint) -> Body {
     Body::Vote {
         last,

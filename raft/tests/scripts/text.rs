@@ -111,11 +111,13 @@ pub(crate) fn message(message: &Message) -> String {
         Body::AppendRejected { previous, hint } => {
             format!("rejected {previous}, perhaps {}", point(*hint))
         }
-        Body::Heartbeat { round } => format!("heartbeat {round}"),
+        Body::Offer { index } => format!("offer {index}"),
+        Body::Heartbeat { round, .. } => format!("heartbeat {round}"),
         Body::HeartbeatResponse {
             round,
             commit,
             matched,
+            ..
         } => {
             format!("alive {round}, commit {commit}, matched {matched}")
         }
@@ -128,8 +130,10 @@ pub(crate) fn message(message: &Message) -> String {
             )
         }
         Body::TimeoutNow => "timeout now".to_owned(),
-        Body::ReadIndex { context } => format!("read {}.{}?", context.incarnation, context.number),
-        Body::ReadIndexResponse { context, index } => {
+        Body::ReadIndex { context, .. } => {
+            format!("read {}.{}?", context.incarnation, context.number)
+        }
+        Body::ReadIndexResponse { context, index, .. } => {
             format!("read {}.{} at {index}", context.incarnation, context.number)
         }
         Body::Propose { id, data, .. } => format!("propose {id}: {} entries", data.len()),

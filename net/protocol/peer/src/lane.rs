@@ -19,7 +19,8 @@ impl Lane {
     pub const ALL: [Lane; 2] = [Lane::Prompt, Lane::Bulk];
 
     /// The lane of a message. A commit message uses the same lane as the entries that it refers to. If it arrived before them, the
-    /// follower would ignore it and apply the entries only after the next heartbeat.
+    /// follower would ignore it and apply the entries only after the next heartbeat. An offer uses the lane of the heartbeats, by
+    /// which the [`Decoder`](crate::Decoder) recognizes it.
     #[must_use]
     pub fn of(message: &Message) -> Lane {
         match &message.body {

@@ -31,7 +31,7 @@ pub use hello::{
     DialerStatus, Direction, Hello, Local, PROTOCOL_NEWEST, PROTOCOL_OLDEST, Welcome, check_hello,
 };
 pub use lane::Lane;
-pub use message::{Encoder, decode_message, refused_proposal};
+pub use message::{Decoder, Encoder, refused_proposal};
 pub use output::Output;
 pub use refusal::Refusal;
 pub use table::Malformed;

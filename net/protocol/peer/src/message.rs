@@ -9,7 +9,8 @@ use crate::table::{Malformed, Slot, Table, entry};
 use bytes::Bytes;
 use flatbuffers::FlatBufferBuilder;
 use reeve_raft::{
-    Body, ConfigurationState, Entry, EntryKind, LogPoint, Message, ReadContext, SnapshotPoint,
+    Body, ConfigurationState, Entry, EntryKind, LogPoint, MemberId, Message, ReadContext, Report,
+    SnapshotPoint,
 };
 use std::sync::Arc;
 
@@ -46,6 +47,7 @@ mod kind {
     pub(super) const VOTE: u8 = 3;
     pub(super) const VOTE_RESPONSE: u8 = 4;
     pub(super) const APPEND: u8 = 5;
+    /// Also an offer: see [`Decoder`](super::Decoder).
     pub(super) const APPEND_RESPONSE: u8 = 6;
     pub(super) const APPEND_REJECTED: u8 = 7;
     pub(super) const HEARTBEAT: u8 = 8;
@@ -58,6 +60,16 @@ mod kind {
     pub(super) const PROPOSE: u8 = 15;
     pub(super) const PROPOSE_REFUSED: u8 = 16;
     pub(super) const NEWER_TERM: u8 = 17;
+}
+
+/// The flags of follower commit, in the highest bits of the field `number`. No counter reaches these bits.
+mod bit {
+    /// In a heartbeat, and echoed in its response.
+    pub(super) const WANTS_REPORT: u64 = 1 << 63;
+    /// In a heartbeat response.
+    pub(super) const IS_REPORT: u64 = 1 << 62;
+    /// In a read index request and in its response.
+    pub(super) const PROVISIONAL: u64 = 1 << 63;
 }
 
 /// The table's fields other than sender, recipient and term. Fields that a kind does not use are zero and are omitted.
@@ -96,25 +108,45 @@ impl Fields {
             } => fields(kind::APPEND)
                 .with_point(*previous)
                 .with_commit(*commit),
-            Body::AppendResponse { index } => fields(kind::APPEND_RESPONSE).with_index(*index),
+            Body::AppendResponse { index } | Body::Offer { index } => {
+                fields(kind::APPEND_RESPONSE).with_index(*index)
+            }
             Body::AppendRejected { previous, hint } => fields(kind::APPEND_REJECTED)
                 .with_point(*hint)
                 .with_index(*previous),
-            Body::Heartbeat { round } => fields(kind::HEARTBEAT).with_number(*round),
+            Body::Heartbeat {
+                round,
+                wants_report,
+            } => fields(kind::HEARTBEAT)
+                .with_number(*round)
+                .with_bit(bit::WANTS_REPORT, *wants_report),
             Body::HeartbeatResponse {
                 round,
                 commit,
                 matched,
+                report,
             } => fields(kind::HEARTBEAT_RESPONSE)
                 .with_number(*round)
+                .with_bit(bit::WANTS_REPORT, *report != Report::NotRequested)
+                .with_bit(bit::IS_REPORT, *report == Report::Given)
                 .with_commit(*commit)
                 .with_index(*matched),
             Body::Commit { point } => fields(kind::COMMIT).with_point(*point),
             Body::Snapshot { point: snapshot } => fields(kind::SNAPSHOT).with_point(snapshot.point),
             Body::TimeoutNow => fields(kind::TIMEOUT_NOW),
-            Body::ReadIndex { context } => fields(kind::READ_INDEX).with_context(*context),
-            Body::ReadIndexResponse { context, index } => fields(kind::READ_INDEX_RESPONSE)
+            Body::ReadIndex {
+                context,
+                accepts_provisional,
+            } => fields(kind::READ_INDEX)
                 .with_context(*context)
+                .with_bit(bit::PROVISIONAL, *accepts_provisional),
+            Body::ReadIndexResponse {
+                context,
+                index,
+                is_provisional,
+            } => fields(kind::READ_INDEX_RESPONSE)
+                .with_context(*context)
+                .with_bit(bit::PROVISIONAL, *is_provisional)
                 .with_index(*index),
             Body::Propose { id, kind, .. } => Fields {
                 entry_kind: kind.to_byte(),
@@ -138,6 +170,12 @@ impl Fields {
     }
 
     fn with_number(self, number: u64) -> Self {
+        Fields { number, ..self }
+    }
+
+    /// Adds a flag to the number, which must have been set before.
+    fn with_bit(self, bit: u64, is_set: bool) -> Self {
+        let number = self.number | if is_set { bit } else { 0 };
         Fields { number, ..self }
     }
 
@@ -253,11 +291,38 @@ fn length(data: &Bytes) -> u32 {
     u32::try_from(data.len()).unwrap_or(u32::MAX)
 }
 
-/// Decodes the content of a frame of kind [`FrameKind::Message`]. Entry payloads are slices of `content`, not copies.
+/// Decodes the messages of one connection, in their order.
 ///
-/// # Errors
-/// [`Malformed`] if the encoding is invalid. Whether the decoded values are consistent is left to Raft to check.
-pub fn decode_message(content: &Bytes) -> Result<Message, Malformed> {
+/// An offer has the same bytes as an append response. Only a leader sends offers and heartbeats, and it acknowledges no entries in its
+/// own term. So those bytes are an offer if the connection has carried a heartbeat of that term. An offer that precedes the first
+/// heartbeat of a new connection is read as a response, which a follower ignores. Raft treats that like any lost offer.
+#[derive(Debug, Default)]
+pub struct Decoder {
+    /// The sender and the term of the last heartbeat.
+    leader: Option<(MemberId, u64)>,
+}
+
+impl Decoder {
+    /// Decodes the content of a frame of kind [`FrameKind::Message`]. Entry payloads are slices of `content`, not copies.
+    ///
+    /// # Errors
+    /// [`Malformed`] if the encoding is invalid. Whether the decoded values are consistent is left to Raft to check.
+    pub fn decode(&mut self, content: &Bytes) -> Result<Message, Malformed> {
+        let mut message = read_message(content)?;
+
+        let sender = Some((message.from, message.term));
+        match message.body {
+            Body::Heartbeat { .. } => self.leader = sender,
+            Body::AppendResponse { index } if self.leader == sender => {
+                message.body = Body::Offer { index };
+            }
+            _ => {}
+        }
+        Ok(message)
+    }
+}
+
+fn read_message(content: &Bytes) -> Result<Message, Malformed> {
     let (head, _) = content.split_first_chunk::<4>().ok_or(Malformed::Bounds)?;
     let length = u32::from_le_bytes(*head) as usize;
     let end = length.checked_add(4).ok_or(Malformed::Bounds)?;
@@ -286,6 +351,8 @@ fn body(table: &Table<'_>, data: &mut Payloads<'_>) -> Result<Body, Malformed> {
     let index = || table.u64(field::INDEX);
     let commit = || table.u64(field::COMMIT);
     let number = || table.u64(field::NUMBER);
+    let has_bit = |bit: u64| number().map(|number| number & bit != 0);
+    let round = || number().map(|number| number & !(bit::WANTS_REPORT | bit::IS_REPORT));
     let flag = || table.u8(field::FLAG).map(|flag| flag != 0);
     let point = || {
         Ok(LogPoint {
@@ -296,9 +363,10 @@ fn body(table: &Table<'_>, data: &mut Payloads<'_>) -> Result<Body, Malformed> {
     let context = || {
         Ok(ReadContext {
             incarnation: table.u64(field::INCARNATION)?,
-            number: number()?,
+            number: number()? & !bit::PROVISIONAL,
         })
     };
+
     Ok(match table.u8(field::KIND)? {
         kind::PRE_VOTE => Body::PreVote { last: point()? },
         kind::PRE_VOTE_RESPONSE => Body::PreVoteResponse {
@@ -320,11 +388,15 @@ fn body(table: &Table<'_>, data: &mut Payloads<'_>) -> Result<Body, Malformed> {
             previous: index()?,
             hint: point()?,
         },
-        kind::HEARTBEAT => Body::Heartbeat { round: number()? },
+        kind::HEARTBEAT => Body::Heartbeat {
+            round: round()?,
+            wants_report: has_bit(bit::WANTS_REPORT)?,
+        },
         kind::HEARTBEAT_RESPONSE => Body::HeartbeatResponse {
-            round: number()?,
+            round: round()?,
             commit: commit()?,
             matched: index()?,
+            report: report(number()?),
         },
         kind::COMMIT => Body::Commit { point: point()? },
         kind::SNAPSHOT => Body::Snapshot {
@@ -336,10 +408,12 @@ fn body(table: &Table<'_>, data: &mut Payloads<'_>) -> Result<Body, Malformed> {
         kind::TIMEOUT_NOW => Body::TimeoutNow,
         kind::READ_INDEX => Body::ReadIndex {
             context: context()?,
+            accepts_provisional: has_bit(bit::PROVISIONAL)?,
         },
         kind::READ_INDEX_RESPONSE => Body::ReadIndexResponse {
             context: context()?,
             index: index()?,
+            is_provisional: has_bit(bit::PROVISIONAL)?,
         },
         kind::PROPOSE => Body::Propose {
             id: number()?,
@@ -350,6 +424,16 @@ fn body(table: &Table<'_>, data: &mut Payloads<'_>) -> Result<Body, Malformed> {
         kind::NEWER_TERM => Body::NewerTerm,
         _ => return Err(Malformed::Field("kind")),
     })
+}
+
+fn report(number: u64) -> Report {
+    if number & bit::IS_REPORT != 0 {
+        Report::Given
+    } else if number & bit::WANTS_REPORT != 0 {
+        Report::Declined
+    } else {
+        Report::NotRequested
+    }
 }
 
 fn entry_kind(byte: u8) -> Result<EntryKind, Malformed> {

@@ -6,8 +6,8 @@ use reeve_fuzz as fuzz;
 
 use bytes::Bytes;
 use reeve_peer::{
-    DialerStatus, Encoder, FrameKind, FrameReader, Hello, Lane, Local, Output, Refusal, Welcome,
-    check_hello, decode_message,
+    Decoder, DialerStatus, Encoder, FrameKind, FrameReader, Hello, Lane, Local, Output, Refusal,
+    Welcome, check_hello,
 };
 use reeve_raft::{Body, Entry, EntryKind, LogPoint, Message};
 
@@ -103,7 +103,7 @@ fn contents_of_frames() {
     fuzz::run("contents_of_frames", &seeds, |input| {
         let bytes = Bytes::copy_from_slice(input);
         let mut kind = 0;
-        if let Ok(message) = decode_message(&bytes) {
+        if let Ok(message) = Decoder::default().decode(&bytes) {
             // Anything that decodes can be encoded again.
             let mut output = Output::default();
             Encoder::default().push_message(&message, &mut output);

@@ -11,11 +11,12 @@
 
 use bytes::Bytes;
 use reeve_peer::{
-    Direction, Encoder, Frame, FrameKind, FrameReader, Hello, Lane, Local, MAGIC, Output, Refusal,
-    Welcome, decode_message,
+    Decoder, Direction, Encoder, Frame, FrameKind, FrameReader, Hello, Lane, Local, MAGIC, Output,
+    Refusal, Welcome,
 };
 use reeve_raft::{
-    Body, ConfigurationState, Entry, EntryKind, LogPoint, Message, ReadContext, SnapshotPoint,
+    Body, ConfigurationState, Entry, EntryKind, LogPoint, Message, ReadContext, Report,
+    SnapshotPoint,
 };
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -69,7 +70,7 @@ fn name(body: &Body) -> &'static str {
         Body::Vote { .. } => "vote",
         Body::VoteResponse { .. } => "vote-response",
         Body::Append { .. } => "append",
-        Body::AppendResponse { .. } => "append-response",
+        Body::AppendResponse { .. } | Body::Offer { .. } => "append-response",
         Body::AppendRejected { .. } => "append-rejected",
         Body::Heartbeat { .. } => "heartbeat",
         Body::HeartbeatResponse { .. } => "heartbeat-response",
@@ -125,11 +126,15 @@ fn bodies() -> Vec<Body> {
             previous: 56,
             hint: point,
         },
-        Body::Heartbeat { round: 57 },
+        Body::Heartbeat {
+            round: 57,
+            wants_report: false,
+        },
         Body::HeartbeatResponse {
             round: 57,
             commit: 58,
             matched: 59,
+            report: Report::NotRequested,
         },
         Body::Commit { point },
         Body::Snapshot {
@@ -139,8 +144,15 @@ fn bodies() -> Vec<Body> {
             },
         },
         Body::TimeoutNow,
-        Body::ReadIndex { context },
-        Body::ReadIndexResponse { context, index: 60 },
+        Body::ReadIndex {
+            context,
+            accepts_provisional: false,
+        },
+        Body::ReadIndexResponse {
+            context,
+            index: 60,
+            is_provisional: false,
+        },
         Body::Propose {
             id: 61,
             kind: EntryKind::Command,
@@ -224,7 +236,7 @@ fn encode(item: &Item) -> Vec<u8> {
     output.to_vec()
 }
 
-fn decode(bytes: &[u8]) -> Item {
+fn decode(bytes: &[u8], decoder: &mut Decoder) -> Item {
     let mut rest = bytes.strip_prefix(MAGIC).unwrap_or(bytes);
     let frame = FrameReader::new(1 << 20).next(&mut rest).unwrap();
     assert!(rest.is_empty());
@@ -235,7 +247,7 @@ fn decode(bytes: &[u8]) -> Item {
             Item::Welcome(Welcome::read(&content, &hello_on(Lane::Prompt)).unwrap())
         }
         FrameKind::Refusal => Item::Refusal(Refusal::read(&content).unwrap()),
-        FrameKind::Message => Item::Message(decode_message(&content).unwrap()),
+        FrameKind::Message => Item::Message(decoder.decode(&content).unwrap()),
         kind => Item::Plain(kind, content),
     }
 }
@@ -277,7 +289,7 @@ fn the_wire_format_matches_released_builds() {
             let theirs = recorded.get(&*name);
             let theirs = theirs.unwrap_or_else(|| panic!("{release} does not know {name}"));
             assert_eq!(
-                decode(&bytes_of(theirs)),
+                decode(&bytes_of(theirs), &mut Decoder::default()),
                 item,
                 "decode {name} of {release}"
             );
@@ -318,22 +330,31 @@ fn handshakes_with_an_origin_match_0_4_0() {
 fn follower_commit_bodies() -> [Body; 6] {
     let context = ReadContext {
         incarnation: 0x0a0b_0c0d_0e0f,
-        number: 99 | 1 << 63,
+        number: 99,
     };
-    let response = |round| Body::HeartbeatResponse {
-        round,
+    let response = |report| Body::HeartbeatResponse {
+        round: 57,
         commit: 58,
         matched: 59,
+        report,
     };
     [
         Body::Heartbeat {
-            round: 57 | 1 << 63,
+            round: 57,
+            wants_report: true,
         },
-        Body::AppendResponse { index: 55 },
-        response(57 | 1 << 63),
-        response(57 | 3 << 62),
-        Body::ReadIndex { context },
-        Body::ReadIndexResponse { context, index: 60 },
+        Body::Offer { index: 55 },
+        response(Report::Declined),
+        response(Report::Given),
+        Body::ReadIndex {
+            context,
+            accepts_provisional: true,
+        },
+        Body::ReadIndexResponse {
+            context,
+            index: 60,
+            is_provisional: true,
+        },
     ]
 }
 
@@ -343,6 +364,7 @@ fn follower_commit_matches_the_released_bytes() {
     let bodies = follower_commit_bodies();
     assert_eq!(recorded.clone().count(), bodies.len());
 
+    let mut decoder = Decoder::default();
     for (body, theirs) in bodies.into_iter().zip(recorded) {
         let item = Item::Message(Message {
             from: 0xa1,
@@ -351,7 +373,7 @@ fn follower_commit_matches_the_released_bytes() {
             body,
         });
         assert_eq!(hexadecimal(&encode(&item)), theirs, "{item:?}");
-        assert_eq!(decode(&bytes_of(theirs)), item);
+        assert_eq!(decode(&bytes_of(theirs), &mut decoder), item);
     }
 }
 

@@ -6,11 +6,12 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use reeve_peer::{
-    DialerStatus, Direction, Encoder, Frame, FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, Lane,
-    Local, MAGIC, Output, Refusal, Welcome, check_hello, decode_message,
+    Decoder, DialerStatus, Direction, Encoder, Frame, FrameKind, FrameReader, HANDSHAKE_BYTES,
+    Hello, Lane, Local, MAGIC, Output, Refusal, Welcome, check_hello,
 };
 use reeve_raft::{
-    Body, ConfigurationState, Entry, EntryKind, LogPoint, Message, ReadContext, SnapshotPoint,
+    Body, ConfigurationState, Entry, EntryKind, LogPoint, MAX_PLAUSIBLE, Message, ReadContext,
+    Report, SnapshotPoint,
 };
 
 const LIMIT: usize = 1 << 22;
@@ -19,8 +20,21 @@ fn point() -> impl Strategy<Value = LogPoint> {
     (0..u64::MAX / 2, any::<u64>()).prop_map(|(index, term)| LogPoint { index, term })
 }
 
+/// Generates rounds and numbers of reads, which leave the highest bits to the flags.
+fn counter() -> impl Strategy<Value = u64> {
+    0..=MAX_PLAUSIBLE
+}
+
+fn report() -> impl Strategy<Value = Report> {
+    prop_oneof![
+        Just(Report::NotRequested),
+        Just(Report::Declined),
+        Just(Report::Given)
+    ]
+}
+
 fn context() -> impl Strategy<Value = ReadContext> {
-    (any::<u64>(), any::<u64>()).prop_map(|(incarnation, number)| ReadContext {
+    (any::<u64>(), counter()).prop_map(|(incarnation, number)| ReadContext {
         incarnation,
         number,
     })
@@ -86,17 +100,20 @@ fn body() -> impl Strategy<Value = Body> {
         4 => append(),
         1 => any::<u64>().prop_map(|index| Body::AppendResponse { index }),
         1 => (any::<u64>(), point()).prop_map(|(previous, hint)| Body::AppendRejected { previous, hint }),
-        1 => any::<u64>().prop_map(|round| Body::Heartbeat { round }),
-        1 => (any::<u64>(), any::<u64>(), any::<u64>()).prop_map(|(round, commit, matched)| Body::HeartbeatResponse {
+        1 => (counter(), any::<bool>()).prop_map(|(round, wants_report)| Body::Heartbeat { round, wants_report }),
+        1 => (counter(), any::<u64>(), any::<u64>(), report()).prop_map(|(round, commit, matched, report)| Body::HeartbeatResponse {
             round,
             commit,
-            matched
+            matched,
+            report
         }),
         1 => point().prop_map(|point| Body::Commit { point }),
         1 => snapshot(),
         1 => Just(Body::TimeoutNow),
-        1 => context().prop_map(|context| Body::ReadIndex { context }),
-        1 => (context(), any::<u64>()).prop_map(|(context, index)| Body::ReadIndexResponse { context, index }),
+        1 => (context(), any::<bool>())
+            .prop_map(|(context, accepts_provisional)| Body::ReadIndex { context, accepts_provisional }),
+        1 => (context(), any::<u64>(), any::<bool>())
+            .prop_map(|(context, index, is_provisional)| Body::ReadIndexResponse { context, index, is_provisional }),
         2 => (any::<u64>(), entry_kind(), vec(data(), 0..20))
             .prop_map(|(id, kind, data)| Body::Propose { id, kind, data }),
         1 => any::<u64>().prop_map(|id| Body::ProposeRefused { id }),
@@ -170,7 +187,7 @@ proptest! {
         prop_assert_eq!(frames.len(), messages.len());
         for (frame, message) in frames.iter().zip(&messages) {
             prop_assert_eq!(frame.kind, FrameKind::Message);
-            prop_assert_eq!(&decode_message(&frame.content).unwrap(), message);
+            prop_assert_eq!(&Decoder::default().decode(&frame.content).unwrap(), message);
         }
     }
 
@@ -224,6 +241,35 @@ proptest! {
         let frames = read(&output.to_vec(), &[]);
         prop_assert_eq!(Welcome::read(&frames[0].content, &hello).unwrap(), welcome);
     }
+}
+
+#[test]
+fn only_the_leader_of_a_term_sends_offers_in_it() {
+    let mut decoder = Decoder::default();
+    let mut transmit = |from, term, body| {
+        let mut output = Output::default();
+        let message = Message {
+            from,
+            to: 9,
+            term,
+            body,
+        };
+        Encoder::default().push_message(&message, &mut output);
+        let frames = read(&output.to_vec(), &[]);
+        decoder.decode(&frames[0].content).unwrap().body
+    };
+    let (offer, response) = (Body::Offer { index: 5 }, Body::AppendResponse { index: 5 });
+    let heartbeat = Body::Heartbeat {
+        round: 0,
+        wants_report: true,
+    };
+
+    assert_eq!(transmit(1, 2, response.clone()), response);
+    transmit(1, 3, heartbeat);
+    assert_eq!(transmit(1, 3, offer.clone()), offer);
+    assert_eq!(transmit(2, 3, response.clone()), response);
+    // The former leader now follows the recipient, on the same connection.
+    assert_eq!(transmit(1, 4, response.clone()), response);
 }
 
 #[test]

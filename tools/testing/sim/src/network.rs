@@ -37,7 +37,10 @@ impl World {
         let (id, from) = (sent.to, sent.from);
         let now = self.now;
         if let Content::Message(message) = &sent.content
-            && matches!(message.body, Body::AppendResponse { .. })
+            && matches!(
+                message.body,
+                Body::AppendResponse { .. } | Body::Offer { .. }
+            )
         {
             self.maybe_fail_early(id);
         }

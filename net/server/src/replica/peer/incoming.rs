@@ -11,8 +11,8 @@ use crate::runtime::reactor;
 use crate::runtime::transport::TransportStream;
 use bytes::Bytes;
 use reeve_peer::{
-    DialerStatus, Direction, FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, Lane, Local, MAGIC,
-    Output, PROTOCOL_NEWEST, Refusal, Welcome, check_hello, decode_message,
+    Decoder, DialerStatus, Direction, FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, Lane, Local,
+    MAGIC, Output, PROTOCOL_NEWEST, Refusal, Welcome, check_hello,
 };
 use reeve_raft::MemberId;
 use std::cell::Cell;
@@ -85,6 +85,7 @@ pub(super) struct AcceptedLink {
     /// The origin that the sender has stated last.
     origin: Option<StatedOrigin>,
     reader: FrameReader,
+    decoder: Decoder,
     /// Bytes that were read after the hello.
     rest: Vec<u8>,
     counts: Arc<PeerCounts>,
@@ -105,6 +106,7 @@ impl AcceptedLink {
             origin,
             from: from.member,
             reader: FrameReader::new(links.options.frame_bytes),
+            decoder: Decoder::default(),
             rest,
             counts: metrics::peer(from.member),
         }
@@ -427,6 +429,7 @@ fn process_frames(links: &Links, link: &mut AcceptedLink, mut bytes: &[u8]) -> R
         from,
         origin,
         reader,
+        decoder,
         counts,
         ..
     } = link;
@@ -436,7 +439,9 @@ fn process_frames(links: &Links, link: &mut AcceptedLink, mut bytes: &[u8]) -> R
     while let Some(frame) = reader.next(&mut bytes).map_err(|error| error.to_string())? {
         let arrived = match frame.kind {
             FrameKind::Message => {
-                let message = decode_message(&frame.content).map_err(|error| error.to_string())?;
+                let message = decoder
+                    .decode(&frame.content)
+                    .map_err(|error| error.to_string())?;
                 PeerEvent::Message { from, message }
             }
             FrameKind::Parcel => PeerEvent::NodeMessage {

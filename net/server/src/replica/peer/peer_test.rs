@@ -194,7 +194,10 @@ fn heartbeat(from: u64, to: u64) -> Message {
         from,
         to,
         term: 1,
-        body: Body::Heartbeat { round: 7 },
+        body: Body::Heartbeat {
+            round: 7,
+            wants_report: false,
+        },
     }
 }
 

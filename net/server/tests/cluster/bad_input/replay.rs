@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use reeve_raft::{Body, LogPoint, Message};
+use reeve_raft::{Body, LogPoint, Message, Report};
 
 use crate::history::{Workload, assert_consistent};
 use crate::members::Plan;
@@ -32,11 +32,15 @@ fn old_term_messages(from: u64, to: u64) -> Vec<Message> {
             commit: 1,
         },
         Body::AppendResponse { index: 1 },
-        Body::Heartbeat { round: 1 },
+        Body::Heartbeat {
+            round: 1,
+            wants_report: false,
+        },
         Body::HeartbeatResponse {
             round: 1,
             commit: 1,
             matched: 1,
+            report: Report::NotRequested,
         },
         Body::Commit { point },
         Body::TimeoutNow,
