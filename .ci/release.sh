@@ -91,17 +91,12 @@ release_overload() {
     run_program reeve-net.cluster overload::
 }
 
-# Runs members and archivers of the releases before the last. Without their programs, those tests are skipped.
+# Two tests of old data need the program that wrote it. Without it, they are skipped.
 release_upgrades() {
-    deploy/release/test-interface
     prepare_release_tests
     net/server/tests/cluster/released/build 5540004e reeve
-    net/server/tests/cluster/released/build dc5831dd reeve reevectl
-    net/server/tests/cluster/released/build ccc0ad4e reeve reevectl
-    net/server/tests/cluster/released/build 04166ff7 reeve reevectl reeveutl
-    net/server/tests/cluster/released/build 402ec8fb reeve reevectl reeveutl
-    net/server/tests/cluster/released/build f75a381d reeve reevectl reeveutl
-    forbid_skips '5540004e|dc5831dd|ccc0ad4e|04166ff7|402ec8fb|f75a381d'
+    net/server/tests/cluster/released/build ccc0ad4e reeve
+    forbid_skips '5540004e|ccc0ad4e'
     run_program reeve-net.cluster released:: origin::upgrade::
     run_program reeve-ctl.recovery released::
 }

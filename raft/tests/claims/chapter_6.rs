@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use reeve_raft::{Body, EntryKind, ProposeError, ReadContext, ReadError, Report, Role};
 
-use super::lab::Lab;
+use super::lab::{Lab, heartbeat};
 
 /// 6.2: requests are routed to the leader.
 #[test]

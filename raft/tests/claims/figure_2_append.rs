@@ -1,6 +1,6 @@
 //! Figure 2: the AppendEntries RPC.
 
-use reeve_raft::{Body, StepError};
+use reeve_raft::{Body, Report, StepError};
 
 use super::lab::{Lab, append, at, hard, heartbeat};
 
@@ -100,7 +100,8 @@ fn a_heartbeat_response_does_not_wait_for_an_fsync() {
         [Body::HeartbeatResponse {
             round: 5,
             commit: 1,
-            matched: 2
+            matched: 2,
+            report: Report::NotRequested
         }]
     );
 }

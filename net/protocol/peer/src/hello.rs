@@ -11,7 +11,7 @@ use flatbuffers::FlatBufferBuilder;
 use reeve_raft::MemberId;
 
 /// The oldest protocol version that this build supports.
-pub const PROTOCOL_OLDEST: u16 = 1;
+const PROTOCOL_OLDEST: u16 = 1;
 
 /// The newest protocol version that this build supports.
 pub const PROTOCOL_NEWEST: u16 = 1;
@@ -23,7 +23,7 @@ const WELCOME: &str = "RVW1";
 /// The maximum length of a peer's release name.
 const RELEASE_BYTES: usize = 64;
 
-/// The maximum total length of the peer URLs. A hello must fit into the handshake frame limit of earlier builds.
+/// The maximum total length of the peer URLs. A hello must fit into [`HANDSHAKE_BYTES`](crate::HANDSHAKE_BYTES).
 const URLS_BYTES: usize = 600;
 
 mod hello_field {
@@ -67,6 +67,20 @@ pub struct Local {
     pub release: String,
 }
 
+impl Local {
+    /// Checks that this build works with the release of this peer. Both ends of a link check, because an old release does not.
+    ///
+    /// # Errors
+    /// [`Refusal::OldRelease`].
+    pub fn check_release(&self) -> Result<(), Refusal> {
+        // The protocol version cannot tell: it is the same in all releases so far.
+        match self.release.as_bytes() {
+            [b'0', b'.', b'0'..=b'6', b'.', ..] => Err(Refusal::OldRelease(self.release.clone())),
+            _ => Ok(()),
+        }
+    }
+}
+
 /// The dialer's handshake message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
@@ -80,8 +94,12 @@ pub struct Hello {
     pub to: MemberId,
     /// The lane that the connection carries.
     pub lane: Lane,
-    /// The dialer's peer URLs, in case the acceptor does not know the dialer yet. Older builds send none.
+    /// The dialer's peer URLs, in case the acceptor does not know the dialer yet. URLs beyond the size limit are not sent.
     pub peer_urls: Vec<String>,
+    /// Which end sends the messages.
+    pub direction: Direction,
+    /// The encoded origin of the dialer's log; empty if it has none.
+    pub origin: Vec<u8>,
 }
 
 /// Which end of a connection sends the messages.
@@ -89,7 +107,7 @@ pub struct Hello {
 pub enum Direction {
     /// The dialer sends.
     Forward,
-    /// The acceptor sends, because it cannot dial the other member. Releases up to 0.2.0 refuse such a hello as malformed.
+    /// The acceptor sends, because it cannot dial the other member.
     Reverse,
 }
 
@@ -109,6 +127,8 @@ pub struct Welcome {
     pub protocol: u16,
     /// The acceptor's identity. Its cluster is the same as the dialer's.
     pub from: Local,
+    /// The encoded origin of the acceptor's log; empty if it has none.
+    pub origin: Vec<u8>,
 }
 
 /// The status of the dialer (the connecting member) in the membership known to the acceptor.
@@ -127,7 +147,7 @@ pub enum DialerStatus {
     Doubled,
 }
 
-/// Decides whether to accept a hello.
+/// Decides whether to accept a hello. The caller adds its origin to the welcome.
 ///
 /// # Errors
 /// Why the link is rejected.
@@ -160,6 +180,7 @@ pub fn check_hello(hello: &Hello, local: &Local, status: DialerStatus) -> Result
         DialerStatus::Member | DialerStatus::Remote => Ok(Welcome {
             protocol,
             from: local.clone(),
+            origin: Vec::new(),
         }),
         DialerStatus::Unknown => Err(Refusal::UnknownMember { member }),
         DialerStatus::Removed => Err(Refusal::RemovedMember { member }),
@@ -212,7 +233,7 @@ fn urls(bytes: &[u8]) -> Vec<String> {
 }
 
 impl Hello {
-    /// Creates a hello with this build's protocol versions.
+    /// Creates a forward hello with this build's protocol versions, without URLs or an origin.
     #[must_use]
     pub fn new(from: &Local, to: MemberId, lane: Lane) -> Self {
         Hello {
@@ -222,10 +243,12 @@ impl Hello {
             to,
             lane,
             peer_urls: Vec::new(),
+            direction: Direction::Forward,
+            origin: Vec::new(),
         }
     }
 
-    /// Sets the sender's peer URLs. URLs beyond the size limit are not sent.
+    /// Sets the sender's peer URLs.
     #[must_use]
     pub fn with_peer_urls(mut self, peer_urls: Vec<String>) -> Self {
         self.peer_urls = peer_urls;
@@ -234,22 +257,12 @@ impl Hello {
 
     /// Appends the magic and the hello frame, which start a connection.
     pub fn push(&self, output: &mut Output) {
-        self.push_directed(Direction::Forward, output);
-    }
-
-    /// Like [`push`](Self::push), for a connection in either direction.
-    pub fn push_directed(&self, direction: Direction, output: &mut Output) {
-        self.push_with_origin(direction, &[], output);
-    }
-
-    /// Like [`push_directed`](Self::push_directed), with the encoded origin of the dialer's log. Earlier releases ignore it.
-    #[doc(hidden)]
-    pub fn push_with_origin(&self, direction: Direction, origin: &[u8], output: &mut Output) {
         let mut builder = FlatBufferBuilder::new();
-        let origin = (!origin.is_empty()).then(|| builder.create_vector(origin));
+        let origin = (!self.origin.is_empty()).then(|| builder.create_vector(&self.origin));
         let release = builder.create_vector(release(&self.from));
         let urls = urls_text(&self.peer_urls);
         let urls = (!urls.is_empty()).then(|| builder.create_vector(urls.as_bytes()));
+
         let start = builder.start_table();
         if let Some(origin) = origin {
             builder.push_slot_always(entry(hello_field::ORIGIN), origin);
@@ -267,7 +280,8 @@ impl Hello {
         builder.push_slot(entry(hello_field::PROTOCOL_NEWEST), self.protocol_newest, 0);
         builder.push_slot(entry(hello_field::LANE), self.lane.to_byte(), 0);
         let root = builder.end_table(start);
-        builder.finish(root, Some(direction.identifier()));
+        builder.finish(root, Some(self.direction.identifier()));
+
         output.push_bytes(MAGIC);
         let content = Bytes::copy_from_slice(builder.finished_data());
         output.push_frame(FrameKind::Hello, &content);
@@ -278,30 +292,11 @@ impl Hello {
     /// # Errors
     /// [`Malformed`].
     pub fn read(content: &[u8]) -> Result<Hello, Malformed> {
-        Hello::from_table(&Table::root(content, HELLO)?)
-    }
+        let (table, direction) = match Table::root(content, REVERSE_HELLO) {
+            Err(Malformed::Identifier) => (Table::root(content, HELLO)?, Direction::Forward),
+            table => (table?, Direction::Reverse),
+        };
 
-    /// Like [`read`](Self::read), for a connection in either direction.
-    ///
-    /// # Errors
-    /// [`Malformed`].
-    pub fn read_directed(content: &[u8]) -> Result<(Hello, Direction), Malformed> {
-        match Table::root(content, REVERSE_HELLO) {
-            Err(Malformed::Identifier) => Ok((Hello::read(content)?, Direction::Forward)),
-            table => Ok((Hello::from_table(&table?)?, Direction::Reverse)),
-        }
-    }
-
-    /// The origin in the content of a hello; empty if there is none.
-    ///
-    /// # Errors
-    /// [`Malformed`].
-    #[doc(hidden)]
-    pub fn read_origin(content: &[u8], direction: Direction) -> Result<&[u8], Malformed> {
-        Table::root(content, direction.identifier())?.vector(hello_field::ORIGIN, 1)
-    }
-
-    fn from_table(table: &Table<'_>) -> Result<Hello, Malformed> {
         let lane = Lane::from_byte(table.u8(hello_field::LANE)?);
         Ok(Hello {
             protocol_oldest: table.u16(hello_field::PROTOCOL_OLDEST)?,
@@ -316,6 +311,8 @@ impl Hello {
             to: table.u64(hello_field::TO)?,
             lane: lane.ok_or(Malformed::Field("lane"))?,
             peer_urls: urls(table.vector(hello_field::PEER_URLS, 1)?),
+            direction,
+            origin: table.vector(hello_field::ORIGIN, 1)?.to_vec(),
         })
     }
 }
@@ -323,15 +320,10 @@ impl Hello {
 impl Welcome {
     /// Appends the welcome frame.
     pub fn push(&self, output: &mut Output) {
-        self.push_with_origin(&[], output);
-    }
-
-    /// Like [`push`](Self::push), with the encoded origin of the acceptor's log. Earlier releases ignore it.
-    #[doc(hidden)]
-    pub fn push_with_origin(&self, origin: &[u8], output: &mut Output) {
         let mut builder = FlatBufferBuilder::new();
-        let origin = (!origin.is_empty()).then(|| builder.create_vector(origin));
+        let origin = (!self.origin.is_empty()).then(|| builder.create_vector(&self.origin));
         let release = builder.create_vector(release(&self.from));
+
         let start = builder.start_table();
         if let Some(origin) = origin {
             builder.push_slot_always(entry(welcome_field::ORIGIN), origin);
@@ -343,17 +335,9 @@ impl Welcome {
         builder.push_slot(entry(welcome_field::PROTOCOL), self.protocol, 0);
         let root = builder.end_table(start);
         builder.finish(root, Some(WELCOME));
+
         let content = Bytes::copy_from_slice(builder.finished_data());
         output.push_frame(FrameKind::Welcome, &content);
-    }
-
-    /// The origin in the content of a welcome; empty if there is none.
-    ///
-    /// # Errors
-    /// [`Malformed`].
-    #[doc(hidden)]
-    pub fn read_origin(content: &[u8]) -> Result<&[u8], Malformed> {
-        Table::root(content, WELCOME)?.vector(welcome_field::ORIGIN, 1)
     }
 
     /// Reads the content of a frame of kind [`FrameKind::Welcome`], sent in response to `hello`.
@@ -379,6 +363,7 @@ impl Welcome {
                 format: table.u32(welcome_field::FORMAT)?,
                 release: release_text(table.vector(welcome_field::RELEASE, 1)?),
             },
+            origin: table.vector(welcome_field::ORIGIN, 1)?.to_vec(),
         })
     }
 }

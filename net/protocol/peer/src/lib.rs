@@ -12,10 +12,11 @@
 //! (`peer.fbs`). Entry payloads are sent exactly as the Raft log stores them.
 //!
 //! All input is validated: invalid bytes produce an error, and never cause an allocation larger than the frame size limit.
+//!
+//! This crate is internal to Reeve, and its interface can change in any release.
 
 #![forbid(unsafe_code)]
 
-mod deprecated;
 mod frame;
 mod hello;
 mod lane;
@@ -24,12 +25,8 @@ mod output;
 mod refusal;
 mod table;
 
-#[allow(deprecated, reason = "kept for programs that use the old names")]
-pub use deprecated::{Standing, judge};
 pub use frame::{Frame, FrameError, FrameKind, FrameReader, HANDSHAKE_BYTES, HEADER_BYTES};
-pub use hello::{
-    DialerStatus, Direction, Hello, Local, PROTOCOL_NEWEST, PROTOCOL_OLDEST, Welcome, check_hello,
-};
+pub use hello::{DialerStatus, Direction, Hello, Local, PROTOCOL_NEWEST, Welcome, check_hello};
 pub use lane::Lane;
 pub use message::{Decoder, Encoder, refused_proposal};
 pub use output::Output;

@@ -78,6 +78,11 @@ pub enum Refusal {
         /// The acceptor's newest version.
         answering: u64,
     },
+    /// The peer runs a release that this one does not work with. It is sent as text alone, because that release has no code for it.
+    #[error(
+        "release {0} cannot run next to 0.8.0 or later: upgrade the whole cluster through 0.7.0"
+    )]
+    OldRelease(String),
     /// The hello is malformed, or was written by a later version.
     #[error("invalid handshake: {0}")]
     Greeting(String),
@@ -89,7 +94,7 @@ pub enum Refusal {
 impl Refusal {
     fn parts(&self) -> (u8, u64, u64) {
         match *self {
-            Refusal::Other(_) => (0, 0, 0),
+            Refusal::OldRelease(_) | Refusal::Other(_) => (0, 0, 0),
             Refusal::WrongCluster {
                 dialling,
                 answering,

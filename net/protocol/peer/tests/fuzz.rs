@@ -111,7 +111,7 @@ fn contents_of_frames() {
         }
         kind |= u64::from(Refusal::read(input).is_ok()) << 1;
         kind |= u64::from(Welcome::read(input, &hello).is_ok()) << 2;
-        if let Ok((hello, _)) = Hello::read_directed(input) {
+        if let Ok(hello) = Hello::read(input) {
             kind |= 8;
             let _ = check_hello(&hello, &acceptor, DialerStatus::Member);
         }

@@ -1,5 +1,5 @@
-//! Tests wire compatibility with released builds. Each file in `released` is named after the commit of a release. Each line holds a
-//! name and the bytes that this release sends for a hello, a handshake response or a message.
+//! Tests wire compatibility with the previous release. The files in `released` are named after its commit. Each line of the first
+//! holds a name and the bytes that this release sends for a hello, a handshake response or a message.
 //!
 //! This build must decode those bytes to the same values. It must also encode the values to the same bytes, which proves that the
 //! release can read what this build sends. A new table field does not change the encoding while it is empty. If a newer build sends
@@ -11,8 +11,8 @@
 
 use bytes::Bytes;
 use reeve_peer::{
-    Decoder, Direction, Encoder, Frame, FrameKind, FrameReader, Hello, Lane, Local, MAGIC, Output,
-    Refusal, Welcome,
+    Decoder, Encoder, Frame, FrameKind, FrameReader, Hello, Lane, Local, MAGIC, Output, Refusal,
+    Welcome,
 };
 use reeve_raft::{
     Body, ConfigurationState, Entry, EntryKind, LogPoint, Message, ReadContext, Report,
@@ -21,18 +21,7 @@ use reeve_raft::{
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-const RELEASES: [(&str, &str); 9] = [
-    ("694e89e", include_str!("released/694e89e")),
-    ("c491ea5", include_str!("released/c491ea5")),
-    ("5540004e", include_str!("released/5540004e")),
-    ("dc5831dd", include_str!("released/dc5831dd")),
-    // This test passed in these releases, so they send the same bytes.
-    ("ccc0ad4e", include_str!("released/dc5831dd")),
-    ("04166ff7", include_str!("released/dc5831dd")),
-    ("402ec8fb", include_str!("released/dc5831dd")),
-    ("f75a381d", include_str!("released/dc5831dd")),
-    ("cf40ecef", include_str!("released/dc5831dd")),
-];
+const RECORDED: &str = include_str!("released/cf40ecef");
 
 /// Any item that members exchange.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,8 +50,8 @@ fn hello_on(lane: Lane) -> Hello {
     Hello::new(&local(0xa1), 0xb2, lane).with_peer_urls(urls.map(str::to_owned).to_vec())
 }
 
-/// The name under which a message type is recorded. When you add a message type, name it here. The test then reports the releases
-/// that do not know the type and must not receive it.
+/// The name under which a message type is recorded. When you add a message type, name it here. The test then reports that the
+/// release does not know the type, and must not receive it.
 fn name(body: &Body) -> &'static str {
     match body {
         Body::PreVote { .. } => "pre-vote",
@@ -173,6 +162,7 @@ fn items() -> Vec<(String, Item)> {
             Item::Welcome(Welcome {
                 protocol: 1,
                 from: local(0xb2),
+                origin: Vec::new(),
             }),
         ),
         ("ping", plain(FrameKind::Ping)),
@@ -274,56 +264,53 @@ fn the_wire_format_matches_released_builds() {
         std::fs::write(file, items().iter().map(line).collect::<String>()).unwrap();
         return;
     }
-    for (release, recorded) in RELEASES {
-        let recorded: BTreeMap<&str, &str> = recorded
-            .lines()
-            .map(|line| line.split_once(' ').unwrap())
-            .collect();
-        let items = items();
+
+    let recorded: BTreeMap<&str, &str> = RECORDED
+        .lines()
+        .map(|line| line.split_once(' ').unwrap())
+        .collect();
+    let items = items();
+    assert_eq!(
+        recorded.len(),
+        items.len(),
+        "the recording must have one line per item"
+    );
+    for (name, item) in items {
+        let theirs = recorded.get(&*name);
+        let theirs = theirs.unwrap_or_else(|| panic!("the release does not know {name}"));
         assert_eq!(
-            recorded.len(),
-            items.len(),
-            "the recording of {release} must have one line per item"
+            decode(&bytes_of(theirs), &mut Decoder::default()),
+            item,
+            "decode {name}"
         );
-        for (name, item) in items {
-            let theirs = recorded.get(&*name);
-            let theirs = theirs.unwrap_or_else(|| panic!("{release} does not know {name}"));
-            assert_eq!(
-                decode(&bytes_of(theirs), &mut Decoder::default()),
-                item,
-                "decode {name} of {release}"
-            );
-            assert_eq!(
-                hexadecimal(&encode(&item)),
-                *theirs,
-                "encode {name} for {release}"
-            );
-        }
+        assert_eq!(hexadecimal(&encode(&item)), *theirs, "encode {name}");
     }
 }
 
 #[test]
-fn handshakes_with_an_origin_match_0_4_0() {
+fn handshakes_with_an_origin_match_the_released_bytes() {
     let origin: Vec<u8> = (1..=40).collect();
-    let mut output = Output::default();
-    hello_on(Lane::Prompt).push_with_origin(Direction::Forward, &origin, &mut output);
+    let hello = Hello {
+        origin: origin.clone(),
+        ..hello_on(Lane::Prompt)
+    };
     let welcome = Welcome {
         protocol: 1,
         from: local(0xb2),
+        origin,
     };
-    welcome.push_with_origin(&origin, &mut output);
-    let recorded = include_str!("released/04166ff7-origin").trim();
+    let mut output = Output::default();
+    hello.push(&mut output);
+    welcome.push(&mut output);
+    let recorded = include_str!("released/cf40ecef-origin").trim();
     assert_eq!(hexadecimal(&output.to_vec()), recorded);
 
     let bytes = bytes_of(recorded);
     let mut rest = bytes.strip_prefix(MAGIC).unwrap();
     let mut reader = FrameReader::new(1 << 20);
     let mut next = || reader.next(&mut rest).unwrap().unwrap().content;
-    assert_eq!(
-        Hello::read_origin(&next(), Direction::Forward).unwrap(),
-        origin
-    );
-    assert_eq!(Welcome::read_origin(&next()).unwrap(), origin);
+    assert_eq!(Hello::read(&next()).unwrap(), hello);
+    assert_eq!(Welcome::read(&next(), &hello).unwrap(), welcome);
 }
 
 /// The messages of follower commit, in the order of their recording.

@@ -223,11 +223,14 @@ proptest! {
         from in local(),
         acceptor in local(),
         prompt in any::<bool>(),
+        direction in prop_oneof![Just(Direction::Forward), Just(Direction::Reverse)],
+        origin in vec(any::<u8>(), 0..50),
         urls in vec("http://[a-z]{1,20}:[1-9][0-9]{3}", 0..9),
     ) {
         let lane = if prompt { Lane::Prompt } else { Lane::Bulk };
         let acceptor = Local { cluster: from.cluster, ..acceptor };
         let hello = Hello::new(&from, acceptor.member, lane).with_peer_urls(urls);
+        let hello = Hello { direction, origin: origin.clone(), ..hello };
         let mut output = Output::default();
         hello.push(&mut output);
         let bytes = output.to_vec();
@@ -236,6 +239,7 @@ proptest! {
         prop_assert_eq!(Hello::read(&frames[0].content).unwrap(), hello.clone());
         prop_assume!(from.member != acceptor.member);
         let welcome = check_hello(&hello, &acceptor, DialerStatus::Member).unwrap();
+        let welcome = Welcome { origin, ..welcome };
         let mut output = Output::default();
         welcome.push(&mut output);
         let frames = read(&output.to_vec(), &[]);
@@ -394,27 +398,30 @@ fn a_later_build_with_a_common_version_is_accepted() {
 }
 
 #[test]
-fn a_reader_that_knows_only_forward_hellos_refuses_a_reverse_one() {
-    let from = Local {
-        cluster: 1,
-        member: 2,
-        process: 3,
-        format: 1,
-        release: "test".to_owned(),
+fn only_releases_before_0_7_0_are_refused() {
+    let check = |release: &str| {
+        let peer = Local {
+            cluster: 1,
+            member: 2,
+            process: 3,
+            format: 1,
+            release: release.to_owned(),
+        };
+        peer.check_release()
     };
-    let hello = Hello::new(&from, 1, Lane::Bulk);
-    for direction in [Direction::Forward, Direction::Reverse] {
+    for release in ["0.7.0", "0.7.1", "0.8.0", "0.10.0", "0.60.0", "1.0.0"] {
+        assert_eq!(check(release), Ok(()));
+    }
+
+    for release in ["0.1.0", "0.5.0", "0.6.0"] {
+        let refusal = check(release).unwrap_err();
+        let text = refusal.to_string();
+        assert!(text.contains(release) && text.ends_with("through 0.7.0"));
+
+        // The peer logs the text that it receives, so the length limit must not cut it.
         let mut output = Output::default();
-        hello.push_directed(direction, &mut output);
-        let bytes = output.to_vec();
-        let content = &bytes[MAGIC.len() + reeve_peer::HEADER_BYTES..];
-        assert_eq!(
-            Hello::read_directed(content).unwrap(),
-            (hello.clone(), direction)
-        );
-        assert_eq!(
-            Hello::read(content).is_ok(),
-            direction == Direction::Forward
-        );
+        refusal.push(&mut output);
+        let frames = read(&output.to_vec(), &[]);
+        assert_eq!(Refusal::read(&frames[0].content), Ok(Refusal::Other(text)));
     }
 }

@@ -206,7 +206,7 @@ fn query_peer(client: &PeerClient, cluster: u64, urls: &[String], member: &mut M
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
         let (sent, started) = (unix_time(), Instant::now());
         let offset = |reported| clock_offset(reported, sent, started.elapsed());
-        let error = match client.request("GET", &url, REPORT) {
+        let error = match client.get(&url, REPORT) {
             Ok(response) if response.status != 200 => {
                 format!("{url}: HTTP status {}", response.status)
             }

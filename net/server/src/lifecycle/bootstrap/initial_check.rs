@@ -156,7 +156,7 @@ fn fetch_hash(cluster: u64, revision: i64, peer: &MemberRecord, client: &PeerCli
         let body = format!("{{\"revision\":{revision}}}");
         let cluster = format!("{cluster:x}");
         let headers = [(CLUSTER_ID, &*cluster)];
-        let response = client.request_with("GET", &url, "/members/hashkv", &headers, &body);
+        let response = client.request("GET", &url, "/members/hashkv", &headers, &body);
         match response {
             // Skip a peer that still runs etcd, because old etcd versions compute the hash differently.
             Ok(response) if response.status == 200 && response.header(REEVE_VERSION).is_none() => {

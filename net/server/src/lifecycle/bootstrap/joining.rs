@@ -174,7 +174,7 @@ pub(super) fn fetch(
     };
     let mut failure = FetchError::Unreachable;
     for url in urls {
-        let response = match client.request("GET", url, "/members") {
+        let response = match client.get(url, "/members") {
             Ok(response) => response,
             Err(error) => {
                 warn("failed to get cluster response", url, &error);
@@ -274,7 +274,7 @@ fn check_versions(client: &PeerClient, remote: &RemoteCluster, own: u64) -> Resu
             .peer_urls
             .iter()
             .filter_map(|url| Url::parse(url).ok());
-        let mut responses = urls.filter_map(|url| client.request("GET", &url, "/version").ok());
+        let mut responses = urls.filter_map(|url| client.get(&url, "/version").ok());
         let Some(response) = responses.next() else {
             crate::warn!("failed to get version", "remote-member-id" => format!("{:x}", member.id));
             continue;

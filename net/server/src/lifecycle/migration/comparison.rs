@@ -322,7 +322,7 @@ fn await_hash(
             let cluster = format!("{cluster:x}");
             let body = format!(r#"{{"revision":{revision}}}"#);
             let headers = [(CLUSTER_ID, &*cluster)];
-            let response = client.request_with("GET", &url, "/members/hashkv", &headers, &body);
+            let response = client.request("GET", &url, "/members/hashkv", &headers, &body);
             // The caller may have given up.
             let _ = sender.send(response);
         }
@@ -338,7 +338,7 @@ fn await_hash(
         match responses.recv_timeout(interval) {
             Ok(response) => return Ok(response?),
             Err(RecvTimeoutError::Disconnected) => return Err(HashError::Thread),
-            Err(RecvTimeoutError::Timeout) => probe.request("GET", url, "/members")?,
+            Err(RecvTimeoutError::Timeout) => probe.get(url, "/members")?,
         };
     }
 }

@@ -112,7 +112,7 @@ pub(super) fn fetch(
     let mut outcome = Err(TransferError::Interrupted("no valid peer URL".to_owned()));
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
         outcome = download(|offset| {
-            let response = client.request("GET", &url, &format!("{path}/{offset}"));
+            let response = client.get(&url, &format!("{path}/{offset}"));
             response.map_err(|error| TransferError::Interrupted(error.to_string()))
         });
         if !matches!(outcome, Err(TransferError::Interrupted(_))) {

@@ -75,7 +75,7 @@ impl<'a> Probes<'a> {
     fn probe_member(&self, member: &MemberRecord, is_own: bool) -> Probed {
         let mut failure = None;
         for url in member.peer_urls.iter().flat_map(|url| Url::parse(url)) {
-            let response = self.client.request("GET", &url, "/members");
+            let response = self.client.get(&url, "/members");
             if !response.is_ok_and(|response| response.header(STANDBY) == Some(RESPONDS_TO_PROBES))
             {
                 continue;

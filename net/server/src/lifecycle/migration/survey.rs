@@ -206,7 +206,7 @@ enum SurveyError {
 fn fetch_members(peer: &MemberRecord, client: &PeerClient) -> Result<PeerResponse, SurveyError> {
     let mut last_error = SurveyError::NoUrl { member: peer.id };
     for url in peer.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        match client.request("GET", &url, "/members") {
+        match client.get(&url, "/members") {
             Ok(response) => return Ok(response),
             Err(error) => last_error = error.into(),
         }

@@ -51,7 +51,7 @@ pub(super) enum DialError {
     /// The response frame has invalid content.
     #[error("invalid handshake response: {0}")]
     Response(#[from] Malformed),
-    /// The peer rejected the connection.
+    /// The peer rejected the connection, or runs a release that this member rejects.
     #[error("{0}")]
     Refused(#[from] Refusal),
     #[error(transparent)]
@@ -100,8 +100,7 @@ pub(super) struct Connected {
 /// unknown peer.
 pub(super) async fn dial(
     url: &Url,
-    hello: &Hello,
-    direction: Direction,
+    hello: Hello,
     links: &Links,
     requester: Requester,
 ) -> Result<Connected, DialError> {
@@ -118,7 +117,7 @@ pub(super) async fn dial(
         } else {
             TransportStream::plain(socket)
         };
-        exchange_hello(stream, hello, direction, links).await
+        exchange_hello(stream, hello, links).await
     })
     .await
 }
@@ -220,26 +219,22 @@ const IN_PROGRESS: i32 = rustix::io::Errno::INPROGRESS.raw_os_error();
 /// Sends the hello and reads the response.
 async fn exchange_hello(
     stream: TransportStream,
-    hello: &Hello,
-    direction: Direction,
+    mut hello: Hello,
     links: &Links,
 ) -> Result<Connected, DialError> {
+    hello.origin = origin::encode(links.origin.stated_to(hello.to));
     let mut output = Output::default();
-    hello.push_with_origin(
-        direction,
-        &origin::encode(links.origin.stated_to(hello.to)),
-        &mut output,
-    );
+    hello.push(&mut output);
     stream.write_all(&output.to_vec()).await?;
 
     let stream = Rc::new(stream);
     stream.close_when_revoked(&links.options.credentials);
-    let response = read_response(&stream, hello, direction, links).await;
+    let response = read_response(&stream, &hello, links).await;
     if let Err(DialError::Refused(refusal)) = &response
         && let Some(proof) = proof::answer(&links.options.credentials, refusal).await
     {
         stream.write_all(proof.as_bytes()).await?;
-        return read_response(&stream, hello, direction, links).await;
+        return read_response(&stream, &hello, links).await;
     }
     response
 }
@@ -247,7 +242,6 @@ async fn exchange_hello(
 async fn read_response(
     stream: &Rc<TransportStream>,
     hello: &Hello,
-    direction: Direction,
     links: &Links,
 ) -> Result<Connected, DialError> {
     let mut reader = FrameReader::new(HANDSHAKE_BYTES);
@@ -264,13 +258,15 @@ async fn read_response(
         };
         if let Some(frame) = reader.next(&mut rest)? {
             return match frame.kind {
-                FrameKind::Welcome if rest.is_empty() || direction == Direction::Reverse => {
-                    let origin = StatedOrigin::from_bytes(Welcome::read_origin(&frame.content)?);
+                FrameKind::Welcome if rest.is_empty() || hello.direction == Direction::Reverse => {
+                    let welcome = Welcome::read(&frame.content, hello)?;
+                    welcome.from.check_release()?;
+                    let origin = StatedOrigin::from_bytes(&welcome.origin);
                     links.origin.check(hello.to, origin)?;
                     Ok(Connected {
                         origin,
                         stream: Rc::clone(stream),
-                        welcome: Welcome::read(&frame.content, hello)?,
+                        welcome,
                         rest: rest.to_vec(),
                     })
                 }

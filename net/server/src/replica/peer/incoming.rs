@@ -192,20 +192,18 @@ async fn handshake(
         }
         links.log_rejection(mismatch.to_string());
         // The dialer finds the same conflict in this response.
-        let (protocol, from) = (PROTOCOL_NEWEST, links.local.clone());
-        welcome(
-            links,
-            stream,
-            hello.from.member,
-            &Welcome { protocol, from },
-        )
-        .await;
+        let response = Welcome {
+            protocol: PROTOCOL_NEWEST,
+            from: links.local.clone(),
+            origin: Vec::new(),
+        };
+        welcome(links, stream, hello.from.member, response).await;
         return None;
     }
     let decision = received.and_then(|received| Ok((links.admit(&received.hello)?, received)));
     match decision {
-        Ok((response, received)) if received.direction == Direction::Reverse => {
-            accept_reverse(links, stream, received.hello, &response).await
+        Ok((response, received)) if received.hello.direction == Direction::Reverse => {
+            accept_reverse(links, stream, received.hello, response).await
         }
         Ok((
             response,
@@ -213,7 +211,6 @@ async fn handshake(
                 hello,
                 origin,
                 rest,
-                ..
             },
         )) => {
             if !links.is_peer(hello.from.member) {
@@ -221,7 +218,7 @@ async fn handshake(
             }
             let (from, lane) = (&hello.from, hello.lane);
             let link = AcceptedLink::register(links, from, origin, lane, Rc::clone(stream), rest);
-            welcome(links, stream, from.member, &response).await?;
+            welcome(links, stream, from.member, response).await?;
             Some(Accepted::Forward(link))
         }
         Err(refusal) => {
@@ -237,7 +234,7 @@ async fn accept_reverse(
     links: &Links,
     stream: &Rc<TransportStream>,
     hello: Hello,
-    response: &Welcome,
+    response: Welcome,
 ) -> Option<Accepted> {
     let Hello { from, lane, .. } = hello;
     let is_sender = links.live_sender(from.member, lane) == Some(from.process);
@@ -256,10 +253,11 @@ async fn welcome(
     links: &Links,
     stream: &TransportStream,
     peer: MemberId,
-    response: &Welcome,
+    response: Welcome,
 ) -> Option<()> {
     let origin = origin::encode(links.origin.stated_to(peer));
-    respond(stream, |output| response.push_with_origin(&origin, output)).await
+    let response = Welcome { origin, ..response };
+    respond(stream, |output| response.push(output)).await
 }
 
 async fn reject(stream: &TransportStream, refusal: &Refusal) {
@@ -279,7 +277,6 @@ async fn respond(stream: &TransportStream, push: impl FnOnce(&mut Output)) -> Op
 
 struct ReceivedHello {
     hello: Hello,
-    direction: Direction,
     origin: Option<StatedOrigin>,
     /// The bytes that were read after the hello.
     rest: Vec<u8>,
@@ -297,13 +294,11 @@ async fn read_hello(stream: &TransportStream, first: Vec<u8>) -> Result<Received
             if frame.kind != FrameKind::Hello {
                 return Err(unreadable(&"the first frame is not a hello"));
             }
-            let (hello, direction) =
-                Hello::read_directed(&frame.content).map_err(|error| unreadable(&error))?;
-            let origin = Hello::read_origin(&frame.content, direction);
+            let hello = Hello::read(&frame.content).map_err(|error| unreadable(&error))?;
+            hello.from.check_release()?;
             return Ok(ReceivedHello {
+                origin: StatedOrigin::from_bytes(&hello.origin),
                 hello,
-                direction,
-                origin: StatedOrigin::from_bytes(origin.map_err(|error| unreadable(&error))?),
                 rest: rest.to_vec(),
             });
         }

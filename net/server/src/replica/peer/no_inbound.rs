@@ -1,6 +1,5 @@
 //! Detects a member that can reach its peers but gets no connections from them, usually because its registered peer URL is wrong.
-//! If the peers are of a release without reverse links, such a member never finds a leader, and without a warning the
-//! cause would be hard to see.
+//! If it cannot open reverse links either, it never finds a leader, and without a warning the cause would be hard to see.
 
 use crate::runtime::log::RepeatedLines;
 use std::cell::Cell;

@@ -1,8 +1,7 @@
 //! Keeps members apart whose logs have different origins ([`LogOrigin`]). Such a peer is called foreign.
 //!
 //! Both ends of a handshake state their origin. It becomes more precise when a member applies its first entries or a snapshot, so
-//! every ping repeats it, and a change is sent ahead of all later messages. A member without data states none, and neither do
-//! releases up to 0.3.0.
+//! every ping repeats it, and a change is sent ahead of all later messages. A member without data states none.
 //!
 //! The same statements keep out a member that has lost its disk. It is *empty* like a new member: it has no entry from any leader.
 //! But it has forgotten its votes and acknowledgements, so it could elect a leader that lacks committed entries.
@@ -19,8 +18,7 @@ use std::time::{Duration, Instant};
 /// A peer counts as foreign for this long after a refused handshake. Lanes redial at least every 3 s.
 const EVIDENCE_LIFETIME: Duration = Duration::from_secs(10);
 
-/// What a member states about its log to one peer. It is encoded as the [`LogOrigin`] and a little-endian 64-bit word of flags,
-/// which release 0.4.0 neither sends nor reads.
+/// What a member states about its log to one peer. It is encoded as the [`LogOrigin`] and a little-endian 64-bit word of flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StatedOrigin {
     log: LogOrigin,
@@ -32,7 +30,7 @@ pub(super) const SENDER_NEVER_RAN: u64 = 1;
 
 /// The recipient's member ID has started in the sender's log.
 const RECIPIENT_HAS_STARTED: u64 = 2;
-/// The sender's revision jump is pending, so it may send an entry that releases up to 0.7.0 cannot apply.
+/// The sender's revision jump is pending, so it may send an entry that the previous release cannot apply.
 pub(super) const JUMP_PENDING: u64 = 4;
 /// The sender has been down and has not caught up since, so it does not know who has joined in the meantime.
 pub(super) const MAY_HAVE_MISSED_JOINS: u64 = 8;
@@ -44,8 +42,8 @@ impl StatedOrigin {
 
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let log = LogOrigin::from_bytes(bytes)?;
-        let flags = bytes.get(log.to_bytes().len()..)?.first_chunk();
-        let flags = flags.copied().map_or(0, u64::from_le_bytes);
+        let flags = bytes.get(log.to_bytes().len()..)?.first_chunk()?;
+        let flags = u64::from_le_bytes(*flags);
         Some(StatedOrigin { log, flags })
     }
 
@@ -301,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_flags_are_encoded_as_in_0_5_0() {
+    fn the_flags_are_encoded_as_in_the_previous_release() {
         let log = [1; 40];
         for (flags, byte) in [(SENDER_NEVER_RAN, 1), (RECIPIENT_HAS_STARTED, 2)] {
             let released = [&log[..], &[byte, 0, 0, 0, 0, 0, 0, 0]].concat();
@@ -320,7 +318,6 @@ mod tests {
             assert!(own.update(log, flags, started.iter().copied()));
             assert!(!own.update(log, flags, started.iter().copied()));
             let bytes = encode(own.stated_to(peer));
-            assert_eq!(LogOrigin::from_bytes(&bytes), log, "as 0.4.0 reads it");
             StatedOrigin::from_bytes(&bytes)
         };
         for (never_ran, started, is_foreign) in [
@@ -333,7 +330,6 @@ mod tests {
             assert_eq!(check(first, second).is_err(), is_foreign);
             assert_eq!(check(second, first).is_err(), is_foreign);
         }
-        assert_eq!(StatedOrigin::from_bytes(&[1; 40]), stated(false, &[], 1));
     }
 
     #[test]

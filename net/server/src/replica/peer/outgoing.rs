@@ -13,7 +13,7 @@ use crate::runtime::log::{DisplayValue, RepeatedLines};
 use crate::runtime::reactor::{self, Requester, Signal};
 use crate::runtime::transport::TransportStream;
 use bytes::Bytes;
-use reeve_peer::{Direction, Encoder, FrameKind, FrameReader, Hello, Lane, Output, Refusal};
+use reeve_peer::{Encoder, FrameKind, FrameReader, Hello, Lane, Output, Refusal};
 use reeve_platform::backoff::Backoff;
 use reeve_raft::{Body, MemberId, Message};
 use std::cell::{Cell, RefCell};
@@ -186,13 +186,9 @@ impl Outgoing {
 
     /// Queues a node message (a message outside Raft), or drops it if the lane is disconnected or full.
     pub(super) fn push_node_message(&self, bytes: &Bytes) {
-        let is_queued = self.can_queue(bytes.len());
-        let mut state = self.state.borrow_mut();
-        if is_queued {
+        if self.can_queue(bytes.len()) {
+            let mut state = self.state.borrow_mut();
             state.output.push_frame(FrameKind::Parcel, bytes);
-        } else if self.lane == Lane::Bulk {
-            // Snapshot parts for an earlier release are resent only after a report of their loss, so each drop needs one.
-            state.has_dropped = true;
         }
     }
 
@@ -217,7 +213,7 @@ impl Outgoing {
         self.flush();
     }
 
-    /// A ping ends with its send time, because several can be in flight. Every release ignores these bytes, and echoes them.
+    /// A ping ends with its send time, because several can be in flight. The peer echoes these bytes.
     fn push_ping(&self, state: &mut State, origin: Option<StatedOrigin>) {
         let sent_at = self.created_at.elapsed().as_nanos() as u64;
         let mut content = origin.map(StatedOrigin::to_bytes).unwrap_or_default();
@@ -358,14 +354,7 @@ impl Outgoing {
         };
         let hello = Hello::new(&links.local, self.peer, self.lane);
         let hello = hello.with_peer_urls(links.own_urls());
-        let connected = dial(
-            &url,
-            &hello,
-            Direction::Forward,
-            links,
-            self.requester.get(),
-        )
-        .await?;
+        let connected = dial(&url, hello, links, self.requester.get()).await?;
         Ok(Connection {
             stream: connected.stream,
             release: connected.welcome.from.release,

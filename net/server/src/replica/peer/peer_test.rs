@@ -1,11 +1,12 @@
 //! Tests of peer links between members that run on one reactor.
 
+use super::dial::dial;
 use super::http::PeerClient;
 use super::links::{LinkOptions, Links, PeerAddress};
 use super::port::{HttpHandler, PeerPort};
 use super::{Activity, ForeignPeers, PeerEvent};
 use crate::config::{Config, TransportSecurity, Url};
-use crate::runtime::reactor::{self, NameResolver};
+use crate::runtime::reactor::{self, NameResolver, Requester};
 use crate::runtime::tls::Credentials;
 use crate::runtime::tls::test_certificates::{CertificateAuthority, Subject};
 use crate::runtime::transport::{ListenAddress, Listener, Traffic, UrlListener};
@@ -334,23 +335,42 @@ fn messages_to_a_peer_that_does_not_read_are_dropped() {
     });
 }
 
-#[test]
-fn a_snapshot_part_that_is_dropped_for_lack_of_a_connection_is_reported() {
-    on_reactor(|| async {
-        let (one, two) = (start_member(local(1)), start_member(local(2)));
-        // The lanes cannot connect before this task yields.
-        one.links.set_peers(vec![two.address.clone()]);
-        let (to, bulk, bytes) = (2, true, Bytes::from_static(b"part"));
-        one.links
-            .send_node_messages([NodeMessage { to, bulk, bytes }].into_iter());
-        one.links.flush();
+fn of_release(release: &str, member: u64) -> Local {
+    Local {
+        release: release.to_owned(),
+        ..local(member)
+    }
+}
 
-        let mut events = Vec::new();
-        one.links.take_events(100, |event| events.push(event));
-        assert!(
-            matches!(events[..], [PeerEvent::Unreachable(2)]),
-            "{events:?}"
-        );
+#[test]
+fn a_peer_of_0_6_0_is_refused_in_both_directions() {
+    on_reactor(|| async {
+        let (here, old) = (start_member(local(1)), start_member(of_release("0.6.0", 2)));
+        let addresses = vec![here.address.clone(), old.address.clone()];
+        here.links.set_peers(addresses.clone());
+        old.links.set_peers(addresses);
+
+        let hello = Hello::new(&old.links.local, 1, Lane::Prompt);
+        let inbound = send_hello(&here, hello).await.unwrap_err().to_string();
+        assert!(inbound.ends_with("through 0.7.0"), "{inbound}");
+
+        let hello = Hello::new(&here.links.local, 2, Lane::Prompt);
+        let dialed = dial(&old.address.urls[0], hello, &here.links, Requester::Member).await;
+        assert_eq!(dialed.err().unwrap().to_string(), inbound);
+        assert_eq!(here.activity.active_since(2), None);
+    });
+}
+
+#[test]
+fn a_peer_of_0_7_0_is_accepted_in_both_directions() {
+    on_reactor(|| async {
+        let (here, previous) = (start_member(local(1)), start_member(of_release("0.7.0", 2)));
+        let addresses = vec![here.address.clone(), previous.address.clone()];
+        here.links.set_peers(addresses.clone());
+        previous.links.set_peers(addresses);
+
+        until_connected(&here, &previous).await;
+        assert_messages_arrive(&here, &previous).await;
     });
 }
 
@@ -666,7 +686,7 @@ fn a_new_crl_ends_the_links_that_were_dialed_to_the_revoked_peer() {
             credentials: Arc::clone(&one.links.options.credentials),
         };
         let url = revoked.address.urls[0].clone();
-        let request = std::thread::spawn(move || client.request("GET", &url, "/members"));
+        let request = std::thread::spawn(move || client.get(&url, "/members"));
         until(|| request.is_finished()).await;
         let error = request.join().unwrap().unwrap_err().to_string();
         assert!(error.contains("revoked"), "{error}");

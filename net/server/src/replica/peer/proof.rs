@@ -3,7 +3,7 @@
 //! The listener answers a link's hello with a refusal whose text ends in a random challenge. The dialer sends the proof as one line,
 //! and gets the real response. An HTTP request carries the proof of a fixed challenge in a header.
 //!
-//! A dialer that lacks the secret, or is of a release without it, logs the refusal. If it is a member, the listener dials it instead
+//! A dialer that lacks the secret logs the refusal. If it is a member, the listener dials it instead
 //! (see `reverse`), so a running cluster can adopt a secret one member at a time.
 
 use super::dial::{HANDSHAKE_TIMEOUT, with_timeout};

@@ -49,17 +49,13 @@ impl Links {
 
 /// Opens a reverse link and receives on it until it closes.
 async fn open(links: Rc<Links>, lane: Rc<Outgoing>, url: Url) {
-    let hello = Hello::new(&links.local, lane.peer, lane.lane);
-    let dialed = dial(
-        &url,
-        &hello,
-        Direction::Reverse,
-        &links,
-        lane.requester.get(),
-    )
-    .await;
+    let hello = Hello {
+        direction: Direction::Reverse,
+        ..Hello::new(&links.local, lane.peer, lane.lane)
+    };
+    let dialed = dial(&url, hello, &links, lane.requester.get()).await;
     lane.reverse.0.set(Attempt::NotNeeded);
-    // A failure needs no log line: the peer has dialed in the meantime, or it is an older release, which `no_inbound` reports.
+    // A failure needs no log line: either the peer has dialed in the meantime, or `no_inbound` reports it.
     let Ok(Connected {
         stream,
         welcome,

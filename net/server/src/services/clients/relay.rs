@@ -113,7 +113,7 @@ fn call_peer(
         .iter()
         .filter_map(|url| Url::parse(url).ok())
     {
-        match client.request_with("POST", &url, &path, &[(CLUSTER_ID, &cluster)], &body) {
+        match client.request("POST", &url, &path, &[(CLUSTER_ID, &cluster)], &body) {
             Ok(response) if response.status == 200 => return Ok(response.body.into()),
             Ok(response) if response.status == 404 => {
                 return Err("its release does not support this".to_owned());

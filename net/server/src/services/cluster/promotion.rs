@@ -66,7 +66,8 @@ pub(super) async fn promote_at(
     for url in urls {
         let client = client.clone();
         let path = path.to_owned();
-        let request_task = reactor::spawn_blocking(move || client.request("POST", &url, &path));
+        let request_task =
+            reactor::spawn_blocking(move || client.request("POST", &url, &path, &[], ""));
         match request_task.await {
             Ok(response) => {
                 if let Some(outcome) = parse_promotion_response(&response) {

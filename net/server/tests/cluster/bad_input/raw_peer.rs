@@ -26,7 +26,7 @@ pub fn hello(cluster: u64, from: MemberId, to: MemberId) -> Hello {
         member: from,
         process: 0xbad,
         format: 1,
-        release: "0.0.0".to_string(),
+        release: env!("CARGO_PKG_VERSION").to_owned(),
     };
     Hello::new(&local, to, Lane::Prompt)
 }

@@ -212,7 +212,6 @@ fn a_transfer_continues_on_a_new_connection() {
         loss_permille: 0,
         fault: Fault::LostConnection,
     };
-    // The two releases recover in different ways.
     let current = tier::is_release().then(programs::under_test);
     for program in previous_release(test).into_iter().chain(current) {
         transfer.assert_sent_once(test, &program);

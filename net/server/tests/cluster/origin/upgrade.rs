@@ -1,15 +1,13 @@
-//! Clusters with members of release 0.3.0, which state no origin, and of later releases.
+//! Origins across an upgrade: next to members of the previous release, and in data of release 0.3.0, which recorded only an index.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use super::{OUTVOTED, Operator, SAME_TOKEN, TIMEOUT, assert_kept_out, await_ready, contents, put};
-use crate::bad_input::{assert_logs, identifiers};
+use super::{OUTVOTED, Operator, SAME_TOKEN, await_ready, contents, put};
+use crate::bad_input::assert_logs;
 use crate::members::{Cluster, Plan};
-use reeve_testing::{programs, scheduler, wait};
+use reeve_testing::{programs, scheduler};
 
-fn old_server() -> Option<PathBuf> {
-    programs::fetched("released/ccc0ad4e/reeve")
-}
+const PREVIOUS: &str = "released/cf40ecef/reeve";
 
 fn replace(cluster: &mut Cluster, member: usize, program: &Path) {
     let server = &mut cluster.members[member];
@@ -23,30 +21,19 @@ fn a_restored_cluster_is_upgraded_and_rolled_back() {
     let Some(operator) = Operator::new("origin::upgrade") else {
         return;
     };
-    let releases = [
-        old_server(),
-        programs::fetched("released/04166ff7/reeve"),
-        programs::fetched("released/402ec8fb/reeve"),
-        programs::fetched("released/f75a381d/reeve"),
-        programs::fetched("released/cf40ecef/reeve"),
-    ];
-    for old in releases.into_iter().flatten() {
-        upgrade_and_roll_back(&operator, old);
-    }
-}
-
-fn upgrade_and_roll_back(operator: &Operator, old: PathBuf) {
+    let Some(old) = programs::fetched(PREVIOUS) else {
+        return;
+    };
     let new = programs::under_test();
-    // Releases before 0.7.0 cannot read lease checkpoints.
+    // Without lease checkpoints, the cluster agrees on an older command format than both releases know.
     let plan = Plan::new(3).program(old.clone()).without_proxies();
     let mut cluster =
         plan.start_with(|_, launch| launch.argument("--feature-gates=LeaseCheckpoint=false"));
     put(&cluster.members[0], "before");
     operator.ctl(&cluster.members[0], "snapshot save backup");
-    // Next to 0.3.0, only the first member records the start of the restored log.
     replace(&mut cluster, 0, &new);
     await_ready(&mut cluster, &[0]);
-    // Release 0.3.0 states no origin, so it would get the entry of a revision jump, and stop.
+    // The previous release cannot apply a revision jump.
     let backup = "backup --bump-revision=0";
     operator.restore_all(&mut cluster, &[0, 1, 2], backup, SAME_TOKEN);
     let upgrade = [(1, &new), (0, &old), (0, &new), (2, &new)];
@@ -63,48 +50,23 @@ fn upgrade_and_roll_back(operator: &Operator, old: PathBuf) {
 }
 
 #[test]
-fn a_member_that_replayed_the_log_on_a_backup_is_found_during_the_upgrade() {
-    let _permit = scheduler::shared();
-    let (Some(operator), Some(old)) = (Operator::new("origin::replayed"), old_server()) else {
-        return;
-    };
-    let new = programs::under_test();
-    let mut cluster = Plan::new(3).program(old).without_proxies().start();
-    let (_, ids) = identifiers(&cluster);
-    put(&cluster.members[0], "before");
-    operator.ctl(&cluster.members[0], "snapshot save backup");
-    operator.restore_all(&mut cluster, &[2], "backup", SAME_TOKEN);
-    assert_ne!(contents(&cluster.members[2]), contents(&cluster.members[0]));
-
-    replace(&mut cluster, 0, &new);
-    await_ready(&mut cluster, &[0]);
-    cluster.make_leader(0);
-    let alarm = format!("memberID:{} alarm:CORRUPT", ids[2]);
-    wait::until_ok(TIMEOUT, || {
-        let alarms = operator.ctl(&cluster.members[1], "alarm list");
-        alarms.contains(&alarm).then_some(()).ok_or(alarms)
-    });
-    replace(&mut cluster, 1, &new);
-    await_ready(&mut cluster, &[1]);
-    replace(&mut cluster, 2, &new);
-    assert_logs(&cluster.members[2], &[OUTVOTED]);
-    assert_kept_out(&cluster.members[2]);
-    put(&cluster.members[1], "after");
-}
-
-#[test]
 fn an_upgraded_member_stays_out_of_a_cluster_that_its_wiped_peers_have_founded() {
     let _permit = scheduler::shared();
-    let Some(old) = old_server() else {
+    let Some(old) = programs::fetched("released/ccc0ad4e/reeve") else {
         return;
     };
-    let new = programs::under_test();
+    let Some(previous) = programs::fetched(PREVIOUS) else {
+        return;
+    };
     let mut cluster = Plan::new(3).program(old).without_proxies().start();
     put(&cluster.members[0], "before");
-    for member in 0..3 {
-        replace(&mut cluster, member, &new);
-        await_ready(&mut cluster, &[member]);
+    for program in [previous, programs::under_test()] {
+        for member in 0..3 {
+            replace(&mut cluster, member, &program);
+            await_ready(&mut cluster, &[member]);
+        }
     }
+
     (0..3).for_each(|member| cluster.kill(member));
     for member in [0, 1] {
         std::fs::remove_dir_all(cluster.members[member].data_dir()).expect("a data directory");

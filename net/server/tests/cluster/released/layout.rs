@@ -1,16 +1,10 @@
 //! The conversion of 5540004e's data directories, which have `member/reeve.pages` and `member/reeve-wal`.
 
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
-use std::time::Duration;
-
 use super::{OLD_LAYOUT, release_build, unpack};
 use crate::data_directory::{assert_refused, count, put, shell};
 use crate::members::{Plan, name};
-use reeve_testing::server::{Launch, Server};
-use reeve_testing::{programs, scheduler, wait_until};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
+use reeve_testing::server::Launch;
+use reeve_testing::{programs, scheduler};
 
 const IS_CONVERTED: &str = "test -f member/snap/db; test ! -L member/snap/db; ls member/wal/????????????????.wal >/dev/null";
 
@@ -123,7 +117,7 @@ fn deleting_the_link_to_a_wal_on_another_disk_is_refused() {
 }
 
 #[test]
-fn the_previous_release_does_not_start_empty_on_a_converted_directory() {
+fn a_release_of_the_old_layout_does_not_start_empty_on_a_converted_directory() {
     let test = "released::converted";
     let _permit = scheduler::shared();
     let Some(older) = release_build(test, OLD_LAYOUT) else {
@@ -140,44 +134,4 @@ fn the_previous_release_does_not_start_empty_on_a_converted_directory() {
     let exit = server.launch().run_until_exit();
     assert!(exit.stderr.contains("member/reeve-wal"), "{}", exit.stderr);
     assert_eq!(count(&newer.start()), 1);
-}
-
-#[test]
-fn a_converted_member_can_be_downgraded_until_the_cluster_is_upgraded() {
-    let test = "released::downgrade";
-    let _permit = scheduler::shared();
-    let Some(older) = release_build(test, OLD_LAYOUT) else {
-        return;
-    };
-    let mut cluster = Plan::new(3)
-        .program(older.clone())
-        .without_proxies()
-        .start();
-    let replace = |server: &mut Server, program: &Path| {
-        server.terminate();
-        *server = server.launch().with_program(program).start();
-    };
-    let server = &mut cluster.members[0];
-    replace(server, &programs::under_test());
-    shell(server.data_dir(), IS_CONVERTED);
-    put(server, "key");
-    let member = server.data_dir().join("member");
-    let inode = |name: &str| {
-        let metadata = member.join(name).metadata().ok();
-        metadata.map(|metadata| metadata.ino())
-    };
-    // A snapshot from the leader replaces the page file, which leaves the link out of date in the same way.
-    shell(&member, "echo stale > stale; mv stale reeve.pages");
-    wait_until!(TIMEOUT, inode("reeve.pages") == inode("snap/db"), "no link");
-    replace(server, &older);
-    assert_eq!(count(server), 1);
-    // The links are needed until the cluster has a command format that the release does not know.
-    for server in &mut cluster.members {
-        server.terminate();
-        let launch = server.launch().with_program(&programs::under_test());
-        *server = launch.environment("REEVE_COMMAND_FORMAT", "6").start();
-    }
-    wait_until!(TIMEOUT, member.join("reeve-wal").is_file(), "no guard");
-    assert_eq!(inode("reeve.pages"), None);
-    assert_eq!(count(&cluster.members[0]), 1);
 }

@@ -1,4 +1,5 @@
-//! Compatibility with earlier releases: their data must always open, and their members must work in a cluster with this build.
+//! Compatibility with earlier releases: their data must always open, and members of the latest one must work in a cluster with
+//! this build.
 //!
 //! Each directory named after a release's commit holds archived data directories and the dumps that the release produced for them.
 //! `released/build` builds such a release, and `released/record` creates the directory.
@@ -18,12 +19,14 @@ use std::time::Duration;
 use flate2::read::GzDecoder;
 use tempfile::TempDir;
 
+use crate::data_directory::{count, put};
 use crate::faults::{assert_writes, start_workload};
 use crate::history::assert_consistent;
 use crate::members::{Cluster, Plan, name, url};
+use crate::membership;
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Membership};
-use reeve_testing::{programs, run, scheduler};
+use reeve_testing::{programs, run, scheduler, wait_until};
 
 /// Each release with its fixtures. The first release had no separate layout for large stores, and only the second changed it.
 const RELEASES: [(&str, &[(&str, usize)]); 9] = [
@@ -237,23 +240,15 @@ fn record() {
 /// Long enough for the leader to learn every member's command format.
 const UPGRADE_DELAY: Duration = Duration::from_secs(3);
 
-/// Replaces the members of an earlier release with this build one at a time, under client load. The latest release has the
-/// same formats as this build, so it then replaces them all again.
+/// Replaces the members of the latest release with this build one at a time, under client load. That release has the same formats
+/// as this build, so it then replaces them all again.
 #[test]
 fn a_release_is_upgraded_member_by_member() {
     let test = "a_release_is_upgraded_member_by_member";
     let _permit = scheduler::shared();
-    if !programs::only_for_reeve(test) {
+    let Some(older) = previous_release(test) else {
         return;
-    }
-    for (release, _) in RELEASES {
-        if let Some(older) = release_build(test, release) {
-            upgrade(test, older, release == PREVIOUS);
-        }
-    }
-}
-
-fn upgrade(test: &str, older: PathBuf, is_reversible: bool) {
+    };
     let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3)
         .program(older.clone())
@@ -283,14 +278,64 @@ fn upgrade(test: &str, older: PathBuf, is_reversible: bool) {
     thread::sleep(UPGRADE_DELAY);
     cluster.assert_all_running();
 
-    if is_reversible {
-        for member in [first, second, leader] {
-            replace(&mut cluster, member, &older);
-            assert_writes(&workload, &mut cluster, "after the next downgrade");
-            cluster.make_leader(member);
-            assert_writes(&workload, &mut cluster, "led by a downgraded member");
-        }
-        cluster.assert_all_running();
+    for member in [first, second, leader] {
+        replace(&mut cluster, member, &older);
+        assert_writes(&workload, &mut cluster, "after the next downgrade");
+        cluster.make_leader(member);
+        assert_writes(&workload, &mut cluster, "led by a downgraded member");
     }
+    cluster.assert_all_running();
     assert_consistent(test, &workload.finish(), &cluster);
+}
+
+#[test]
+fn a_member_joins_a_cluster_of_the_other_release() {
+    let _permit = scheduler::shared();
+    let Some(older) = previous_release("released::joins") else {
+        return;
+    };
+
+    let newer = programs::under_test();
+    for (founder, joiner) in [(&older, &newer), (&newer, &older)] {
+        let plan = Plan::new(1).program(founder.clone());
+        let mut cluster = plan.without_proxies().start();
+        put(&cluster.members[0], "before");
+
+        let launch = membership::new_member(&cluster, 1).with_program(joiner);
+        let endpoint = cluster.members[0].endpoint();
+        let added = membership::add(&endpoint, launch.peer_listen_port(), true);
+        cluster.start_member(launch);
+        membership::promote(&endpoint, added.id);
+
+        put(&cluster.members[1], "after");
+        assert!(cluster.members.iter().all(|server| count(server) == 2));
+    }
+}
+
+/// An offer has the bytes of an acknowledgement, and the two releases tell them apart in different ways.
+#[test]
+fn a_follower_commits_the_offers_of_the_other_release() {
+    let _permit = scheduler::shared();
+    let Some(older) = previous_release("released::offers") else {
+        return;
+    };
+    let programs = [older, programs::under_test()];
+    let mut cluster = Plan::new(2).without_proxies().start_with(|member, launch| {
+        let launch = launch.with_program(&programs[member]);
+        launch.argument("--follower-commit=always")
+    });
+
+    for (leader, follower) in [(0, 1), (1, 0)] {
+        cluster.make_leader(leader);
+        let follower = &cluster.members[follower];
+        let commits_after_put = || {
+            put(follower, "key");
+            follower.metric("reeve_follower_commits_total")
+        };
+        wait_until!(
+            Duration::from_secs(60),
+            commits_after_put() > 0,
+            "no offer was committed"
+        );
+    }
 }

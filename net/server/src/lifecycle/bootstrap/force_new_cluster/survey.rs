@@ -96,7 +96,7 @@ impl Surveyor {
 
     /// The body of a successful response from a member of this cluster.
     fn get(&self, url: &Url, path: &str) -> Option<Vec<u8>> {
-        let response = self.client.request("GET", url, path).ok()?;
+        let response = self.client.get(url, path).ok()?;
         let is_own_cluster = response.header(CLUSTER_ID) == Some(&format!("{:x}", self.cluster));
         (response.status == 200 && is_own_cluster).then_some(response.body)
     }

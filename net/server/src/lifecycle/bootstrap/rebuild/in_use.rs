@@ -51,7 +51,7 @@ pub(super) fn check(
     let needed = members.iter().filter(|member| !member.learner).count() / 2 + 1;
     loop {
         let responds = |url: &Url| {
-            let response = client.request("GET", url, "/members");
+            let response = client.get(url, "/members");
             response
                 .is_ok_and(|response| response.header(CLUSTER_ID) == Some(&format!("{cluster:x}")))
         };
@@ -89,7 +89,7 @@ pub(super) fn reported_metrics(
         ..client.clone()
     };
     let report = urls(other).find_map(|url| {
-        let response = client.request("GET", &url, REPORT).ok()?;
+        let response = client.get(&url, REPORT).ok()?;
         let is_of_cluster = response.header(CLUSTER_ID) == Some(&format!("{cluster:x}"));
         (response.status == 404 || (response.status == 200 && is_of_cluster))
             .then_some(response.body)

@@ -77,24 +77,19 @@ pub(crate) struct PeerClient {
 }
 
 impl PeerClient {
-    /// Sends a request without a body and reads the whole response.
+    /// Sends a GET request and reads the whole response.
     ///
     /// # Errors
     /// [`PeerClientError`].
-    pub(crate) fn request(
-        &self,
-        method: &str,
-        url: &Url,
-        path: &str,
-    ) -> Result<PeerResponse, PeerClientError> {
-        self.request_with(method, url, path, &[], "")
+    pub(crate) fn get(&self, url: &Url, path: &str) -> Result<PeerResponse, PeerClientError> {
+        self.request("GET", url, path, &[], "")
     }
 
     /// Sends a request with a body and extra headers.
     ///
     /// # Errors
     /// [`PeerClientError`].
-    pub(crate) fn request_with(
+    pub(crate) fn request(
         &self,
         method: &str,
         url: &Url,
@@ -305,7 +300,7 @@ mod tests {
             timeout,
             credentials,
         }
-        .request("GET", &url, "/members");
+        .get(&url, "/members");
         assert!(
             matches!(response, Err(PeerClientError::Closed { .. })),
             "{response:?}"

@@ -118,7 +118,8 @@ fn the_endpoints_respond_as_in_etcd() {
     };
     against_server(5, |address| {
         let url = Url::parse(&format!("http://{address}")).unwrap();
-        let request = |method: &str, path: &str| client.request(method, &url, path).unwrap();
+        let request =
+            |method: &str, path: &str| client.request(method, &url, path, &[], "").unwrap();
         let listed = request("GET", "/members");
         assert_eq!(listed.status, 200);
         assert_eq!(listed.header("x-etcd-cluster-id"), Some("cdf818194e3a8c32"));
