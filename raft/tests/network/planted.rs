@@ -29,12 +29,12 @@ fn check_planted(bug: PlantedBug, likely_seed: u64) {
 
 #[test]
 fn finds_a_vote_that_is_not_synced() {
-    check_planted(PlantedBug::VoteNotSynced, 8);
+    check_planted(PlantedBug::VoteNotSynced, 4);
 }
 
 #[test]
 fn finds_an_old_term_entry_committed_by_counting_replicas() {
-    check_planted(PlantedBug::CommitOfOldTerm, 234);
+    check_planted(PlantedBug::CommitOfOldTerm, 12);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn finds_an_offer_before_the_leaders_fsync() {
 
 #[test]
 fn finds_an_offer_without_a_quorum() {
-    check_planted(PlantedBug::OfferWithoutQuorum, 4);
+    check_planted(PlantedBug::OfferWithoutQuorum, 6);
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn finds_an_offer_taken_before_the_followers_fsync() {
 
 #[test]
 fn finds_an_offer_that_survives_its_term() {
-    check_planted(PlantedBug::OfferSurvivesTerm, 12);
+    check_planted(PlantedBug::OfferSurvivesTerm, 79);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn finds_a_read_that_ignores_offers() {
 
 #[test]
 fn finds_a_round_that_ends_after_one_report() {
-    check_planted(PlantedBug::OneReportEndsRound, 84);
+    check_planted(PlantedBug::OneReportEndsRound, 156);
 }
 
 #[test]
