@@ -82,6 +82,7 @@ fn append(random: &mut Random, raft: &Raft) -> Body {
     }
 }
 
+#[allow(clippy::too_many_lines, reason = "a row for each message")]
 fn body(random: &mut Random, raft: &Raft) -> Body {
     let near = raft.last_point().index;
     let context = ReadContext {

@@ -354,18 +354,8 @@ fn body(table: &Table<'_>, data: &mut Payloads<'_>) -> Result<Body, Malformed> {
     let has_bit = |bit: u64| number().map(|number| number & bit != 0);
     let round = || number().map(|number| number & !(bit::WANTS_REPORT | bit::IS_REPORT));
     let flag = || table.u8(field::FLAG).map(|flag| flag != 0);
-    let point = || {
-        Ok(LogPoint {
-            index: table.u64(field::POINT_INDEX)?,
-            term: table.u64(field::POINT_TERM)?,
-        })
-    };
-    let context = || {
-        Ok(ReadContext {
-            incarnation: table.u64(field::INCARNATION)?,
-            number: number()? & !bit::PROVISIONAL,
-        })
-    };
+    let point = || point(table);
+    let context = || context(table);
 
     Ok(match table.u8(field::KIND)? {
         kind::PRE_VOTE => Body::PreVote { last: point()? },
@@ -423,6 +413,20 @@ fn body(table: &Table<'_>, data: &mut Payloads<'_>) -> Result<Body, Malformed> {
         kind::PROPOSE_REFUSED => Body::ProposeRefused { id: number()? },
         kind::NEWER_TERM => Body::NewerTerm,
         _ => return Err(Malformed::Field("kind")),
+    })
+}
+
+fn point(table: &Table<'_>) -> Result<LogPoint, Malformed> {
+    Ok(LogPoint {
+        index: table.u64(field::POINT_INDEX)?,
+        term: table.u64(field::POINT_TERM)?,
+    })
+}
+
+fn context(table: &Table<'_>) -> Result<ReadContext, Malformed> {
+    Ok(ReadContext {
+        incarnation: table.u64(field::INCARNATION)?,
+        number: table.u64(field::NUMBER)? & !bit::PROVISIONAL,
     })
 }
 

@@ -74,6 +74,7 @@ fn name(body: &Body) -> &'static str {
     }
 }
 
+#[allow(clippy::too_many_lines, reason = "a row for each message")]
 fn bodies() -> Vec<Body> {
     let point = LogPoint {
         index: 0x0102_0304,
