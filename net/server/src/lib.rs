@@ -2,8 +2,8 @@
 //!
 //! To run members inside your own program or tests, use [`embed`].
 //!
-//! The other modules are its parts: [`config`] loads the flags, [`start`] opens the data directory and launches a member, and
-//! [`reactor`] runs one event loop per core. `examples/wire.rs` serves gRPC handlers of its own on the same reactors.
+//! Only the names in the manual's page on embedding (`docs/operating/embedding.md`) are supported. The other public items exist for
+//! the `reeve` program, the tests and the simulator, and can change in any release.
 //!
 //! The default feature `full` adds what only the `reeve` program needs. An embedded member serves the whole API without it.
 
@@ -25,10 +25,7 @@ mod services;
 
 mod lifecycle;
 
-mod deprecated;
-
 #[cfg(feature = "full")]
-#[doc(hidden)]
 pub use lifecycle::local;
 pub use lifecycle::{bootstrap, embed, start};
 pub use protocols::{client_port, endpoints, grpc, http2};
@@ -37,12 +34,11 @@ pub use replica::storage;
 pub use runtime::simulation;
 pub use runtime::{log, reactor, tls, transport};
 
-pub use reeve_platform::{debug, error, fatal, info, warn};
+pub use reeve_platform::{error, info, warn};
 #[cfg(feature = "simulation")]
 pub use runtime::planted::{plant_bug, planted_bugs};
 
 // For the end-to-end tests, which exercise every route.
-#[doc(hidden)]
 pub use protocols::gateway::routes::ROUTES as GATEWAY_ROUTES;
 
 #[cfg(test)]

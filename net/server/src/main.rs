@@ -1,11 +1,11 @@
 //! The server binary.
 
 use reeve_engine::disk::UringUnavailable;
-use reeve_net::bootstrap::{ClientOptions, rebuild_with};
+use reeve_net::bootstrap::{self, ClientOptionError, ClientOptions};
 use reeve_net::config::{self, Config, ConfigError, Loaded, Notice, Outcome};
 use reeve_net::embed::Builder;
 use reeve_net::reactor::{self, Stop};
-use reeve_net::storage::FatalError;
+use reeve_net::start::FatalError;
 use reeve_net::{local, log, start};
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -70,13 +70,22 @@ enum Command {
     Print { stderr: String, stdout: String },
 }
 
+/// Why the command line is refused.
+#[derive(Debug, thiserror::Error)]
+enum CommandError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Client(#[from] ClientOptionError),
+}
+
 impl Command {
     /// `arguments` begins with the program's name. The client flags of `reeve rebuild` are removed from it, so that their password is
     /// not logged.
     fn parse(
         arguments: &mut Vec<String>,
         environment: &BTreeMap<String, String>,
-    ) -> Result<Command, ConfigError> {
+    ) -> Result<Command, CommandError> {
         // `help local` is `local --help`.
         if let Some("help" | "version") = subcommand(arguments) {
             let word = arguments.remove(1);
@@ -88,8 +97,7 @@ impl Command {
             Some("local") => Ok(Command::Local),
             Some("rehearse") => Ok(Command::Rehearse),
             Some("rebuild") => {
-                let client =
-                    ClientOptions::extract(arguments, environment).map_err(ConfigError::Usage)?;
+                let client = ClientOptions::extract(arguments, environment)?;
                 let flags = arguments.get(2..).unwrap_or_default();
                 Self::load(flags, environment, |loaded| {
                     Command::Rebuild(loaded, client)
@@ -107,7 +115,7 @@ impl Command {
         flags: &[String],
         environment: &BTreeMap<String, String>,
         command: impl FnOnce(Box<Loaded>) -> Command,
-    ) -> Result<Command, ConfigError> {
+    ) -> Result<Command, CommandError> {
         Ok(match config::load(flags, environment)? {
             Outcome::Run(loaded) => command(loaded),
             Outcome::Print { stderr, stdout } => Command::Print { stderr, stdout },
@@ -134,29 +142,30 @@ fn has_human_reader() -> bool {
 }
 
 /// Reports an invalid configuration in the same way as etcd.
-fn refuse(error: &ConfigError, arguments: &[String]) -> ExitCode {
+fn refuse(error: &CommandError, arguments: &[String]) -> ExitCode {
     let is_terminal = has_human_reader();
-    match error {
+    let is_usage = matches!(
+        error,
+        CommandError::Config(ConfigError::Usage(_)) | CommandError::Client(_)
+    );
+
+    if let CommandError::Config(ConfigError::Conflict(variable)) = error {
+        reeve_platform::log::set_terminal(is_terminal);
+        reeve_net::error!(error.to_string(), "environment-variable" => variable);
+    } else if is_terminal {
         // The usage would scroll the reason off the screen.
-        ConfigError::Usage(reason) | ConfigError::Invalid(reason) if is_terminal => {
-            let _ = writeln!(io::stderr(), "Error: {reason}\nSee `reeve --help`.");
-        }
-        ConfigError::Usage(_) => {
-            let _ = io::stderr().write_all(error.to_string().as_bytes());
-        }
-        ConfigError::Invalid(reason) => {
-            log_arguments(arguments);
-            reeve_net::warn!("failed to verify flags", "error" => reason);
-        }
-        ConfigError::Conflict(variable) => {
-            reeve_platform::log::set_terminal(is_terminal);
-            reeve_net::error!(error.to_string(), "environment-variable" => variable);
-        }
+        let _ = writeln!(io::stderr(), "Error: {error}\nSee `reeve --help`.");
+    } else if is_usage {
+        let _ = io::stderr().write_all(format!("{error}\n{}", config::USAGE).as_bytes());
+    } else {
+        log_arguments(arguments);
+        reeve_net::warn!("failed to verify flags", "error" => error.to_string());
     }
 
-    match error {
-        ConfigError::Usage(_) => ExitCode::from(USAGE_ERROR),
-        _ => ExitCode::FAILURE,
+    if is_usage {
+        ExitCode::from(USAGE_ERROR)
+    } else {
+        ExitCode::FAILURE
     }
 }
 
@@ -183,7 +192,7 @@ fn serve(loaded: &Loaded, arguments: &[String]) -> Result<Stop, RunError> {
 
 fn rebuild(loaded: &Loaded, client: &ClientOptions, arguments: &[String]) -> Result<(), RunError> {
     let config = prepare_process(loaded, arguments)?;
-    let done = rebuild_with(&config, client).map_err(RunError::Rebuild)?;
+    let done = bootstrap::rebuild(&config, client).map_err(RunError::Rebuild)?;
 
     reeve_net::info!("rebuilt", "done" => done);
     log::flush();
@@ -211,11 +220,11 @@ fn prepare_process(loaded: &Loaded, arguments: &[String]) -> Result<Config, RunE
             "this is a development build; build with --release for benchmarks and production"
         );
     }
-    notices.iter().for_each(log_notice);
+    notices.iter().for_each(Notice::log);
     prepared?;
 
     let mut config = config.clone();
-    config.io = config.io.chosen()?;
+    config.storage.io = config.storage.io.chosen()?;
     start::adapt_to_host(&mut config)?;
     Ok(config)
 }
@@ -223,16 +232,6 @@ fn prepare_process(loaded: &Loaded, arguments: &[String]) -> Result<Config, RunE
 fn log_arguments(arguments: &[String]) {
     let arguments: &[String] = &config::without_secrets(arguments);
     reeve_net::info!("Running: ", "args" => arguments);
-}
-
-fn log_notice(notice: &Notice) {
-    let fields: Vec<_> = notice
-        .fields
-        .iter()
-        .map(|(name, value)| (*name, value as &dyn log::LogValue))
-        .collect();
-    let caller = concat!(file!(), ":", line!());
-    log::write(notice.level, caller, &notice.message, &fields);
 }
 
 /// Ends the process after its member has stopped. A component that has failed has logged the cause already.

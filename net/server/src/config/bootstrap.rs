@@ -1,21 +1,50 @@
 //! Validation of the `--initial-*` flags, which apply only while the data directory is empty.
 
 use super::{
-    defaults::{ClusterState, Config},
     resolve::WaitingResolver,
-    url::Url,
+    settings::Config,
+    url::{Url, UrlError},
+    value::ClusterState,
 };
 use std::collections::BTreeMap;
 
+/// Why the initial flags cannot start a member. The messages are etcd's.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum InitialClusterError {
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error("error setting up initial cluster: {0}")]
+    Unreadable(UrlError),
+    #[error("couldn't find local name {0:?} in the initial cluster configuration")]
+    NameNotListed(String),
+    #[error("discovery URL should not be set when joining existing initial cluster")]
+    JoinWithDiscovery,
+    #[error("initial cluster {0} has duplicate url")]
+    DuplicateUrl(String),
+    #[error(
+        "--initial-cluster has {missing} but missing from --initial-advertise-peer-urls={advertised} (resolved urls: {resolved})"
+    )]
+    NotAdvertised {
+        missing: String,
+        advertised: String,
+        resolved: String,
+    },
+    #[error(
+        "--initial-advertise-peer-urls has {missing} but missing from --initial-cluster={listed}"
+    )]
+    UrlNotListed { missing: String, listed: String },
+}
+
 impl Config {
     /// The members of `--initial-cluster` with their sorted peer URLs. Before discovery has run, this is only the local member.
-    pub fn initial_members(&self) -> Result<BTreeMap<String, Vec<Url>>, String> {
-        if self.discovery.is_wanted() && self.initial_cluster.is_empty() {
-            let own = self.initial_advertise_peer_urls.clone();
-            return Ok(BTreeMap::from([(self.name.clone(), own)]));
+    pub(crate) fn initial_members(&self) -> Result<BTreeMap<String, Vec<Url>>, UrlError> {
+        if self.discovery.is_wanted() && self.cluster.initial_cluster.is_empty() {
+            let own = self.cluster.initial_advertise_peer_urls.clone();
+            return Ok(BTreeMap::from([(self.member.name.clone(), own)]));
         }
         let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
         for pair in self
+            .cluster
             .initial_cluster
             .split(',')
             .map(str::trim)
@@ -35,38 +64,32 @@ impl Config {
 
     /// This member's part of `--initial-cluster`.
     pub(crate) fn initial_cluster_entries(&self) -> String {
-        let entry = |url: &Url| format!("{}={url}", self.name);
-        let entries = self.initial_advertise_peer_urls.iter().map(entry);
+        let entry = |url: &Url| format!("{}={url}", self.member.name);
+        let entries = self.cluster.initial_advertise_peer_urls.iter().map(entry);
         entries.collect::<Vec<_>>().join(",")
     }
 
     /// Validates the initial flags for a new cluster, and returns its members. The errors are etcd's.
-    pub fn verify_bootstrap(&self) -> Result<BTreeMap<String, Vec<Url>>, String> {
+    pub(crate) fn verify_bootstrap(
+        &self,
+    ) -> Result<BTreeMap<String, Vec<Url>>, InitialClusterError> {
         let members = self.initial_members()?;
-        let Some(listed) = members.get(&self.name) else {
-            return Err(format!(
-                "couldn't find local name {:?} in the initial cluster configuration",
-                self.name
-            ));
+        let Some(listed) = members.get(&self.member.name) else {
+            return Err(InitialClusterError::NameNotListed(self.member.name.clone()));
         };
         self.advertised_as_listed(listed)?;
         self.without_duplicates(members)
     }
 
     /// Validates the initial flags for joining a cluster, and returns its members. The errors are etcd's.
-    pub fn verify_join(&self) -> Result<BTreeMap<String, Vec<Url>>, String> {
+    pub(crate) fn verify_join(&self) -> Result<BTreeMap<String, Vec<Url>>, InitialClusterError> {
         let members = self.initial_members()?;
-        if !members.contains_key(&self.name) {
-            return Err(format!(
-                "couldn't find local name {:?} in the initial cluster configuration",
-                self.name
-            ));
+        if !members.contains_key(&self.member.name) {
+            return Err(InitialClusterError::NameNotListed(self.member.name.clone()));
         }
         let members = self.without_duplicates(members)?;
         if self.discovery.is_wanted() {
-            return Err(
-                "discovery URL should not be set when joining existing initial cluster".to_owned(),
-            );
+            return Err(InitialClusterError::JoinWithDiscovery);
         }
         Ok(members)
     }
@@ -74,38 +97,33 @@ impl Config {
     fn without_duplicates(
         &self,
         members: BTreeMap<String, Vec<Url>>,
-    ) -> Result<BTreeMap<String, Vec<Url>>, String> {
+    ) -> Result<BTreeMap<String, Vec<Url>>, InitialClusterError> {
         let mut all: Vec<&Url> = members.values().flatten().collect();
         all.sort();
         if all.windows(2).any(|pair| pair[0] == pair[1]) {
-            return Err(format!(
-                "initial cluster {} has duplicate url",
-                self.initial_cluster
+            return Err(InitialClusterError::DuplicateUrl(
+                self.cluster.initial_cluster.clone(),
             ));
         }
         Ok(members)
     }
 
     /// Validates the initial flags at startup. If the data directory is not `fresh`, they are ignored and only have to parse.
-    ///
-    /// # Errors
-    /// What is wrong with the flags, as a message for the operator.
-    pub fn check_bootstrap(&self, fresh: bool) -> Result<(), String> {
-        let readable = self.initial_members();
-        let readable =
-            readable.map_err(|error| format!("error setting up initial cluster: {error}"));
+    pub(crate) fn check_bootstrap(&self, fresh: bool) -> Result<(), InitialClusterError> {
+        self.initial_members()
+            .map_err(InitialClusterError::Unreadable)?;
         if !fresh {
-            return readable.map(drop);
+            return Ok(());
         }
-        readable?;
-        match self.initial_cluster_state {
+
+        match self.cluster.initial_cluster_state {
             ClusterState::New => self.verify_bootstrap().map(drop),
             ClusterState::Existing => self.verify_join().map(drop),
         }
     }
 
-    fn advertised_as_listed(&self, listed: &[Url]) -> Result<(), String> {
-        let advertised = &self.initial_advertise_peer_urls;
+    fn advertised_as_listed(&self, listed: &[Url]) -> Result<(), InitialClusterError> {
+        let advertised = &self.cluster.initial_advertise_peer_urls;
         let text = |urls: &[Url]| urls.iter().map(Url::to_string).collect::<Vec<_>>();
         if WaitingResolver::new().urls_equivalent(&text(listed), &text(advertised)) {
             return Ok(());
@@ -117,7 +135,7 @@ impl Config {
                 .collect()
         };
         let pairs = |urls: &[Url]| {
-            let pair = |url: &Url| format!("{}={url}", self.name);
+            let pair = |url: &Url| format!("{}={url}", self.member.name);
             urls.iter().map(pair).collect::<Vec<_>>().join(",")
         };
         let missing = without(listed, advertised);
@@ -129,21 +147,18 @@ impl Config {
                     .collect::<Vec<_>>()
                     .join(" ")
             };
-            return Err(format!(
-                "--initial-cluster has {} but missing from --initial-advertise-peer-urls={} (resolved urls: {} != {})",
-                pairs(&missing),
-                text(advertised).join(","),
-                quoted(advertised),
-                quoted(listed),
-            ));
+            return Err(InitialClusterError::NotAdvertised {
+                missing: pairs(&missing),
+                advertised: text(advertised).join(","),
+                resolved: format!("{} != {}", quoted(advertised), quoted(listed)),
+            });
         }
         let missing = without(advertised, listed);
         if !missing.is_empty() {
-            return Err(format!(
-                "--initial-advertise-peer-urls has {} but missing from --initial-cluster={}",
-                text(&missing).join(","),
-                pairs(advertised),
-            ));
+            return Err(InitialClusterError::UrlNotListed {
+                missing: text(&missing).join(","),
+                listed: pairs(advertised),
+            });
         }
         Ok(())
     }

@@ -1,10 +1,11 @@
 //! The flags for automatic compaction and log truncation.
 
-use super::defaults::Config;
+use super::error::InvalidConfig;
 use super::load::{Notice, notice};
 use super::number::parse_number;
+use super::settings::Config;
 use reeve_node::{AutoCompaction, LogRetention};
-use reeve_platform::duration::{describe_duration_error, parse_duration};
+use reeve_platform::duration::parse_duration;
 use reeve_platform::log::Level;
 use std::time::Duration;
 
@@ -16,10 +17,10 @@ impl Config {
     pub(crate) fn strict_snapshot_count(&self) -> u64 {
         let default = Config::default();
         let keeps_fewer = self.given.contains("snapshot-count")
-            && self.snapshot_catchup_entries < default.snapshot_catchup_entries;
-        let is_strict = self.snapshot_count < default.snapshot_count || keeps_fewer;
-        if is_strict && self.snapshot_count > 0 {
-            self.snapshot_count
+            && self.raft.snapshot_catchup_entries < default.raft.snapshot_catchup_entries;
+        let is_strict = self.raft.snapshot_count < default.raft.snapshot_count || keeps_fewer;
+        if is_strict && self.raft.snapshot_count > 0 {
+            self.raft.snapshot_count
         } else {
             u64::MAX
         }
@@ -37,8 +38,8 @@ impl Config {
     }
 
     /// The policy from `--auto-compaction-mode` and `--auto-compaction-retention`; `None` if it is disabled. The errors are etcd's.
-    pub fn auto_compaction(&self) -> Result<Option<AutoCompaction>, String> {
-        let text = match &*self.auto_compaction_retention {
+    pub(crate) fn auto_compaction(&self) -> Result<Option<AutoCompaction>, InvalidConfig> {
+        let text = match &*self.storage.auto_compaction_retention {
             "" => "0",
             text => text,
         };
@@ -48,39 +49,43 @@ impl Config {
         let number = match number {
             Some("") => Some(0),
             Some(digits) => {
-                Some(parse_number::<u64>(digits).map_err(|reason| parse_failure(&reason))?)
+                Some(parse_number::<u64>(digits).map_err(InvalidConfig::RetentionNumber)?)
             }
             None => None,
         };
-        match (&*self.auto_compaction_mode, number) {
+        match (&*self.storage.auto_compaction_mode, number) {
             ("periodic" | "revision", Some(0)) => Ok(None),
             ("periodic", Some(hours)) => {
                 let seconds = hours.checked_mul(3_600);
                 let within = seconds.filter(|seconds| *seconds <= i64::MAX as u64 / 1_000_000_000);
-                let seconds = within.ok_or_else(|| parse_failure("the retention is too long"))?;
+                let seconds = within.ok_or(InvalidConfig::LongRetention)?;
                 Ok(Some(AutoCompaction::Periodic(Duration::from_secs(seconds))))
             }
             ("periodic", None) => {
-                let age = parse_duration(text)
-                    .map_err(|_| parse_failure(&describe_duration_error(text)))?;
+                let age = retention_duration(text)?;
                 Ok((!age.is_zero()).then_some(AutoCompaction::Periodic(age)))
             }
             ("revision", Some(revisions)) => Ok(Some(AutoCompaction::Revision(revisions))),
             // etcd uses the nanoseconds of a duration as the number of revisions.
             ("revision", None) => {
-                let age = parse_duration(text)
-                    .map_err(|_| parse_failure(&describe_duration_error(text)))?;
+                let age = retention_duration(text)?;
                 let revisions = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
                 Ok((revisions > 0).then_some(AutoCompaction::Revision(revisions)))
             }
-            ("", _) => Err("undefined auto-compaction-mode".to_owned()),
-            (mode, _) => Err(format!("unknown auto-compaction-mode {mode:?}")),
+            ("", _) => Err(InvalidConfig::NoCompactionMode),
+            (mode, _) => Err(InvalidConfig::UnknownCompactionMode(mode.to_owned())),
         }
     }
 
     /// Validates the policy, and warns about a duration in revision mode.
-    pub(super) fn check_auto_compaction(&self, notices: &mut Vec<Notice>) -> Result<(), String> {
-        let is_duration = self.auto_compaction_retention.ends_with(['h', 'm', 's']);
+    pub(super) fn check_auto_compaction(
+        &self,
+        notices: &mut Vec<Notice>,
+    ) -> Result<(), InvalidConfig> {
+        let is_duration = self
+            .storage
+            .auto_compaction_retention
+            .ends_with(['h', 'm', 's']);
         if let Some(AutoCompaction::Revision(revisions)) = self.auto_compaction()?
             && is_duration
         {
@@ -93,6 +98,8 @@ impl Config {
     }
 }
 
-fn parse_failure(reason: &str) -> String {
-    format!("error parsing CompactionRetention: {reason}")
+fn retention_duration(text: &str) -> Result<Duration, InvalidConfig> {
+    parse_duration(text).map_err(|_| InvalidConfig::RetentionDuration {
+        text: text.to_owned(),
+    })
 }

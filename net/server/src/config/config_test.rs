@@ -1,11 +1,13 @@
 //! Tests of flags, the environment, the configuration file and validation.
 
-use super::defaults::{ClusterState, Config};
+use super::error::ConfigError;
 use super::flags::Kind;
-use super::load::{ConfigError, Outcome, load, without_secrets};
+use super::load::{Outcome, load, without_secrets};
 use super::security::TlsVersion;
+use super::settings::Config;
 use super::table::SECTIONS;
 use super::url::{Scheme, Url};
+use super::value::ClusterState;
 use reeve_node::AutoCompaction;
 use reeve_platform::duration::{format_duration, parse_duration};
 use reeve_platform::log::{Level, Rotation};
@@ -34,14 +36,14 @@ fn config(arguments: &[&str]) -> Config {
 
 fn usage_error(arguments: &[&str]) -> String {
     match load_with(arguments, &[]).unwrap_err() {
-        ConfigError::Usage(text) => text,
+        ConfigError::Usage(error) => error.to_string(),
         other => panic!("{other:?}"),
     }
 }
 
 fn validation_error(arguments: &[&str]) -> String {
     match load_with(arguments, &[]).unwrap_err() {
-        ConfigError::Invalid(text) => text,
+        ConfigError::Invalid(error) => error.to_string(),
         other => panic!("{other:?}"),
     }
 }
@@ -80,11 +82,15 @@ fn flags_are_parsed_with_go_syntax() {
         "-data-dir=d",
     ]);
     assert_eq!(
-        (&*config.name, config.max_txn_ops, config.pre_vote),
+        (
+            &*config.member.name,
+            config.api.max_txn_ops,
+            config.raft.pre_vote
+        ),
         ("a", 16, false)
     );
     assert_eq!(config.data_directory(), PathBuf::from("d"));
-    assert_eq!(config.initial_cluster, "a=http://localhost:2380");
+    assert_eq!(config.cluster.initial_cluster, "a=http://localhost:2380");
     assert_eq!(
         Config::default().data_directory(),
         PathBuf::from("default.etcd")
@@ -137,19 +143,17 @@ fn out_of_range_values_are_replaced() {
         "--auth-token-ttl=0",
         "--metrics=all",
     ]);
-    assert_eq!(read.max_request_bytes, 31 << 20);
-    assert_eq!((read.bcrypt_cost, read.auth_token_ttl), (10, 300));
-    assert_eq!(read.metrics, "basic");
+    assert_eq!(read.api.max_request_bytes, 31 << 20);
+    assert_eq!((read.auth.bcrypt_cost, read.auth.auth_token_ttl), (10, 300));
+    assert_eq!(read.monitoring.metrics, "basic");
 }
 
 #[test]
 fn auto_compaction_flags_are_parsed() {
     let read = |mode: &str, retention: &str| {
-        let config = Config {
-            auto_compaction_mode: mode.to_owned(),
-            auto_compaction_retention: retention.to_owned(),
-            ..Config::default()
-        };
+        let mut config = Config::default();
+        config.storage.auto_compaction_mode = mode.to_owned();
+        config.storage.auto_compaction_retention = retention.to_owned();
         config.auto_compaction()
     };
     let periodic = |seconds| Ok(Some(AutoCompaction::Periodic(Duration::from_secs(seconds))));
@@ -204,9 +208,15 @@ fn corruption_checks_are_configured() {
         "--compact-hash-check-time=2s",
         "--corrupt-check-time=3s",
     ]);
-    assert!(read.feature_gates.initial_corrupt_check() && read.feature_gates.compact_hash_check());
-    assert_eq!(read.compact_hash_check_time, Duration::from_secs(2));
-    assert_eq!(read.corrupt_check_time, Duration::from_secs(3));
+    assert!(
+        read.member.feature_gates.initial_corrupt_check()
+            && read.member.feature_gates.compact_hash_check()
+    );
+    assert_eq!(
+        read.recovery.compact_hash_check_time,
+        Duration::from_secs(2)
+    );
+    assert_eq!(read.recovery.corrupt_check_time, Duration::from_secs(3));
     assert_eq!(
         usage_error(&["--feature-gates=X=true"]),
         bad("X=true", "feature-gates", "unrecognized feature gate: X")
@@ -234,8 +244,8 @@ fn tls_between_members_is_configured() {
     assert_eq!(security.cert_file, PathBuf::from("c"));
     assert_eq!(security.allowed_names, ["x", "y"]);
     assert!(security.client_cert_auth && security.skip_client_address_check);
-    assert_eq!(read.cipher_suites, ["A", "B"]);
-    assert_eq!(read.self_signed_cert_validity, 3);
+    assert_eq!(read.security.cipher_suites, ["A", "B"]);
+    assert_eq!(read.security.self_signed_cert_validity, 3);
     assert_eq!(
         read.tls_versions(),
         Ok((TlsVersion::Tls12, TlsVersion::Tls13))
@@ -283,7 +293,10 @@ fn environment_variables_set_flags() {
     let Ok(Outcome::Run(loaded)) = load_with(&["--max-txn-ops=5"], &environment) else {
         panic!()
     };
-    assert_eq!((&*loaded.config.name, loaded.config.max_txn_ops), ("b", 5));
+    assert_eq!(
+        (&*loaded.config.member.name, loaded.config.api.max_txn_ops),
+        ("b", 5)
+    );
     let warned = loaded
         .notices
         .iter()
@@ -294,7 +307,8 @@ fn environment_variables_set_flags() {
     assert_eq!(conflict, ConfigError::Conflict("ETCD_NAME".to_owned()));
     let bad = load_with(&[], &[("ETCD_MAX_TXN_OPS", "x")]).unwrap_err();
     let text = "invalid value \"x\" for ETCD_MAX_TXN_OPS: parse error";
-    assert_eq!(bad, ConfigError::Invalid(text.to_owned()));
+    assert!(matches!(bad, ConfigError::Invalid(_)));
+    assert_eq!(bad.to_string(), text);
 }
 
 #[test]
@@ -354,7 +368,7 @@ fn urls_are_checked() {
             "URL address does not have the form \"host:port\": http://::1:1",
         ),
     ] {
-        assert_eq!(Url::parse(text).unwrap_err(), error);
+        assert_eq!(Url::parse(text).unwrap_err().to_string(), error);
     }
     let capitals = Url::parse("HTTP://A:1").unwrap();
     assert_eq!(
@@ -380,7 +394,9 @@ fn urls_are_checked() {
 #[test]
 fn an_ipv6_address_may_have_a_zone() {
     let text = "http://[fe80::b%25lo]:2380";
-    let url = &config(&[&format!("--listen-peer-urls={text}")]).listen_peer_urls[0];
+    let url = &config(&[&format!("--listen-peer-urls={text}")])
+        .listeners
+        .listen_peer_urls[0];
     assert_eq!(
         (&*url.to_string(), url.host_without_zone()),
         (text, "fe80::b")
@@ -409,7 +425,7 @@ fn only_a_new_member_needs_consistent_initial_flags() {
         assert_eq!(check(arguments, true), Ok(()));
     }
     for arguments in [&[elsewhere][..], &[elsewhere, existing]] {
-        let refused = check(arguments, true).unwrap_err();
+        let refused = check(arguments, true).unwrap_err().to_string();
         assert!(
             refused.starts_with("couldn't find local name \"default\""),
             "{refused}"
@@ -417,7 +433,9 @@ fn only_a_new_member_needs_consistent_initial_flags() {
         assert_eq!(check(arguments, false), Ok(()));
     }
     for fresh in [false, true] {
-        let refused = check(&["--initial-cluster=nonsense"], fresh).unwrap_err();
+        let refused = check(&["--initial-cluster=nonsense"], fresh)
+            .unwrap_err()
+            .to_string();
         assert!(
             refused.starts_with("error setting up initial cluster: "),
             "{refused}"
@@ -434,15 +452,22 @@ fn initial_flags_of_a_new_cluster_are_validated() {
     let members = verify(&["--name=a", cluster]).unwrap();
     assert_eq!(members["b"][0].to_string(), "http://w:1");
     assert_eq!(
-        verify(&["--name=c", cluster]).unwrap_err(),
+        verify(&["--name=c", cluster]).unwrap_err().to_string(),
         "couldn't find local name \"c\" in the initial cluster configuration"
     );
     assert_eq!(
-        verify(&["--initial-advertise-peer-urls=http://127.0.0.1:1"]).unwrap_err(),
+        verify(&["--initial-advertise-peer-urls=http://127.0.0.1:1"])
+            .unwrap_err()
+            .to_string(),
         "--initial-cluster has default=http://localhost:2380 but missing from --initial-advertise-peer-urls=http://127.0.0.1:1 (resolved urls: \"http://127.0.0.1:1\" != \"http://localhost:2380\")"
     );
     let twice = "--initial-cluster=default=http://localhost:2380,b=http://localhost:2380";
-    assert!(verify(&[twice]).unwrap_err().ends_with("has duplicate url"));
+    assert!(
+        verify(&[twice])
+            .unwrap_err()
+            .to_string()
+            .ends_with("has duplicate url")
+    );
 }
 
 #[test]
@@ -465,8 +490,8 @@ fn durations_are_parsed_as_in_go() {
     }
     for text in ["", "5", "s", "1x", "-1s", "1..5s", "99999999999h", "1s2"] {
         assert_eq!(
-            parse_duration(text),
-            Err("parse error".to_owned()),
+            parse_duration(text).unwrap_err().to_string(),
+            "parse error",
             "{text}"
         );
     }
@@ -496,11 +521,14 @@ fn a_configuration_file_overrides_flags_and_environment() {
     let flag = format!("--config-file={}", path.display());
     let read = config(&[&flag, "--name=ignored"]);
     assert_eq!(
-        (&*read.name, read.max_txn_ops, read.pre_vote),
+        (&*read.member.name, read.api.max_txn_ops, read.raft.pre_vote),
         ("f", 7, false)
     );
-    assert_eq!(read.grpc_keepalive_min_time, Duration::from_secs(1));
-    assert_eq!(read.initial_cluster_state, ClusterState::Existing);
+    assert_eq!(
+        read.listeners.grpc_keepalive_min_time,
+        Duration::from_secs(1)
+    );
+    assert_eq!(read.cluster.initial_cluster_state, ClusterState::Existing);
     let nested = "peer-transport-security:\n  cert-file: c\n  client-cert-auth: true\n  allowed-cn: [x, y]\n  unknown: 1\n\
                   client-transport-security:\n";
     std::fs::write(&path, nested).unwrap();
@@ -543,7 +571,7 @@ fn only_one_bootstrap_method_is_allowed() {
         validation_error(&[token, "--discovery-endpoints=a:1,,"]),
         "--discovery-endpoints must not contain empty endpoints"
     );
-    let fallback = config(&["--discovery-fallback=proxy"]).discovery_fallback;
+    let fallback = config(&["--discovery-fallback=proxy"]).discovery.fallback;
     assert_eq!(fallback, "exit");
     let unknown = bad("x", "discovery-fallback", "invalid value");
     assert_eq!(usage_error(&["--discovery-fallback=x"]), unknown);
@@ -559,18 +587,21 @@ fn only_one_bootstrap_method_is_allowed() {
     let found = config(&["--name=m", token, endpoints]);
     assert_eq!(found.discovery.endpoints, ["a:2", "http://b:1"]);
     assert_eq!(
-        (&*found.initial_cluster_token, &*found.initial_cluster),
+        (
+            &*found.cluster.initial_cluster_token,
+            &*found.cluster.initial_cluster
+        ),
         ("t", "")
     );
     let alone = found.verify_bootstrap().unwrap();
     assert_eq!(alone["m"][0].to_string(), "http://localhost:2380");
     let joining = config(&[token, endpoints, "--initial-cluster-state=existing"]);
     assert_eq!(
-        joining.verify_join().unwrap_err(),
+        joining.verify_join().unwrap_err().to_string(),
         "discovery URL should not be set when joining existing initial cluster"
     );
     let by_records = config(&["--name=m", search]);
-    assert_eq!(by_records.initial_cluster, "");
+    assert_eq!(by_records.cluster.initial_cluster, "");
     assert_eq!(by_records.check_bootstrap(false), Ok(()));
 }
 

@@ -1,6 +1,6 @@
-//! The configuration as it is logged at startup, with etcd's field names.
+//! The configuration as it is logged at startup, with the fields and names of etcd's log line.
 
-use super::defaults::Config;
+use super::settings::Config;
 use super::url::Url;
 use reeve_node::AutoCompaction;
 use reeve_platform::duration::format_duration;
@@ -13,12 +13,12 @@ use std::time::Duration;
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 /// The name and value of a log field.
-pub type Field = (&'static str, Box<dyn LogValue>);
+type Field = (&'static str, Box<dyn LogValue>);
 
 impl Config {
     /// The space quota in effect; 0 if there is none.
     pub(crate) fn quota_bytes(&self) -> u64 {
-        match self.quota_backend_bytes {
+        match self.storage.quota_backend_bytes {
             0 => DEFAULT_QUOTA_BYTES,
             bytes => u64::try_from(bytes).unwrap_or(0),
         }
@@ -36,38 +36,47 @@ impl Config {
     fn describe_member(&self) -> Vec<Field> {
         let milliseconds = |count| format_duration(Duration::from_millis(count));
         // etcd rounds the election timeout down to a multiple of the heartbeat interval.
-        let heartbeat = self.heartbeat_interval.max(1);
-        let election = self.election_timeout / heartbeat * heartbeat;
-        let quota = match self.quota_backend_bytes {
+        let heartbeat = self.raft.heartbeat_interval.max(1);
+        let election = self.raft.election_timeout / heartbeat * heartbeat;
+        let quota = match self.storage.quota_backend_bytes {
             0 => DEFAULT_QUOTA_BYTES as i64,
             bytes => bytes,
         };
         vec![
-            ("name", Box::new(self.name.clone())),
+            ("name", Box::new(self.member.name.clone())),
             ("data-dir", Box::new(self.data_directory())),
-            ("wal-dir", Box::new(self.wal_dir.clone())),
-            ("force-new-cluster", Box::new(self.force_new_cluster)),
+            ("wal-dir", Box::new(self.member.wal_dir.clone())),
+            (
+                "force-new-cluster",
+                Box::new(self.recovery.force_new_cluster),
+            ),
             ("heartbeat-interval", Box::new(milliseconds(heartbeat))),
             ("election-timeout", Box::new(milliseconds(election))),
             (
                 "initial-election-tick-advance",
-                Box::new(self.initial_election_tick_advance),
+                Box::new(self.raft.initial_election_tick_advance),
             ),
-            ("snapshot-count", Box::new(self.snapshot_count)),
+            ("snapshot-count", Box::new(self.raft.snapshot_count)),
             (
                 "snapshot-catchup-entries",
-                Box::new(self.snapshot_catchup_entries),
+                Box::new(self.raft.snapshot_catchup_entries),
             ),
-            ("listen-peer-urls", urls(&self.listen_peer_urls)),
-            ("listen-client-urls", urls(&self.listen_client_urls)),
-            ("listen-metrics-urls", urls(&self.listen_metrics_urls)),
-            ("cors", names(&self.cors)),
-            ("host-whitelist", names(&self.host_whitelist)),
+            ("listen-peer-urls", urls(&self.listeners.listen_peer_urls)),
+            (
+                "listen-client-urls",
+                urls(&self.listeners.listen_client_urls),
+            ),
+            (
+                "listen-metrics-urls",
+                urls(&self.listeners.listen_metrics_urls),
+            ),
+            ("cors", names(&self.security.cors)),
+            ("host-whitelist", names(&self.security.host_whitelist)),
             ("quota-backend-bytes", Box::new(quota)),
-            ("max-request-bytes", Box::new(self.max_request_bytes)),
+            ("max-request-bytes", Box::new(self.api.max_request_bytes)),
             (
                 "max-concurrent-streams",
-                Box::new(self.max_concurrent_streams),
+                Box::new(self.api.max_concurrent_streams),
             ),
         ]
     }
@@ -87,33 +96,36 @@ impl Config {
         vec![
             (
                 "initial-advertise-peer-urls",
-                urls(&self.initial_advertise_peer_urls),
+                urls(&self.cluster.initial_advertise_peer_urls),
             ),
-            ("advertise-client-urls", urls(&self.advertise_client_urls)),
+            (
+                "advertise-client-urls",
+                urls(&self.cluster.advertise_client_urls),
+            ),
             ("initial-cluster", Box::new(pairs.join(","))),
             (
                 "initial-cluster-state",
-                Box::new(self.initial_cluster_state.to_string()),
+                Box::new(self.cluster.initial_cluster_state.to_string()),
             ),
             (
                 "initial-cluster-token",
-                Box::new(self.initial_cluster_token.clone()),
+                Box::new(self.cluster.initial_cluster_token.clone()),
             ),
-            ("pre-vote", Box::new(self.pre_vote)),
+            ("pre-vote", Box::new(self.raft.pre_vote)),
             (
                 "corrupt-check-time-interval",
-                Box::new(self.corrupt_check_time),
+                Box::new(self.recovery.corrupt_check_time),
             ),
             (
                 "compact-check-time-interval",
-                Box::new(self.compact_hash_check_time),
+                Box::new(self.recovery.compact_hash_check_time),
             ),
             (
                 "auto-compaction-mode",
-                Box::new(self.auto_compaction_mode.clone()),
+                Box::new(self.storage.auto_compaction_mode.clone()),
             ),
             ("auto-compaction-retention", Box::new(retention)),
-            ("max-learners", Box::new(self.max_learners)),
+            ("max-learners", Box::new(self.cluster.max_learners)),
             // As in etcd, this is fixed regardless of the flag.
             ("v2-deprecation", Box::new("write-only")),
         ]

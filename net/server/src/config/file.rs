@@ -1,14 +1,16 @@
 //! The configuration file: YAML or JSON, with flag names as case-insensitive keys.
 
 use super::{
-    defaults::Config,
+    error::InvalidConfig,
     file_keys::{FILE_ONLY, NESTED_KEYS},
     flags::{self, Flag, Kind},
     ignored::{Cause, Ignored},
     load::{Notice, notice},
     origins::Source,
     retired,
-    yaml::{self, Value},
+    settings::Config,
+    value::{Syntax, ValueError},
+    yaml::{self, Value, YamlError},
 };
 use reeve_platform::log::Level;
 use std::{
@@ -19,18 +21,55 @@ use std::{
 /// The size limit, far above any real configuration file.
 const MAX_BYTES: u64 = 1024 * 1024;
 
-/// Reads the file. The error is a message for the operator.
+/// Why the content of a configuration file is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum FileError {
+    #[error("the configuration file exceeds {MAX_BYTES} bytes")]
+    TooLarge,
+    #[error(transparent)]
+    Yaml(#[from] YamlError),
+    #[error("not a mapping of flags to values")]
+    NoSettings,
+    /// One of the following errors, at or below this key.
+    #[error("{key}: {error}")]
+    Key { key: String, error: Box<FileError> },
+    #[error(transparent)]
+    Value(#[from] ValueError),
+    #[error("not a mapping")]
+    NotMapping,
+    #[error("this flag does not take a mapping")]
+    UnexpectedMapping,
+    #[error("nested lists are not allowed")]
+    NestedList,
+    #[error("durations are integers, in nanoseconds")]
+    NotNanoseconds,
+    #[error("{0} is not a valid duration")]
+    DurationOutOfRange(i128),
+    #[error("another key sets the same allowed names; remove one of them")]
+    RepeatedRestriction,
+}
+
+/// Reads the file.
 pub(super) fn read(
     path: &str,
     notices: &mut Vec<Notice>,
     ignored: &mut Vec<Ignored>,
-) -> Result<Config, String> {
+) -> Result<Config, InvalidConfig> {
     let describe = |error: std::io::Error| {
         // Match Go's message: lowercase, and without the error number.
         let text = error.to_string().to_lowercase();
         let text = text.split(" (os error").next().unwrap_or_default();
-        format!("open {path}: {text}")
+        InvalidConfig::UnreadableFile {
+            path: path.to_owned(),
+            reason: text.to_owned(),
+        }
     };
+    let invalid = |error| InvalidConfig::File {
+        path: path.to_owned(),
+        error,
+    };
+
     let file = std::fs::File::open(path).map_err(describe)?;
     let mut bytes = Vec::new();
     // Limit the read, because a device or pipe may never end.
@@ -38,11 +77,10 @@ pub(super) fn read(
         .read_to_end(&mut bytes)
         .map_err(describe)?;
     if bytes.len() as u64 > MAX_BYTES {
-        return Err(format!(
-            "{path}: the configuration file exceeds {MAX_BYTES} bytes"
-        ));
+        return Err(invalid(FileError::TooLarge));
     }
-    apply(&bytes, notices, ignored).map_err(|error| format!("{path}: {error}"))
+
+    apply(&bytes, notices, ignored).map_err(invalid)
 }
 
 /// Applies the file's content to the defaults, and adds the keys that have no effect to `notices` and `ignored`.
@@ -50,7 +88,7 @@ pub(super) fn apply(
     bytes: &[u8],
     notices: &mut Vec<Notice>,
     ignored: &mut Vec<Ignored>,
-) -> Result<Config, String> {
+) -> Result<Config, FileError> {
     let document = yaml::read(bytes)?;
     if document.has_more {
         notices.push(notice(
@@ -78,17 +116,13 @@ pub(super) fn apply(
             let notice = notice(Level::Warn, message, vec![]);
             reader.notices.push(notice);
         }
-        _ => return Err("not a mapping of flags to values".to_owned()),
+        _ => return Err(FileError::NoSettings),
     }
     if !reader.config.given.contains("enable-grpc-gateway") {
-        reader
-            .config
-            .settings_mut()
-            .origins
-            .record_default_gateway();
+        reader.config.origins.record_default_gateway();
     }
     let has_mode = reader.config.given.contains("auto-compaction-mode");
-    let origins = &mut reader.config.settings_mut().origins;
+    let origins = &mut reader.config.origins;
     origins.file_lacks_compaction_mode = !has_mode;
     Ok(reader.config)
 }
@@ -119,14 +153,14 @@ impl Reader<'_> {
                 let path = format!("{key:.128}.{below}");
                 self.ignore(path.trim_start_matches('.'), value, cause);
             }
-        } else if let Ok(Some(value)) = text(Kind::Bool(|_, _| {}), value) {
+        } else if let Ok(Some(value)) = text(Syntax::Bool, value) {
             let name = key.to_owned();
             self.ignored.push(Ignored { name, value, cause });
         }
     }
 
     /// Applies the entries of a mapping. `prefix` is the path of its parent keys.
-    fn entries(&mut self, prefix: &str, entries: Vec<(String, Value)>) -> Result<(), String> {
+    fn entries(&mut self, prefix: &str, entries: Vec<(String, Value)>) -> Result<(), FileError> {
         // As in etcd, the last of duplicate keys wins. Among keys that differ only in case, the last in sort order wins.
         let mut last = BTreeMap::new();
         for (key, value) in entries {
@@ -154,12 +188,15 @@ impl Reader<'_> {
                 self.warn("duplicate key in the configuration file, with different capitalization; using this one", &written);
             }
             self.entry(&written, &key, value)
-                .map_err(|error| format!("{written}: {error}"))?;
+                .map_err(|error| FileError::Key {
+                    key: written.clone(),
+                    error: Box::new(error),
+                })?;
         }
         Ok(())
     }
 
-    fn entry(&mut self, written: &str, key: &str, value: Value) -> Result<(), String> {
+    fn entry(&mut self, written: &str, key: &str, value: Value) -> Result<(), FileError> {
         let below = format!("{key}.");
         if NESTED_KEYS
             .iter()
@@ -168,7 +205,7 @@ impl Reader<'_> {
             return match value {
                 Value::Entries(entries) => self.entries(&below, entries),
                 Value::Scalar(_, yaml::ScalarType::Null) => Ok(()),
-                _ => Err("not a mapping".to_owned()),
+                _ => Err(FileError::NotMapping),
             };
         }
         let name = NESTED_KEYS.iter().find(|(known, _)| *known == key);
@@ -185,10 +222,10 @@ impl Reader<'_> {
         }
     }
 
-    fn set(&mut self, key: &str, flag: &Flag, value: &Value) -> Result<(), String> {
+    fn set(&mut self, key: &str, flag: &Flag, value: &Value) -> Result<(), FileError> {
         let text = match flag.kind.syntax() {
-            Kind::Time(_) => nanoseconds(value)?.map(|nanos| format!("{nanos}ns")),
-            kind => text(kind, value)?,
+            Syntax::Duration => nanoseconds(value)?.map(|nanos| format!("{nanos}ns")),
+            syntax => text(syntax, value)?,
         };
         let Some(text) = text else {
             return Ok(());
@@ -202,7 +239,7 @@ impl Reader<'_> {
         }
         // etcd 3.4 applies only one of the two keys, and later releases refuse them.
         if key.contains(".allowed") && !self.restrictions.insert(flag.name) {
-            return Err("another key sets the same allowed names; remove one of them".to_owned());
+            return Err(FileError::RepeatedRestriction);
         }
         if let Some((earlier_key, earlier_text)) = self.assigned.get(flag.name).cloned()
             && earlier_text != text
@@ -232,7 +269,7 @@ impl Reader<'_> {
                 _ => {}
             }
         }
-        let origins = &mut self.config.settings_mut().origins;
+        let origins = &mut self.config.origins;
         // To etcd, a dotted key is as unknown as the flag's name at the top level.
         let is_dotted = self.dotted_keys.contains(key);
         origins.record(Source::Key, if is_dotted { flag.name } else { key }, &text);
@@ -266,44 +303,46 @@ fn is_valid_in_file(flag: &Flag) -> bool {
 }
 
 /// etcd's YAML library has no duration syntax: durations are integers in nanoseconds.
-fn nanoseconds(value: &Value) -> Result<Option<u64>, String> {
+fn nanoseconds(value: &Value) -> Result<Option<u64>, FileError> {
     match value {
         Value::Scalar(_, yaml::ScalarType::Null) => Ok(None),
         Value::Scalar(_, scalar_type) => {
             let number = scalar_type.as_integer();
-            let number = number.ok_or("durations are integers, in nanoseconds")?;
+            let number = number.ok_or(FileError::NotNanoseconds)?;
             let nanos = u64::try_from(number)
                 .ok()
                 .filter(|nanos| *nanos <= i64::MAX as u64);
-            let nanos = nanos.ok_or_else(|| format!("{number} is not a valid duration"))?;
+            let nanos = nanos.ok_or(FileError::DurationOutOfRange(number))?;
             Ok(Some(nanos))
         }
-        _ => Err("durations are integers, in nanoseconds".to_owned()),
+        _ => Err(FileError::NotNanoseconds),
     }
 }
 
 /// Converts a value to its command-line form; `None` for null. A string flag gets the text as written, even if it looks like a
 /// number or a boolean. etcd rejects such values.
-fn text(kind: Kind, value: &Value) -> Result<Option<String>, String> {
+fn text(syntax: Syntax, value: &Value) -> Result<Option<String>, FileError> {
     match value {
         Value::Scalar(_, yaml::ScalarType::Null) => Ok(None),
         Value::Scalar(written, scalar_type) => {
-            Ok(Some(match (kind, scalar_type, scalar_type.as_integer()) {
-                (Kind::Number(_), _, Some(number)) => number.to_string(),
-                (Kind::Bool(_), yaml::ScalarType::Bool(switch), _) => switch.to_string(),
-                // YAML 1.1 tools rewrite `proxy: off` as `proxy: false`.
-                (Kind::Unsupported, yaml::ScalarType::Bool(false), _) => String::new(),
-                _ => written.clone(),
-            }))
+            Ok(Some(
+                match (syntax, scalar_type, scalar_type.as_integer()) {
+                    (Syntax::Number, _, Some(number)) => number.to_string(),
+                    (Syntax::Bool, yaml::ScalarType::Bool(switch), _) => switch.to_string(),
+                    // YAML 1.1 tools rewrite `proxy: off` as `proxy: false`.
+                    (Syntax::Mode, yaml::ScalarType::Bool(false), _) => String::new(),
+                    _ => written.clone(),
+                },
+            ))
         }
         Value::List(values) => {
             let texts = values.iter().map(|value| match value {
                 Value::Scalar(written, _) => Ok(&**written),
-                _ => Err("nested lists are not allowed".to_owned()),
+                _ => Err(FileError::NestedList),
             });
             let texts: Vec<&str> = texts.collect::<Result<_, _>>()?;
             Ok(Some(texts.join(",")))
         }
-        Value::Entries(_) => Err("this flag does not take a mapping".to_owned()),
+        Value::Entries(_) => Err(FileError::UnexpectedMapping),
     }
 }

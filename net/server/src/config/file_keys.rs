@@ -1,5 +1,6 @@
 //! Keys of the configuration file that are not flag names.
 
+use super::declare::field;
 use super::flags::{Flag, Kind};
 
 /// Nested and irregular keys in lowercase, with the flag that each maps to.
@@ -123,28 +124,19 @@ pub(super) const FILE_ONLY: &[Flag] = &[
     Flag::new(
         "grpc-additional-server-options",
         "",
-        Kind::Text(|_, _| Ok(())),
+        Kind::unused::<String>(),
         "",
     ),
     Flag::new(
         "client-transport-security.allowed-cn",
         "",
-        Kind::Text(|config, value| {
-            let names = value
-                .split(',')
-                .map(str::trim)
-                .filter(|name| !name.is_empty());
-            config.client_transport_security.allowed_names = names.map(str::to_owned).collect();
-            Ok(())
-        }),
+        field!(client_transport_security.allowed_names),
         "",
     ),
     Flag::new(
         "client-transport-security.skip-client-san-verification",
         "",
-        Kind::Bool(|config, value| {
-            config.client_transport_security.skip_client_address_check = value;
-        }),
+        field!(client_transport_security.skip_client_address_check),
         "",
     ),
 ];

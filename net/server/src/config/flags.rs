@@ -1,23 +1,16 @@
 //! The definition of a flag, and how its value is applied to the configuration.
 
-use super::defaults::Config;
+use super::settings::Config;
 use super::table::SECTIONS;
-use reeve_platform::duration::parse_duration;
-use std::time::Duration;
+use super::value::{Setting, Syntax, ValueError, parse_bool};
 
-/// A flag's value type, with its setter.
+/// Parses a value and stores it.
+type Setter = fn(&mut Config, &str) -> Result<(), ValueError>;
+
+/// What a flag does with its value.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
-    /// A string, which the setter validates.
-    Text(fn(&mut Config, &str) -> Result<(), String>),
-    /// An integer, which the setter parses.
-    Number(fn(&mut Config, &str) -> Result<(), String>),
-    /// A list of URLs, which the setter parses.
-    Urls(fn(&mut Config, &str) -> Result<(), String>),
-    /// A boolean; true if the flag has no value.
-    Bool(fn(&mut Config, bool)),
-    /// A duration; in a file, an integer in nanoseconds.
-    Time(fn(&mut Config, Duration)),
+    Value(Syntax, Setter),
     /// A former name of this flag, which takes precedence if both are set.
     Renamed(&'static str),
     /// A boolean that sets this feature gate, unless `--feature-gates` names it.
@@ -31,27 +24,40 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The kind that determines the syntax of the value.
-    pub(super) fn syntax(self) -> Kind {
+    /// A flag that sets a field, whose type determines the syntax.
+    pub(super) const fn of<T: Setting>(_field: fn(&Config) -> &T, set: Setter) -> Kind {
+        Kind::Value(T::SYNTAX, set)
+    }
+
+    /// A flag whose value is checked and then dropped.
+    pub(super) const fn unused<T: Setting>() -> Kind {
+        Kind::Value(T::SYNTAX, |_, text| T::empty().set(text))
+    }
+
+    pub(super) fn syntax(self) -> Syntax {
         match self {
-            Kind::Renamed(successor) => find(successor).map_or(self, |flag| flag.kind),
-            Kind::Gate(_) => Kind::Bool(|_, _| {}),
-            _ => self,
+            Kind::Value(syntax, _) => syntax,
+            Kind::Renamed(successor) => {
+                find(successor).map_or(Syntax::Text, |flag| flag.kind.syntax())
+            }
+            Kind::Gate(_) | Kind::Ignored => Syntax::Bool,
+            Kind::Unsupported => Syntax::Mode,
+            Kind::Special => Syntax::Text,
         }
     }
 
-    fn apply(self, config: &mut Config, value: &str) -> Result<(), String> {
+    fn apply(self, config: &mut Config, value: &str) -> Result<(), ValueError> {
         match self {
-            // An empty list changes nothing.
-            Kind::Urls(_) if value.is_empty() => {}
-            Kind::Text(set) | Kind::Number(set) | Kind::Urls(set) => set(config, value)?,
-            Kind::Bool(set) => set(config, parse_bool(value)?),
-            Kind::Time(set) => set(config, parse_duration(value)?),
+            Kind::Value(Syntax::Urls, _) if value.is_empty() => {}
+            Kind::Value(_, set) => set(config, value)?,
             Kind::Renamed(successor) if config.given.contains(successor) => {}
             Kind::Renamed(successor) => {
                 find(successor).map_or(Ok(()), |flag| flag.kind.apply(config, value))?;
             }
-            Kind::Gate(gate) => config.feature_gates.set_by_flag(gate, parse_bool(value)?),
+            Kind::Gate(gate) => config
+                .member
+                .feature_gates
+                .set_by_flag(gate, parse_bool(value)?),
             Kind::Unsupported | Kind::Ignored | Kind::Special => {}
         }
         Ok(())
@@ -59,7 +65,7 @@ impl Kind {
 
     /// Whether the flag may be used without a value.
     pub(super) fn is_bool(self) -> bool {
-        matches!(self.syntax(), Kind::Bool(_) | Kind::Ignored)
+        self.syntax() == Syntax::Bool
     }
 }
 
@@ -98,9 +104,8 @@ pub(super) fn find(name: &str) -> Option<&'static Flag> {
 }
 
 impl Flag {
-    /// Applies a value from the command line or the environment. The errors are those of Go's flag package, without the flag's
-    /// name.
-    pub(super) fn set(&self, config: &mut Config, value: &str) -> Result<(), String> {
+    /// Applies a value from the command line or the environment.
+    pub(super) fn set(&self, config: &mut Config, value: &str) -> Result<(), ValueError> {
         if matches!(self.kind, Kind::Unsupported) && ["", self.default].contains(&value) {
             config.given.remove(self.name);
             return Ok(());
@@ -112,7 +117,7 @@ impl Flag {
 
     /// Whether an empty value in a file keeps the default.
     pub(super) fn ignores_empty(&self) -> bool {
-        matches!(self.kind, Kind::Urls(_))
+        matches!(self.kind, Kind::Value(Syntax::Urls, _))
             || [
                 "cors",
                 "discovery-fallback",
@@ -124,14 +129,5 @@ impl Flag {
                 "v2-deprecation",
             ]
             .contains(&self.name)
-    }
-}
-
-/// Go's `strconv.ParseBool`.
-pub(crate) fn parse_bool(value: &str) -> Result<bool, String> {
-    match value {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err("parse error".to_owned()),
     }
 }

@@ -1,8 +1,8 @@
 //! etcd's feature gates, and what each one does in Reeve.
 
-use super::flags::parse_bool;
+use super::error::InvalidConfig;
 use super::load::{Notice, notice};
-use super::settings::Settings;
+use super::value::{Setting, Syntax, ValueError, parse_bool};
 use reeve_platform::log::Level;
 use std::collections::BTreeMap;
 
@@ -12,8 +12,6 @@ pub struct FeatureGates {
     given: BTreeMap<&'static str, bool>,
     /// The gates that were set by the `--experimental-*` flags that preceded them.
     by_flag: BTreeMap<&'static str, bool>,
-    /// Unrelated to the gates; see [`Settings`].
-    pub(super) settings: Settings,
 }
 
 /// A feature's maturity in etcd. Alpha features are off by default, and beta features are on.
@@ -96,7 +94,7 @@ impl FeatureGates {
 
     /// Whether the corruption check runs at least every `--compact-hash-check-time`.
     #[must_use]
-    pub fn compact_hash_check(&self) -> bool {
+    pub(crate) fn compact_hash_check(&self) -> bool {
         self.is_on(COMPACT_HASH_CHECK)
     }
 
@@ -107,7 +105,7 @@ impl FeatureGates {
 
     /// Whether outbound peer connections use this member's advertised address as their source.
     #[must_use]
-    pub fn set_member_local_address(&self) -> bool {
+    pub(crate) fn set_member_local_address(&self) -> bool {
         self.is_on(SET_MEMBER_LOCAL_ADDRESS)
     }
 
@@ -150,11 +148,12 @@ impl FeatureGates {
     }
 
     /// Checks the dependencies between gates. The error is etcd's.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), InvalidConfig> {
         if self.is_on(LEASE_CHECKPOINT_PERSIST) && !self.is_on(LEASE_CHECKPOINT) {
-            Err(format!(
-                "enabling feature gate {LEASE_CHECKPOINT_PERSIST} requires enabling feature gate {LEASE_CHECKPOINT}"
-            ))
+            Err(InvalidConfig::GateDependency {
+                gate: LEASE_CHECKPOINT_PERSIST,
+                required: LEASE_CHECKPOINT,
+            })
         } else {
             Ok(())
         }
@@ -173,35 +172,43 @@ impl FeatureGates {
     }
 }
 
-/// Applies `name=true,name=false` to the gates. The errors are etcd's.
-pub(super) fn set(gates: &mut FeatureGates, value: &str) -> Result<(), String> {
-    for pair in value.split(',').filter(|pair| !pair.is_empty()) {
-        let Some((name, switch)) = pair.split_once('=') else {
-            return Err(format!("missing bool value for {}", pair.trim()));
-        };
-        let (name, switch) = (name.trim(), switch.trim());
-        let is_on = parse_bool(switch).map_err(|_| {
-            format!(
-                "invalid value of {name}={switch}, err: strconv.ParseBool: parsing {switch:?}: invalid syntax"
-            )
-        })?;
-        let all = [Alpha.all(), Beta.all()].into_iter();
-        let mut known = GATES.iter().map(|(known, ..)| *known).chain(all);
-        let Some(known) = known.find(|known| *known == name) else {
-            return Err(format!("unrecognized feature gate: {name}"));
-        };
-        gates.given.insert(known, is_on);
+impl Setting for FeatureGates {
+    const SYNTAX: Syntax = Syntax::Text;
+
+    fn empty() -> Self {
+        Self::default()
     }
-    Ok(())
+
+    /// Adds `name=true,name=false` to the gates that are set already.
+    fn set(&mut self, text: &str) -> Result<(), ValueError> {
+        for pair in text.split(',').filter(|pair| !pair.is_empty()) {
+            let Some((name, value)) = pair.split_once('=') else {
+                return Err(ValueError::GateWithoutValue(pair.trim().to_owned()));
+            };
+            let (name, value) = (name.trim(), value.trim());
+            let is_on = parse_bool(value).map_err(|_| ValueError::GateSyntax {
+                name: name.to_owned(),
+                value: value.to_owned(),
+            })?;
+
+            let all = [Alpha.all(), Beta.all()].into_iter();
+            let mut known = GATES.iter().map(|(known, ..)| *known).chain(all);
+            let Some(known) = known.find(|known| *known == name) else {
+                return Err(ValueError::UnknownGate(name.to_owned()));
+            };
+            self.given.insert(known, is_on);
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(value: &str) -> Result<FeatureGates, String> {
+    fn read(value: &str) -> Result<FeatureGates, ValueError> {
         let mut gates = FeatureGates::default();
-        set(&mut gates, value).map(|()| gates)
+        gates.set(value).map(|()| gates)
     }
 
     /// Returns the initials of the enabled gates that have an effect in Reeve, and the number of warnings about gates without
@@ -256,12 +263,12 @@ mod tests {
             ),
             ("Nonsense=true", "unrecognized feature gate: Nonsense"),
         ] {
-            assert_eq!(read(value), Err(expected.to_owned()));
+            assert_eq!(read(value).unwrap_err().to_string(), expected);
         }
         assert_eq!(read("LeaseCheckpointPersist=true").unwrap().check(), Ok(()));
         let half = read("LeaseCheckpointPersist=true,LeaseCheckpoint=false");
         let half = half.unwrap().check();
         let expected = "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint";
-        assert_eq!(half, Err(expected.to_owned()));
+        assert_eq!(half.unwrap_err().to_string(), expected);
     }
 }

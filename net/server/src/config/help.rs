@@ -4,7 +4,7 @@ use super::{COMMIT, ETCD_VERSION, REEVE_VERSION, table::SECTIONS};
 use std::fmt::Write as _;
 
 /// The usage, also printed after a bad flag.
-pub(super) const USAGE: &str = "Usage:
+pub const USAGE: &str = "Usage:
 
   reeve [flags]
     Start a server.

@@ -1,10 +1,10 @@
 //! Refuses a start if ignoring a setting would widen access, weaken TLS, or start an empty store next to data. Other ignored
 //! settings are only logged.
 
-use super::defaults::Config;
 use super::file_keys::FILE_ONLY;
 use super::flags::{self, Flag};
 use super::load::{Notice, notice};
+use super::settings::Config;
 use super::strictness::is_stricter;
 use super::url::Url;
 use reeve_platform::log::Level;
@@ -22,8 +22,9 @@ pub(super) struct Ignored {
 }
 
 /// Why a setting is not applied.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-pub(super) enum Cause {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum Cause {
     #[error("its name is unknown")]
     Unknown,
     #[error("a configuration file replaces all flags and variables")]
@@ -35,8 +36,9 @@ pub(super) enum Cause {
 }
 
 /// Why the member does not start.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Refusal {
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum Refusal {
     #[error(
         "{name} restricts access, but would be ignored because {cause}. Set {flag} in a way that takes effect, or remove {name}"
     )]
@@ -68,7 +70,7 @@ pub(crate) struct IgnoredPassword(&'static str);
 impl Config {
     /// Checks that a member may start on data in which authentication is disabled.
     pub(crate) fn check_without_authentication(&self) -> Result<(), IgnoredPassword> {
-        self.settings().ignored_password.map_or(Ok(()), Err)
+        self.ignored_password.map_or(Ok(()), Err)
     }
 }
 
@@ -157,11 +159,13 @@ fn is_incidental_listener(
 ) -> bool {
     let defaults = Config::default();
     let [default, used] = match flag.name {
-        "listen-client-urls" => [&defaults, config].map(|config| &config.listen_client_urls),
-        "listen-client-http-urls" => {
-            [&defaults, config].map(|config| &config.listen_client_http_urls)
+        "listen-client-urls" => {
+            [&defaults, config].map(|config| &config.listeners.listen_client_urls)
         }
-        "listen-peer-urls" => [&defaults, config].map(|config| &config.listen_peer_urls),
+        "listen-client-http-urls" => {
+            [&defaults, config].map(|config| &config.listeners.listen_client_http_urls)
+        }
+        "listen-peer-urls" => [&defaults, config].map(|config| &config.listeners.listen_peer_urls),
         _ => return false,
     };
     Url::parse_list(value).is_ok_and(|urls| {
@@ -187,9 +191,9 @@ fn with_ignored_listeners(config: &Config, ignored: &[Ignored]) -> Config {
             && let Ok(urls) = Url::parse_list(intended_value(name, value))
         {
             if name.contains("peer") {
-                intended.listen_peer_urls.extend(urls);
+                intended.listeners.listen_peer_urls.extend(urls);
             } else {
-                intended.listen_client_urls.extend(urls);
+                intended.listeners.listen_client_urls.extend(urls);
             }
         }
     }

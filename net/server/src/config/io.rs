@@ -1,5 +1,6 @@
 //! Selects the disk I/O backend. It is chosen once at startup, and only the disk layer depends on it.
 
+use super::value::ValueError;
 use reeve_engine::disk::{Access, DiskUnavailable, FileDisk, UringDisk, UringUnavailable};
 use std::fmt;
 use std::os::fd::BorrowedFd;
@@ -16,14 +17,14 @@ pub enum Io {
 }
 
 impl FromStr for Io {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         match text {
             "auto" => Ok(Io::Auto),
             "uring" => Ok(Io::Only(Access::Ring)),
             "threads" | "epoll" => Ok(Io::Only(Access::Threads)),
-            _ => Err("it must be auto, uring or threads".to_owned()),
+            _ => Err(ValueError::NotOneOf("auto, uring or threads")),
         }
     }
 }

@@ -1,18 +1,21 @@
 //! Loads the configuration, either from flags, the environment and the defaults, or from a configuration file alone.
 
 use super::{
-    defaults::Config,
+    error::{ConfigError, InvalidConfig},
     file,
-    flags::{self, Flag, parse_bool},
+    flags::{self, Flag},
     help,
     ignored::{self, Cause, Ignored},
     origins::Source,
     parse::{self, CommandLine, ParsedFlag},
-    retired, suggestion,
+    retired,
+    settings::Config,
+    suggestion,
     table::SECTIONS,
     validate,
+    value::parse_bool,
 };
-use reeve_platform::log::Level;
+use reeve_platform::log::{self, Level, LogValue};
 use std::collections::BTreeMap;
 
 /// A message to log once logging is set up.
@@ -24,6 +27,21 @@ pub struct Notice {
     pub message: String,
     /// Names and values of its fields.
     pub fields: Vec<(&'static str, String)>,
+}
+
+impl Notice {
+    /// Writes the notice to the log.
+    pub fn log(&self) {
+        let fields = self.fields.iter();
+        let fields = fields.map(|(name, value)| (*name, value as &dyn LogValue));
+        let caller = concat!(file!(), ":", line!());
+        log::write(
+            self.level,
+            caller,
+            &self.message,
+            &fields.collect::<Vec<_>>(),
+        );
+    }
 }
 
 /// A valid configuration, with the notices from loading it.
@@ -49,29 +67,13 @@ pub enum Outcome {
     },
 }
 
-/// Why the configuration cannot be loaded.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
-    /// An unknown flag or an invalid value. It is printed on stderr, and the exit code is 2.
-    #[error("{0}\n{usage}", usage = help::USAGE)]
-    Usage(String),
-    /// The values are inconsistent. It is logged as `failed to verify flags`, and the exit code is 1.
-    #[error("{0}")]
-    Invalid(String),
-    /// This environment variable and a flag both set the same option. The exit code is 1.
-    #[error(
-        "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))"
-    )]
-    Conflict(String),
-}
-
 /// Loads the configuration from the arguments (without the program name) and the environment.
 pub fn load(
     arguments: &[String],
     environment: &BTreeMap<String, String>,
 ) -> Result<Outcome, ConfigError> {
     // An invalid flag is reported even next to `--help` or a configuration file.
-    let line = parse::parse(arguments).map_err(ConfigError::Usage)?;
+    let line = parse::parse(arguments)?;
     let mut config = Config::default();
     let mut notices = Vec::new();
     apply_flags(&mut config, &line.given, &mut notices)?;
@@ -87,7 +89,7 @@ pub fn load(
     let mut ignored = ignored_settings(&line, environment, is_from_file);
     if let Some(path) = file {
         notices.clear();
-        config = file::read(&path, &mut notices, &mut ignored).map_err(ConfigError::Invalid)?;
+        config = file::read(&path, &mut notices, &mut ignored)?;
         let message = "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided";
         notices.push(notice(Level::Info, message, vec![("path", path)]));
     } else {
@@ -95,15 +97,14 @@ pub fn load(
     }
 
     // An ignored setting is compared with what was set, so this precedes the values that are derived.
-    config.settings_mut().ignored_password = ignored::root_password(environment);
-    ignored::check(&config, ignored, &mut notices)
-        .map_err(|refusal| ConfigError::Invalid(refusal.to_string()))?;
+    config.ignored_password = ignored::root_password(environment);
+    ignored::check(&config, ignored, &mut notices).map_err(InvalidConfig::from)?;
 
     // The validation comes last, so that it also covers the derived and the replaced values.
     retired::complete(&mut config, &mut notices);
     validate::complete(&mut config, is_from_file, &mut notices);
     validate::replace_out_of_range(&mut config, &mut notices);
-    validate::check(&config, &mut notices).map_err(ConfigError::Invalid)?;
+    validate::check(&config, &mut notices)?;
     Ok(Outcome::Run(Box::new(Loaded { config, notices })))
 }
 
@@ -113,17 +114,16 @@ fn apply_flags(
     notices: &mut Vec<Notice>,
 ) -> Result<(), ConfigError> {
     for given in line {
-        let refused = |reason: String| match given.flag.name {
+        let refused = |error| match given.flag.name {
             // etcd validates this flag only after parsing all flags.
-            "log-format" => ConfigError::Invalid(reason),
-            _ => ConfigError::Usage(parse::refused(given, &reason)),
+            "log-format" => ConfigError::Invalid(InvalidConfig::LogFormat(error)),
+            _ => ConfigError::Usage(parse::refused(given, error)),
         };
         let name = format!("--{}", given.flag.name);
         let value = unquoted(given.flag, &name, &given.value, notices);
         given.flag.set(config, value).map_err(refused)?;
 
-        let origins = &mut config.settings_mut().origins;
-        origins.record(Source::Flag, given.flag.name, value);
+        config.origins.record(Source::Flag, given.flag.name, value);
     }
     Ok(())
 }
@@ -163,10 +163,8 @@ fn handle_special_flags(line: &CommandLine) -> Result<Option<Outcome>, ConfigErr
         return Ok(Some(Outcome::Print { stderr, stdout }));
     }
     if let Some(argument) = &line.positional {
-        let hint = suggestion::for_argument(argument);
-        return Err(ConfigError::Invalid(format!(
-            "{argument:?} is not a valid flag{hint}"
-        )));
+        let argument = argument.clone();
+        return Err(InvalidConfig::Positional { argument }.into());
     }
     let version = value_of(line, "version");
     if version.is_some_and(|value| parse_bool(&value) == Ok(true)) {
@@ -302,16 +300,17 @@ fn apply_environment(
             if value.is_empty() && flag.name == "host-whitelist" {
                 continue;
             }
-            let refused = |reason| {
-                ConfigError::Invalid(format!("invalid value {value:?} for {name}: {reason}"))
+            let refused = |error| InvalidConfig::Variable {
+                name: name.clone(),
+                value: value.to_owned(),
+                error,
             };
             let result = flag.set(config, value);
             if result.is_err() {
                 retired::tolerate(flag, result, notices).map_err(refused)?;
                 continue;
             }
-            let origins = &mut config.settings_mut().origins;
-            origins.record(Source::Variable, flag.name, value);
+            config.origins.record(Source::Variable, flag.name, value);
             let fields = vec![
                 ("variable-name", name.clone()),
                 ("variable-value", redacted(flag.name, value).to_owned()),

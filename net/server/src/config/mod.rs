@@ -2,9 +2,11 @@
 
 mod bootstrap;
 mod compaction;
+mod declare;
 mod default_host;
-mod defaults;
+mod derived;
 mod described;
+mod error;
 mod etcd_versions;
 mod file;
 mod file_keys;
@@ -28,38 +30,39 @@ mod settings;
 mod strictness;
 mod suggestion;
 mod table;
-mod tracing;
 mod url;
 mod validate;
+mod value;
 mod without_effect;
 #[cfg_attr(not(feature = "full"), path = "../lean/yaml.rs")]
 mod yaml;
 mod yaml_value;
 
-pub use defaults::{ClusterState, Config, Discovery};
-pub use described::Field;
-pub(crate) use flags::parse_bool;
+pub use error::{ConfigError, InvalidConfig, UsageError};
+pub use help::USAGE;
+pub use load::{Loaded, Notice, Outcome, load, without_secrets};
+pub use settings::Config;
+pub use url::Url;
+
+pub(crate) use bootstrap::InitialClusterError;
 pub(crate) use follower_commit::FollowerCommitPolicy;
-pub use gates::FeatureGates;
+pub(crate) use gates::FeatureGates;
 pub(crate) use ignored::IgnoredPassword;
-pub use io::Io;
-pub use load::{ConfigError, Loaded, Notice, Outcome, load, without_secrets};
 pub(crate) use resolve::{WaitingResolver, urls_equivalent};
-#[doc(hidden)]
-pub use root_password::{RootPassword, RootPasswordError};
-pub(crate) use security::is_unset;
-pub use security::{TlsVersion, TransportSecurity};
-pub use tracing::Tracing;
-pub use url::{Scheme, Url};
+pub(crate) use root_password::{RootPassword, RootPasswordError};
+pub(crate) use security::{TlsVersion, TransportSecurity, is_unset};
+pub(crate) use settings::{Discovery, Tracing};
+pub(crate) use url::UrlError;
+pub(crate) use value::{ClusterState, parse_bool};
 
 /// The etcd version that this server reports, from which clients infer its capabilities.
 pub const ETCD_VERSION: &str = "3.7.5";
 
 /// The cluster version and storage version that this server reports.
-pub const CLUSTER_VERSION: &str = reeve_node::CLUSTER_VERSION;
+pub(crate) const CLUSTER_VERSION: &str = reeve_node::CLUSTER_VERSION;
 
 /// Reeve's own version.
-pub const REEVE_VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const REEVE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The commit that this server was built from, or `unknown`.
 pub(crate) const COMMIT: &str = env!("REEVE_COMMIT");

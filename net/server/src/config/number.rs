@@ -1,11 +1,10 @@
 //! Parses integers as Go's flag package does.
 
+use super::value::ValueError;
 use std::num::IntErrorKind;
 
-/// Accepts decimal, or the prefixes `0x`, `0b`, `0o` and a leading `0` for octal. Underscores may separate digits. The errors are
-/// Go's.
-pub(super) fn parse_number<T: TryFrom<i128>>(text: &str) -> Result<T, String> {
-    let syntax = || "parse error".to_owned();
+/// Accepts decimal, or the prefixes `0x`, `0b`, `0o` and a leading `0` for octal. Underscores may separate digits.
+pub(super) fn parse_number<T: TryFrom<i128>>(text: &str) -> Result<T, ValueError> {
     let is_signed = T::try_from(-1).is_ok();
     let (is_negative, digits) = match text.as_bytes().first() {
         Some(b'-') if is_signed => (true, &text[1..]),
@@ -24,15 +23,15 @@ pub(super) fn parse_number<T: TryFrom<i128>>(text: &str) -> Result<T, String> {
         && !digits.ends_with('_')
         && !digits.contains("__");
     if !is_separated || digits.starts_with(['+', '-']) {
-        return Err(syntax());
+        return Err(ValueError::Syntax);
     }
     let plain: String = digits.chars().filter(|letter| *letter != '_').collect();
     let parsed = i128::from_str_radix(&plain, radix).map_err(|error| match error.kind() {
-        IntErrorKind::PosOverflow => "value out of range".to_owned(),
-        _ => syntax(),
+        IntErrorKind::PosOverflow => ValueError::OutOfRange,
+        _ => ValueError::Syntax,
     })?;
     let value = if is_negative { -parsed } else { parsed };
-    T::try_from(value).map_err(|_| "value out of range".to_owned())
+    T::try_from(value).map_err(|_| ValueError::OutOfRange)
 }
 
 #[cfg(test)]
@@ -57,21 +56,17 @@ mod tests {
         for text in [
             "", "-", "_1", "1_", "1__0", "08", "0x", "0x-1", "1e3", "1.0", " 1", "++1", "0_",
         ] {
-            let refused = Err("parse error".to_owned());
+            let refused = Err(ValueError::Syntax);
             assert_eq!(parse_number::<i64>(text), refused, "{text}");
         }
         for text in ["+1", "-1"] {
-            assert_eq!(
-                parse_number::<u64>(text),
-                Err("parse error".to_owned()),
-                "{text}"
-            );
+            assert_eq!(parse_number::<u64>(text), Err(ValueError::Syntax), "{text}");
         }
         for text in [
             "9223372036854775808",
             "999999999999999999999999999999999999999999",
         ] {
-            let refused = Err("value out of range".to_owned());
+            let refused = Err(ValueError::OutOfRange);
             assert_eq!(parse_number::<i64>(text), refused, "{text}");
         }
     }

@@ -3,12 +3,12 @@
 //! Reeve reads the settings of every etcd version, but etcd silently ignores the variables and file keys of other versions. A
 //! setting that has had no effect for years could therefore take effect at a migration.
 
-use super::defaults::Config;
 use super::etcd_versions;
 use super::file_keys::NESTED_KEYS;
-use super::flags::parse_bool;
 use super::load::variable_name;
+use super::settings::Config;
 use super::url::Url;
+use super::value::parse_bool;
 use reeve_import::Version;
 use reeve_import::access::WiderAccess;
 use reeve_platform::log::Level;
@@ -131,19 +131,19 @@ impl Origins {
 impl Config {
     /// The TLS keys of the configuration file that have an effect only in Reeve.
     pub(crate) fn tls_keys_that_etcd_ignores(&self) -> &[String] {
-        &self.settings().origins.top_level_tls_keys
+        &self.origins.top_level_tls_keys
     }
 
     /// The variables and keys that Reeve applies, but that etcd `release` or its early patch releases ignore.
     pub(crate) fn settings_unknown_to(&self, release: Version) -> Vec<&str> {
-        let readers = self.settings().origins.readers.iter();
+        let readers = self.origins.readers.iter();
         let unknown = readers.filter(|(_, versions)| !versions.contains(&release.minor()));
         unknown.map(|(name, _)| name.as_str()).collect()
     }
 
     /// Whether these settings compact in Reeve, but not in etcd `release`. Before 3.6, the mode has no default in a file.
     pub(crate) fn compacts_unlike(&self, release: Version) -> bool {
-        self.settings().origins.file_lacks_compaction_mode
+        self.origins.file_lacks_compaction_mode
             && release.minor() < 6
             && matches!(self.auto_compaction(), Ok(Some(_)))
     }
@@ -151,22 +151,28 @@ impl Config {
     /// The access that these settings grant in Reeve, but not in etcd `release`.
     pub(crate) fn access_beyond(&self, release: Version) -> Vec<WiderAccess> {
         let peers = &self.peer_transport_security;
-        let verifies_peers =
-            peers.asks_for_certificates() && self.listen_peer_urls.iter().any(Url::is_secure);
+        let verifies_peers = peers.asks_for_certificates()
+            && self.listeners.listen_peer_urls.iter().any(Url::is_secure);
         let is_new_address = |http: &Url| {
-            let mut urls = self.listen_client_urls.iter();
+            let mut urls = self.listeners.listen_client_urls.iter();
             !urls.any(|url| {
                 (url.scheme, &url.host, &url.path) == (http.scheme, &http.host, &http.path)
             })
         };
         let is_granted = |access: &WiderAccess| match access {
-            WiderAccess::EnableV2 => self.enable_v2,
+            WiderAccess::EnableV2 => self.api.enable_v2,
             WiderAccess::PeerSan => verifies_peers && peers.skip_client_address_check,
-            WiderAccess::Pprof => self.enable_pprof || self.log_level == Level::Debug,
-            WiderAccess::HttpUrls => self.listen_client_http_urls.iter().any(is_new_address),
+            WiderAccess::Pprof => {
+                self.monitoring.enable_pprof || self.logging.log_level == Level::Debug
+            }
+            WiderAccess::HttpUrls => self
+                .listeners
+                .listen_client_http_urls
+                .iter()
+                .any(is_new_address),
             _ => true,
         };
-        let requested = self.settings().origins.versions.iter();
+        let requested = self.origins.versions.iter();
         let ignored = requested.filter(|(_, versions)| !versions.contains(&release.minor()));
         ignored
             .map(|(access, _)| *access)
@@ -296,7 +302,7 @@ mod tests {
         let text =
             "ClientTLSInfo: {AllowedCN: good}\nclient-transport-security: {allowed-cn: [bad]}";
         let error = file::apply(text.as_bytes(), &mut Vec::new(), &mut Vec::new()).unwrap_err();
-        assert!(error.contains("remove one of them"), "{error}");
+        assert!(error.to_string().contains("remove one of them"), "{error}");
     }
 
     #[test]

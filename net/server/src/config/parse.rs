@@ -1,7 +1,8 @@
 //! Parses the command line with the syntax of Go's flag package: `-f`, `--f`, `--f=v`, `--f v`.
 
-use super::flags::{self, Flag, Kind};
-use super::suggestion;
+use super::error::UsageError;
+use super::flags::{self, Flag};
+use super::value::ValueError;
 
 /// A flag and its value.
 #[derive(Clone)]
@@ -19,8 +20,8 @@ pub(super) struct CommandLine {
     pub(super) positional: Option<String>,
 }
 
-/// Parses the arguments (without the program name). The error is Go's message, which is followed by the usage text.
-pub(super) fn parse(arguments: &[String]) -> Result<CommandLine, String> {
+/// Parses the arguments (without the program name).
+pub(super) fn parse(arguments: &[String]) -> Result<CommandLine, UsageError> {
     let mut line = CommandLine::default();
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
@@ -34,7 +35,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<CommandLine, String> {
         }
         let name = name.strip_prefix('-').unwrap_or(name);
         if name.starts_with(['-', '=']) {
-            return Err(format!("bad flag syntax: {argument}"));
+            return Err(UsageError::Syntax(argument.clone()));
         }
         let (name, value) = match name.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
@@ -45,8 +46,9 @@ pub(super) fn parse(arguments: &[String]) -> Result<CommandLine, String> {
                 line.help = true;
                 return Ok(line);
             }
-            let hint = suggestion::for_flag(name);
-            return Err(format!("flag provided but not defined: -{name}{hint}"));
+            return Err(UsageError::UnknownFlag {
+                name: name.to_owned(),
+            });
         };
         let switch = flag.kind.is_bool() || flag.name == "version";
         let value = match value {
@@ -54,7 +56,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<CommandLine, String> {
             None if switch => "true".to_owned(),
             None => {
                 let next = rest.next().cloned();
-                next.ok_or_else(|| format!("flag needs an argument: -{name}"))?
+                next.ok_or(UsageError::NoValue(flag.name))?
             }
         };
         line.given.push(ParsedFlag { flag, value });
@@ -62,11 +64,12 @@ pub(super) fn parse(arguments: &[String]) -> Result<CommandLine, String> {
     Ok(line)
 }
 
-/// Formats the error for an invalid flag value.
-pub(super) fn refused(given: &ParsedFlag, reason: &str) -> String {
-    let (name, value) = (given.flag.name, &given.value);
-    if let Kind::Bool(_) = given.flag.kind.syntax() {
-        return format!("invalid boolean value {value:?} for -{name}: {reason}");
+/// The error for an invalid flag value.
+pub(super) fn refused(given: &ParsedFlag, error: ValueError) -> UsageError {
+    let (flag, value) = (given.flag.name, given.value.clone());
+    if given.flag.kind.is_bool() {
+        UsageError::Boolean { flag, value, error }
+    } else {
+        UsageError::Value { flag, value, error }
     }
-    format!("invalid value {value:?} for flag -{name}: {reason}")
 }

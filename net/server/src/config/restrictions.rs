@@ -1,7 +1,7 @@
 //! Refuses certificate checks that a port would not apply. etcd starts with them, and accepts everyone.
 
-use super::defaults::Config;
 use super::security::{TransportSecurity, is_unset};
+use super::settings::Config;
 use super::url::Url;
 
 /// A port's certificate checks would have no effect. Each variant begins with the prefix of the port's flags.
@@ -30,12 +30,13 @@ pub(crate) enum Unenforced {
 impl Config {
     /// The listen URLs to which the client port's TLS settings apply.
     pub(super) fn urls_with_client_settings(&self) -> impl Iterator<Item = &Url> {
-        self.client_listen_urls().chain(&self.listen_metrics_urls)
+        self.client_listen_urls()
+            .chain(&self.listeners.listen_metrics_urls)
     }
 
     fn client_listen_urls(&self) -> impl Iterator<Item = &Url> {
-        let urls = self.listen_client_urls.iter();
-        urls.chain(&self.listen_client_http_urls)
+        let urls = self.listeners.listen_client_urls.iter();
+        urls.chain(&self.listeners.listen_client_http_urls)
     }
 
     pub(super) fn has_client_tls(&self) -> bool {
@@ -44,7 +45,8 @@ impl Config {
 
     /// While a cluster moves to TLS, a member that listens on http uses TLS to dial the others.
     pub(super) fn has_peer_tls(&self) -> bool {
-        self.listen_peer_urls.iter().any(Url::is_secure) || self.initial_cluster.contains("=https:")
+        self.listeners.listen_peer_urls.iter().any(Url::is_secure)
+            || self.cluster.initial_cluster.contains("=https:")
     }
 
     /// A client URL that other hosts can reach without TLS.
@@ -54,7 +56,10 @@ impl Config {
 
     /// A peer URL that other hosts can reach without TLS.
     pub(super) fn open_peer_url(&self) -> Option<&Url> {
-        self.listen_peer_urls.iter().find(|url| is_open(url))
+        self.listeners
+            .listen_peer_urls
+            .iter()
+            .find(|url| is_open(url))
     }
 
     /// Checks that each port applies its certificate checks. Local processes may bypass them: installers add a loopback URL next to
@@ -65,7 +70,8 @@ impl Config {
             check_certificates(clients, "--")?;
             self.open_client_url()
         } else {
-            self.open_client_url().or(self.listen_client_urls.first())
+            self.open_client_url()
+                .or(self.listeners.listen_client_urls.first())
         };
         check_bypass(clients, "--", "client", bypass)?;
 

@@ -2,10 +2,11 @@
 //! reason in `without_effect`. Only a mode that Reeve cannot provide is refused.
 
 use super::{
-    defaults::Config,
+    error::InvalidConfig,
     flags::{Flag, Kind},
     load::{Notice, notice},
-    number::parse_number,
+    settings::Config,
+    value::{Syntax, ValueError, parse_bool},
 };
 use reeve_platform::log::Level;
 
@@ -39,7 +40,7 @@ macro_rules! gate {
 const PROXY: &str = "proxy";
 const V2V3: &str = "experimental-enable-v2v3";
 
-const MILLISECONDS: Kind = Kind::Number(|_, value| parse_number::<u64>(value).map(drop));
+const MILLISECONDS: Kind = Kind::unused::<u64>();
 
 #[rustfmt::skip]
 pub(super) const FLAGS: &[Flag] = &[
@@ -68,10 +69,10 @@ pub(super) const FLAGS: &[Flag] = &[
     gate!("experimental-initial-corrupt-check", "InitialCorruptCheck"),
     gate!("experimental-stop-grpc-service-on-defrag", "StopGRPCServiceOnDefrag"),
     gate!("experimental-txn-mode-write-with-shared-buffer", "TxnModeWriteWithSharedBuffer"),
-    Flag::new("debug", "false", Kind::Bool(set_debug), "Same as --log-level=debug, unless --log-level is set."),
-    Flag::new("discovery-proxy", "", Kind::Text(|_, _| Ok(())), "HTTP proxy for the v2 discovery service."),
-    Flag::new("log-package-levels", "", Kind::Text(|_, _| Ok(())), "Log levels of etcd's Go packages."),
-    Flag::new("next-cluster-version-compatible", "false", Kind::Bool(|_, _| {}), "Let etcd join a cluster of the next minor version."),
+    Flag::new("debug", "false", Kind::Value(Syntax::Bool, set_debug), "Same as --log-level=debug, unless --log-level is set."),
+    Flag::new("discovery-proxy", "", Kind::unused::<String>(), "HTTP proxy for the v2 discovery service."),
+    Flag::new("log-package-levels", "", Kind::unused::<String>(), "Log levels of etcd's Go packages."),
+    Flag::new("next-cluster-version-compatible", "false", Kind::unused::<bool>(), "Let etcd join a cluster of the next minor version."),
     Flag::new("proxy-dial-timeout", "1000", MILLISECONDS, "Dial timeout of the v2 proxy."),
     Flag::new("proxy-failure-wait", "5000", MILLISECONDS, "Time for which the v2 proxy avoids a failed endpoint."),
     Flag::new("proxy-read-timeout", "0", MILLISECONDS, "Read timeout of the v2 proxy."),
@@ -81,23 +82,29 @@ pub(super) const FLAGS: &[Flag] = &[
     Flag::new(V2V3, "", Kind::Unsupported, "Store v2 keys below this v3 prefix. Refused together with --enable-v2."),
 ];
 
-fn set_debug(config: &mut Config, is_on: bool) {
+fn set_debug(config: &mut Config, text: &str) -> Result<(), ValueError> {
+    let is_on = parse_bool(text)?;
     if !config.given.contains("log-level") {
-        config.log_level = if is_on { Level::Debug } else { Level::Info };
+        config.logging.log_level = if is_on { Level::Debug } else { Level::Info };
     }
+    Ok(())
 }
 
 /// Turns an invalid value of one of these flags into a warning, for variables and file keys. The etcd versions that lack the flag
 /// ignore it there whatever its value, so a working configuration may contain an invalid one.
-pub(super) fn tolerate(
+pub(super) fn tolerate<E: std::fmt::Display>(
     flag: &Flag,
-    result: Result<(), String>,
+    result: Result<(), E>,
     notices: &mut Vec<Notice>,
-) -> Result<(), String> {
+) -> Result<(), E> {
     match result {
         Err(error) if FLAGS.iter().any(|known| known.name == flag.name) => {
             let message = format!("ignoring an invalid value for --{}", flag.name);
-            notices.push(notice(Level::Warn, message, vec![("error", error)]));
+            notices.push(notice(
+                Level::Warn,
+                message,
+                vec![("error", error.to_string())],
+            ));
             Ok(())
         }
         other => other,
@@ -114,7 +121,7 @@ pub(super) fn complete(config: &mut Config, notices: &mut Vec<Notice>) {
             Kind::Renamed(name) => (format!("--{name}"), !config.given.insert(name)),
             Kind::Gate(gate) => (
                 format!("the feature gate {gate}"),
-                config.feature_gates.is_named(gate),
+                config.member.feature_gates.is_named(gate),
             ),
             _ => continue,
         };
@@ -130,14 +137,12 @@ pub(super) fn complete(config: &mut Config, notices: &mut Vec<Notice>) {
 }
 
 /// Refuses the modes that Reeve lacks. Ignoring them would turn a read-only proxy into a writable member, or hide v2 keys.
-pub(super) fn check(config: &Config) -> Result<(), String> {
+pub(super) fn check(config: &Config) -> Result<(), InvalidConfig> {
     if config.given.contains(PROXY) {
-        let text = "--proxy must be 'off': Reeve has no v2 proxy mode, and would start a member instead. To forward clients, run 'reeve gateway start'; to run a member, remove the setting";
-        return Err(text.to_owned());
+        return Err(InvalidConfig::ProxyMode);
     }
-    if config.given.contains(V2V3) && config.enable_v2 {
-        let text = "--experimental-enable-v2v3 is not supported: Reeve's v2 API cannot read the keys that etcd stored below that prefix. Export them through etcd's v2 API, remove the setting and write them again";
-        return Err(text.to_owned());
+    if config.given.contains(V2V3) && config.api.enable_v2 {
+        return Err(InvalidConfig::V2Emulation);
     }
     Ok(())
 }

@@ -19,12 +19,11 @@ const MAX_FILE_BYTES: u64 = 4096;
 
 /// A valid password for the user `root`.
 #[derive(Clone, Debug)]
-pub struct RootPassword(pub(crate) Secret<String>);
+pub(crate) struct RootPassword(pub(crate) Secret<String>);
 
 /// Why the root password cannot be used. No message quotes the password.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum RootPasswordError {
+pub(crate) enum RootPasswordError {
     /// The file cannot be read.
     #[error("{FILE_VARIABLE}: cannot read {0}: {1}")]
     Read(String, io::Error),
@@ -44,7 +43,7 @@ impl RootPassword {
     ///
     /// # Errors
     /// [`RootPasswordError`]. An empty password is an error, because it usually means that a secret is missing.
-    pub fn from_environment(
+    pub(crate) fn from_environment(
         environment: &BTreeMap<String, String>,
     ) -> Result<Option<Self>, RootPasswordError> {
         let (source, password) = match (environment.get(FILE_VARIABLE), environment.get(VARIABLE)) {

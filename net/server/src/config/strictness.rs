@@ -1,7 +1,7 @@
 //! Decides whether one configuration refuses something that another allows.
 
-use super::defaults::Config;
 use super::security::{TransportSecurity, is_unset};
+use super::settings::Config;
 use super::url::Url;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,13 +20,14 @@ pub(super) fn is_stricter(wanted: &Config, used: &Config) -> bool {
         &used.peer_transport_security,
     );
     // The cipher suites of TLS 1.3 are not configurable.
-    let needs_tls13 = |config: &Config| config.tls_min_version.ends_with('3');
+    let needs_tls13 = |config: &Config| config.security.tls_min_version.ends_with('3');
     let protocol = !needs_tls13(used) && (needs_tls13(wanted) || has_fewer_suites(wanted, used));
     (wanted.has_client_tls() && (clients || protocol))
         || (wanted.has_peer_tls() && (peers || protocol))
         || (clients && used.open_client_url().is_some())
         || (peers && used.open_peer_url().is_some())
-        || (is_unset(&used.peer_secret_file) && !is_unset(&wanted.peer_secret_file))
+        || (is_unset(&used.security.peer_secret_file)
+            && !is_unset(&wanted.security.peer_secret_file))
         || serves_less_http(wanted, used)
         || listens_less(wanted, used)
 }
@@ -37,7 +38,8 @@ fn has_fewer_suites(wanted: &Config, used: &Config) -> bool {
         // Go also accepts the names of the ChaCha20 suites without this suffix.
         let short = suite.trim_end_matches("_SHA256");
         let is_named = |name: &String| name == suite || name == short;
-        config.cipher_suites.is_empty() || config.cipher_suites.iter().any(is_named)
+        config.security.cipher_suites.is_empty()
+            || config.security.cipher_suites.iter().any(is_named)
     };
     let provider = reeve_tls::provider();
     let suites = provider.cipher_suites.iter();
@@ -89,14 +91,18 @@ fn listens_less(wanted: &Config, used: &Config) -> bool {
     let clients = &used.client_transport_security;
     let peers = &used.peer_transport_security;
     is_narrower(
-        &wanted.listen_client_urls,
-        &used.listen_client_urls,
+        &wanted.listeners.listen_client_urls,
+        &used.listeners.listen_client_urls,
         clients,
     ) || is_narrower(
-        &wanted.listen_client_http_urls,
-        &used.listen_client_http_urls,
+        &wanted.listeners.listen_client_http_urls,
+        &used.listeners.listen_client_http_urls,
         clients,
-    ) || is_narrower(&wanted.listen_peer_urls, &used.listen_peer_urls, peers)
+    ) || is_narrower(
+        &wanted.listeners.listen_peer_urls,
+        &used.listeners.listen_peer_urls,
+        peers,
+    )
 }
 
 /// Whether `used` accepts plaintext on a network address on which `wanted` does not. If the lists share no network address, `wanted`
@@ -127,17 +133,19 @@ fn checks_more(wanted: &TransportSecurity, used: &TransportSecurity) -> bool {
 
 fn serves_less_http(wanted: &Config, used: &Config) -> bool {
     #[cfg(feature = "full")]
-    if used.enable_grpc_gateway
-        && wanted.console == reeve_console::Mode::Off
-        && used.console != wanted.console
+    if used.api.enable_grpc_gateway
+        && wanted.api.console == reeve_console::Mode::Off
+        && used.api.console != wanted.api.console
     {
         return true;
     }
     let checks_hosts = !used.urls_with_client_settings().all(Url::is_secure);
-    let has_fewer_hosts = omits_one_of(&wanted.host_whitelist, &used.host_whitelist)
-        || (wanted.restricts_hosts() && !used.restricts_hosts());
-    (used.enable_grpc_gateway && !wanted.enable_grpc_gateway)
-        || omits_one_of(&wanted.cors, &used.cors)
+    let has_fewer_hosts = omits_one_of(
+        &wanted.security.host_whitelist,
+        &used.security.host_whitelist,
+    ) || (wanted.restricts_hosts() && !used.restricts_hosts());
+    (used.api.enable_grpc_gateway && !wanted.api.enable_grpc_gateway)
+        || omits_one_of(&wanted.security.cors, &used.security.cors)
         || (checks_hosts && has_fewer_hosts)
 }
 

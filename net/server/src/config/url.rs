@@ -3,6 +3,24 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::{fmt, path::PathBuf};
 
+/// Why a URL is invalid, with its text. The messages are etcd's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum UrlError {
+    #[error("URL scheme must be http, https, unix, or unixs: {0}")]
+    Scheme(String),
+    #[error("parse {0:?}: first path segment in URL cannot contain colon")]
+    Colon(String),
+    #[error("URL address does not have the form \"host:port\": {0}")]
+    NoPort(String),
+    #[error("parse {url:?}: invalid port {suffix:?} after host")]
+    Port { url: String, suffix: String },
+    #[error("URL must not contain a path: {0}")]
+    Path(String),
+    #[error("URL must name a socket: {0}")]
+    NoSocket(String),
+}
+
 /// The transport of a URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scheme {
@@ -39,19 +57,19 @@ impl fmt::Display for Url {
 
 impl Url {
     /// Parses one URL. The errors are etcd's.
-    pub fn parse(text: &str) -> Result<Url, String> {
+    pub fn parse(text: &str) -> Result<Url, UrlError> {
         let text = text.trim();
         let Some((scheme, rest)) = text.split_once(':') else {
-            return Err(wrong_scheme(text));
+            return Err(UrlError::Scheme(text.to_owned()));
         };
         let letters = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
         if !scheme.starts_with(|first: char| first.is_ascii_alphabetic())
             || !scheme.chars().all(letters)
         {
             return Err(if scheme.contains('/') {
-                wrong_scheme(text)
+                UrlError::Scheme(text.to_owned())
             } else {
-                format!("parse {text:?}: first path segment in URL cannot contain colon")
+                UrlError::Colon(text.to_owned())
             });
         }
         // The scheme is case-insensitive, and is stored in lowercase.
@@ -63,7 +81,7 @@ impl Url {
             "https" => Scheme::Https,
             "unix" => Scheme::Unix,
             "unixs" => Scheme::Unixs,
-            _ => return Err(wrong_scheme(text)),
+            _ => return Err(UrlError::Scheme(text.to_owned())),
         };
         if matches!(scheme, Scheme::Unix | Scheme::Unixs) {
             return Url::unix(text, scheme, rest);
@@ -71,16 +89,16 @@ impl Url {
         let authority = rest.strip_prefix("//").unwrap_or("");
         let end = authority.find(['/', '?', '#']).unwrap_or(authority.len());
         let (authority, path) = authority.split_at(end);
-        let no_port = || format!("URL address does not have the form \"host:port\": {text}");
+        let no_port = || UrlError::NoPort(text.to_owned());
         let (host, port) = split_host_port(authority).ok_or_else(no_port)?;
         if !path.is_empty() {
-            return Err(format!("URL must not contain a path: {text}"));
+            return Err(UrlError::Path(text.to_owned()));
         }
         if port.is_empty() || !port.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(format!(
-                "parse {text:?}: invalid port {:?} after host",
-                format!(":{port}")
-            ));
+            return Err(UrlError::Port {
+                url: text.to_owned(),
+                suffix: format!(":{port}"),
+            });
         }
         let number = port.parse().ok();
         let (text, host, path) = (
@@ -97,11 +115,11 @@ impl Url {
         })
     }
 
-    fn unix(text: &str, scheme: Scheme, rest: &str) -> Result<Url, String> {
+    fn unix(text: &str, scheme: Scheme, rest: &str) -> Result<Url, UrlError> {
         // Both unix:///absolute and unix://relative name a path, as does unix:path.
         let path = rest.strip_prefix("//").unwrap_or(rest);
         if path.is_empty() {
-            return Err(format!("URL must name a socket: {text}"));
+            return Err(UrlError::NoSocket(text.to_owned()));
         }
         let (text, path) = (text.to_owned(), PathBuf::from(path));
         Ok(Url {
@@ -114,8 +132,8 @@ impl Url {
     }
 
     /// Parses a comma-separated list, then sorts and deduplicates it as etcd does.
-    pub(super) fn parse_list(text: &str) -> Result<Vec<Url>, String> {
-        let urls: Result<Vec<Url>, String> = text.split(',').map(Url::parse).collect();
+    pub(super) fn parse_list(text: &str) -> Result<Vec<Url>, UrlError> {
+        let urls: Result<Vec<Url>, UrlError> = text.split(',').map(Url::parse).collect();
         let mut urls = urls?;
         urls.sort();
         urls.dedup();
@@ -154,10 +172,6 @@ impl Url {
         self.host_without_zone().parse::<Ipv6Addr>().ok()?;
         (self.host.as_str(), port).to_socket_addrs().ok()?.next()
     }
-}
-
-fn wrong_scheme(text: &str) -> String {
-    format!("URL scheme must be http, https, unix, or unixs: {text}")
 }
 
 /// Splits `host:port` or `[address]:port`.

@@ -1,10 +1,9 @@
 //! Validates the configuration as a whole, with etcd's messages.
 
-use super::defaults::{
-    Config, DEFAULT_AUTH_TOKEN_TTL, DEFAULT_BCRYPT_COST, DEFAULT_CLUSTER, DEFAULT_NAME,
-};
+use super::error::InvalidConfig;
 use super::load::{Notice, notice};
 use super::retired;
+use super::settings::{Config, Tracing};
 use super::url::Url;
 use super::without_effect;
 use reeve_engine::wal::{DEFAULT_SEGMENT_BYTES, largest_entry};
@@ -15,7 +14,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// Longest election timeout in milliseconds.
-const MAX_ELECTION_TIMEOUT: u64 = 50_000;
+pub(super) const MAX_ELECTION_TIMEOUT: u64 = 50_000;
 
 /// The minimum interval of watch progress notifications.
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -40,26 +39,32 @@ pub(super) fn complete(config: &mut Config, is_from_file: bool, notices: &mut Ve
             let message = "advertise-client-urls is not set in the configuration file; advertising the default address";
             notices.push(notice(Level::Warn, message, vec![]));
         }
-        true => config.advertise_client_urls.clear(),
+        true => config.cluster.advertise_client_urls.clear(),
         false => {}
     }
-    let uses_discovery = !config.discovery_srv.is_empty()
-        || !config.discovery_srv_name.is_empty()
+    let uses_discovery = !config.discovery.srv.is_empty()
+        || !config.discovery.srv_name.is_empty()
         || config.discovery.is_wanted();
     if uses_discovery && !config.given.contains("initial-cluster") {
-        config.initial_cluster.clear();
+        config.cluster.initial_cluster.clear();
     }
     if config.discovery.is_wanted() {
         // Member IDs are derived from the discovery token or URL, so that different clusters get different IDs. At most one of the
         // two is set.
-        config.initial_cluster_token = [&*config.discovery.token, &config.discovery.url].concat();
+        config.cluster.initial_cluster_token =
+            [&*config.discovery.token, &config.discovery.url].concat();
     }
-    if config.name != DEFAULT_NAME && config.initial_cluster == DEFAULT_CLUSTER {
-        config.initial_cluster = config.initial_cluster_entries();
-        config.settings_mut().is_cluster_derived = true;
+
+    let defaults = Config::default();
+    if config.member.name != defaults.member.name
+        && config.cluster.initial_cluster == defaults.cluster.initial_cluster
+    {
+        config.cluster.initial_cluster = config.initial_cluster_entries();
+        config.is_cluster_derived = true;
     }
-    if config.warning_unary_request_duration.is_zero() {
-        config.warning_unary_request_duration = Duration::from_millis(300);
+    if config.monitoring.warning_unary_request_duration.is_zero() {
+        config.monitoring.warning_unary_request_duration =
+            defaults.monitoring.warning_unary_request_duration;
     }
 }
 
@@ -70,24 +75,26 @@ pub(super) fn replace_out_of_range(config: &mut Config, notices: &mut Vec<Notice
         let fields = vec![("reason", reason.to_owned())];
         notices.push(notice(Level::Warn, message, fields));
     };
-    let bytes = &mut config.max_request_bytes;
+    let default_auth = Config::default().auth;
+
+    let bytes = &mut config.api.max_request_bytes;
     if *bytes > MAX_REQUEST_BYTES {
         let reason = "the WAL accepts requests of up to 31 MiB";
         warn("max-request-bytes", bytes, &MAX_REQUEST_BYTES, reason);
         *bytes = MAX_REQUEST_BYTES;
     }
-    let cost = &mut config.bcrypt_cost;
+    let cost = &mut config.auth.bcrypt_cost;
     if !BCRYPT_COSTS.contains(cost) {
         let reason = "the bcrypt cost must be between 4 and 31";
-        warn("bcrypt-cost", cost, &DEFAULT_BCRYPT_COST, reason);
-        *cost = DEFAULT_BCRYPT_COST;
+        warn("bcrypt-cost", cost, &default_auth.bcrypt_cost, reason);
+        *cost = default_auth.bcrypt_cost;
     }
-    if config.auth_token_ttl == 0 {
+    if config.auth.auth_token_ttl == 0 {
         let reason = "the TTL must be at least 1s";
-        warn("auth-token-ttl", &0, &DEFAULT_AUTH_TOKEN_TTL, reason);
-        config.auth_token_ttl = DEFAULT_AUTH_TOKEN_TTL;
+        warn("auth-token-ttl", &0, &default_auth.auth_token_ttl, reason);
+        config.auth.auth_token_ttl = default_auth.auth_token_ttl;
     }
-    let progress = &mut config.watch_progress_notify_interval;
+    let progress = &mut config.api.watch_progress_notify_interval;
     if !progress.is_zero() && *progress < MIN_PROGRESS_INTERVAL {
         let (given, used) = (
             format_duration(*progress),
@@ -97,86 +104,83 @@ pub(super) fn replace_out_of_range(config: &mut Config, notices: &mut Vec<Notice
         warn("watch-progress-notify-interval", &given, &used, reason);
         *progress = MIN_PROGRESS_INTERVAL;
     }
-    if !["basic", "extensive"].contains(&&*config.metrics) {
+    if !["basic", "extensive"].contains(&&*config.monitoring.metrics) {
         let reason = "the valid values are 'basic' and 'extensive'";
-        warn("metrics", &config.metrics, &"basic", reason);
-        "basic".clone_into(&mut config.metrics);
+        warn("metrics", &config.monitoring.metrics, &"basic", reason);
+        "basic".clone_into(&mut config.monitoring.metrics);
     }
     // The next three are the defaults of etcd 3.4.
-    if config.logger == "capnslog" {
-        warn("logger", &config.logger, &"zap", "Reeve has one logger");
-        "zap".clone_into(&mut config.logger);
+    if config.logging.logger == "capnslog" {
+        warn(
+            "logger",
+            &config.logging.logger,
+            &"zap",
+            "Reeve has one logger",
+        );
+        "zap".clone_into(&mut config.logging.logger);
     }
-    if config.discovery_fallback == "proxy" {
+    if config.discovery.fallback == "proxy" {
         let reason = "Reeve has no v2 proxy mode";
         warn("discovery-fallback", &"proxy", &"exit", reason);
-        "exit".clone_into(&mut config.discovery_fallback);
+        "exit".clone_into(&mut config.discovery.fallback);
     }
-    if config.auto_compaction_mode.is_empty() {
+    if config.storage.auto_compaction_mode.is_empty() {
         let reason = "etcd 3.4 and 3.5 do not compact without a mode";
         warn("auto-compaction-mode", &"''", &"no auto compaction", reason);
-        "periodic".clone_into(&mut config.auto_compaction_mode);
-        "0".clone_into(&mut config.auto_compaction_retention);
+        "periodic".clone_into(&mut config.storage.auto_compaction_mode);
+        "0".clone_into(&mut config.storage.auto_compaction_retention);
     }
 }
 
-/// Validates the configuration. The error is a message for the operator.
-pub(super) fn check(config: &Config, notices: &mut Vec<Notice>) -> Result<(), String> {
+/// Validates the configuration, and warns about risky settings.
+pub(super) fn check(config: &Config, notices: &mut Vec<Notice>) -> Result<(), InvalidConfig> {
     retired::check(config)?;
     check_log(config, notices)?;
     for urls in [
-        &config.listen_peer_urls,
-        &config.listen_client_urls,
-        &config.listen_client_http_urls,
-        &config.listen_metrics_urls,
+        &config.listeners.listen_peer_urls,
+        &config.listeners.listen_client_urls,
+        &config.listeners.listen_client_http_urls,
+        &config.listeners.listen_metrics_urls,
     ] {
         check_bind(urls)?;
     }
     check_disjoint(config)?;
-    check_host(
-        &config.initial_advertise_peer_urls,
-        "--initial-advertise-peer-urls",
-        "\"host:port\"",
-    )?;
-    let form = "in the format \"host:port\", \"unix:/path/to/socket\" or \"unixs:/path/to/socket\"";
-    check_host(
-        &config.advertise_client_urls,
-        "--advertise-client-urls",
-        form,
-    )?;
+    if let Some((urls, url)) = without_host(&config.cluster.initial_advertise_peer_urls) {
+        return Err(InvalidConfig::PeerUrlWithoutHost { urls, url });
+    }
+    if let Some((urls, url)) = without_host(&config.cluster.advertise_client_urls) {
+        return Err(InvalidConfig::ClientUrlWithoutHost { urls, url });
+    }
+
     check_discovery(config)?;
     check_timeouts(config)?;
-    if config.advertise_client_urls.is_empty() {
-        let text =
-            "--advertise-client-urls is required when --listen-client-urls is set explicitly";
-        return Err(text.to_owned());
+    if config.cluster.advertise_client_urls.is_empty() {
+        return Err(InvalidConfig::NoAdvertisedClientUrl);
     }
     config.check_auto_compaction(notices)?;
-    config.distributed_tracing.check()?;
-    config.feature_gates.check()?;
+    check_tracing(&config.distributed_tracing)?;
+    config.member.feature_gates.check()?;
     config.tls_versions()?;
-    if config.reactors > super::MAX_REACTORS {
-        return Err(format!(
-            "--reactors {} is too large (at most {})",
-            config.reactors,
-            super::MAX_REACTORS
+    if config.member.reactors > super::MAX_REACTORS {
+        return Err(InvalidConfig::TooManyReactors(config.member.reactors));
+    }
+    if config.storage.checkpoint_bytes != 0
+        && !(1 << 20..=1 << 34).contains(&config.storage.checkpoint_bytes)
+    {
+        return Err(InvalidConfig::CheckpointBytes(
+            config.storage.checkpoint_bytes,
         ));
     }
-    if config.checkpoint_bytes != 0 && !(1 << 20..=1 << 34).contains(&config.checkpoint_bytes) {
-        return Err(format!(
-            "--checkpoint-bytes {} must be 0 or between 1048576 (1 MiB) and 17179869184 (16 GiB)",
-            config.checkpoint_bytes
-        ));
-    }
-    if config.name == DEFAULT_NAME {
+
+    if config.member.name == Config::default().member.name {
         let message = "it isn't recommended to use default name, please set a value for --name. Note that etcd might run into issue when multiple members have the same default name";
         notices.push(notice(
             Level::Warn,
             message,
-            vec![("name", config.name.clone())],
+            vec![("name", config.member.name.clone())],
         ));
     }
-    if config.unsafe_no_fsync {
+    if config.storage.unsafe_no_fsync {
         let message = "UNSAFE: --unsafe-no-fsync is set; a power failure or kernel crash can lose acknowledged writes and corrupt the data directory";
         notices.push(notice(Level::Warn, message, vec![]));
     }
@@ -185,14 +189,20 @@ pub(super) fn check(config: &Config, notices: &mut Vec<Notice>) -> Result<(), St
 }
 
 /// Validates the logging flags.
-fn check_log(config: &Config, notices: &mut Vec<Notice>) -> Result<(), String> {
-    match &*config.logger {
+fn check_log(config: &Config, notices: &mut Vec<Notice>) -> Result<(), InvalidConfig> {
+    match &*config.logging.logger {
         "zap" => {}
-        other => return Err(format!("unknown logger option {other:?}")),
+        other => return Err(InvalidConfig::UnknownLogger(other.to_owned())),
     }
-    let has = |output: &str| config.log_outputs.iter().any(|given| given == output);
-    if config.log_outputs.len() > 1 && has("default") {
-        return Err("multi logoutput for \"default\" is not supported yet".to_owned());
+    let has = |output: &str| {
+        config
+            .logging
+            .log_outputs
+            .iter()
+            .any(|given| given == output)
+    };
+    if config.logging.log_outputs.len() > 1 && has("default") {
+        return Err(InvalidConfig::DefaultAmongLogOutputs);
     }
     let (_, unknown) = config.read_log_rotation()?;
     for key in unknown {
@@ -203,112 +213,111 @@ fn check_log(config: &Config, notices: &mut Vec<Notice>) -> Result<(), String> {
 }
 
 /// Checks that at most one bootstrap method is configured, and that it is complete.
-fn check_discovery(config: &Config) -> Result<(), String> {
+fn check_discovery(config: &Config) -> Result<(), InvalidConfig> {
     let discovery = &config.discovery;
     let methods = [
-        !config.initial_cluster.is_empty(),
-        !config.discovery_srv.is_empty(),
+        !config.cluster.initial_cluster.is_empty(),
+        !config.discovery.srv.is_empty(),
         !discovery.endpoints.is_empty(),
     ];
     if !discovery.url.is_empty() {
         if methods.contains(&true) {
-            let text = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery\", \"discovery-endpoints\" or \"discovery-srv\"";
-            return Err(text.to_owned());
+            return Err(InvalidConfig::V2DiscoveryAmongMethods);
         }
         let url = reeve_v2::client::parse_url(&discovery.url);
-        url.map_err(|error| format!("--discovery: {error}"))?;
+        url.map_err(|error| InvalidConfig::DiscoveryUrl(error.to_string()))?;
     }
     if methods.iter().filter(|method| **method).count() > 1 {
-        let text = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\"";
-        return Err(text.to_owned());
+        return Err(InvalidConfig::SeveralBootstrapMethods);
     }
     if discovery.token.is_empty() != discovery.endpoints.is_empty() {
-        return Err("both --discovery-token and --discovery-endpoints must be set".to_owned());
+        return Err(InvalidConfig::IncompleteDiscovery);
     }
     if discovery.endpoints.iter().any(String::is_empty) {
-        return Err("--discovery-endpoints must not contain empty endpoints".to_owned());
+        return Err(InvalidConfig::EmptyDiscoveryEndpoint);
     }
     let (key, certificate) = (&discovery.key, &discovery.cert);
     if key.as_os_str().is_empty() != certificate.as_os_str().is_empty() {
-        return Err(format!(
-            "KeyFile and CertFile must both be present[key: {}, cert: {}]",
-            key.display(),
-            certificate.display()
-        ));
+        return Err(InvalidConfig::IncompleteDiscoveryCertificate {
+            key: key.clone(),
+            cert: certificate.clone(),
+        });
     }
     match discovery.login() {
         Some((name, password)) if name.is_empty() || password.is_empty() => {
-            Err("--discovery-user needs a name and a password: name:password, or the password with --discovery-password".to_owned())
+            Err(InvalidConfig::IncompleteDiscoveryLogin)
         }
         _ => Ok(()),
     }
 }
 
-fn check_timeouts(config: &Config) -> Result<(), String> {
-    let (heartbeat, election) = (config.heartbeat_interval, config.election_timeout);
+fn check_timeouts(config: &Config) -> Result<(), InvalidConfig> {
+    let (heartbeat, election) = (config.raft.heartbeat_interval, config.raft.election_timeout);
     if heartbeat == 0 {
-        return Err("--heartbeat-interval must be >0 (set to 0ms)".to_owned());
+        return Err(InvalidConfig::ZeroHeartbeat);
     }
     if election == 0 {
-        return Err("--election-timeout must be >0 (set to 0ms)".to_owned());
+        return Err(InvalidConfig::ZeroElectionTimeout);
     }
     if heartbeat.saturating_mul(5) > election {
-        return Err(format!(
-            "--election-timeout[{election}ms] should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
-        ));
+        return Err(InvalidConfig::ShortElectionTimeout {
+            election,
+            heartbeat,
+        });
     }
     if election > MAX_ELECTION_TIMEOUT {
-        return Err(format!(
-            "--election-timeout[{election}ms] is too long, and should be set less than {MAX_ELECTION_TIMEOUT}ms"
-        ));
+        return Err(InvalidConfig::LongElectionTimeout(election));
     }
-    if config.compact_hash_check_time.is_zero() {
-        return Err("--compact-hash-check-time must be >0 (set to 0s)".to_owned());
+    if config.recovery.compact_hash_check_time.is_zero() {
+        return Err(InvalidConfig::ZeroHashCheckTime);
     }
     Ok(())
 }
 
 /// Listen URLs must contain IP addresses, not host names.
-fn check_bind(urls: &[Url]) -> Result<(), String> {
+fn check_bind(urls: &[Url]) -> Result<(), InvalidConfig> {
     for url in urls {
         if !url.is_unix() && url.socket_address().is_none() {
-            return Err(format!("expected IP in URL for binding ({url})"));
+            return Err(InvalidConfig::ListenHost(url.to_string()));
         }
         if url.port.is_none() {
-            return Err(format!("listen {url}: invalid port"));
+            return Err(InvalidConfig::ListenPort(url.to_string()));
         }
     }
     Ok(())
 }
 
 /// An address cannot be in both `--listen-client-urls` and `--listen-client-http-urls`.
-fn check_disjoint(config: &Config) -> Result<(), String> {
+fn check_disjoint(config: &Config) -> Result<(), InvalidConfig> {
     let address = |url: &Url| (url.socket_address(), url.path.clone());
-    let mut http = config.listen_client_http_urls.iter();
+    let mut http = config.listeners.listen_client_http_urls.iter();
     let taken = |url: &&Url| {
         config
+            .listeners
             .listen_client_urls
             .iter()
             .any(|listen| address(listen) == address(url))
     };
     match http.find(taken) {
-        Some(url) => Err(format!(
-            "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
-        )),
+        Some(url) => Err(InvalidConfig::SharedListener(url.to_string())),
         None => Ok(()),
     }
 }
 
-fn check_host(urls: &[Url], flag: &str, form: &str) -> Result<(), String> {
-    let Some(url) = urls
+/// If one of `urls` has no host, the whole list and that URL.
+fn without_host(urls: &[Url]) -> Option<(String, String)> {
+    let url = urls
         .iter()
-        .find(|url| !url.is_unix() && url.host.is_empty())
-    else {
-        return Ok(());
-    };
+        .find(|url| !url.is_unix() && url.host.is_empty())?;
     let all: Vec<String> = urls.iter().map(Url::to_string).collect();
-    Err(format!(
-        "{flag} {:?} must be {form} (unexpected empty host ({url}))",
-        all.join(",")
-    ))
+    Some((all.join(","), url.to_string()))
+}
+
+fn check_tracing(tracing: &Tracing) -> Result<(), InvalidConfig> {
+    match tracing.sampling_rate {
+        _ if !tracing.is_enabled => Ok(()),
+        ..0 => Err(InvalidConfig::NegativeSamplingRate),
+        0..=1_000_000 => Ok(()),
+        _ => Err(InvalidConfig::HighSamplingRate),
+    }
 }

@@ -2,9 +2,9 @@
 //! working, and each one that is set is logged.
 
 use super::{
-    defaults::Config,
     flags::{Kind, find},
     load::{Notice, notice},
+    settings::Config,
 };
 use reeve_platform::log::Level;
 
@@ -84,7 +84,7 @@ pub(super) fn warn(config: &Config, notices: &mut Vec<Notice>) {
         let fields = vec![("reason", (*reason).to_owned())];
         notices.push(notice(Level::Warn, message, fields));
     }
-    config.feature_gates.warn_about_no_effect(notices);
+    config.member.feature_gates.warn_about_no_effect(notices);
     let ignored = |flag: &&&str| find(flag).is_some_and(|flag| matches!(flag.kind, Kind::Ignored));
     for flag in config.given.iter().filter(ignored) {
         let message = "flag is no longer supported - ignoring";

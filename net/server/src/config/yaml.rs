@@ -1,8 +1,10 @@
 //! YAML 1.1 as etcd's library parses it: `no` is a boolean, `05670` is octal and `1_000` is a thousand.
 
-pub(super) use super::yaml_value::{Document, ScalarType, Value};
+pub(super) use super::yaml_value::{Document, ScalarType, Value, YamlError};
 
 use super::number::parse_number;
+use encoding_rs::{Encoding, UTF_8};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use yaml_rust2::parser::{Event, Parser, Tag};
 use yaml_rust2::scanner::TScalarStyle;
@@ -15,12 +17,12 @@ const MAX_VALUES: usize = 100_000;
 const MAX_COPIED_BYTES: usize = 4 << 20;
 
 /// Reads UTF-8, or UTF-16 with a byte-order mark.
-pub(super) fn read(bytes: &[u8]) -> Result<Document, String> {
+pub(super) fn read(bytes: &[u8]) -> Result<Document, YamlError> {
     let text = decode(bytes)?;
     let is_control = |letter: char| letter.is_control() && !"\t\n\r\u{85}".contains(letter);
     if let Some(at) = text.find(is_control) {
         let line = 1 + text[..at].matches('\n').count();
-        return Err(format!("line {line}: control characters are not allowed"));
+        return Err(YamlError::ControlCharacter(line));
     }
     let text = without_tabs(&text);
     let mut composer = Composer {
@@ -70,29 +72,16 @@ fn without_tabs(text: &str) -> String {
     text.split_inclusive('\n').map(line).collect()
 }
 
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let units = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes[2..]
-            .chunks(2)
-            .map(|pair| unit([pair[0], *pair.get(1).unwrap_or(&0)]));
-        String::from_utf16(&units.collect::<Vec<u16>>())
-            .map_err(|_| "the file is not valid UTF-16".to_owned())
-    };
-    match bytes {
-        [0xff, 0xfe, ..] => units(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => units(u16::from_be_bytes),
-        _ => match std::str::from_utf8(bytes) {
-            Ok(text) => Ok(text.strip_prefix('\u{feff}').unwrap_or(text).to_owned()),
-            Err(error) => {
-                let line = 1 + bytes[..error.valid_up_to()]
-                    .iter()
-                    .filter(|byte| **byte == b'\n')
-                    .count();
-                Err(format!(
-                    "line {line} is not UTF-8: save the file in that encoding"
-                ))
-            }
-        },
+fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, YamlError> {
+    match UTF_8.decode(bytes) {
+        (text, _, false) => Ok(text),
+        (_, encoding, true) if encoding == UTF_8 => {
+            let valid = &bytes[..Encoding::utf8_valid_up_to(bytes)];
+            Err(YamlError::NotUtf8(
+                valid.split(|byte| *byte == b'\n').count(),
+            ))
+        }
+        (_, _, true) => Err(YamlError::NotUtf16),
     }
 }
 
@@ -106,52 +95,50 @@ struct Composer<'a> {
 
 impl Composer<'_> {
     /// Reads a document whose start has been consumed.
-    fn document(&mut self) -> Result<Value, String> {
+    fn document(&mut self) -> Result<Value, YamlError> {
         let first = self.next()?;
         let value = self.value(first, 0)?;
         self.next()?;
         Ok(value)
     }
 
-    fn next(&mut self) -> Result<Event, String> {
+    fn next(&mut self) -> Result<Event, YamlError> {
         let event = self.parser.next_token();
         event
             .map(|(event, _)| event)
-            .map_err(|error| error.to_string())
+            .map_err(|error| YamlError::Syntax(error.to_string()))
     }
 
-    fn count(&mut self, values: usize) -> Result<(), String> {
+    fn count(&mut self, values: usize) -> Result<(), YamlError> {
         self.values = self.values.saturating_add(values);
         if self.values > MAX_VALUES {
-            return Err(format!("more than {MAX_VALUES} values"));
+            return Err(YamlError::TooManyValues(MAX_VALUES));
         }
         Ok(())
     }
 
     /// Counts a copy of a value against the limits.
-    fn count_copy(&mut self, value: &Value) -> Result<(), String> {
+    fn count_copy(&mut self, value: &Value) -> Result<(), YamlError> {
         self.copied_bytes += text_bytes(value);
         if self.copied_bytes > MAX_COPIED_BYTES {
-            return Err(format!(
-                "anchors and aliases expand to more than {MAX_COPIED_BYTES} bytes"
-            ));
+            return Err(YamlError::TooManyCopies(MAX_COPIED_BYTES));
         }
         self.count(size(value))
     }
 
     /// Parses the value that starts with the event `first`.
-    fn value(&mut self, first: Event, depth: usize) -> Result<Value, String> {
+    fn value(&mut self, first: Event, depth: usize) -> Result<Value, YamlError> {
         if depth > MAX_DEPTH {
-            return Err(format!("nested deeper than {MAX_DEPTH}"));
+            return Err(YamlError::TooDeep(MAX_DEPTH));
         }
         self.count(1)?;
         let (anchor, value) = match first {
             Event::Alias(anchor) => {
                 let known = self.anchors.get(&anchor).cloned();
-                let known = known.ok_or("an alias refers to the value that contains it")?;
+                let known = known.ok_or(YamlError::RecursiveAlias)?;
                 self.count_copy(&known)?;
                 if depth + height(&known) > MAX_DEPTH {
-                    return Err(format!("nested deeper than {MAX_DEPTH}"));
+                    return Err(YamlError::TooDeep(MAX_DEPTH));
                 }
                 return Ok(known);
             }
@@ -167,7 +154,7 @@ impl Composer<'_> {
             }
             Event::SequenceStart(anchor, _) => (anchor, self.list(depth)?),
             Event::MappingStart(anchor, _) => (anchor, self.entries(depth)?),
-            other => return Err(format!("unexpected {other:?}")),
+            other => return Err(YamlError::UnexpectedEvent(format!("{other:?}"))),
         };
         // 0 means that there is no anchor.
         if anchor > 0 {
@@ -177,7 +164,7 @@ impl Composer<'_> {
         Ok(value)
     }
 
-    fn list(&mut self, depth: usize) -> Result<Value, String> {
+    fn list(&mut self, depth: usize) -> Result<Value, YamlError> {
         let mut values = Vec::new();
         loop {
             match self.next()? {
@@ -187,7 +174,7 @@ impl Composer<'_> {
         }
     }
 
-    fn entries(&mut self, depth: usize) -> Result<Value, String> {
+    fn entries(&mut self, depth: usize) -> Result<Value, YamlError> {
         let mut entries = Vec::new();
         loop {
             let key = match self.next()? {
@@ -204,13 +191,13 @@ impl Composer<'_> {
                 (Value::Scalar(key, _), Value::List(mappings)) if key == "<<" => {
                     for mapping in mappings.into_iter().rev() {
                         let Value::Entries(merged) = mapping else {
-                            return Err("a list after << must contain only mappings".to_owned());
+                            return Err(YamlError::MergedNonMapping);
                         };
                         entries.extend(merged);
                     }
                 }
                 (Value::Scalar(key, _), value) => entries.push((key, value)),
-                _ => return Err("a key is not a scalar".to_owned()),
+                _ => return Err(YamlError::KeyNotScalar),
             }
         }
     }
@@ -310,6 +297,18 @@ mod tests {
     }
 
     #[test]
+    fn a_byte_order_mark_selects_the_encoding_and_invalid_bytes_are_refused() {
+        for bytes in [&b"a"[..], b"\xef\xbb\xbfa", b"\xff\xfea\0", b"\xfe\xff\0a"] {
+            assert_eq!(decode(bytes).unwrap(), "a", "{bytes:?}");
+        }
+        assert_eq!(decode(b"a\nb\xff\n"), Err(YamlError::NotUtf8(2)));
+        assert_eq!(decode(b"\xef\xbb\xbf\xff"), Err(YamlError::NotUtf8(1)));
+        for bytes in [&b"\xff\xfea\0b"[..], b"\xfe\xff\xd8\0\0a"] {
+            assert_eq!(decode(bytes), Err(YamlError::NotUtf16), "{bytes:?}");
+        }
+    }
+
+    #[test]
     fn a_list_of_mappings_is_merged() {
         assert_eq!(
             read(b"<<: [{a: 1}, {a: 2, b: 3}]\nc: 4").unwrap(),
@@ -327,7 +326,7 @@ mod tests {
             };
             assert!(with(3).is_ok());
             assert_eq!(
-                with(100).err().unwrap(),
+                with(100).unwrap_err().to_string(),
                 "anchors and aliases expand to more than 4194304 bytes"
             );
         }
@@ -345,18 +344,15 @@ mod tests {
         }
         assert_eq!(
             read(text.as_bytes()),
-            Err("more than 100000 values".to_owned())
+            Err(YamlError::TooManyValues(100_000))
         );
         let mut chain = "a0: &a0 [x]\n".to_owned();
         for link in 1..40 {
             chain.push_str(&format!("a{link}: &a{link} [*a{}]\n", link - 1));
         }
-        assert_eq!(
-            read(chain.as_bytes()),
-            Err("nested deeper than 32".to_owned())
-        );
+        assert_eq!(read(chain.as_bytes()), Err(YamlError::TooDeep(32)));
         let deep = "[".repeat(40);
-        let refused = Err("nested deeper than 32".to_owned());
+        let refused = Err(YamlError::TooDeep(32));
         assert_eq!(read(deep.as_bytes()), refused);
         // The parser's own depth limit is reached first, while it looks ahead.
         assert!(read("[".repeat(1 << 20).as_bytes()).is_err());

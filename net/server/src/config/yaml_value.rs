@@ -1,4 +1,36 @@
-//! A parsed YAML document.
+//! A parsed YAML document, or the reason why a file is not one.
+
+/// Why a file cannot be parsed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum YamlError {
+    #[cfg(not(feature = "full"))]
+    #[error("configuration files need the feature `full` of reeve-net")]
+    Unsupported,
+    #[error("line {0} is not UTF-8: save the file in that encoding")]
+    NotUtf8(usize),
+    #[error("the file is not valid UTF-16")]
+    NotUtf16,
+    #[error("line {0}: control characters are not allowed")]
+    ControlCharacter(usize),
+    /// The parser's message.
+    #[error("{0}")]
+    Syntax(String),
+    #[error("unexpected {0}")]
+    UnexpectedEvent(String),
+    #[error("more than {0} values")]
+    TooManyValues(usize),
+    #[error("anchors and aliases expand to more than {0} bytes")]
+    TooManyCopies(usize),
+    #[error("nested deeper than {0}")]
+    TooDeep(usize),
+    #[error("an alias refers to the value that contains it")]
+    RecursiveAlias,
+    #[error("a list after << must contain only mappings")]
+    MergedNonMapping,
+    #[error("a key is not a scalar")]
+    KeyNotScalar,
+}
 
 /// A value of a document.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,7 +1,7 @@
 //! Replaces `config::yaml` in a build without the feature `full`.
 
-pub(super) use super::yaml_value::{Document, ScalarType, Value};
+pub(super) use super::yaml_value::{Document, ScalarType, Value, YamlError};
 
-pub(super) fn read(_: &[u8]) -> Result<Document, String> {
-    Err("configuration files need the feature `full` of reeve-net".to_owned())
+pub(super) fn read(_: &[u8]) -> Result<Document, YamlError> {
+    Err(YamlError::Unsupported)
 }

@@ -7,18 +7,23 @@ use std::time::Duration;
 
 /// Binds all client URLs. `--listen-client-urls` serve only gRPC if `--listen-client-http-urls` is set.
 pub(super) fn bind_clients(config: &Config) -> Result<Vec<UrlListener>, BindError> {
-    let (traffic, http) = if config.listen_client_http_urls.is_empty() {
+    let (traffic, http) = if config.listeners.listen_client_http_urls.is_empty() {
         (Traffic::Any, Vec::new())
     } else {
         let http = bind(
-            &config.listen_client_http_urls,
+            &config.listeners.listen_client_http_urls,
             Traffic::Http,
             Port::Client,
             config,
         )?;
         (Traffic::Grpc, http)
     };
-    let mut listeners = bind(&config.listen_client_urls, traffic, Port::Client, config)?;
+    let mut listeners = bind(
+        &config.listeners.listen_client_urls,
+        traffic,
+        Port::Client,
+        config,
+    )?;
     listeners.extend(http);
     Ok(listeners)
 }
@@ -26,7 +31,7 @@ pub(super) fn bind_clients(config: &Config) -> Result<Vec<UrlListener>, BindErro
 /// Binds the URLs that serve only metrics and health checks.
 pub(super) fn bind_metrics(config: &Config) -> Result<Vec<UrlListener>, BindError> {
     bind(
-        &config.listen_metrics_urls,
+        &config.listeners.listen_metrics_urls,
         Traffic::Http,
         Port::Metrics,
         config,
@@ -37,8 +42,13 @@ pub(super) fn bind_metrics(config: &Config) -> Result<Vec<UrlListener>, BindErro
 ///
 /// # Errors
 /// An address cannot be bound.
-pub fn bind_peers(config: &Config) -> Result<Vec<UrlListener>, BindError> {
-    bind(&config.listen_peer_urls, Traffic::Any, Port::Peer, config)
+pub(crate) fn bind_peers(config: &Config) -> Result<Vec<UrlListener>, BindError> {
+    bind(
+        &config.listeners.listen_peer_urls,
+        Traffic::Any,
+        Port::Peer,
+        config,
+    )
 }
 
 /// Binds a list of URLs. An address that occurs twice, such as `localhost` and `127.0.0.1`, is bound once.
@@ -66,7 +76,7 @@ fn bind(
                             .map_err(|source| BindError::Other { address, source })?,
                     )
                 }
-                _ => bind_with_retries(&address, config.socket_reuse_port, || {
+                _ => bind_with_retries(&address, config.listeners.socket_reuse_port, || {
                     std::thread::sleep(BIND_RETRY_INTERVAL)
                 })?,
             };
@@ -94,14 +104,14 @@ enum Port {
 pub(super) fn limits(config: &Config) -> Limits {
     Limits {
         max_message_bytes: config.max_message_bytes(),
-        max_concurrent_streams: match config.max_concurrent_streams {
+        max_concurrent_streams: match config.api.max_concurrent_streams {
             // As in etcd, 0 means no configured limit.
             0 => DEFAULT_CONCURRENT_STREAMS,
             wanted => wanted.min(DEFAULT_CONCURRENT_STREAMS),
         },
-        ping_min_interval: config.grpc_keepalive_min_time,
-        ping_after_idle: config.grpc_keepalive_interval,
-        ping_timeout: config.grpc_keepalive_timeout,
+        ping_min_interval: config.listeners.grpc_keepalive_min_time,
+        ping_after_idle: config.listeners.grpc_keepalive_interval,
+        ping_timeout: config.listeners.grpc_keepalive_timeout,
         ..Limits::default()
     }
 }

@@ -4,9 +4,7 @@ mod binding;
 pub mod bootstrap;
 pub mod embed;
 #[cfg(feature = "full")]
-#[doc(hidden)]
 pub mod local;
 mod migration;
 mod notify;
-mod open_error;
 pub mod start;

@@ -8,7 +8,8 @@ use std::rc::Rc;
 
 /// The console's mode, or `None` if it is disabled. Disabling the JSON gateway disables the console too.
 fn console_mode(config: &Config) -> Option<Mode> {
-    (config.enable_grpc_gateway && config.console != Mode::Off).then_some(config.console)
+    (config.api.enable_grpc_gateway && config.api.console != Mode::Off)
+        .then_some(config.api.console)
 }
 
 /// The console handler of one reactor (event loop thread).

@@ -8,6 +8,8 @@ mod client;
 #[cfg(test)]
 mod local;
 #[cfg(test)]
+mod manual;
+#[cfg(test)]
 mod members;
 #[cfg(test)]
 mod process;

@@ -17,7 +17,7 @@ pub(crate) fn command_format() -> u64 {
 /// member that has turned them off does not offer their format.
 pub(super) fn advertised_format(config: &Config) -> u64 {
     match command_format() {
-        LEASE_CHECKPOINT_FORMAT if !config.feature_gates.lease_checkpoint() => {
+        LEASE_CHECKPOINT_FORMAT if !config.member.feature_gates.lease_checkpoint() => {
             LEASE_CHECKPOINT_FORMAT - 1
         }
         format => format,

@@ -3,15 +3,15 @@
 use super::discovery::{DiscoveryError, SrvError};
 use super::joining::{FetchError, JoinError};
 use super::record::RecordError;
+use crate::config::InitialClusterError;
 use crate::replica::storage::{FatalError, REBUILD};
 use std::path::PathBuf;
 
 /// A failure to determine the member's identity.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BootstrapError {
-    /// The message of the code that validates the flags and loads the files that they name.
-    #[error("{0}")]
-    Settings(String),
+    #[error(transparent)]
+    InitialCluster(#[from] InitialClusterError),
     #[error(transparent)]
     Srv(#[from] SrvError),
     #[error("failed to join discovery cluster ({0})")]

@@ -76,7 +76,7 @@ pub(super) fn join(
     listed: &BTreeMap<String, Vec<Url>>,
     credentials: &Arc<Credentials>,
 ) -> Result<(RemoteCluster, u64), JoinError> {
-    let urls = remote_urls(listed, &config.name);
+    let urls = remote_urls(listed, &config.member.name);
     let client = PeerClient {
         timeout: JOIN_TIMEOUT,
         credentials: Arc::clone(credentials),
@@ -122,18 +122,19 @@ fn validate(
     urls: &[Url],
     remote: &RemoteCluster,
 ) -> Result<u64, JoinError> {
-    let own =
-        find_own(&remote.members, listed, &config.name).map_err(|error| JoinError::Members {
+    let own = find_own(&remote.members, listed, &config.member.name).map_err(|error| {
+        JoinError::Members {
             cluster: describe(remote),
             error,
-        })?;
+        }
+    })?;
     if !remote.is_reeve {
         return Err(JoinError::Etcd {
             urls: url_strings(urls).join(","),
         });
     }
     let learners = remote.members.iter().filter(|member| member.learner);
-    if learners.count() as u64 > config.max_learners {
+    if learners.count() as u64 > config.cluster.max_learners {
         return Err(JoinError::TooManyLearners);
     }
     Ok(own)

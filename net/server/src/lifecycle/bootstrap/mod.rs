@@ -19,10 +19,7 @@ mod rebuild;
 mod record;
 mod wiped;
 
-#[allow(deprecated, reason = "kept for programs that use it")]
-pub use crate::deprecated::NoteError;
-pub use rebuild::{ClientOptions, rebuild, rebuild_with};
-pub use record::RecordError;
+pub use rebuild::{ClientOptionError, ClientOptions, rebuild};
 
 pub(crate) use command_format::command_format;
 pub(crate) use copied::{has_origin, is_first_start_here, record_origin};
@@ -31,6 +28,7 @@ pub(crate) use error::BootstrapError;
 pub(crate) use localhost::with_known_peer_url;
 pub(crate) use publication::{publish, request_promotion};
 pub(crate) use rebuild::{RebuildError, rebuild_alone};
+pub(crate) use record::RecordError;
 pub(crate) use wiped::Wiped;
 
 use crate::config::{ClusterState, Config, Url, urls_equivalent};
@@ -121,15 +119,15 @@ impl Bootstrap {
 
     /// Whether this record is the result of the discovery that the flags request.
     fn matches_discovery(&self, config: &Config) -> bool {
-        let uses_discovery = config.discovery.is_wanted() || !config.discovery_srv.is_empty();
+        let uses_discovery = config.discovery.is_wanted() || !config.discovery.srv.is_empty();
         let own = self.founders.iter().find(|member| member.id == self.member);
         uses_discovery
             && own.is_some_and(|own| {
-                let token = &config.initial_cluster_token;
+                let token = &config.cluster.initial_cluster_token;
                 self.member == identity::bootstrap_member_id(&own.peer_urls, token)
                     && urls_equivalent(
                         &own.peer_urls,
-                        &url_strings(&config.initial_advertise_peer_urls),
+                        &url_strings(&config.cluster.initial_advertise_peer_urls),
                     )
             })
     }
@@ -238,18 +236,12 @@ impl Bootstrap {
         config: &Config,
         credentials: &Arc<Credentials>,
     ) -> Result<Self, BootstrapError> {
-        let mut bootstrap = match config.initial_cluster_state {
+        let mut bootstrap = match config.cluster.initial_cluster_state {
             ClusterState::Existing => Self::joining(config, credentials)?,
             ClusterState::New => {
                 let founding = Self::founding(config)?;
                 if config.discovery.is_wanted() {
-                    Self::discovered(
-                        config,
-                        &config
-                            .verify_bootstrap()
-                            .map_err(BootstrapError::Settings)?,
-                        founding.member,
-                    )?
+                    Self::discovered(config, &config.verify_bootstrap()?, founding.member)?
                 } else {
                     founding
                 }
@@ -277,14 +269,12 @@ impl Bootstrap {
             crate::info!("Bootstrapping cluster using v2 discovery.");
             discovery::join_v2(&config.discovery.url, member, &addresses.join(","))?
         };
-        let config = Config {
-            initial_cluster,
-            ..config.clone()
-        };
+        let mut config = config.clone();
+        config.cluster.initial_cluster = initial_cluster;
         let founding = Self::founding(&config)?;
         if founding.member != member {
             return Err(BootstrapError::DuplicateName {
-                members: config.initial_cluster,
+                members: config.cluster.initial_cluster,
             });
         }
         Ok(founding)
@@ -292,7 +282,7 @@ impl Bootstrap {
 
     /// Joins an existing cluster, which has assigned this member's ID.
     fn joining(config: &Config, credentials: &Arc<Credentials>) -> Result<Self, BootstrapError> {
-        let listed = config.verify_join().map_err(BootstrapError::Settings)?;
+        let listed = config.verify_join()?;
         let (remote, member) = joining::join(config, &listed, credentials)?;
         Ok(Self {
             cluster: remote.id,
@@ -307,7 +297,7 @@ impl Bootstrap {
     /// The identity of a restarting member that has no bootstrap record. It may have been stopped before it wrote its first WAL
     /// entry, so it takes the initial members from the flags if they produce the same cluster and member IDs.
     fn restarting(config: &Config, cluster: u64, member: u64) -> Self {
-        let founding = match config.initial_cluster_state {
+        let founding = match config.cluster.initial_cluster_state {
             ClusterState::New => Self::founding(config).ok(),
             ClusterState::Existing => None,
         };
@@ -325,14 +315,14 @@ impl Bootstrap {
 
     /// Bootstraps a new cluster from `--initial-cluster`.
     fn founding(config: &Config) -> Result<Self, BootstrapError> {
-        let members = config
-            .verify_bootstrap()
-            .map_err(BootstrapError::Settings)?;
-        let mut founders = founders(&members, &config.initial_cluster_token);
-        let own = founders.iter().find(|founder| founder.name == config.name);
+        let members = config.verify_bootstrap()?;
+        let mut founders = founders(&members, &config.cluster.initial_cluster_token);
+        let own = founders
+            .iter()
+            .find(|founder| founder.name == config.member.name);
         let member = own.map_or(0, |own| own.id);
         founders.sort_by_key(|founder| founder.id);
-        if !config.discovery_srv.is_empty() {
+        if !config.discovery.srv.is_empty() {
             // SRV records contain no member names, so each member knows only its own. Clear the names, because all members must
             // start with identical member records.
             founders.iter_mut().for_each(|member| member.name.clear());
@@ -381,12 +371,12 @@ mod tests {
     use super::*;
 
     fn config(cluster: &str, name: &str, urls: &[&str]) -> Config {
-        Config {
-            name: name.to_owned(),
-            initial_cluster: cluster.to_owned(),
-            initial_advertise_peer_urls: urls.iter().map(|url| Url::parse(url).unwrap()).collect(),
-            ..Config::default()
-        }
+        let mut config = Config::default();
+        config.member.name = name.to_owned();
+        config.cluster.initial_cluster = cluster.to_owned();
+        config.cluster.initial_advertise_peer_urls =
+            urls.iter().map(|url| Url::parse(url).unwrap()).collect();
+        config
     }
 
     const THREE: &str = "a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3";
@@ -411,10 +401,8 @@ mod tests {
     fn a_serving_cluster_can_be_replaced_only_by_changing_the_token() {
         let ours = Bootstrap::founding(&config(THREE, "a", &["http://127.0.0.1:1"])).unwrap();
         let serving = |initial_cluster: &str, token: &str| {
-            let config = Config {
-                initial_cluster_token: token.to_owned(),
-                ..config(initial_cluster, "b", &["http://127.0.0.1:2"])
-            };
+            let mut config = config(initial_cluster, "b", &["http://127.0.0.1:2"]);
+            config.cluster.initial_cluster_token = token.to_owned();
             let theirs = Bootstrap::founding(&config).unwrap();
             let mut members = theirs.founders;
             members[0].client_urls = vec!["http://127.0.0.1:2379".to_owned()];
@@ -427,7 +415,7 @@ mod tests {
         };
         ours.check_same_cluster(&serving(THREE, "old")).unwrap();
 
-        let token = Config::default().initial_cluster_token;
+        let token = Config::default().cluster.initial_cluster_token;
         let single = serving("b=http://127.0.0.1:2", &token);
         // The same addresses and token, but the cluster grew from one member.
         let grown = RemoteCluster {
@@ -451,10 +439,8 @@ mod tests {
     #[test]
     fn founders_from_srv_records_are_identical_on_all_members() {
         let seen_by = |name: &str, url: &str, cluster: &str| {
-            let config = Config {
-                discovery_srv: "example.org".to_owned(),
-                ..config(cluster, name, &[url])
-            };
+            let mut config = config(cluster, name, &[url]);
+            config.discovery.srv = "example.org".to_owned();
             Bootstrap::founding(&config).unwrap()
         };
         let (one, two) = ("http://127.0.0.1:1", "http://127.0.0.1:2");
@@ -477,10 +463,8 @@ mod tests {
         assert_eq!(again, begun);
         let moved = Bootstrap::restarting(&config, 7, first.member);
         assert_eq!((moved.cluster, moved.founders.len()), (7, 0));
-        let joining = Config {
-            initial_cluster_state: ClusterState::Existing,
-            ..config
-        };
+        let mut joining = config;
+        joining.cluster.initial_cluster_state = ClusterState::Existing;
         let joined = Bootstrap::restarting(&joining, first.cluster, first.member);
         assert!(joined.founders.is_empty());
     }
@@ -497,16 +481,14 @@ mod tests {
         let founding = Bootstrap::founding(&listed).unwrap();
         assert_eq!(identity_from(&listed, &founding), Ok(None));
         // Discovery is not repeated as long as its settings are unchanged.
-        let mut searching = Config {
-            initial_cluster: String::new(),
-            ..listed.clone()
-        };
+        let mut searching = listed.clone();
+        searching.cluster.initial_cluster.clear();
         searching.discovery.endpoints = vec!["127.0.0.1:9".to_owned()];
         assert_eq!(
             identity_from(&searching, &founding),
             Ok(Some(founding.clone()))
         );
-        searching.initial_cluster_token = "another".to_owned();
+        searching.cluster.initial_cluster_token = "another".to_owned();
         assert_eq!(identity_from(&searching, &founding), Ok(None));
         // A rebuilt member has the same flags as the member that it replaces.
         let rebuilt = Bootstrap {

@@ -19,11 +19,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Publishes the attributes, retrying until they are applied.
 pub(crate) async fn publish(handle: &SequencerHandle, config: &Config) {
-    let client_urls = url_strings(&config.advertise_client_urls);
+    let client_urls = url_strings(&config.cluster.advertise_client_urls);
     let joined = client_urls.join("\n");
     let body = Body::MemberAttributes(MemberAttributes {
         member: handle.identity.member,
-        name: config.name.as_bytes(),
+        name: config.member.name.as_bytes(),
         client_urls: joined.as_bytes(),
         format: advertised_format(config),
     });
@@ -37,7 +37,7 @@ pub(crate) async fn publish(handle: &SequencerHandle, config: &Config) {
                 crate::info!(
                     "published local member to cluster through raft",
                     "local-member-id" => own,
-                    "local-member-attributes" => format!("{{Name:{} ClientURLs:[{}]}}", config.name, client_urls.join(" ")),
+                    "local-member-attributes" => format!("{{Name:{} ClientURLs:[{}]}}", config.member.name, client_urls.join(" ")),
                     "cluster-id" => format!("{:x}", handle.identity.cluster),
                     "publish-timeout" => handle.settings.timeout,
                 );
@@ -48,7 +48,7 @@ pub(crate) async fn publish(handle: &SequencerHandle, config: &Config) {
         };
         if failure == Failure::Refused(Refusal::MemberNotFound) {
             // The cluster was bootstrapped by an early release that stored no member records.
-            let peer_urls = url_strings(&config.initial_advertise_peer_urls);
+            let peer_urls = url_strings(&config.cluster.initial_advertise_peer_urls);
             let update = MemberAction::Update { peer_urls };
             if handle
                 .change_member(handle.identity.member, update)

@@ -17,7 +17,7 @@ const VERSION: u64 = 1;
 
 /// Why a bootstrap record cannot be read or written.
 #[derive(Debug, thiserror::Error)]
-pub enum RecordError {
+pub(crate) enum RecordError {
     /// An I/O operation failed.
     #[error("{path}: {source}")]
     Disk {
@@ -58,7 +58,7 @@ impl Bootstrap {
     ///
     /// # Errors
     /// [`RecordError::Disk`].
-    pub fn save(&self, directory: &Path) -> Result<(), RecordError> {
+    pub(crate) fn save(&self, directory: &Path) -> Result<(), RecordError> {
         let (path, text) = (directory.join(RECORD), self.to_text());
         let written = files::replace_through(&path.with_extension("tmp"), &path, text.as_bytes());
         written.map_err(|failure| RecordError::Disk {
@@ -71,7 +71,7 @@ impl Bootstrap {
     ///
     /// # Errors
     /// [`RecordError::Disk`].
-    pub fn mark_wal_created(&self, directory: &Path) -> Result<(), RecordError> {
+    pub(crate) fn mark_wal_created(&self, directory: &Path) -> Result<(), RecordError> {
         let is_recorded = |saved: &Bootstrap| {
             saved.begun && saved.cluster == self.cluster && saved.member == self.member
         };
@@ -90,7 +90,7 @@ impl Bootstrap {
     ///
     /// # Errors
     /// [`RecordError`].
-    pub fn load(directory: &Path) -> Result<Option<Self>, RecordError> {
+    pub(crate) fn load(directory: &Path) -> Result<Option<Self>, RecordError> {
         Self::read(&directory.join(RECORD))
     }
 

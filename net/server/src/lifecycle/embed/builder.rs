@@ -3,7 +3,7 @@
 use super::Error;
 use super::ports::{ReservedPorts, has_port_zero};
 use super::server::{Prepared, Server};
-use crate::config::{self, Config, ConfigError, Loaded, Outcome, RootPassword, RootPasswordError};
+use crate::config::{self, Config, Loaded, Outcome, RootPassword, RootPasswordError};
 use crate::lifecycle::start;
 use crate::replica::storage::FatalError;
 use crate::runtime::log::Level;
@@ -162,7 +162,6 @@ impl Builder {
     ///
     /// # Errors
     /// Why the member cannot start.
-    #[doc(hidden)]
     pub fn run_standalone(self) -> Result<Stop, FatalError> {
         let config = self.load().map_err(FatalError::other)?.config;
         let root_password = match self.checked_password().map_err(FatalError::other)? {
@@ -170,8 +169,8 @@ impl Builder {
             None => password_from_environment().map_err(FatalError::other)?,
         };
 
-        start::fit_into_memory(start::reactor_count(&config));
-        if config.memory_mlock {
+        start::fit_into_memory();
+        if config.member.memory_mlock {
             start::lock_memory()?;
         }
 
@@ -200,7 +199,7 @@ impl Builder {
         } = self.load()?;
         check_embeddable(&config, self.allows_profiler)?;
         // An import waits for the other members and cannot be interrupted, so an etcd data directory is refused instead.
-        config.import_etcd = false;
+        config.migration.import_etcd = false;
         let root_password = self.checked_password()?;
 
         // The ports come before the directory, so that a busy port leaves no files behind.
@@ -212,20 +211,20 @@ impl Builder {
             Base::Directory(_) | Base::Config(_) => None,
         };
         if let Some(directory) = &directory {
-            config.data_dir = directory.path().to_owned();
+            config.member.data_dir = directory.path().to_owned();
         }
 
         // The program may change its working directory while the member runs.
-        config.data_dir = absolute(&config.data_directory())?;
-        if !config.wal_dir.as_os_str().is_empty() {
-            config.wal_dir = absolute(&config.wal_dir)?;
+        config.member.data_dir = absolute(&config.data_directory())?;
+        if !config.member.wal_dir.as_os_str().is_empty() {
+            config.member.wal_dir = absolute(&config.member.wal_dir)?;
         }
 
         Ok(Prepared {
             log: Sink {
-                level: config.log_level,
+                level: config.logging.log_level,
                 level_override: Arc::default(),
-                format: config.log_format,
+                format: config.logging.log_format,
                 write: self.logger.unwrap_or_else(|| Arc::new(log_to_stderr)),
             },
             config,
@@ -263,11 +262,10 @@ impl Builder {
         // The environment is empty, because its `ETCD_` variables are not meant for a member inside another program.
         match config::load(&self.arguments(), &BTreeMap::new()) {
             Ok(Outcome::Run(mut loaded)) => {
-                loaded.config.data_dir = data_dir;
+                loaded.config.member.data_dir = data_dir;
                 Ok(*loaded)
             }
             Ok(_) => refuse("--help and --version do not start a member"),
-            Err(ConfigError::Usage(reason)) => refuse(&reason),
             Err(error) => refuse(&error.to_string()),
         }
     }
@@ -305,14 +303,15 @@ fn password_from_environment() -> Result<Option<RootPassword>, RootPasswordError
 
 /// Refuses the flags that would affect the whole process, or that start work that cannot be stopped.
 fn check_embeddable(config: &Config, allows_profiler: bool) -> Result<(), Error> {
-    let imports = config.import_etcd && config.given.contains("import-etcd");
-    let has_log_outputs = config.log_outputs != ["default"] && config.log_outputs != ["stderr"];
+    let imports = config.migration.import_etcd && config.given.contains("import-etcd");
+    let has_log_outputs =
+        config.logging.log_outputs != ["default"] && config.logging.log_outputs != ["stderr"];
     #[rustfmt::skip]
     let refusals = [
-        (config.memory_mlock, "--memory-mlock", "it locks the memory of the whole process"),
-        (config.enable_pprof && !allows_profiler, "--enable-pprof", "it installs a signal handler"),
-        (config.trace_puts, "--trace-puts", "it measures the whole process"),
-        (config.settings().self_repair, "--self-repair", "it restarts the process; run `reeve rebuild` instead"),
+        (config.member.memory_mlock, "--memory-mlock", "it locks the memory of the whole process"),
+        (config.monitoring.enable_pprof && !allows_profiler, "--enable-pprof", "it installs a signal handler"),
+        (config.monitoring.trace_puts, "--trace-puts", "it measures the whole process"),
+        (config.recovery.self_repair, "--self-repair", "it restarts the process; run `reeve rebuild` instead"),
         (config.discovery.is_wanted(), "A discovery service", "the wait for it cannot be stopped; use --initial-cluster"),
         (imports, "--import-etcd", "convert the directory with `reeveutl migrate` first"),
         (has_log_outputs, "--log-outputs", "use `Builder::logger`"),
@@ -328,7 +327,11 @@ fn check_embeddable(config: &Config, allows_profiler: bool) -> Result<(), Error>
 
 /// Replaces port 0 in all URLs of `config` with reserved ports.
 fn reserve_ports(config: &mut Config) -> Result<ReservedPorts, Error> {
-    let picks_peer_port = config.initial_advertise_peer_urls.iter().any(has_port_zero);
+    let picks_peer_port = config
+        .cluster
+        .initial_advertise_peer_urls
+        .iter()
+        .any(has_port_zero);
     if picks_peer_port && config.given.contains("initial-cluster") {
         let reason =
             "--initial-cluster needs a peer URL with a fixed port; set one, or use `Cluster`";
@@ -337,8 +340,8 @@ fn reserve_ports(config: &mut Config) -> Result<ReservedPorts, Error> {
 
     let ports = ReservedPorts::assign(config)?;
     // The default `--initial-cluster` was derived from the peer URLs while they still had port 0.
-    if picks_peer_port && !config.initial_cluster.is_empty() {
-        config.initial_cluster = config.initial_cluster_entries();
+    if picks_peer_port && !config.cluster.initial_cluster.is_empty() {
+        config.cluster.initial_cluster = config.initial_cluster_entries();
     }
     Ok(ports)
 }

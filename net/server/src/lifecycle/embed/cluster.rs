@@ -63,8 +63,8 @@ impl Cluster {
         let prepared = builders.into_iter().zip(1..).map(prepare);
         let prepared = prepared.collect::<Result<Vec<_>, _>>()?;
         let configs = || prepared.iter().map(|member| &member.config);
-        let names: BTreeSet<_> = configs().map(|config| &config.name).collect();
-        let directories: BTreeSet<_> = configs().map(|config| &config.data_dir).collect();
+        let names: BTreeSet<_> = configs().map(|config| &config.member.name).collect();
+        let directories: BTreeSet<_> = configs().map(|config| &config.member.data_dir).collect();
         if names.len().min(directories.len()) < prepared.len() {
             let reason = "each member needs its own name and data directory";
             return Err(Error::Config(reason.to_owned()));
@@ -75,7 +75,7 @@ impl Cluster {
         let members = Vec::new();
         let mut cluster = Cluster { members };
         for mut member in prepared {
-            member.config.initial_cluster = entries.join(",");
+            member.config.cluster.initial_cluster = entries.join(",");
             cluster.members.push(Server::spawn(Arc::new(member))?);
         }
         cluster.wait_ready(timeout.unwrap_or_default(), is_canceled)?;

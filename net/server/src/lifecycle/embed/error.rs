@@ -1,6 +1,6 @@
 //! The errors of an embedded member.
 
-use crate::lifecycle::start::OpenError;
+use crate::replica::storage::FatalError;
 use crate::runtime::transport::BindError;
 use std::time::Duration;
 
@@ -47,12 +47,14 @@ impl From<BindError> for Error {
     }
 }
 
-impl From<OpenError> for Error {
-    fn from(error: OpenError) -> Self {
+impl From<FatalError> for Error {
+    fn from(error: FatalError) -> Self {
         match error {
-            OpenError::Refused(reason) => Error::Failed(reason),
-            OpenError::NeedsRepair(reason) => Error::NeedsRepair(reason),
-            OpenError::Stopped(_) => Error::Stopped,
+            FatalError::Other(reason) => Error::Failed(reason),
+            FatalError::Corrupt(reason) | FatalError::NeedsRepair(reason) => {
+                Error::NeedsRepair(reason)
+            }
+            FatalError::Stopped(_) => Error::Stopped,
         }
     }
 }

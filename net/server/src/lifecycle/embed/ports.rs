@@ -15,12 +15,12 @@ impl ReservedPorts {
     /// Reserves a port for each listen URL with port 0, and puts it into that URL and into the advertised ones.
     pub(super) fn assign(config: &mut Config) -> Result<Self, Error> {
         let mut ports = ReservedPorts::default();
-        let clients = ports.assign_to(&mut config.listen_client_urls)?;
-        advertise(&mut config.advertise_client_urls, &clients)?;
-        let peers = ports.assign_to(&mut config.listen_peer_urls)?;
-        advertise(&mut config.initial_advertise_peer_urls, &peers)?;
-        ports.assign_to(&mut config.listen_client_http_urls)?;
-        ports.assign_to(&mut config.listen_metrics_urls)?;
+        let clients = ports.assign_to(&mut config.listeners.listen_client_urls)?;
+        advertise(&mut config.cluster.advertise_client_urls, &clients)?;
+        let peers = ports.assign_to(&mut config.listeners.listen_peer_urls)?;
+        advertise(&mut config.cluster.initial_advertise_peer_urls, &peers)?;
+        ports.assign_to(&mut config.listeners.listen_client_http_urls)?;
+        ports.assign_to(&mut config.listeners.listen_metrics_urls)?;
         Ok(ports)
     }
 
@@ -69,5 +69,6 @@ fn advertise(urls: &mut [Url], assigned: &[Url]) -> Result<(), Error> {
 fn with_port(url: &Url, port: u16) -> Result<Url, Error> {
     let text = url.to_string();
     let scheme_and_host = text.rsplit_once(':').map_or(&*text, |(start, _)| start);
-    Url::parse(&format!("{scheme_and_host}:{port}")).map_err(Error::Config)
+    Url::parse(&format!("{scheme_and_host}:{port}"))
+        .map_err(|error| Error::Config(error.to_string()))
 }

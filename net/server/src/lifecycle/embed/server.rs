@@ -3,10 +3,9 @@
 use super::ports::ReservedPorts;
 use super::{Builder, Error};
 use crate::config::{Config, Notice, RootPassword, Url};
-use crate::lifecycle::start::{self, Control, OpenError, Phase};
+use crate::lifecycle::start::{self, Control, Phase};
 use crate::replica::storage;
 use crate::runtime::budget;
-use crate::runtime::log;
 use crate::runtime::reactor::Stop;
 use crate::runtime::scope::Scope;
 use reeve_platform::log::Sink;
@@ -80,13 +79,13 @@ impl Server {
     /// The first advertised client URL, such as `http://127.0.0.1:43117`.
     #[must_use]
     pub fn client_url(&self) -> String {
-        first_url(&self.config().advertise_client_urls)
+        first_url(&self.config().cluster.advertise_client_urls)
     }
 
     /// The first advertised peer URL.
     #[must_use]
     pub fn peer_url(&self) -> String {
-        first_url(&self.config().initial_advertise_peer_urls)
+        first_url(&self.config().cluster.initial_advertise_peer_urls)
     }
 
     /// The configuration in effect, with the data directory and all URLs. Port 0 has been replaced with the selected port.
@@ -178,7 +177,7 @@ impl Drop for Server {
 impl fmt::Debug for Server {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.debug_struct("Server")
-            .field("name", &self.config().name)
+            .field("name", &self.config().member.name)
             .field("client_url", &self.client_url())
             .finish_non_exhaustive()
     }
@@ -207,18 +206,15 @@ fn supervise(prepared: &Prepared, control: &Arc<Control>) -> Result<(), Error> {
 
 /// Runs the member until it stops.
 fn serve(prepared: &Prepared, control: &Arc<Control>) -> Result<(), Error> {
-    prepared.notices.iter().for_each(log_notice);
+    prepared.notices.iter().for_each(Notice::log);
     if let Some(memory) = storage::memory_limit() {
         budget::budget().resize(memory);
     }
-    let io = prepared.config.io.chosen();
-    let config = Config {
-        io: io.map_err(|error| Error::Failed(error.to_string()))?,
-        ..prepared.config.clone()
-    };
+    let mut config = prepared.config.clone();
+    let io = config.storage.io.chosen();
+    config.storage.io = io.map_err(|error| Error::Failed(error.to_string()))?;
 
-    let cause = start::serve(&config, prepared.root_password.clone(), Some(control))
-        .map_err(OpenError::from)?;
+    let cause = start::serve(&config, prepared.root_password.clone(), Some(control))?;
 
     // A member can also fail while it shuts down, after the cause has been set.
     match (cause, control.failure().map(str::to_owned)) {
@@ -230,16 +226,4 @@ fn serve(prepared: &Prepared, control: &Arc<Control>) -> Result<(), Error> {
             "the member has failed; see its log".to_owned(),
         )),
     }
-}
-
-fn log_notice(notice: &Notice) {
-    let fields = notice.fields.iter();
-    let fields = fields.map(|(name, value)| (*name, value as &dyn log::LogValue));
-    let caller = concat!(file!(), ":", line!());
-    log::write(
-        notice.level,
-        caller,
-        &notice.message,
-        &fields.collect::<Vec<_>>(),
-    );
 }

@@ -95,7 +95,7 @@ fn execute(
         [verb @ ("stop" | "kill" | "start" | "restart"), name] => {
             let index = find_member(cluster, name)?;
             let member = &cluster.members()[index];
-            let name = member.config().name.clone();
+            let name = member.config().member.name.clone();
             // A failure is printed as the member's new state.
             match (verb, State::of(member).is_running()) {
                 ("start", true) => return Err(CommandError::Running { name }),
@@ -181,7 +181,7 @@ fn print_changes(cluster: &Cluster, printed: &mut Vec<State>) {
     // The cause of a failover is printed before its result.
     changes.sort_by_key(|(_, (state, _))| **state == State::Leader);
     for (member, (state, _)) in changes {
-        let name = &member.config().name;
+        let name = &member.config().member.name;
         match state {
             State::Failed(error) => print(&format!("{name}: {}: {error}", state.name())),
             _ => print(&format!("{name}: {}", state.name())),
@@ -210,7 +210,7 @@ fn table(cluster: &Cluster) -> String {
         let (config, url) = (member.config(), member.client_url());
         let console = Console::path_and_mode(config).map(|(path, _)| format!("{url}{path}"));
         let console = console.as_deref().unwrap_or("off");
-        text += &row([&config.name, State::of(member).name(), &url, console]);
+        text += &row([&config.member.name, State::of(member).name(), &url, console]);
     }
     text
 }

@@ -50,7 +50,7 @@ struct Inspection {
 
 impl Inspector {
     pub(super) fn new(config: &Config) -> Self {
-        let urls = config.advertise_client_urls.iter();
+        let urls = config.cluster.advertise_client_urls.iter();
         let names = urls.filter(|url| url.is_secure());
         Inspector {
             own_names: names.flat_map(|url| url.host.clone().try_into()).collect(),

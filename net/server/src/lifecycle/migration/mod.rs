@@ -141,7 +141,8 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
         // Another process completed the migration while this one waited for the lock.
         return Ok(());
     }
-    if Markers::at_start(config.force_new_cluster, layout.member())?.flag == Flag::Refused {
+    if Markers::at_start(config.recovery.force_new_cluster, layout.member())?.flag == Flag::Refused
+    {
         return Err(ForceError::from(Refusal::RefusedEarlier).into());
     }
 
@@ -222,7 +223,7 @@ fn elect(
             }
         }
         obstacles.observe(switch.status(), &survey);
-        if config.force_new_cluster {
+        if config.recovery.force_new_cluster {
             check_may_force(switch.report(), &survey)?;
             if let Some(peer) = survey.unreported.first() {
                 reminder.log_unreported(*peer);
@@ -243,12 +244,12 @@ fn elect(
             obstacles.compare(switch, &survey)?;
             importing::import(switch)?;
             continue;
-        } else if config.force_new_cluster {
+        } else if config.recovery.force_new_cluster {
             Some(switch.report().forced_step())
         } else {
             switch.report().next_step(&survey.reports())
         };
-        let obstacle = if config.force_new_cluster {
+        let obstacle = if config.recovery.force_new_cluster {
             None
         } else {
             obstacles.compare_if_imported(switch, &survey)?;
@@ -266,7 +267,7 @@ fn elect(
             Step::CompleteFrom(source) => importer.complete(switch, source, &survey, &members)?,
         }
         // A member that continues alone must not publish an earlier vote, which could elect a second seed.
-        if !config.force_new_cluster {
+        if !config.recovery.force_new_cluster {
             standby.publish(switch);
         }
     }
@@ -315,7 +316,7 @@ fn may_have_missed_peer(switch: &Switch, survey: &Survey) -> bool {
 fn needs_import(config: &Config, switch: &Switch, survey: &Survey) -> Result<bool, Failure> {
     Ok(match (switch.report().stage, switch.report().imported) {
         (Stage::Ready, Imported::Nothing) => {
-            config.force_new_cluster || !importing::may_skip(switch, survey)?
+            config.recovery.force_new_cluster || !importing::may_skip(switch, survey)?
         }
         // The peer that was to provide the data has gone back to etcd.
         (Stage::Fenced, Imported::Nothing) => survey.etcd_has_quorum(),

@@ -23,9 +23,7 @@ pub(super) fn start(config: &Config) -> Result<(PeerClient, Standby), SetupError
     }
 
     reeve_import::installer::check(&config.data_directory())?;
-    config
-        .check_bootstrap(false)
-        .map_err(SetupError::Settings)?;
+    config.check_bootstrap(false)?;
     Authentication::for_config(config).map_err(SetupError::Settings)?;
     let client = PeerClient {
         timeout: PEER_TIMEOUT,
@@ -37,7 +35,7 @@ pub(super) fn start(config: &Config) -> Result<(PeerClient, Standby), SetupError
 
 /// Applies the limits in the settings to the import.
 pub(super) fn configure(switch: &mut Switch, config: &Config) {
-    switch.max_request_bytes = config.max_request_bytes;
+    switch.max_request_bytes = config.api.max_request_bytes;
     switch.quota_bytes = config.quota_bytes();
 }
 
@@ -63,7 +61,7 @@ pub(super) fn check_joining(config: &Config, switch: &mut Switch) -> Result<(), 
     let assumed = V2Summary {
         nodes: 1,
         bytes: 0,
-        has_authentication: config.enable_v2,
+        has_authentication: config.api.enable_v2,
     };
     match switch.check_v2_store() {
         Ok(v2) => check_access(config, switch, &v2),
@@ -84,9 +82,9 @@ pub(super) fn check_restore(config: &Config, switch: &Switch) -> Result<(), Fail
 }
 
 fn v2_clients(config: &Config) -> V2Clients {
-    if !config.enable_v2 {
+    if !config.api.enable_v2 {
         V2Clients::None
-    } else if config.listen_client_http_urls.is_empty() && !config.restricts_hosts() {
+    } else if config.listeners.listen_client_http_urls.is_empty() && !config.restricts_hosts() {
         V2Clients::All
     } else {
         V2Clients::Restricted
@@ -110,6 +108,6 @@ fn check_access(config: &Config, switch: &Switch, v2: &V2Summary) -> Result<(), 
         found.push(WiderAccess::TlsKeys);
         detail = format!(". The top-level TLS keys are: {}", keys.join(", "));
     }
-    let checked = WiderAccess::check(found, &config.settings().accepted_access);
+    let checked = WiderAccess::check(found, &config.migration.accepted_access);
     checked.map_err(|error| Failure::Source(format!("{error}{detail}")))
 }

@@ -114,15 +114,15 @@ fn override_settings(
         outcome.warnings.push(what);
     };
     if let Some(bytes) = request.quota_backend_bytes
-        && bytes != config.quota_backend_bytes
+        && bytes != config.storage.quota_backend_bytes
     {
-        config.quota_backend_bytes = bytes;
+        config.storage.quota_backend_bytes = bytes;
         warn("quota-backend-bytes", &bytes);
     }
     if let Some(names) = &request.accept_wider_access {
         let accepted = WiderAccess::parse_list(names).map_err(RehearsalError::Settings)?;
-        if accepted != config.settings().accepted_access {
-            config.settings_mut().accepted_access = accepted;
+        if accepted != config.migration.accepted_access {
+            config.migration.accepted_access = accepted;
             warn("accept-wider-access", names);
         }
     }
@@ -145,9 +145,9 @@ fn paths(config: &Config) -> MemberPaths {
         &config.client_transport_security,
     );
     let as_client = if_set(&tls.client_cert_file).zip(if_set(&tls.client_key_file));
-    let urls = config.advertise_client_urls.iter();
+    let urls = config.cluster.advertise_client_urls.iter();
     MemberPaths {
-        wal_dir: Layout::new(&data_dir, if_set(&config.wal_dir).as_deref()).etcd_wal(),
+        wal_dir: Layout::new(&data_dir, if_set(&config.member.wal_dir).as_deref()).etcd_wal(),
         data_dir,
         client_urls: urls.map(Url::to_string).collect(),
         ca_file: if_set(&tls.trusted_ca_file),
@@ -159,10 +159,10 @@ fn paths(config: &Config) -> MemberPaths {
 fn with_free_ports(config: &Config) -> Config {
     let mut config = config.clone();
     for urls in [
-        &mut config.listen_client_urls,
-        &mut config.listen_client_http_urls,
-        &mut config.listen_metrics_urls,
-        &mut config.listen_peer_urls,
+        &mut config.listeners.listen_client_urls,
+        &mut config.listeners.listen_client_http_urls,
+        &mut config.listeners.listen_metrics_urls,
+        &mut config.listeners.listen_peer_urls,
     ] {
         urls.retain(|url| !url.is_unix());
         urls.iter_mut().for_each(|url| url.port = Some(0));
@@ -178,11 +178,12 @@ fn try_start(
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
     let refused = |error: &dyn std::fmt::Display| Failure::Source(error.to_string());
-    let wal = Some(&*config.wal_dir).filter(|path| !is_unset(path));
+    let wal = Some(&*config.member.wal_dir).filter(|path| !is_unset(path));
     let layout = Layout::new(&config.data_directory(), wal);
-    if !config.import_etcd {
+    if !config.migration.import_etcd {
         return Err(refused(&"--import-etcd=false refuses etcd's data"));
     }
+
     let state = layout.inspect();
     state.start(true)?;
     if state.kind() != Kind::Etcd {
@@ -190,52 +191,44 @@ fn try_start(
         return Err(Failure::at(layout.member(), what));
     }
     drop(layout.lock()?);
+
     config
         .check_restrictions()
         .map_err(|error| refused(&error))?;
-    config.io.chosen().map_err(|error| refused(&error))?;
+    config
+        .storage
+        .io
+        .chosen()
+        .map_err(|error| refused(&error))?;
     RootPassword::from_environment(environment).map_err(|error| refused(&error))?;
-    if config.memory_mlock {
+    if config.member.memory_mlock {
         let what = "--memory-mlock was not tried: the server needs CAP_IPC_LOCK or an unlimited RLIMIT_MEMLOCK";
         outcome.warnings.push(what.to_owned());
     }
     outcome.warnings.extend(check_log_outputs(config));
     check_installer(config, environment, outcome);
+
     let (client, standby) =
         preflight::start(&with_free_ports(config)).map_err(|error| refused(&error))?;
     if !layout.can_link_database() {
         outcome.warnings.push(preflight::NO_HARD_LINK.to_owned());
     }
+
     let is_running = scratch.snapshot.is_some();
     let mut switch = Switch::open_for_rehearsal(layout, scratch)?;
     preflight::configure(&mut switch, config);
     outcome.database_bytes = switch.database_bytes();
-    let release = switch.etcd_release();
-    if release.is_some_and(|release| config.compacts_unlike(release)) {
-        let what = "this etcd version ignores the key auto-compaction-retention without auto-compaction-mode, but Reeve will compact \
-                    periodically. Remove the key if you need the whole history";
-        outcome.warnings.push(what.to_owned());
-    }
-    let unknown = release.map(|release| config.settings_unknown_to(release).join(", "));
-    if let Some(names) = unknown.filter(|names| !names.is_empty()) {
-        outcome.warnings.push(format!(
-            "this etcd version, or its early patch releases, ignores these settings, but Reeve will apply them: {names}"
-        ));
-    }
-    if switch.has_authentication() && release.is_some_and(|release| release < Version::NEWEST) {
-        let what = "as in etcd 3.7, compaction will need the root role, and member list, status and lease requests will need \
-                    credentials. Early patch releases of this etcd version allow them without. Patroni needs release 4.0.8 or 4.1.1, \
-                    and RabbitMQ 4.2.5 is locked out";
-        outcome.warnings.push(what.to_owned());
-    }
+    warn_about_release(config, &switch, outcome);
+
     let v2 = preflight::check_data(config, &mut switch, &standby);
     check_peers(config, &switch, &client, &standby, is_running, outcome);
     let v2 = v2?;
-    if config.enable_v2 && switch.has_authentication() {
+    if config.api.enable_v2 && switch.has_authentication() {
         let what = "v3 authentication is enabled, so v2 clients will need the password of a v3 user with permissions below \
                     /_etcd/v2/";
         outcome.warnings.push(what.to_owned());
     }
+
     let imported = switch.import(&mut |_| {});
     if imported.is_err() && v2.nodes > 0 {
         let what = "etcd's v2 store has keys. They count towards the size, and v3 ranges and watches over / will include them";
@@ -248,6 +241,30 @@ fn try_start(
     Ok(())
 }
 
+/// Warns about the differences between Reeve and the etcd release that wrote the data.
+fn warn_about_release(config: &Config, switch: &Switch, outcome: &mut Outcome) {
+    let release = switch.etcd_release();
+    if release.is_some_and(|release| config.compacts_unlike(release)) {
+        let what = "this etcd version ignores the key auto-compaction-retention without auto-compaction-mode, but Reeve will compact \
+                    periodically. Remove the key if you need the whole history";
+        outcome.warnings.push(what.to_owned());
+    }
+
+    let unknown = release.map(|release| config.settings_unknown_to(release).join(", "));
+    if let Some(names) = unknown.filter(|names| !names.is_empty()) {
+        outcome.warnings.push(format!(
+            "this etcd version, or its early patch releases, ignores these settings, but Reeve will apply them: {names}"
+        ));
+    }
+
+    if switch.has_authentication() && release.is_some_and(|release| release < Version::NEWEST) {
+        let what = "as in etcd 3.7, compaction will need the root role, and member list, status and lease requests will need \
+                    credentials. Early patch releases of this etcd version allow them without. Patroni needs release 4.0.8 or 4.1.1, \
+                    and RabbitMQ 4.2.5 is locked out";
+        outcome.warnings.push(what.to_owned());
+    }
+}
+
 /// Reports the installers that can be recognized by their settings.
 fn check_installer(config: &Config, environment: &BTreeMap<String, String>, outcome: &mut Outcome) {
     if environment.get("ETCD_ON_K8S").is_some_and(|on| on == "yes") {
@@ -255,7 +272,7 @@ fn check_installer(config: &Config, environment: &BTreeMap<String, String>, outc
                     a snapshot into Reeve's chart instead";
         outcome.blockers.push(what.to_owned());
     }
-    if config.initial_cluster_token == "k8s_etcd" {
+    if config.cluster.initial_cluster_token == "k8s_etcd" {
         let what = "kubespray's next run would install etcd again, which cannot start on Reeve's data: skip its etcd tasks from now on";
         outcome.warnings.push(what.to_owned());
     }
@@ -263,7 +280,7 @@ fn check_installer(config: &Config, environment: &BTreeMap<String, String>, outc
 
 /// These are not blockers, because the check may run without the member's log volume.
 fn check_log_outputs(config: &Config) -> impl Iterator<Item = String> {
-    let names = config.log_outputs.iter().map(String::as_str);
+    let names = config.logging.log_outputs.iter().map(String::as_str);
     let files =
         names.filter(|name| !matches!(*name, "default" | "stderr" | "stdout" | "systemd/journal"));
     files.filter_map(|name| {
@@ -333,7 +350,7 @@ fn check_peers(
         }
     }
     survey.etcd.retain(|(id, _)| *id != own);
-    if config.force_new_cluster
+    if config.recovery.force_new_cluster
         && let Err(error) = check_may_force(switch.report(), &survey)
     {
         outcome.blockers.push(error.to_string());

@@ -1,5 +1,6 @@
 //! Why a member cannot enter standby.
 
+use crate::config::InitialClusterError;
 use crate::runtime::reactor::ReactorError;
 use crate::runtime::transport::BindError;
 use reeve_import::installer::BuiltInEtcd;
@@ -9,6 +10,8 @@ pub(super) enum SetupError {
     /// The message of the code that validates the flags and loads the files that they name.
     #[error("{0}")]
     Settings(String),
+    #[error(transparent)]
+    InitialCluster(#[from] InitialClusterError),
     #[error(
         "the seccomp filter would kill Reeve for the system calls {0}. Add them to SystemCallFilter= in the systemd unit, or to the \
          container's profile"

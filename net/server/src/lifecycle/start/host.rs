@@ -16,7 +16,6 @@ const IMAGE_ROOT: &str = "REEVE_IMAGE_ROOT";
 ///
 /// # Errors
 /// The working directory cannot be entered, or the member would serve an empty store next to existing data.
-#[doc(hidden)]
 pub fn adapt_to_host(config: &mut Config) -> io::Result<()> {
     let detect = || {
         default_host().unwrap_or_else(|error| {

@@ -35,7 +35,7 @@ struct DataElsewhere(PathBuf, PathBuf);
 
 /// Moves a new data directory that would vanish with the container onto a volume. `root` is the root of the image's file system.
 pub(super) fn place_data(config: &mut Config, root: &Path) -> io::Result<()> {
-    let (is_default, workdir) = (is_unset(&config.data_dir), std::env::current_dir()?);
+    let (is_default, workdir) = (is_unset(&config.member.data_dir), std::env::current_dir()?);
     let data = config.data_directory();
     if data.is_relative() && !has_data(&data) {
         let on_volume = if is_default {
@@ -44,10 +44,10 @@ pub(super) fn place_data(config: &mut Config, root: &Path) -> io::Result<()> {
             root.join(VOLUME).join(&data)
         };
         if has_data(&on_volume) {
-            config.data_dir = on_volume;
+            config.member.data_dir = on_volume;
         } else if !is_on_volume(&workdir.join(&data), root) {
             let prefers_bitnami = is_default && root.join(BITNAMI_VOLUME).is_dir();
-            config.data_dir = if prefers_bitnami {
+            config.member.data_dir = if prefers_bitnami {
                 root.join(BITNAMI_DATA)
             } else {
                 on_volume
@@ -56,10 +56,11 @@ pub(super) fn place_data(config: &mut Config, root: &Path) -> io::Result<()> {
     }
 
     // The data is useless without its WAL.
-    let wal = workdir.join(&config.wal_dir);
-    let is_new = !is_unset(&config.wal_dir) && config.wal_dir.is_relative() && !wal.exists();
+    let wal = workdir.join(&config.member.wal_dir);
+    let is_new =
+        !is_unset(&config.member.wal_dir) && config.member.wal_dir.is_relative() && !wal.exists();
     if is_new && !is_on_volume(&wal, root) {
-        config.wal_dir = root.join(VOLUME).join(&config.wal_dir);
+        config.member.wal_dir = root.join(VOLUME).join(&config.member.wal_dir);
     }
 
     let data = workdir.join(config.data_directory());

@@ -1,11 +1,8 @@
 //! Starts the reactors (event loop threads) and listeners, and shuts them down gracefully.
 
-mod error;
 #[cfg(feature = "simulation")]
 mod simulated;
 
-pub use error::LaunchError;
-pub(super) use error::LaunchFailure;
 #[cfg(feature = "simulation")]
 pub use simulated::{PoolUsage, SimulatedProcess};
 
@@ -36,76 +33,59 @@ use std::time::Duration;
 
 /// The context in which a reactor is set up.
 #[derive(Debug)]
-pub struct ReactorSetup {
+pub(super) struct ReactorSetup {
     /// Index of the reactor.
-    pub index: usize,
+    pub(super) index: usize,
     /// Number of reactors.
-    pub count: usize,
+    pub(super) count: usize,
     /// Raising it shuts the process down, for example when the node fails.
-    pub stop: StopSignal,
+    pub(super) stop: StopSignal,
     /// The metrics port, for the one reactor that serves it. That reactor opens the port as soon as it can report the member's
     /// status.
-    pub metrics: Option<MetricsPort>,
+    pub(super) metrics: Option<MetricsPort>,
 }
 
 /// What a reactor serves.
-pub struct Service {
+pub(super) struct Service {
     /// Its gRPC methods.
-    pub router: Router,
+    pub(super) router: Router,
     /// Its HTTP/1 endpoints.
-    pub endpoints: Endpoints,
+    pub(super) endpoints: Endpoints,
     /// Whether this service handles client requests. The server is announced as ready only if it does.
-    pub ready: bool,
+    pub(super) ready: bool,
     /// Runs after all reactors have served their last request. The WAL is sealed here.
-    pub finish: Pin<Box<dyn Future<Output = ()>>>,
+    pub(super) finish: Pin<Box<dyn Future<Output = ()>>>,
 }
-
-/// The [`StopSignal`] reason for a fatal error, which the failing component has already logged.
-pub const STOP_FAILED: i32 = Stop::Failed.code();
-
-/// Like [`STOP_FAILED`], but the member's data needs repair, so a restart will not help.
-pub const STOP_CORRUPT: i32 = Stop::Corrupt.code();
-
-/// The [`StopSignal`] reason when this member was removed from its cluster. As in etcd, the process then exits successfully.
-pub const STOP_REMOVED: i32 = Stop::Removed.code();
 
 /// If shutdown takes longer than this, the reason is logged.
 const SLOW_STOP: Duration = Duration::from_secs(1);
 
 /// etcd's request timeout, which is also its grace period at shutdown.
 pub(super) fn request_timeout(config: &Config) -> Duration {
-    Duration::from_secs(5) + Duration::from_millis(2 * config.election_timeout)
+    Duration::from_secs(5) + Duration::from_millis(2 * config.raft.election_timeout)
 }
 
 /// The number of reactors for a configuration.
 #[must_use]
 pub fn reactor_count(config: &Config) -> usize {
-    match config.reactors {
+    match config.member.reactors {
         0 => default_reactors(reactor::available_cores(), memory_limit())
             .min(crate::config::MAX_REACTORS),
         count => count,
     }
 }
 
-/// Starts the reactors and serves until shutdown. Returns the signal number or another [`StopSignal`] reason.
+/// Starts the reactors and serves until shutdown. With `control`, the member is embedded, and changes nothing that belongs to the
+/// process.
 ///
-/// `setup` is called on each reactor, and may wait for the other reactors. Connections are accepted once all setups have finished.
-pub fn launch<S, F>(config: &Config, setup: S) -> Result<i32, LaunchError>
-where
-    S: Fn(ReactorSetup) -> F + Clone + Send + 'static,
-    F: Future<Output = Result<Service, String>> + 'static,
-{
-    Ok(launch_with(config, None, |_| {}, setup)?.code())
-}
-
-/// Like [`launch`], but passes the client listeners to `on_bound` before the reactors start. With `control`, the member is
-/// embedded, and changes nothing that belongs to the process.
-pub(super) fn launch_with<S, F, E>(
+/// `on_bound` receives the client listeners before the reactors start. `setup` is called on each reactor, and may wait for the other
+/// reactors. Connections are accepted once all setups have finished.
+pub(super) fn launch<S, F, E>(
     config: &Config,
     control: Option<&Arc<Control>>,
     on_bound: impl FnOnce(&[UrlListener]),
     setup: S,
-) -> Result<Stop, LaunchFailure>
+) -> Result<Stop, FatalError>
 where
     S: Fn(ReactorSetup) -> F + Clone + Send + 'static,
     F: Future<Output = Result<Service, E>> + 'static,
@@ -120,10 +100,10 @@ where
     };
 
     // The ports are bound before the setups, so that a busy one is reported before the recovery. Clients wait in the listen queues.
-    let credentials = Credentials::for_clients(config).map_err(LaunchFailure::Credentials)?;
-    let listeners = bind_clients(config)?;
+    let credentials = Credentials::for_clients(config)?;
+    let listeners = bind_clients(config).map_err(FatalError::other)?;
     on_bound(&listeners);
-    let metrics = bind_metrics(config)?;
+    let metrics = bind_metrics(config).map_err(FatalError::other)?;
 
     let has_secure = listeners.iter().any(|listener| listener.is_secure);
     let count = reactor_count(config);
@@ -152,12 +132,13 @@ where
         move |index| run_until_killed(index, Arc::clone(&shared), setup.clone())
     };
     // After a failure, the reactors that have started would wait for the others forever.
-    let running =
-        Reactors::start(count, body).inspect_err(|_| shared.kill.raise_for(Stop::Killed))?;
-    running.join()?;
+    let running = Reactors::start(count, body)
+        .inspect_err(|_| shared.kill.raise_for(Stop::Killed))
+        .map_err(FatalError::other)?;
+    running.join().map_err(FatalError::other)?;
 
     crate::protocols::traces::finish();
-    shared.take_outcome().map_err(LaunchFailure::Setup)
+    shared.take_outcome()
 }
 
 /// State shared by all reactors.

@@ -14,9 +14,7 @@ mod simulated;
 mod v2;
 
 use super::control::Control;
-use super::launch::{
-    LaunchError, LaunchFailure, ReactorSetup, Service, launch_with, request_timeout,
-};
+use super::launch::{ReactorSetup, Service, launch, request_timeout};
 use crate::config::Config;
 use crate::lifecycle::bootstrap::Bootstrap;
 use crate::lifecycle::migration::JoiningMember;
@@ -45,7 +43,7 @@ use std::time::{Duration, Instant};
 const STOP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The member's state that all reactors share, during startup and afterwards.
-pub struct Member {
+pub(super) struct Member {
     config: Config,
     files: DataDirectory,
     identity: ServerIdentity,
@@ -69,7 +67,7 @@ impl Member {
     ///
     /// # Errors
     /// The auth token or tracing settings are invalid.
-    pub fn new(
+    pub(super) fn new(
         config: Config,
         directory: &DataDirectory,
         bootstrap: Bootstrap,
@@ -79,7 +77,7 @@ impl Member {
     ) -> Result<Arc<Self>, String> {
         // A migration from etcd tries whatever can fail here before it fences the directory; see `migration::run`.
         let authentication = Arc::new(Authentication::for_config(&config)?);
-        if config.trace_puts {
+        if config.monitoring.trace_puts {
             crate::metrics::trace_puts();
         }
         crate::protocols::traces::start(&config.distributed_tracing)
@@ -91,14 +89,17 @@ impl Member {
             request_nonce: bootstrap.member ^ random(),
         };
         let settings = RequestSettings {
-            txn_operations: usize::try_from(config.max_txn_ops).unwrap_or(usize::MAX),
-            request_bytes: usize::try_from(config.max_request_bytes).unwrap_or(usize::MAX),
-            compress_values: config.compress_values,
+            txn_operations: usize::try_from(config.api.max_txn_ops).unwrap_or(usize::MAX),
+            request_bytes: usize::try_from(config.api.max_request_bytes).unwrap_or(usize::MAX),
+            compress_values: config.storage.compress_values,
             timeout: request_timeout(&config),
-            election: Duration::from_millis(config.election_timeout),
-            minimum_lease_ttl: minimum_ttl(config.heartbeat_interval, config.election_timeout),
-            slow_request: config.warning_unary_request_duration,
-            slow_apply: config.warning_apply_duration,
+            election: Duration::from_millis(config.raft.election_timeout),
+            minimum_lease_ttl: minimum_ttl(
+                config.raft.heartbeat_interval,
+                config.raft.election_timeout,
+            ),
+            slow_request: config.monitoring.warning_unary_request_duration,
+            slow_apply: config.monitoring.warning_apply_duration,
         };
 
         Ok(Arc::new(Member {
@@ -110,22 +111,15 @@ impl Member {
             authentication,
             settings,
             published: Arc::new(Published::new(config.quota_bytes())),
-            v2: (config.enable_v2).then(|| reeve_v2::Service::new(settings.request_bytes).into()),
+            v2: (config.api.enable_v2)
+                .then(|| reeve_v2::Service::new(settings.request_bytes).into()),
             handover: Handover::new(peer_listeners),
             serving: AtomicUsize::new(reactors),
             config,
         }))
     }
 
-    /// Starts the reactors and serves until shutdown. Returns the signal number or another reason for the shutdown.
-    ///
-    /// # Errors
-    /// [`LaunchError`].
-    pub fn launch(self: &Arc<Self>) -> Result<i32, LaunchError> {
-        Ok(self.run_reactors(None)?.code())
-    }
-
-    /// Like [`launch`](Self::launch), for a member that may be embedded.
+    /// Starts the reactors and serves until shutdown. With `control`, the member is embedded.
     pub(super) fn run(
         self: &Arc<Self>,
         control: Option<&Arc<Control>>,
@@ -134,14 +128,11 @@ impl Member {
             // The node can fail while the reactors wait for a leader. Their setups then fail only as a consequence.
             (Err(_), Some(error))
             | (Ok(Stop::Failed), Some(error @ FatalError::NeedsRepair(_))) => Err(error),
-            (outcome, _) => Ok(outcome?),
+            (outcome, _) => outcome,
         }
     }
 
-    fn run_reactors(
-        self: &Arc<Self>,
-        control: Option<&Arc<Control>>,
-    ) -> Result<Stop, LaunchFailure> {
+    fn run_reactors(self: &Arc<Self>, control: Option<&Arc<Control>>) -> Result<Stop, FatalError> {
         if let Some(control) = control {
             control.set_member(self.identity.member, &self.published);
         }
@@ -159,7 +150,7 @@ impl Member {
         };
         let member = Arc::clone(self);
         let setup = move |setup| Arc::clone(&member).set_up_reactor(setup);
-        let outcome = launch_with(&self.config, control, on_bound, setup);
+        let outcome = launch(&self.config, control, on_bound, setup);
 
         if let Some((control, failure)) = control.zip(self.published.failure()) {
             control.set_failure(failure);
@@ -167,28 +158,12 @@ impl Member {
         outcome
     }
 
-    /// Makes [`launch`](Self::launch) enable authentication before it accepts any client.
-    #[doc(hidden)]
-    pub fn require_authentication(&self, password: crate::config::RootPassword) {
+    /// Makes [`run`](Self::run) enable authentication before it accepts any client.
+    pub(super) fn require_authentication(&self, password: crate::config::RootPassword) {
         self.authentication.require(password);
     }
 
-    /// Whether the member has failed because its data is corrupt or lost, so that a restart cannot help.
-    #[must_use]
-    pub fn needs_repair(&self) -> bool {
-        (self.published.fatal_error()).is_some_and(|error| error.needs_repair())
-    }
-
     /// Sets up one reactor's services. The sequencer's reactor starts the node, and the others wait for it.
-    ///
-    /// # Errors
-    /// Why the member cannot start, as a message for the operator.
-    pub async fn set_up(self: Arc<Self>, setup: ReactorSetup) -> Result<Service, String> {
-        self.set_up_reactor(setup)
-            .await
-            .map_err(|error| error.to_string())
-    }
-
     async fn set_up_reactor(self: Arc<Self>, setup: ReactorSetup) -> Result<Service, SetupError> {
         // The peer port opens when the node starts. It serves HTTP only once this reactor's services exist and `peer_source` is
         // set.

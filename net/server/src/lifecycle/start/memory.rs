@@ -21,7 +21,7 @@ pub fn configure_allocator(reactors: usize) {
 }
 
 /// Sizes the memory budget, and disables transparent huge pages. Call it before the reactors are started.
-pub fn fit_into_memory(_reactors: usize) {
+pub(crate) fn fit_into_memory() {
     if let Some(memory) = memory_limit() {
         budget().resize(memory);
     }
@@ -45,7 +45,7 @@ pub(super) fn default_reactors(cores: usize, memory: Option<u64>) -> usize {
 ///
 /// # Errors
 /// The process is not allowed to lock that much memory.
-pub fn lock_memory() -> Result<(), String> {
+pub(crate) fn lock_memory() -> Result<(), String> {
     if reeve_engine::seccomp::Optional::MemoryLock.is_fatal() {
         let reason = "--memory-mlock: the seccomp filter forbids it. Add @memlock to SystemCallFilter= in the systemd unit";
         return Err(reason.to_owned());

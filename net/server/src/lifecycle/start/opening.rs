@@ -5,7 +5,6 @@ use crate::lifecycle::bootstrap::force_new_cluster::markers;
 use crate::lifecycle::bootstrap::{
     Bootstrap, BootstrapError, Wiped, find_by_srv, with_known_peer_url,
 };
-use crate::lifecycle::open_error::OpenError;
 use crate::lifecycle::{migration, notify};
 use crate::replica::storage::{DataDirectory, FatalError};
 use crate::runtime::reactor;
@@ -17,23 +16,15 @@ use std::sync::Arc;
 
 /// Everything that a member needs to start.
 #[derive(Debug)]
-pub struct Opened {
+pub(super) struct Opened {
     /// The configuration, including any members found by SRV discovery.
-    pub config: Config,
+    pub(super) config: Config,
     /// The locked data directory.
-    pub directory: DataDirectory,
+    pub(super) directory: DataDirectory,
     /// The member's identity and initial peers.
-    pub bootstrap: Bootstrap,
+    pub(super) bootstrap: Bootstrap,
     /// The TLS credentials for peer connections.
-    pub credentials: Arc<Credentials>,
-}
-
-/// Determines this member's identity and locks its data directory. Blocks; discovery may take indefinitely.
-///
-/// # Errors
-/// [`OpenError`]. If the member cannot bootstrap or join its cluster, no files are left behind.
-pub fn open(config: &Config) -> Result<Opened, OpenError> {
-    Ok(open_directory(config)?)
+    pub(super) credentials: Arc<Credentials>,
 }
 
 /// The source of a starting member's identity.
@@ -46,13 +37,14 @@ enum IdentitySource {
     Flags { wiped: Option<Wiped> },
 }
 
-/// Like [`open`], with an error that tells corrupt data from missing data.
+/// Determines this member's identity and locks its data directory. Blocks; discovery may take indefinitely. If the member cannot
+/// bootstrap or join its cluster, no files are left behind.
 pub(super) fn open_directory(config: &Config) -> Result<Opened, FatalError> {
     // An import or a discovery can take longer than systemd allows for a start.
     notify::extend_timeout_until_ready();
 
     // Writes of the previous process may still be in flight, so nothing is read before its locks are released.
-    let wal = Some(&*config.wal_dir).filter(|path| !path.as_os_str().is_empty());
+    let wal = Some(&*config.member.wal_dir).filter(|path| !path.as_os_str().is_empty());
     let data = config.data_directory();
     DataDirectory::await_release(&data, wal).map_err(Refusal::from)?;
     let layout = Layout::new(&data, wal);
@@ -101,7 +93,7 @@ fn prepare_directory(config: &Config, layout: &Layout) -> Result<IdentitySource,
 
     // Each operation changes the directory, so it is inspected again until only the start is left.
     loop {
-        match layout.inspect().start(config.import_etcd)? {
+        match layout.inspect().start(config.migration.import_etcd)? {
             Start::FinishRebuild(plan) => plan.run()?,
             Start::MoveWal => {
                 let _lock = layout.lock()?;
@@ -130,13 +122,14 @@ fn source_without_data(config: &Config, layout: &Layout) -> Result<IdentitySourc
 /// The configuration with the members that SRV discovery finds. Its bootstrap flags are validated as far as `source` needs them.
 fn with_initial_cluster(mut config: Config, source: &IdentitySource) -> Result<Config, FatalError> {
     match source {
-        IdentitySource::Wal => config.check_bootstrap(false)?,
+        IdentitySource::Wal => config.check_bootstrap(false).map_err(FatalError::other)?,
         IdentitySource::Record(_) => {}
         IdentitySource::Flags { .. } => {
-            if !config.discovery_srv.is_empty() {
-                config.initial_cluster = find_by_srv(&config).map_err(BootstrapError::from)?;
+            if !config.discovery.srv.is_empty() {
+                config.cluster.initial_cluster =
+                    find_by_srv(&config).map_err(BootstrapError::from)?;
             }
-            config.check_bootstrap(true)?;
+            config.check_bootstrap(true).map_err(FatalError::other)?;
         }
     }
     Ok(config)
@@ -178,7 +171,7 @@ fn record_new_member(
     config: &Config,
     directory: &DataDirectory,
 ) -> Result<(), FatalError> {
-    if config.force_new_cluster {
+    if config.recovery.force_new_cluster {
         // The flag was not meant for the log that this start creates, so it must not take effect at the next start.
         markers::spend_flag(directory.member())?;
     }
@@ -193,7 +186,8 @@ fn bootstrap_new_member(
     config: &Config,
     credentials: &Arc<Credentials>,
 ) -> Result<Bootstrap, FatalError> {
-    let waits = config.discovery.is_wanted() && config.initial_cluster_state == ClusterState::New;
+    let waits =
+        config.discovery.is_wanted() && config.cluster.initial_cluster_state == ClusterState::New;
     if !waits {
         return Ok(Bootstrap::from_flags(config, credentials)?);
     }

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 pub fn run_proxy(arguments: &[String]) -> ExitCode {
     // Each worker has its own heap, like a reactor, so the server's default sizing applies.
     let workers = reactor_count(&Config::default()).min(available_cores());
-    fit_into_memory(workers);
+    fit_into_memory();
     reeve_proxy::run(
         arguments,
         reeve_platform::names::services,

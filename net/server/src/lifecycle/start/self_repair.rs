@@ -30,9 +30,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Replaces this process with one that repairs the member, whose data is corrupt. Returns if `--self-repair` is off or a repair is
 /// not allowed.
-#[doc(hidden)]
 pub fn restart_for_repair(config: &Config) {
-    if !config.settings().self_repair {
+    if !config.recovery.self_repair {
         return;
     }
     if config.data_directory().join(MEMBER).join(REMOVED).exists() {
@@ -73,15 +72,15 @@ pub fn restart_for_repair(config: &Config) {
 ///
 /// # Errors
 /// The rebuild was not possible in time, or a stop signal arrived.
-#[doc(hidden)]
 pub fn repair_if_due(config: &Config) -> Result<(), FatalError> {
-    if !config.settings().self_repair || std::env::var_os(IS_DUE).is_none() {
+    if !config.recovery.self_repair || std::env::var_os(IS_DUE).is_none() {
         return Ok(());
     }
     let environment: BTreeMap<String, String> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    let client = ClientOptions::extract(&mut Vec::new(), &environment)?;
+    let client =
+        ClientOptions::extract(&mut Vec::new(), &environment).map_err(FatalError::other)?;
     notify::extend_timeout_until_ready();
     let config = config.clone();
     let outcome = reactor::run_interruptible(move || rebuild_in_time(&config, &client))?;

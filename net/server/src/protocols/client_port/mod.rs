@@ -12,8 +12,6 @@ mod metrics_port;
 mod requests;
 mod server;
 
-#[allow(deprecated, reason = "keeps the former names available")]
-pub use crate::deprecated::{Receiving, Reception, ReceptionPart};
 pub use listener_set::{ListenerSet, ListenerTasks, ReactorListeners};
 pub use metrics_port::MetricsPort;
 pub use server::{Server, ServerOptions};

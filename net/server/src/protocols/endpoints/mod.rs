@@ -8,8 +8,6 @@ mod profiles;
 mod redirect;
 mod unavailable;
 
-#[allow(deprecated, reason = "kept for programs that use it")]
-pub use crate::deprecated::Later;
 pub(crate) use profiles::is_cpu_profile;
 
 use crate::config::Config;
@@ -115,15 +113,19 @@ impl HttpOptions {
     /// Takes the options from a configuration.
     #[must_use]
     pub fn new(config: &Config) -> Self {
-        let advertised = config.advertise_client_urls.iter();
-        let advertised = advertised.chain(&config.initial_advertise_peer_urls);
+        let advertised = config.cluster.advertise_client_urls.iter();
+        let advertised = advertised.chain(&config.cluster.initial_advertise_peer_urls);
         let names = advertised.map(|url| url.host.as_str());
         HttpOptions {
-            gateway: config.enable_grpc_gateway,
+            gateway: config.api.enable_grpc_gateway,
             only_observes: false,
             // As in etcd, debug logging also enables profiles.
-            profiles: config.enable_pprof || config.log_level == Level::Debug,
-            access: BrowserAccess::new(&config.cors, &config.host_whitelist, names),
+            profiles: config.monitoring.enable_pprof || config.logging.log_level == Level::Debug,
+            access: BrowserAccess::new(
+                &config.security.cors,
+                &config.security.host_whitelist,
+                names,
+            ),
         }
     }
 }

@@ -151,8 +151,8 @@ impl Authentication {
     /// # Errors
     /// A message for the operator.
     pub(crate) fn for_config(config: &crate::config::Config) -> Result<Self, String> {
-        TokenOptions::parse(&config.auth_token, config.auth_token_ttl)
-            .and_then(|options| Self::start(&options, config.bcrypt_cost))
+        TokenOptions::parse(&config.auth.auth_token, config.auth.auth_token_ttl)
+            .and_then(|options| Self::start(&options, config.auth.bcrypt_cost))
             .map_err(|error| error.to_string())
     }
 

@@ -641,14 +641,12 @@ pub(super) fn secured_with(
         ..Subject::LOCAL
     };
     let files = ca.issue(folder, &format!("m{id}"), subject);
-    let config = Config {
-        listen_peer_urls: vec![Url::parse("https://127.0.0.1:1").unwrap()],
-        peer_transport_security: TransportSecurity {
-            cert_file: files.certificate,
-            key_file: files.key,
-            ..security
-        },
-        ..Config::default()
+    let mut config = Config::default();
+    config.listeners.listen_peer_urls = vec![Url::parse("https://127.0.0.1:1").unwrap()];
+    config.peer_transport_security = TransportSecurity {
+        cert_file: files.certificate,
+        key_file: files.key,
+        ..security
     };
     MemberBuilder {
         scheme: "https",

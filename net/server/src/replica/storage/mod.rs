@@ -12,8 +12,6 @@ mod open;
 mod small_volume;
 mod warm_up;
 
-#[allow(deprecated, reason = "kept for programs that use it")]
-pub use crate::deprecated::asks_for_repair;
 pub use data_directory::DataDirectory;
 pub use open::StorageError;
 pub use reeve_datadir::DataDirectoryError;

@@ -135,10 +135,10 @@ pub(crate) fn open_storage(
         });
     }
 
-    let mut disk = config.io.start(&directory.locks().files())?;
+    let mut disk = config.storage.io.start(&directory.locks().files())?;
     disk.set_namespace(namespace.clone());
     let mut disk = OptionalFsync::new(disk);
-    if config.unsafe_no_fsync {
+    if config.storage.unsafe_no_fsync {
         disk.disable_fsync();
     }
     let mut disk = TimedDisk::new(disk);
@@ -150,7 +150,7 @@ pub(crate) fn open_storage(
         0
     };
     let options = WalOptions {
-        segment_bytes: volume_of(wal_directory).segment_bytes(config.max_request_bytes),
+        segment_bytes: volume_of(wal_directory).segment_bytes(config.api.max_request_bytes),
         shortest_segment_bytes: Some(SHORT_SEGMENT_BYTES),
         recovered_from: applied,
         cache_bytes: log_cache_bytes,
@@ -159,8 +159,9 @@ pub(crate) fn open_storage(
     };
     let mut log = Wal::open(&mut disk, wal_directory, options)?;
     // With `--unsafe-no-fsync`, buffered I/O is intended, so drop the notice that the file system lacks direct I/O.
-    log.notices
-        .retain(|notice| !(config.unsafe_no_fsync && matches!(notice, Notice::Buffered { .. })));
+    log.notices.retain(|notice| {
+        !(config.storage.unsafe_no_fsync && matches!(notice, Notice::Buffered { .. }))
+    });
 
     // The WAL comes first, because it records whether a received snapshot has replaced the page file.
     for notice in recover_page_files(&mut disk, &log.wal, pages)? {

@@ -6,8 +6,6 @@
 
 mod repeated_lines;
 
-#[allow(deprecated)]
-pub use crate::deprecated::{Moment, Shown};
 pub use reeve_platform::log::{
     DisplayValue, Format, Level, LogValue, Options, Rotation, TimeValue, flush, init, write,
 };

@@ -39,8 +39,11 @@ impl Side {
     /// The listen URLs of this port.
     fn urls(self, config: &Config) -> impl Iterator<Item = &Url> {
         let (urls, more): (&[Url], &[Url]) = match self {
-            Side::Peers => (&config.listen_peer_urls, &[]),
-            Side::Clients => (&config.listen_client_urls, &config.listen_client_http_urls),
+            Side::Peers => (&config.listeners.listen_peer_urls, &[]),
+            Side::Clients => (
+                &config.listeners.listen_client_urls,
+                &config.listeners.listen_client_http_urls,
+            ),
         };
         urls.iter().chain(more)
     }
@@ -53,7 +56,7 @@ impl Side {
     }
 
     fn secret(self, config: &Config) -> Result<Option<PeerSecret>, String> {
-        let path = if_set(&config.peer_secret_file).filter(|_| self == Side::Peers);
+        let path = if_set(&config.security.peer_secret_file).filter(|_| self == Side::Peers);
         let secret = path.map(|path| PeerSecret::load(&path)).transpose();
         secret.map_err(|error| error.to_string())
     }
@@ -197,7 +200,7 @@ impl Credentials {
                      {prefix}key-file, or {prefix}auto-tls"
                 ));
             }
-            let metrics = &config.listen_metrics_urls;
+            let metrics = &config.listeners.listen_metrics_urls;
             return match metrics.iter().find(|url| url.is_secure()) {
                 Some(url) if self.side == Side::Clients => Err(format!(
                     "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url {url}"
@@ -209,7 +212,7 @@ impl Credentials {
         crate::info!(
             format!("starting with {name} TLS"),
             "tls-info" => security.to_string(),
-            "cipher-suites" => config.cipher_suites.join(","),
+            "cipher-suites" => config.security.cipher_suites.join(","),
         );
         for url in self.side.urls(config).filter(|url| !url.is_secure()) {
             crate::warn!(
@@ -374,7 +377,7 @@ impl Credentials {
 
 /// Whether any client listener or metrics listener uses TLS.
 pub(super) fn has_client_tls_listener(config: &Config) -> bool {
-    let metrics = config.listen_metrics_urls.iter();
+    let metrics = config.listeners.listen_metrics_urls.iter();
     Side::Clients
         .urls(config)
         .chain(metrics)
@@ -393,9 +396,9 @@ pub(super) fn warn_about_invalid_file(error: &FileError) {
 fn discovery_domain(config: &Config) -> Option<String> {
     // The two flags exclude each other, so an initial cluster is the result of the discovery.
     let has_discovered =
-        !config.discovery_srv.is_empty() && config.initial_cluster.contains("https://");
+        !config.discovery.srv.is_empty() && config.cluster.initial_cluster.contains("https://");
     let trusts_system = is_unset(&config.peer_transport_security.trusted_ca_file);
-    (has_discovered && trusts_system).then(|| config.discovery_srv.trim_end_matches('.').to_owned())
+    (has_discovered && trusts_system).then(|| config.discovery.srv.trim_end_matches('.').to_owned())
 }
 
 fn if_set(path: &Path) -> Option<PathBuf> {
@@ -403,12 +406,12 @@ fn if_set(path: &Path) -> Option<PathBuf> {
 }
 
 fn protocol(config: &Config) -> Result<Protocol, String> {
-    let (min, max) = config.tls_versions()?;
+    let (min, max) = config.tls_versions().map_err(|error| error.to_string())?;
     let [min, max] = [min, max].map(|version| match version {
         TlsVersion::Tls12 => Version::Tls12,
         TlsVersion::Tls13 => Version::Tls13,
     });
-    Protocol::new(min, max, &config.cipher_suites).map_err(|error| error.to_string())
+    Protocol::new(min, max, &config.security.cipher_suites).map_err(|error| error.to_string())
 }
 
 /// Generates or reuses the certificate for auto TLS, and returns the settings that use it.
@@ -419,8 +422,9 @@ fn self_signed(side: Side, config: &Config) -> Result<TransportSecurity, String>
     let mut hosts: Vec<String> = urls.map(|url| url.host_without_zone().to_owned()).collect();
     hosts.sort();
     hosts.dedup();
-    let files = SelfSigned::in_directory(&directory, hosts, config.self_signed_cert_validity)
-        .map_err(|error| format!("failed to get {name} self-signed certs: {error}"))?;
+    let files =
+        SelfSigned::in_directory(&directory, hosts, config.security.self_signed_cert_validity)
+            .map_err(|error| format!("failed to get {name} self-signed certs: {error}"))?;
     if let Some(until) = files.created_until {
         crate::warn!(
             "automatically generate certificates",

@@ -18,11 +18,10 @@ use std::time::Duration;
 const BYTES: usize = 3 << 20;
 
 fn config(security: TransportSecurity) -> Config {
-    Config {
-        peer_transport_security: security,
-        listen_peer_urls: vec![Url::parse("https://127.0.0.1:1").unwrap()],
-        ..Config::default()
-    }
+    let mut config = Config::default();
+    config.peer_transport_security = security;
+    config.listeners.listen_peer_urls = vec![Url::parse("https://127.0.0.1:1").unwrap()];
+    config
 }
 
 fn credentials(security: TransportSecurity) -> Arc<Credentials> {
@@ -175,11 +174,9 @@ fn members_with_the_same_ca_connect() {
     let other = fixture.with(LOCAL);
     assert_eq!(fixture.connect_from(other.clone()), (Ok(()), Ok(())));
     for (oldest, newest) in [("TLS1.2", "TLS1.2"), ("TLS1.3", "")] {
-        let limited = Config {
-            tls_min_version: oldest.to_owned(),
-            tls_max_version: newest.to_owned(),
-            ..config(fixture.member.clone())
-        };
+        let mut limited = config(fixture.member.clone());
+        limited.security.tls_min_version = oldest.to_owned();
+        limited.security.tls_max_version = newest.to_owned();
         let limited = Credentials::for_peers(&limited).unwrap();
         let other = credentials(other.clone());
         assert_eq!(exchange(&limited, &other, "127.0.0.1"), (Ok(()), Ok(())));
@@ -216,11 +213,9 @@ fn an_unexpired_client_certificate_is_required() {
         trusted_ca_file: fixture.member.trusted_ca_file.clone(),
         ..TransportSecurity::default()
     };
-    let bare = Config {
-        peer_transport_security: bare,
-        ..Config::default()
-    };
-    let bare = Credentials::for_peers(&bare).unwrap();
+    let mut plaintext = Config::default();
+    plaintext.peer_transport_security = bare;
+    let bare = Credentials::for_peers(&plaintext).unwrap();
     let member = credentials(fixture.member.clone());
     let (outcome, other) = exchange(&member, &bare, "127.0.0.1");
     assert_error(&outcome, "tls: client didn't provide a certificate");
@@ -410,10 +405,8 @@ fn members_with_auto_tls_connect() {
             auto_tls: true,
             ..TransportSecurity::default()
         };
-        let config = Config {
-            data_dir: folder.path().to_owned(),
-            ..config(security)
-        };
+        let mut config = config(security);
+        config.member.data_dir = folder.path().to_owned();
         (Credentials::for_peers(&config).unwrap(), folder)
     };
     let ((one, _one), (two, _two)) = (with_auto_tls(), with_auto_tls());

@@ -141,7 +141,7 @@ impl RelayTarget {
         register(&mut router, clients);
         require_authorization(&mut router, &clients.handle);
 
-        let has_only_tls = config.listen_peer_urls.iter().all(Url::is_secure);
+        let has_only_tls = config.listeners.listen_peer_urls.iter().all(Url::is_secure);
         let checks_certificates =
             has_only_tls && config.peer_transport_security.asks_for_certificates();
         RelayTarget {

@@ -56,8 +56,8 @@ impl ClusterOptions {
     /// Takes the options from the configuration.
     pub(crate) fn new(config: &Config, credentials: &Arc<Credentials>) -> Self {
         ClusterOptions {
-            strict: config.strict_reconfig_check,
-            max_learners: u32::try_from(config.max_learners).unwrap_or(u32::MAX),
+            strict: config.cluster.strict_reconfig_check,
+            max_learners: u32::try_from(config.cluster.max_learners).unwrap_or(u32::MAX),
             credentials: Arc::clone(credentials),
             certificates: Arc::new(CertificateFiles::new(config)),
         }
@@ -359,7 +359,7 @@ fn count_promotion(outcome: Result<(), Status>) -> Result<(), Status> {
 
 /// Validates and sorts peer URLs, as etcd does. There must be at least one.
 fn read_urls(texts: &[String]) -> Result<Vec<String>, Status> {
-    let urls: Result<Vec<Url>, String> = texts.iter().map(|text| Url::parse(text)).collect();
+    let urls: Result<Vec<Url>, _> = texts.iter().map(|text| Url::parse(text)).collect();
     let mut urls: Vec<String> = match urls {
         Ok(urls) if !urls.is_empty() => urls.iter().map(Url::to_string).collect(),
         _ => return Err(errors::bad_member_urls()),

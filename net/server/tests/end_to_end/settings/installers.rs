@@ -206,11 +206,11 @@ fn a_member_starts_on_the_settings_of_each_installer() {
             .unwrap_or_else(|error| panic!("{name}: {error}"));
         let config = &loaded.config;
         assert_eq!(
-            config.feature_gates.initial_corrupt_check(),
+            config.member.feature_gates.initial_corrupt_check(),
             is_checked,
             "{name}"
         );
-        let interval = config.watch_progress_notify_interval;
+        let interval = config.api.watch_progress_notify_interval;
         assert_eq!(interval == Duration::from_secs(5), is_checked, "{name}");
         // Bitnami's scripts have six variables of their own.
         let expected = if name == "bitnami.env" { 6 } else { 0 };

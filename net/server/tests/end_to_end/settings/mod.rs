@@ -69,7 +69,7 @@ fn reeve(case: &Case, folder: &Path) -> (Value, Vec<String>) {
             (Value::Object(fields.collect()), warnings.collect())
         }
         Ok(Outcome::Print { .. }) => (refusal(0, ""), Vec::new()),
-        Err(ConfigError::Usage(text)) => (refusal(2, &text), Vec::new()),
+        Err(ConfigError::Usage(error)) => (refusal(2, &error.to_string()), Vec::new()),
         Err(error) => (refusal(1, &error.to_string()), Vec::new()),
     }
 }

@@ -233,9 +233,9 @@ fn a_current_name_takes_precedence_over_a_former_one() {
         let loaded = source.load(&settings).unwrap();
         let config = &loaded.config;
         assert!(!config.peer_transport_security.skip_client_address_check);
-        assert!(!config.feature_gates.initial_corrupt_check());
+        assert!(!config.member.feature_gates.initial_corrupt_check());
         assert_eq!(
-            (config.log_level, warnings(&loaded).len()),
+            (config.logging.log_level, warnings(&loaded).len()),
             (Level::Warn, 2)
         );
     }
@@ -245,10 +245,10 @@ fn a_current_name_takes_precedence_over_a_former_one() {
         .load(&[(name, "1"), (name, "2")])
         .unwrap()
         .config;
-    assert_eq!(config.snapshot_catchup_entries, 2);
+    assert_eq!(config.raft.snapshot_catchup_entries, 2);
     assert!(config.given.contains("snapshot-catchup-entries"));
     let irregular = load_file("experimental-snapshot-catch-up-entries: 3").unwrap();
-    assert_eq!(irregular.config.snapshot_catchup_entries, 3);
+    assert_eq!(irregular.config.raft.snapshot_catchup_entries, 3);
 }
 
 #[test]

@@ -92,13 +92,13 @@ impl Search<'_> {
                 causes: errors.join("\n"),
             });
         }
-        let texts = format_initial_cluster(&self.config.name, &found);
+        let texts = format_initial_cluster(&self.config.member.name, &found);
         for text in &texts {
             crate::info!("got bootstrap from DNS for etcd-server", "node" => text);
         }
         if !found.iter().any(|listed| listed.is_own) {
             return Err(SrvError::NotListed {
-                name: self.config.name.clone(),
+                name: self.config.member.name.clone(),
             });
         }
         Ok(texts.join(","))
@@ -106,7 +106,7 @@ impl Search<'_> {
 
     /// The members in the records of one service.
     fn listed(&self, scheme: &'static str, service: &str) -> Result<Vec<SrvMember>, SrvError> {
-        let service = match &*self.config.discovery_srv_name {
+        let service = match &*self.config.discovery.srv_name {
             "" => service.to_owned(),
             suffix => format!("{service}-{suffix}"),
         };
@@ -123,8 +123,8 @@ impl Search<'_> {
             format!("get cluster for {service} SRV"),
             "service-scheme" => scheme,
             "service-name" => service,
-            "server-name" => self.config.name,
-            "discovery-srv" => self.config.discovery_srv,
+            "server-name" => self.config.member.name,
+            "discovery-srv" => self.config.discovery.srv,
             "found-cluster" => texts,
             "error" => found.as_ref().err().map(SrvError::to_string).unwrap_or_default(),
         );
@@ -133,7 +133,7 @@ impl Search<'_> {
 
     /// This member's advertised peer URLs, with their resolved addresses.
     fn own_addresses(&self) -> Result<Vec<(&Url, BTreeSet<SocketAddr>)>, SrvError> {
-        let urls = self.config.initial_advertise_peer_urls.iter();
+        let urls = self.config.cluster.initial_advertise_peer_urls.iter();
         let resolved = urls.filter(|url| !url.is_unix()).map(|url| {
             let addresses = (self.addresses)(&url.host, url.port.unwrap_or(0))?;
             Ok((url, addresses))
@@ -147,7 +147,7 @@ impl Search<'_> {
         service: &str,
         own: &[(&Url, BTreeSet<SocketAddr>)],
     ) -> Result<Vec<SrvMember>, SrvError> {
-        let name = format!("_{service}._tcp.{}", self.config.discovery_srv);
+        let name = format!("_{service}._tcp.{}", self.config.discovery.srv);
         let services = (self.services)(&name).map_err(SrvError::Resolver)?;
         let mut listed = Vec::new();
         let mut failure = None;

@@ -17,12 +17,11 @@ fn addresses(host: &str, port: u16) -> Result<BTreeSet<SocketAddr>, SrvError> {
 }
 
 fn config(name: &str, url: &str) -> Config {
-    Config {
-        name: name.to_owned(),
-        initial_advertise_peer_urls: vec![Url::parse(url).unwrap()],
-        discovery_srv: "example.org".to_owned(),
-        ..Config::default()
-    }
+    let mut config = Config::default();
+    config.member.name = name.to_owned();
+    config.cluster.initial_advertise_peer_urls = vec![Url::parse(url).unwrap()];
+    config.discovery.srv = "example.org".to_owned();
+    config
 }
 
 fn find(config: &Config, records: &[Record]) -> Result<String, SrvError> {
@@ -77,10 +76,8 @@ fn discovery_srv_name_selects_records_by_suffix() {
         ("_etcd-server-one._tcp.example.org", 1, "a.example.org"),
         (PLAIN, 2, "a.example.org"),
     ];
-    let own = Config {
-        discovery_srv_name: "one".to_owned(),
-        ..config("m", "http://localhost:1")
-    };
+    let mut own = config("m", "http://localhost:1");
+    own.discovery.srv_name = "one".to_owned();
     assert_eq!(find(&own, &suffixed).unwrap(), "m=http://a.example.org:1");
 }
 

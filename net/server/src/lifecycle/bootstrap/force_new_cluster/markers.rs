@@ -1,7 +1,7 @@
 //! The files in the directory `member` that record a removal, and the outcome of `--force-new-cluster`.
 //!
-//! A refusal is an empty file, which needs no data block on a full disk. It has the file name of a spent flag, so a release up to
-//! 0.5.0 treats it as one. A removal names the member, unless the disk was full or release 0.6.0 recorded it.
+//! A refusal is an empty file, which needs no data block on a full disk. It has the file name of a spent flag.
+//! A removal names the member, unless the disk was full or release 0.6.0 recorded it.
 
 use crate::lifecycle::bootstrap::copied::has_origin;
 use reeve_datadir::failure::Failure;

@@ -20,7 +20,7 @@ pub(super) enum Role {
 pub(super) enum Answer {
     /// No member of this cluster has responded at its URLs.
     Silent,
-    /// It responds, but was not asked for its log, or does not report it. Releases up to 0.5.0 do not.
+    /// It responds, but was not asked for its log, or has not reported it.
     Running,
     /// It has no quorum, and its Raft log ends here.
     LastEntry(LogPoint),

@@ -13,7 +13,8 @@ const FLAGS: [&str; 6] = ["cacert", "cert", "key", "user", "password", SKIP_VERI
 
 /// An invalid client flag.
 #[derive(Debug, thiserror::Error)]
-enum OptionError {
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum ClientOptionError {
     #[error("flag needs an argument: --{flag}")]
     NoValue { flag: &'static str },
     #[error("--cert and --key must be set together")]
@@ -44,14 +45,7 @@ impl ClientOptions {
     pub fn extract(
         arguments: &mut Vec<String>,
         environment: &BTreeMap<String, String>,
-    ) -> Result<Self, String> {
-        Self::parse(arguments, environment).map_err(|error| error.to_string())
-    }
-
-    fn parse(
-        arguments: &mut Vec<String>,
-        environment: &BTreeMap<String, String>,
-    ) -> Result<Self, OptionError> {
+    ) -> Result<Self, ClientOptionError> {
         let mut values = BTreeMap::new();
         for flag in FLAGS {
             let variable = format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"));
@@ -74,27 +68,27 @@ impl ClientOptions {
             let value = match value {
                 Some(value) => value.to_owned(),
                 None if flag == SKIP_VERIFY => "true".to_owned(),
-                None => words.next().ok_or(OptionError::NoValue { flag })?,
+                None => words.next().ok_or(ClientOptionError::NoValue { flag })?,
             };
             values.insert(flag, value);
         }
         Self::from_values(values)
     }
 
-    fn from_values(mut values: BTreeMap<&str, String>) -> Result<Self, OptionError> {
+    fn from_values(mut values: BTreeMap<&str, String>) -> Result<Self, ClientOptionError> {
         let mut take = |flag: &str| values.remove(flag).filter(|value| !value.is_empty());
         let identity = match (take("cert"), take("key")) {
             (Some(certificate), Some(key)) => Some((certificate.into(), key.into())),
             (None, None) => None,
-            _ => return Err(OptionError::HalfIdentity),
+            _ => return Err(ClientOptionError::HalfIdentity),
         };
         let login = match (take("user"), take("password")) {
             (Some(user), Some(password)) => Some((user, password)),
             (Some(user), None) => {
-                let (name, password) = user.split_once(':').ok_or(OptionError::NoPassword)?;
+                let (name, password) = user.split_once(':').ok_or(ClientOptionError::NoPassword)?;
                 Some((name.to_owned(), password.to_owned()))
             }
-            (None, Some(_)) => return Err(OptionError::NoUser),
+            (None, Some(_)) => return Err(ClientOptionError::NoUser),
             (None, None) => None,
         };
         let skips_verification =
@@ -103,7 +97,7 @@ impl ClientOptions {
             cacert: take("cacert").map(PathBuf::from),
             identity,
             login,
-            skips_verification: skips_verification.map_err(|_| OptionError::NotBoolean)?,
+            skips_verification: skips_verification.map_err(|_| ClientOptionError::NotBoolean)?,
         })
     }
 
@@ -138,7 +132,7 @@ mod tests {
     fn extract(
         line: &str,
         environment: &[(&str, &str)],
-    ) -> Result<(ClientOptions, String), String> {
+    ) -> Result<(ClientOptions, String), ClientOptionError> {
         let mut words = line.split_whitespace().map(str::to_owned).collect();
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let options = ClientOptions::extract(&mut words, &environment.iter().map(owned).collect())?;

@@ -1,6 +1,7 @@
 //! The errors of a rebuild.
 
 use super::in_use::{InUse, Obstacle};
+use crate::config::UrlError;
 use crate::lifecycle::bootstrap::discovery::SrvError;
 use crate::lifecycle::bootstrap::joining::FetchError;
 use crate::runtime::client::ClientError;
@@ -53,7 +54,7 @@ pub(crate) enum RebuildError {
     )]
     Unfinished { member: u64, error: Failure },
     #[error("error setting up initial cluster: {error}")]
-    InitialCluster { error: String },
+    InitialCluster { error: UrlError },
     #[error(
         "a member can be rebuilt only from other members, and none is known: list them in --initial-cluster (and omit any \
          --discovery flags)"

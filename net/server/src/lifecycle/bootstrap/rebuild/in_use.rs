@@ -35,7 +35,7 @@ pub(crate) enum Obstacle {
 }
 
 /// Asks the member itself and the other members. Neither is enough alone: on a cloned host the member's URL may lead to the
-/// clone, and members of release 0.2.0 do not report their connections.
+/// clone, and a running member may be cut off from the others.
 pub(super) fn check(
     client: &PeerClient,
     cluster: u64,
@@ -78,7 +78,7 @@ pub(super) fn check(
     }
 }
 
-/// The metrics in another member's report. They are empty for a release without reports.
+/// The metrics in another member's report.
 pub(super) fn reported_metrics(
     client: &PeerClient,
     cluster: u64,
@@ -91,8 +91,7 @@ pub(super) fn reported_metrics(
     let report = urls(other).find_map(|url| {
         let response = client.get(&url, REPORT).ok()?;
         let is_of_cluster = response.header(CLUSTER_ID) == Some(&format!("{cluster:x}"));
-        (response.status == 404 || (response.status == 200 && is_of_cluster))
-            .then_some(response.body)
+        (response.status == 200 && is_of_cluster).then_some(response.body)
     })?;
     let report: serde_json::Value = serde_json::from_slice(&report).unwrap_or_default();
     let text = report.get("metrics").and_then(serde_json::Value::as_str);
@@ -155,8 +154,7 @@ mod tests {
             check(&client, 7, &members[0], &members, Duration::ZERO)
         };
         check((200, 7)).unwrap();
-        check((404, 0)).unwrap();
-        for third in [(0, 7), (503, 7), (200, 8)] {
+        for third in [(0, 7), (404, 7), (503, 7), (200, 8)] {
             let result = check(third);
             assert!(
                 matches!(result, Err(Obstacle::Unconfirmed { needed: 2, .. })),

@@ -64,8 +64,7 @@ pub(super) fn check_voters(
     let needed = voters.len().div_ceil(2) + 1;
     let would_accept = |report: &String| {
         let peers = (voters.iter()).filter(|voter| in_use::is_connected(report, voter.id));
-        // A release without reports is assumed to be connected.
-        report.is_empty() || peers.count() + 1 >= needed
+        peers.count() + 1 >= needed
     };
     let deadline = Instant::now() + in_use::DISCONNECT_TIMEOUT;
     loop {
@@ -82,7 +81,7 @@ pub(super) fn check_voters(
     }
 }
 
-/// The lowest `--max-learners` that the other voters report. Releases up to 0.6.0 do not report it.
+/// The lowest `--max-learners` that the other voters report.
 pub(super) fn lowest_limit(
     client: &PeerClient,
     cluster: u64,

@@ -16,7 +16,7 @@ mod in_use;
 mod learners;
 mod previous_identity;
 
-pub use client_options::ClientOptions;
+pub use client_options::{ClientOptionError, ClientOptions};
 pub(crate) use error::RebuildError;
 
 use super::joining::{JOIN_TIMEOUT, fetch, url_strings};
@@ -35,21 +35,15 @@ use reeve_node::MemberRecord;
 
 /// Replaces the member described by `config` in its cluster, and quarantines its data. Returns a summary for the operator. Blocks.
 ///
-/// # Errors
-/// Why the rebuild failed, as a message for the operator. The data has not been moved unless the message says so.
-pub fn rebuild(config: &Config) -> Result<String, String> {
-    rebuild_with(config, &ClientOptions::default())
-}
-
-/// Like [`rebuild`], but connects to the client ports of the other members with the certificates or credentials in `client`.
+/// `client` has the certificates and credentials for the client ports of the other members.
 ///
 /// # Errors
-/// As for [`rebuild`].
-pub fn rebuild_with(config: &Config, client: &ClientOptions) -> Result<String, String> {
+/// Why the rebuild failed, as a message for the operator. The data has not been moved unless the message says so.
+pub fn rebuild(config: &Config, client: &ClientOptions) -> Result<String, String> {
     rebuild_for(config, client, Initiator::Operator).map_err(|error| error.to_string())
 }
 
-/// Like [`rebuild_with`], but refuses while another member may be being rebuilt, and if an operator has removed this member.
+/// Like [`rebuild`], but refuses while another member may be being rebuilt, and if an operator has removed this member.
 pub(crate) fn rebuild_alone(
     config: &Config,
     client: &ClientOptions,
@@ -68,7 +62,7 @@ fn rebuild_for(
     client: &ClientOptions,
     initiator: Initiator,
 ) -> Result<String, RebuildError> {
-    let wal = Some(&*config.wal_dir).filter(|path| !path.as_os_str().is_empty());
+    let wal = Some(&*config.member.wal_dir).filter(|path| !path.as_os_str().is_empty());
     let data = config.data_directory();
     let layout = Layout::new(&data, wal);
     let interrupted = layout.inspect().finish_rebuild().unwrap_or_default();
@@ -80,7 +74,7 @@ fn rebuild_for(
     let peer_client = peer_client(config)?;
     let remote = fetch(&peer_client, &peer_urls(config, previous.peers())?, true)
         .map_err(|error| RebuildError::NoPeerResponds { error })?;
-    let own_urls = url_strings(&config.initial_advertise_peer_urls);
+    let own_urls = url_strings(&config.cluster.initial_advertise_peer_urls);
     previous.check_separate_wal(wal, remote.id)?;
     let known = previous.known_id(remote.id)?;
     let others = ClusterClient::new(&remote, &own_urls, client.connection(config))?;
@@ -96,7 +90,7 @@ fn rebuild_for(
     let unstarted_learner =
         old.filter(|old| old.learner && !old.is_started() && previous.never_ran_as(old.id));
     let summary = Summary {
-        name: &config.name,
+        name: &config.member.name,
         role,
         old: old.map(|old| old.id),
     };
@@ -108,13 +102,13 @@ fn rebuild_for(
         in_use::check(&peer_client, remote.id, old, &members, DISCONNECT_TIMEOUT)
             .map_err(|obstacle| RebuildError::of_obstacle(old.id, obstacle))?;
     }
-    check_free_space(&layout, others.store_bytes()?, config.max_request_bytes)?;
+    check_free_space(&layout, others.store_bytes()?, config.api.max_request_bytes)?;
 
     // Until this member's learner exists, only the lock shows its repair to another member.
     let mut _repair_lock = None;
     if unstarted_learner.is_none() {
         // This precedes the lock, because the missing voter may need the lock for its own repair.
-        if config.strict_reconfig_check {
+        if config.cluster.strict_reconfig_check {
             learners::check_voters(&peer_client, remote.id, &members, summary.old)?;
         }
         if initiator == Initiator::Member {
@@ -122,7 +116,7 @@ fn rebuild_for(
             learners::check_none_catches_up(&others.members()?, summary.old)?;
         }
         let limit = || learners::lowest_limit(&peer_client, remote.id, &members, summary.old);
-        learners::check_limit(&members, summary.old, config.max_learners, limit)?;
+        learners::check_limit(&members, summary.old, config.cluster.max_learners, limit)?;
     }
 
     let plan = Bootstrap {
@@ -249,15 +243,15 @@ fn peer_urls<'a>(
     known: impl Iterator<Item = &'a MemberRecord>,
 ) -> Result<Vec<Url>, RebuildError> {
     let mut config = config.clone();
-    if !config.discovery_srv.is_empty() {
-        config.initial_cluster = discovery::find_by_srv(&config)?;
+    if !config.discovery.srv.is_empty() {
+        config.cluster.initial_cluster = discovery::find_by_srv(&config)?;
     }
     let listed = config.initial_members();
     let listed = listed.map_err(|error| RebuildError::InitialCluster { error })?;
     let known = known.flat_map(|peer| &peer.peer_urls);
     let mut urls: Vec<Url> = listed.into_values().flatten().collect();
     urls.extend(known.filter_map(|url| Url::parse(url).ok()));
-    urls.retain(|url| !config.initial_advertise_peer_urls.contains(url));
+    urls.retain(|url| !config.cluster.initial_advertise_peer_urls.contains(url));
     urls.sort();
     urls.dedup();
     if urls.is_empty() {

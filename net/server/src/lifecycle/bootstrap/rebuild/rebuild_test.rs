@@ -12,12 +12,11 @@ use tonic::Status;
 const OWN: &str = "http://127.0.0.1:2";
 
 fn config(own: &str) -> Config {
-    Config {
-        name: "b".to_owned(),
-        initial_cluster: format!("a=http://127.0.0.1:1,b={OWN}"),
-        initial_advertise_peer_urls: vec![Url::parse(own).unwrap()],
-        ..Config::default()
-    }
+    let mut config = Config::default();
+    config.member.name = "b".to_owned();
+    config.cluster.initial_cluster = format!("a=http://127.0.0.1:1,b={OWN}");
+    config.cluster.initial_advertise_peer_urls = vec![Url::parse(own).unwrap()];
+    config
 }
 
 fn member(id: u64, url: &str) -> MemberRecord {
@@ -98,10 +97,8 @@ fn peer_urls_come_from_the_flags_and_the_record() {
         url_strings(&urls),
         ["http://127.0.0.1:1", "http://127.0.0.1:3"]
     );
-    let alone = Config {
-        initial_cluster: format!("b={OWN}"),
-        ..config(OWN)
-    };
+    let mut alone = config(OWN);
+    alone.cluster.initial_cluster = format!("b={OWN}");
     let refused = peer_urls(&alone, std::iter::empty())
         .unwrap_err()
         .to_string();

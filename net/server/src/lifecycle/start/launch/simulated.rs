@@ -1,10 +1,11 @@
 //! A server process whose reactors the simulator runs. Startup and shutdown follow the same code as in [`launch`](super::launch).
 
-use super::{ReactorSetup, STOP_FAILED, Service, Shared, limits, reactor_count, run};
+use super::{ReactorSetup, Service, Shared, limits, reactor_count, run};
 use crate::config::{Config, Url};
 use crate::protocols::client_port::ListenerSet;
+use crate::replica::storage::FatalError;
 use crate::runtime::budget::MemoryBudget;
-use crate::runtime::reactor::{SimulatedExecutor, StopSignal};
+use crate::runtime::reactor::{SimulatedExecutor, Stop, StopSignal};
 use crate::runtime::simulation::{Environment, Host, SimulatedSocket};
 use crate::runtime::transport::{Listener, Traffic, UrlListener};
 use std::future::Future;
@@ -47,23 +48,24 @@ fn listeners(host: &dyn Host, urls: &[Url]) -> Vec<UrlListener> {
 
 impl SimulatedProcess {
     /// Creates the process. `prepare` receives the peer listeners, and returns the function that sets up each reactor.
-    pub(in crate::lifecycle::start) fn launch<S, F>(
+    pub(in crate::lifecycle::start) fn launch<S, F, E>(
         host: Rc<dyn Host>,
         config: &Config,
         prepare: impl FnOnce(Vec<UrlListener>) -> Result<S, String>,
     ) -> Result<Self, String>
     where
         S: Fn(ReactorSetup) -> F + Clone + 'static,
-        F: Future<Output = Result<Service, String>> + 'static,
+        F: Future<Output = Result<Service, E>> + 'static,
+        E: Into<FatalError> + 'static,
     {
         let memory = usize::try_from(host.memory_limit()).unwrap_or(usize::MAX);
         let budget: &'static MemoryBudget = Box::leak(Box::new(MemoryBudget::for_memory(memory)));
         let environment = Environment { host, budget };
         let (shared, reactors) = environment.enter(|| {
             let host = &*environment.host;
-            let setup = prepare(listeners(host, &config.listen_peer_urls))?;
+            let setup = prepare(listeners(host, &config.listeners.listen_peer_urls))?;
             let count = reactor_count(config);
-            let clients = listeners(host, &config.listen_client_urls);
+            let clients = listeners(host, &config.listeners.listen_client_urls);
             let shared = Arc::new(Shared {
                 stop: StopSignal::new(count),
                 kill: StopSignal::new(count),
@@ -110,16 +112,16 @@ impl SimulatedProcess {
         self.reactors[reactor].next_timer()
     }
 
-    /// Once the process has exited, the signal number or other reason that stopped it, or the reason why it failed to start.
+    /// Once the process has exited, why it has stopped, or why it failed to start.
     #[must_use]
-    pub fn exit(&self) -> Option<Result<i32, String>> {
+    pub fn exit(&self) -> Option<Result<Stop, String>> {
         let has_exited = self.reactors.iter().all(SimulatedExecutor::has_finished);
         let shared = self.shared.as_ref().filter(|_| has_exited)?;
         let failure = shared.failure.lock();
         let failure = failure.unwrap_or_else(PoisonError::into_inner).clone();
         Some(match failure {
             Some(error) => Err(error.to_string()),
-            None => Ok(shared.stop.reason().unwrap_or(STOP_FAILED)),
+            None => Ok(shared.stop.cause().unwrap_or(Stop::Failed)),
         })
     }
 

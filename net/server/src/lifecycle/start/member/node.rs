@@ -232,7 +232,7 @@ impl Member {
     /// threshold is not reached.
     fn needs_defragmentation(&self, status: &reeve_node::Status) -> bool {
         let free = status.file_bytes.saturating_sub(status.used_bytes);
-        let threshold = self.config.bootstrap_defrag_threshold_megabytes;
+        let threshold = self.config.storage.bootstrap_defrag_threshold_megabytes;
         if free >> 20 < threshold {
             crate::info!(
                 "Skipping defragmentation",
@@ -246,9 +246,9 @@ impl Member {
 
     pub(super) fn node_options(&self) -> NodeOptions {
         let config = &self.config;
-        let ticks = config.election_timeout / config.heartbeat_interval.max(1);
+        let ticks = config.raft.election_timeout / config.raft.heartbeat_interval.max(1);
         let checkpoints =
-            CheckpointOptions::for_dirty_bytes(dirty_page_bytes(config.checkpoint_bytes));
+            CheckpointOptions::for_dirty_bytes(dirty_page_bytes(config.storage.checkpoint_bytes));
         let checkpoints = fit_checkpoints(checkpoints, self.files.write_ahead_log());
         NodeOptions {
             member_id: self.identity.member,
@@ -256,8 +256,8 @@ impl Member {
             force_new_cluster: false,
             format: command_format(),
             election_ticks: u32::try_from(ticks).unwrap_or(u32::MAX).max(2),
-            election_ms: config.election_timeout,
-            pre_vote: config.pre_vote,
+            election_ms: config.raft.election_timeout,
+            pre_vote: config.raft.pre_vote,
             minimum_lease_ttl: self.settings.minimum_lease_ttl,
             lease_retry_ms: self.settings.timeout.as_millis() as u64,
             append_bytes: 1 << 20,
@@ -268,26 +268,26 @@ impl Member {
             seed: random(),
             incarnation: random(),
             checkpoints: CheckpointOptions {
-                entries: config.snapshot_count,
+                entries: config.raft.snapshot_count,
                 entries_limit: config.strict_snapshot_count(),
-                keep_entries: config.snapshot_catchup_entries,
+                keep_entries: config.raft.snapshot_catchup_entries,
                 pace: CHECKPOINT_BYTES_PER_MS,
                 padding_bytes: padding_bytes(self.files.write_ahead_log(), checkpoints.log_bytes),
                 ..checkpoints
             },
             large_store_keys: LARGE_STORE_KEYS,
-            snapshots: SnapshotOptions::for_tick_ms(config.heartbeat_interval)
+            snapshots: SnapshotOptions::for_tick_ms(config.raft.heartbeat_interval)
                 .with_memory(memory_limit()),
             comparison_ticks: self.corruption_check_ticks(),
             // The auto-compaction flags were validated when the configuration was loaded.
             auto_compaction: config.auto_compaction().unwrap_or_default(),
             lease_checkpoints: LeaseCheckpointOptions {
-                is_enabled: config.feature_gates.lease_checkpoint(),
+                is_enabled: config.member.feature_gates.lease_checkpoint(),
                 ..LeaseCheckpointOptions::default()
             },
             load_retention: Some(config.log_retention()),
-            leader_rank: config.settings().leader_rank,
-            detects_iops_limit: config.settings().detect_iops_limit,
+            leader_rank: config.raft.leader_rank,
+            detects_iops_limit: config.storage.detect_iops_limit,
             planted: Planted::default(),
         }
     }
@@ -296,14 +296,14 @@ impl Member {
     /// CompactHashCheck feature gate, it is at most `--compact-hash-check-time`.
     fn corruption_check_ticks(&self) -> u64 {
         let config = &self.config;
-        let mut interval = match config.corrupt_check_time {
+        let mut interval = match config.recovery.corrupt_check_time {
             Duration::ZERO => CORRUPTION_CHECK_INTERVAL,
             interval => interval,
         };
-        if config.feature_gates.compact_hash_check() {
-            interval = interval.min(config.compact_hash_check_time);
+        if config.member.feature_gates.compact_hash_check() {
+            interval = interval.min(config.recovery.compact_hash_check_time);
         }
-        let ticks = interval.as_millis() / u128::from(self.config.heartbeat_interval.max(1));
+        let ticks = interval.as_millis() / u128::from(self.config.raft.heartbeat_interval.max(1));
         u64::try_from(ticks).unwrap_or(u64::MAX).max(1)
     }
 

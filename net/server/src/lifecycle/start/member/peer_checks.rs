@@ -24,7 +24,7 @@ use std::time::Duration;
 impl Member {
     /// Whether a recorded removal ends this start. An unreadable marker fails it later, when the flag is decided.
     pub(super) fn stays_removed(&self) -> bool {
-        Markers::at_start(self.config.force_new_cluster, self.directory())
+        Markers::at_start(self.config.recovery.force_new_cluster, self.directory())
             .is_ok_and(Markers::stays_removed)
     }
 
@@ -58,14 +58,14 @@ impl Member {
             let members = last_known_others(0, table, applied, &mut log.wal, disk)?;
             Ok(surveyor.survey(&members, flag))
         };
-        let flag_is_set = self.config.force_new_cluster;
+        let flag_is_set = self.config.recovery.force_new_cluster;
         let is_due = force_new_cluster::should_apply(flag_is_set, self.directory(), survey)?;
 
         if is_due && self.record_jump(&mut log.wal, &store.store, disk)? {
             // Until the jump is complete, its entry keeps the next start from adding another. Afterwards, only this does.
             markers::spend_flag(self.directory())?;
         }
-        if !is_due && self.config.settings().bump_amount.is_some() {
+        if !is_due && self.config.recovery.bump_amount.is_some() {
             crate::info!(
                 "--force-new-cluster-bump-amount is ignored, because this start does not force a new cluster"
             );
@@ -81,7 +81,7 @@ impl Member {
         store: &Store,
         disk: &mut TimedDisk,
     ) -> Result<bool, NodeError> {
-        let jump = match self.config.settings().bump_amount {
+        let jump = match self.config.recovery.bump_amount {
             None if has_other_voters(wal, store, disk)? => {
                 Jump::ToFloor(floor_at(system_time_ms()))
             }
@@ -95,7 +95,7 @@ impl Member {
 
     /// The hash of the stored data, if the initial corruption check is enabled and this member has data.
     pub(super) fn hash_stored(&self, opened: &OpenedStore) -> Result<Option<KvHash>, CheckError> {
-        let is_wanted = self.config.feature_gates.initial_corrupt_check();
+        let is_wanted = self.config.member.feature_gates.initial_corrupt_check();
         if !is_wanted || opened.checkpoint.applied_index == 0 {
             return Ok(None);
         }

@@ -74,7 +74,7 @@ impl Member {
 
     /// Applies `--initial-election-tick-advance`.
     fn advance_election_ticks(&self, node: &mut Node<TimedDisk>) {
-        if self.config.initial_election_tick_advance && node.members().voters().len() != 1 {
+        if self.config.raft.initial_election_tick_advance && node.members().voters().len() != 1 {
             // Fast-forward to the first election. A new cluster has no leader, and in a running cluster the peers reject the vote
             // request and keep their leader.
             for _ in 1..self.node_options().election_ticks {
@@ -120,7 +120,7 @@ impl Member {
         };
         let (reactors, accesses) = (0..own.count).map(connect).unzip();
 
-        let tick = Duration::from_millis(self.config.heartbeat_interval);
+        let tick = Duration::from_millis(self.config.raft.heartbeat_interval);
         let setup = SequencerSetup {
             submissions,
             reactors,
@@ -134,8 +134,8 @@ impl Member {
             tick,
             timeout: self.settings.timeout,
             election: self.settings.election,
-            follower_commit: self.config.settings().follower_commit,
-            has_fixed_checkpoints: self.config.checkpoint_bytes != 0,
+            follower_commit: self.config.raft.follower_commit,
+            has_fixed_checkpoints: self.config.storage.checkpoint_bytes != 0,
             on_slow_entry: {
                 let limit = self.settings.slow_apply;
                 Box::new(move |took, command| log_slow_entry(limit, took, command))

@@ -56,7 +56,7 @@ impl Member {
             Arc::clone(&self.authentication),
         ));
 
-        let on_read = self.config.settings().watch_progress_on_read;
+        let on_read = self.config.api.watch_progress_on_read;
         let hub = Hub::new(Rc::clone(&handle), self.progress_interval(), on_read);
         spawn_delivery(&handle, access.from_sequencer, &hub);
         reactor::spawn(run_watches(Rc::clone(&hub))).detach();
@@ -65,7 +65,7 @@ impl Member {
             &handle,
             ClusterOptions::new(&self.config, &self.credentials),
         );
-        let clients = Clients::start(&handle, &hub, self.config.log_level);
+        let clients = Clients::start(&handle, &hub, self.config.logging.log_level);
         let relay = RelayTarget::new(&clients, &self.config, &self.credentials);
         let lease_ids = LeaseIds::new(random());
         let (router, mut endpoints) = serve(&handle, &hub, &cluster, &clients, lease_ids);
@@ -74,8 +74,8 @@ impl Member {
         let surveyor = Surveyor::new(&cluster, &self.config, &self.credentials);
         endpoints.console = Console::new(&self.config, Rc::clone(&surveyor));
 
-        crate::metrics::record_features(&self.config.feature_gates);
-        if self.config.metrics == "extensive" {
+        crate::metrics::record_features(&self.config.member.feature_gates);
+        if self.config.monitoring.metrics == "extensive" {
             crate::metrics::enable_latency_histograms();
         }
 
@@ -102,7 +102,7 @@ impl Member {
     }
 
     fn progress_interval(&self) -> Duration {
-        let interval = self.config.watch_progress_notify_interval;
+        let interval = self.config.api.watch_progress_notify_interval;
         if interval.is_zero() {
             Duration::from_secs(600)
         } else {

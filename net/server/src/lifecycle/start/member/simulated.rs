@@ -17,12 +17,12 @@ use reeve_node::{Node, force_with_jump};
 use std::rc::Rc;
 use std::sync::Arc;
 
-impl Member {
+impl SimulatedProcess {
     /// Creates a process on `host` that runs the member of `bootstrap`.
     ///
     /// # Errors
     /// The configuration is invalid.
-    pub fn simulate(
+    pub fn start(
         host: Rc<dyn Host>,
         config: &Config,
         bootstrap: Bootstrap,
@@ -36,10 +36,12 @@ impl Member {
                 peer_listeners,
                 Credentials::for_peers(config)?,
             )?;
-            Ok(move |setup| Arc::clone(&member).set_up(setup))
+            Ok(move |setup| Arc::clone(&member).set_up_reactor(setup))
         })
     }
+}
 
+impl Member {
     /// Like [`Member::start_node`], without the steps that use the real file system, threads or blocking requests to peers.
     pub(super) fn start_simulated_node(&self, host: &dyn Host) -> Result<Recovered, FatalError> {
         let identity = Identity {
@@ -55,7 +57,7 @@ impl Member {
 
         if options.force_new_cluster {
             let wal = &mut storage.log.wal;
-            if is_planted(Bug::JumpByFixedAmount) && self.config.settings().bump_amount.is_none() {
+            if is_planted(Bug::JumpByFixedAmount) && self.config.recovery.bump_amount.is_none() {
                 force_with_jump(Jump::By(1_000_000_000), wal, store, &mut disk).map_err(failure)?;
             }
             self.record_jump(wal, store, &mut disk).map_err(failure)?;

@@ -9,7 +9,8 @@ use crate::scheduler::{self, MICROSECOND, MILLISECOND, SECOND, now};
 use reeve_engine::btree::Reader;
 use reeve_net::bootstrap::Bootstrap;
 use reeve_net::config::{self, Config, Url};
-use reeve_net::start::{Member, PoolUsage, STOP_REMOVED, SimulatedProcess};
+use reeve_net::reactor::Stop;
+use reeve_net::start::{PoolUsage, SimulatedProcess};
 use reeve_sim_checks::Ledger;
 use reeve_sim_interpose::{live_bytes, outside, set_owner, set_time, take_allocator_calls};
 use reeve_simulated_disk::SimulatedDevice;
@@ -173,45 +174,38 @@ impl Machine {
         } else {
             "0"
         };
-        Config {
-            name: format!("m{}", self.number),
-            listen_peer_urls: urls(PEER_PORT),
-            initial_advertise_peer_urls: urls(PEER_PORT),
-            listen_client_urls: urls(CLIENT_PORT),
-            advertise_client_urls: urls(CLIENT_PORT),
-            reactors: options.hardware.reactors,
-            checkpoint_bytes: options.storage.dirty_bytes,
-            snapshot_count: options.storage.snapshot_count,
-            snapshot_catchup_entries: options.storage.catchup_entries,
-            auto_compaction_mode: "periodic".to_owned(),
-            auto_compaction_retention: retention.to_owned(),
-            auth_token_ttl: TOKEN_TTL / SECOND,
-            bcrypt_cost: 4,
-            watch_progress_notify_interval: Duration::from_millis(500),
-            // The check would delay every replacement of a member by five seconds.
-            strict_reconfig_check: false,
-            ..self.config_from_flags()
-        }
+
+        let mut config = self.default_config();
+        config.member.name = format!("m{}", self.number);
+        config.member.reactors = options.hardware.reactors;
+        config.listeners.listen_peer_urls = urls(PEER_PORT);
+        config.listeners.listen_client_urls = urls(CLIENT_PORT);
+        config.cluster.initial_advertise_peer_urls = urls(PEER_PORT);
+        config.cluster.advertise_client_urls = urls(CLIENT_PORT);
+        // The check would delay every replacement of a member by five seconds.
+        config.cluster.strict_reconfig_check = false;
+
+        config.raft.leader_rank = options.rank_of(self.number) as u32;
+        config.raft.snapshot_count = options.storage.snapshot_count;
+        config.raft.snapshot_catchup_entries = options.storage.catchup_entries;
+        config.storage.checkpoint_bytes = options.storage.dirty_bytes;
+        config.storage.auto_compaction_retention = retention.to_owned();
+        config.recovery.bump_amount = self.bump_amount.get();
+
+        config.auth.auth_token_ttl = TOKEN_TTL / SECOND;
+        config.auth.bcrypt_cost = 4;
+        config.api.watch_progress_notify_interval = Duration::from_millis(500);
+        config
     }
 
-    /// The settings that have no field in [`Config`].
-    fn config_from_flags(&self) -> Config {
-        let options = self.options();
-        let mut flags = vec![format!("--leader-rank={}", options.rank_of(self.number))];
-        if options.lease_checkpoints == LeaseCheckpoints::Off {
-            flags.push("--feature-gates=LeaseCheckpoint=false".to_owned());
-        }
-        if let Some(amount) = self.bump_amount.get() {
-            flags.push(format!("--force-new-cluster-bump-amount={amount}"));
-        }
-
+    /// The defaults with this run's feature gates, which only a flag can set.
+    fn default_config(&self) -> Config {
+        let is_on = self.options().lease_checkpoints != LeaseCheckpoints::Off;
+        let flags = [format!("--feature-gates=LeaseCheckpoint={is_on}")];
         let Ok(config::Outcome::Run(loaded)) = config::load(&flags, &Default::default()) else {
             unreachable!("invalid flags: {flags:?}");
         };
-        Config {
-            feature_gates: loaded.config.feature_gates,
-            ..Config::default()
-        }
+        loaded.config
     }
 
     /// Starts the process, unless it is running or the machine is retired.
@@ -230,7 +224,7 @@ impl Machine {
         self.set_clock();
         set_owner(self.number);
         let host = Rc::clone(self);
-        let process = Member::simulate(host, &self.config(), self.bootstrap.clone());
+        let process = SimulatedProcess::start(host, &self.config(), self.bootstrap.clone());
         set_owner(0);
         match process {
             Ok(process) => drop(self.process.replace(Some(process))),
@@ -439,7 +433,7 @@ impl Machine {
         self.kill();
     }
 
-    fn exited(self: &Rc<Self>, exit: Result<i32, String>) {
+    fn exited(self: &Rc<Self>, exit: Result<Stop, String>) {
         let (number, faults) = (self.number, &self.drive.faults);
         report::log(format_args!("machine {number} exits: {exit:?}"));
         self.kill();
@@ -447,7 +441,7 @@ impl Machine {
         let is_explained = faults.has_failed.get() || (faults.was_full.get() && exit.is_err());
         if faults.is_corrupt.get() || self.is_emptied.get() {
             self.is_retired.set(true);
-        } else if exit == Ok(SIGTERM) || (is_explained && exit != Ok(STOP_REMOVED)) {
+        } else if exit == Ok(Stop::Signal(SIGTERM)) || (is_explained && exit != Ok(Stop::Removed)) {
             self.start_in(random::between(10 * MILLISECOND, SECOND));
         } else {
             fail!(Crash, "machine {number} exited unexpectedly: {exit:?}");
