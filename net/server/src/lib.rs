@@ -28,11 +28,9 @@ mod lifecycle;
 #[cfg(feature = "full")]
 pub use lifecycle::local;
 pub use lifecycle::{bootstrap, embed, start};
-pub use protocols::{client_port, endpoints, grpc, http2};
-pub use replica::storage;
 #[cfg(feature = "simulation")]
 pub use runtime::simulation;
-pub use runtime::{log, reactor, tls, transport};
+pub use runtime::{log, reactor};
 
 pub use reeve_platform::{error, info, warn};
 #[cfg(feature = "simulation")]

@@ -10,5 +10,5 @@ pub(crate) mod peer;
 pub(crate) mod published;
 mod scrubber;
 pub(crate) mod sequencer;
-pub mod storage;
+pub(crate) mod storage;
 pub(crate) mod store_reader;

@@ -16,5 +16,5 @@ pub(crate) mod scope;
 pub mod simulation;
 pub(crate) mod sync;
 pub(crate) mod thread_reply;
-pub mod tls;
-pub mod transport;
+pub(crate) mod tls;
+pub(crate) mod transport;

@@ -5,7 +5,7 @@ use super::*;
 use crate::protocols::endpoints::{Endpoints, FixedSource};
 use crate::protocols::grpc::{Router, Status};
 use crate::protocols::http2::Limits;
-use crate::runtime::reactor::{self, Reactors, StopSignal, client_reactors};
+use crate::runtime::reactor::{self, Reactors, Stop, StopSignal, client_reactors};
 use crate::runtime::transport::{BindError, ListenAddress, Listener, Traffic, UrlListener};
 use bytes::Bytes;
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -22,7 +22,7 @@ const WINDOW: u32 = 2 << 20;
 const LARGE: usize = 1 << 20;
 
 /// A stop reason for tests in which the shutdown must end before its grace period does.
-const STOP_WITH_LONG_GRACE: i32 = 2;
+const STOP_WITH_LONG_GRACE: Stop = Stop::Signal(2);
 const LONG_GRACE: Duration = Duration::from_secs(60);
 
 /// A running server of two reactors; it stops when this is dropped.
@@ -130,7 +130,7 @@ fn serve(listener: Listener, limits: Limits, descriptors: u64) -> RunningServer 
             };
             let server: Rc<Server> = Server::new(options);
             let accept_tasks = listener_set.take(index).unwrap().start(&server);
-            let grace = match stop.raised(index).await {
+            let grace = match stop.wait(index).await {
                 STOP_WITH_LONG_GRACE => LONG_GRACE,
                 _ => Duration::from_secs(2),
             };
@@ -171,7 +171,7 @@ impl RunningServer {
 
 impl Drop for RunningServer {
     fn drop(&mut self) {
-        self.stop.raise(1);
+        self.stop.raise_for(Stop::Requested);
         if let Some(reactors) = self.reactors.take() {
             reactors.join().unwrap();
         }
@@ -375,7 +375,7 @@ fn shutdown_finishes_the_calls_in_flight() {
     let plain = TcpStream::connect(server.at).unwrap();
     sleep(Duration::from_millis(50));
     let started_at = Instant::now();
-    server.stop.raise(STOP_WITH_LONG_GRACE);
+    server.stop.raise_for(STOP_WITH_LONG_GRACE);
     busy.until(7);
     HELD_CALL_RELEASED.store(true, Ordering::SeqCst);
     let goaway = idle.until(7);

@@ -31,13 +31,13 @@ fn max_connections(descriptors: u64, reactors: usize) -> usize {
 /// The client listeners and the reactors' queues of accepted connections. It is created before the reactors start, and each reactor
 /// then takes its part.
 #[derive(Debug)]
-pub struct ListenerSet {
+pub(crate) struct ListenerSet {
     parts: Mutex<Vec<Option<ReactorListeners>>>,
 }
 
 /// One reactor's part of a [`ListenerSet`].
 #[derive(Debug, Default)]
-pub struct ReactorListeners {
+pub(crate) struct ReactorListeners {
     arrivals: Option<MailboxReceiver<Arrival>>,
     listeners: Vec<(UrlListener, Placement)>,
 }
@@ -45,7 +45,11 @@ pub struct ReactorListeners {
 impl ListenerSet {
     /// Prepares `listeners` for `reactors` reactors, in a process that may open `descriptors` files. The first reactor that serves
     /// clients accepts connections for all of them.
-    pub fn new(listeners: Vec<UrlListener>, reactors: usize, descriptors: u64) -> ListenerSet {
+    pub(crate) fn new(
+        listeners: Vec<UrlListener>,
+        reactors: usize,
+        descriptors: u64,
+    ) -> ListenerSet {
         let serving = client_reactors(reactors);
         let mut parts: Vec<ReactorListeners> = Vec::new();
         parts.resize_with(reactors, ReactorListeners::default);
@@ -74,7 +78,7 @@ impl ListenerSet {
     }
 
     /// Takes a reactor's part. Later calls for the same reactor return `None`.
-    pub fn take(&self, reactor: usize) -> Option<ReactorListeners> {
+    pub(crate) fn take(&self, reactor: usize) -> Option<ReactorListeners> {
         // A panic cannot leave the list inconsistent, so poisoning is ignored.
         let mut parts = self
             .parts
@@ -86,13 +90,13 @@ impl ListenerSet {
 
 /// The tasks that accept and serve connections on one reactor. Dropping this cancels them.
 #[derive(Debug)]
-pub struct ListenerTasks {
+pub(crate) struct ListenerTasks {
     tasks: Vec<reactor::Task<()>>,
 }
 
 impl ListenerTasks {
     /// Stops accepting connections and closes this reactor's listeners.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         for task in self.tasks {
             task.cancel().await;
         }
@@ -100,13 +104,8 @@ impl ListenerTasks {
 }
 
 impl ReactorListeners {
-    /// Whether this reactor serves clients.
-    pub fn serves_clients(&self) -> bool {
-        self.arrivals.is_some()
-    }
-
     /// Starts accepting and serving connections on the current reactor.
-    pub fn start(self, server: &Rc<Server>) -> ListenerTasks {
+    pub(crate) fn start(self, server: &Rc<Server>) -> ListenerTasks {
         let mut tasks = Vec::new();
         for acceptor in Acceptor::for_listeners(self.listeners) {
             tasks.push(reactor::spawn(acceptor.run()));

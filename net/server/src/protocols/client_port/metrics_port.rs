@@ -21,7 +21,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_millis(100);
 
 /// A metrics port that is bound but not served yet.
 #[derive(Debug)]
-pub struct MetricsPort {
+pub(crate) struct MetricsPort {
     listeners: Vec<UrlListener>,
     limits: Limits,
     credentials: Arc<Credentials>,

@@ -12,9 +12,9 @@ mod metrics_port;
 mod requests;
 mod server;
 
-pub use listener_set::{ListenerSet, ListenerTasks, ReactorListeners};
-pub use metrics_port::MetricsPort;
-pub use server::{Server, ServerOptions};
+pub(crate) use listener_set::{ListenerSet, ReactorListeners};
+pub(crate) use metrics_port::MetricsPort;
+pub(crate) use server::{Server, ServerOptions};
 
 #[cfg(test)]
 mod client_port_test;

@@ -31,22 +31,22 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// The configuration of a [`Server`].
 #[derive(Debug)]
-pub struct ServerOptions {
+pub(crate) struct ServerOptions {
     /// Index of the reactor.
-    pub reactor: usize,
+    pub(crate) reactor: usize,
     /// Limits of each connection.
-    pub limits: Limits,
+    pub(crate) limits: Limits,
     /// The gRPC methods.
-    pub router: Router,
+    pub(crate) router: Router,
     /// The operational HTTP endpoints, such as `/health` and `/metrics`.
-    pub endpoints: Endpoints,
+    pub(crate) endpoints: Endpoints,
     /// The server's certificate and trusted CAs, if any listener uses TLS.
-    pub credentials: Option<Arc<Credentials>>,
+    pub(crate) credentials: Option<Arc<Credentials>>,
 }
 
 /// Serves the client connections of one reactor.
 #[derive(Debug)]
-pub struct Server {
+pub(crate) struct Server {
     pub(super) reactor: usize,
     pub(super) limits: Rc<Limits>,
     pub(super) router: Rc<Router>,
@@ -58,7 +58,7 @@ pub struct Server {
 
 impl Server {
     /// Creates a server without connections. Must be called on its reactor.
-    pub fn new(options: ServerOptions) -> Rc<Server> {
+    pub(crate) fn new(options: ServerOptions) -> Rc<Server> {
         Rc::new(Server {
             reactor: options.reactor,
             limits: Rc::new(options.limits),
@@ -71,7 +71,7 @@ impl Server {
     }
 
     /// Serves incoming connections and checks their deadlines. Never returns.
-    pub async fn run(self: Rc<Self>, mut arrivals: MailboxReceiver<Arrival>) {
+    pub(crate) async fn run(self: Rc<Self>, mut arrivals: MailboxReceiver<Arrival>) {
         self.connections.run();
         let server = Rc::clone(&self);
         let expiry = async move {
@@ -94,12 +94,12 @@ impl Server {
     }
 
     /// The number of connections.
-    pub fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         self.connections.count()
     }
 
     /// Drains all connections, waits up to `grace` for requests in flight, then closes the remaining connections.
-    pub async fn stop(&self, grace: Duration) {
+    pub(crate) async fn stop(&self, grace: Duration) {
         self.stop_together(grace, &AtomicUsize::new(0), 1).await;
     }
 

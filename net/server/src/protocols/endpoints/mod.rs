@@ -25,36 +25,36 @@ use std::rc::Rc;
 
 /// The parameters of a health check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HealthRequest {
+pub(crate) struct HealthRequest {
     /// Alarms to ignore (`?exclude=NOSPACE`).
-    pub exclude: Vec<String>,
+    pub(crate) exclude: Vec<String>,
     /// Check only this member, without a quorum (`?serializable=true`).
-    pub serializable: bool,
+    pub(crate) serializable: bool,
 }
 
 /// The outcome of a health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Health {
+pub(crate) struct Health {
     /// Whether the member is healthy.
-    pub healthy: bool,
+    pub(crate) healthy: bool,
     /// etcd's reason for an unhealthy member, such as `ALARM NOSPACE` or `RAFT NO LEADER`; empty if it is healthy.
-    pub reason: String,
+    pub(crate) reason: String,
 }
 
 /// The response of `/version`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Versions {
+pub(crate) struct Versions {
     /// The etcd version that this server is compatible with.
-    pub server: String,
+    pub(crate) server: String,
     /// The version the cluster has agreed on; `not_decided` until then.
-    pub cluster: String,
+    pub(crate) cluster: String,
     /// The version of the data format; `unknown` until the cluster has agreed.
-    pub storage: String,
+    pub(crate) storage: String,
 }
 
 /// One of the checks of `/livez` and `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Check {
+pub(crate) enum Check {
     /// A local read succeeds.
     SerializableRead,
     /// A read through the quorum succeeds.
@@ -78,10 +78,10 @@ pub(crate) struct ClientInfo<'a> {
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
 /// A boxed future, as returned by the methods of [`Source`].
-pub type SourceFuture<T> = Pin<Box<dyn Future<Output = T>>>;
+pub(crate) type SourceFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// The data source behind the endpoints.
-pub trait Source {
+pub(crate) trait Source {
     /// The result for `/health`.
     fn health(&self, request: HealthRequest) -> SourceFuture<Health>;
     /// The versions for `/version`.
@@ -98,21 +98,21 @@ pub trait Source {
 
 /// The flags that affect the HTTP endpoints.
 #[derive(Clone, Debug)]
-pub struct HttpOptions {
+pub(crate) struct HttpOptions {
     /// Whether the JSON gateway is enabled.
-    pub gateway: bool,
+    pub(crate) gateway: bool,
     /// Whether only metrics and health checks are served. If so, no CORS headers are added.
-    pub only_observes: bool,
+    pub(crate) only_observes: bool,
     /// Whether `/debug/pprof` is enabled.
-    pub profiles: bool,
+    pub(crate) profiles: bool,
     /// The CORS origins and the host whitelist.
-    pub access: BrowserAccess,
+    pub(crate) access: BrowserAccess,
 }
 
 impl HttpOptions {
     /// Takes the options from a configuration.
     #[must_use]
-    pub fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         let advertised = config.cluster.advertise_client_urls.iter();
         let advertised = advertised.chain(&config.cluster.initial_advertise_peer_urls);
         let names = advertised.map(|url| url.host.as_str());
@@ -142,10 +142,10 @@ impl Default for HttpOptions {
 }
 
 /// The HTTP/1 endpoints of one reactor (event loop thread).
-pub struct Endpoints {
+pub(crate) struct Endpoints {
     pub(super) source: Rc<dyn Source>,
     /// The options from the flags.
-    pub options: HttpOptions,
+    pub(crate) options: HttpOptions,
     /// The v2 API, with `--enable-v2`.
     pub(crate) v2: Option<V2Api>,
     /// The web console, unless it is disabled.
@@ -162,7 +162,7 @@ impl std::fmt::Debug for Endpoints {
 
 impl Endpoints {
     /// Creates endpoints that query `source` on each request.
-    pub fn new(source: Rc<dyn Source>) -> Self {
+    pub(crate) fn new(source: Rc<dyn Source>) -> Self {
         Endpoints {
             source,
             options: HttpOptions::default(),

@@ -41,7 +41,7 @@ const MAX_SEND_BYTES: usize = i32::MAX as usize;
 /// The client has disconnected or reset the call, so nothing more can be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client has cancelled the request")]
-pub struct Disconnected;
+pub(crate) struct Disconnected;
 
 impl From<Disconnected> for Status {
     fn from(_: Disconnected) -> Self {
@@ -101,7 +101,7 @@ pub(crate) trait CallTransport {
 /// The handle for responding to one unary call, at any later time on the same reactor.
 ///
 /// Dropping it without responding ends the call with [`Code::Internal`].
-pub struct Responder {
+pub(crate) struct Responder {
     transport: Option<Rc<dyn CallTransport>>,
     call: CallId,
     /// The bytes that count against the `serving` pool.
@@ -235,7 +235,7 @@ impl Responder {
     }
 
     /// Sends the response: one encoded message, or an error. Never blocks; the write is batched with others.
-    pub fn finish(mut self, outcome: Result<Bytes, Status>) {
+    pub(crate) fn finish(mut self, outcome: Result<Bytes, Status>) {
         let outcome = match outcome {
             Ok(message) if message.len() > SMALL_RESPONSE_BYTES => {
                 return self.finish_large(message);
@@ -274,7 +274,7 @@ impl Responder {
     }
 
     /// Whether the client has stopped waiting: it reset the call, the deadline passed, or the connection closed.
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.transport
             .as_ref()
             .is_none_or(|transport| transport.is_closed(self.call))
@@ -338,7 +338,7 @@ impl Responder {
 
     /// Starts a response of `length` bytes that is produced in pieces under flow control. This is for responses that are too large
     /// to hold in memory at once.
-    pub fn begin(mut self, length: u32) -> MessageWriter {
+    pub(crate) fn begin(mut self, length: u32) -> MessageWriter {
         let sending = self.begin_sending(length as usize);
         if let Some(transport) = &self.transport {
             // The error is ignored, because the next write detects a disconnected client.
@@ -398,7 +398,7 @@ pub(crate) fn check_length(length: usize) -> Result<(), Status> {
 /// The messages that a client sends on a streaming call.
 ///
 /// The client's flow-control window is replenished only as the handler takes messages.
-pub struct RequestStream {
+pub(crate) struct RequestStream {
     transport: Rc<dyn CallTransport>,
     call: CallId,
     counts: MethodCounts,
@@ -435,7 +435,7 @@ impl RequestStream {
 
     /// The next message, or `None` once the client has sent its last one. Fails if the client has reset the call, or if a message
     /// is malformed or too large.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if self.bytes_since_yield >= STREAM_SLICE_BYTES {
             self.bytes_since_yield = 0;
             yield_to_requests().await;
@@ -444,7 +444,10 @@ impl RequestStream {
     }
 
     /// [`next`](Self::next) for hand-written futures.
-    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+    pub(crate) fn poll_next(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, Status>> {
         let message = self.transport.poll_message(self.call, cx);
         if let Poll::Ready(Ok(Some(message))) = &message {
             self.counts.received(message.len());
@@ -457,7 +460,7 @@ impl RequestStream {
 
     /// Reads the only request message of a call that is not client-streaming. The message counts against the memory budget until
     /// the call ends, and is rejected with [`Code::Unavailable`] if it does not fit.
-    pub async fn single(mut self) -> Result<Bytes, Status> {
+    pub(crate) async fn single(mut self) -> Result<Bytes, Status> {
         let Some(message) = self.next().await? else {
             return Err(Status::internal(
                 "cardinality violation: received no request message from non-client-streaming RPC",
@@ -476,7 +479,7 @@ impl RequestStream {
 /// [`push`](Self::push) never blocks. To keep the queue bounded, a handler checks [`unsent`](Self::unsent) or awaits
 /// [`ready`](Self::ready) before it produces a message. For a slow client it should remember where to resume instead of queueing.
 #[derive(Clone)]
-pub struct ResponseSink {
+pub(crate) struct ResponseSink {
     transport: Rc<dyn CallTransport>,
     call: CallId,
     counts: MethodCounts,
@@ -518,14 +521,14 @@ impl ResponseSink {
     }
 
     /// Waits until the sink has capacity, then queues `message`.
-    pub async fn send(&self, message: Bytes) -> Result<(), Disconnected> {
+    pub(crate) async fn send(&self, message: Bytes) -> Result<(), Disconnected> {
         self.ready().await?;
         self.push(message)
     }
 
     /// Queues `message` immediately, regardless of how much is unsent. Returns [`Disconnected`] if the message is too long for the
     /// length prefix.
-    pub fn push(&self, message: Bytes) -> Result<(), Disconnected> {
+    pub(crate) fn push(&self, message: Bytes) -> Result<(), Disconnected> {
         let length = u32::try_from(message.len()).map_err(|_| Disconnected)?;
         self.record_sent(message.len());
         self.transport
@@ -558,29 +561,24 @@ impl ResponseSink {
     }
 
     /// Waits until less than 64 KiB are unsent.
-    pub async fn ready(&self) -> Result<(), Disconnected> {
+    pub(crate) async fn ready(&self) -> Result<(), Disconnected> {
         self.until_released().await;
         poll_fn(|cx| self.poll_ready(cx)).await
     }
 
     /// [`ready`](Self::ready) for hand-written futures. One task at a time may wait.
-    pub fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<Result<(), Disconnected>> {
+    pub(crate) fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<Result<(), Disconnected>> {
         self.transport
             .poll_unsent_below(self.call, SINK_HIGH_WATER, cx)
     }
 
-    /// Waits until everything queued has been passed to the connection's socket buffer.
-    pub async fn drained(&self) -> Result<(), Disconnected> {
-        poll_fn(|cx| self.transport.poll_unsent_below(self.call, 1, cx)).await
-    }
-
     /// Bytes that are queued and wait for the client's flow control or for the socket.
-    pub fn unsent(&self) -> usize {
+    pub(crate) fn unsent(&self) -> usize {
         self.transport.unsent(self.call)
     }
 
     /// Whether the call has ended, so that nothing more can be sent.
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.transport.is_closed(self.call)
     }
 }

@@ -48,7 +48,7 @@ impl std::fmt::Debug for ReadObserver {
 
 /// The method, metadata, deadline and connection of a call.
 #[derive(Clone, Debug)]
-pub struct RequestContext {
+pub(crate) struct RequestContext {
     pub(crate) path: &'static str,
     pub(crate) metadata: Metadata,
     pub(crate) deadline: Option<Instant>,
@@ -59,32 +59,27 @@ pub struct RequestContext {
 
 impl RequestContext {
     /// The method path, such as `/etcdserverpb.KV/Put`.
-    pub fn path(&self) -> &'static str {
+    pub(crate) fn path(&self) -> &'static str {
         self.path
     }
 
     /// The headers of the call.
-    pub fn metadata(&self) -> &Metadata {
+    pub(crate) fn metadata(&self) -> &Metadata {
         &self.metadata
     }
 
     /// The client's deadline. The transport ends the call automatically at that time, so a handler needs this only to propagate it.
-    pub fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
 
     /// The client's address.
-    pub fn remote(&self) -> &RemoteAddress {
+    pub(crate) fn remote(&self) -> &RemoteAddress {
         &self.connection.remote
     }
 
     /// The common name of the verified client certificate.
-    pub fn certificate_name(&self) -> Option<&str> {
+    pub(crate) fn certificate_name(&self) -> Option<&str> {
         self.connection.certificate_name.as_deref()
-    }
-
-    /// Index of the reactor on which the handler runs, from 0.
-    pub fn reactor(&self) -> usize {
-        self.connection.reactor
     }
 }

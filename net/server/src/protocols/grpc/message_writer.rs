@@ -97,7 +97,7 @@ impl Sending {
 /// Writes one large message in pieces.
 ///
 /// Dropping it before the message is complete ends the call with [`Code::Internal`](super::Code::Internal).
-pub struct MessageWriter {
+pub(crate) struct MessageWriter {
     /// `None` once the call has ended.
     open: Option<(Rc<dyn CallTransport>, Box<Sending>)>,
     call: CallId,
@@ -132,7 +132,7 @@ impl MessageWriter {
 
     /// Waits until the unsent data is below the high-water mark. Before the first piece, waits until the prefix has been sent. Call
     /// this before producing each piece, so that no memory is held for a client that does not read.
-    pub async fn ready(&mut self) -> Result<(), Disconnected> {
+    pub(crate) async fn ready(&mut self) -> Result<(), Disconnected> {
         let threshold = if self.prefix_sent { SINK_HIGH_WATER } else { 1 };
         self.unsent_below(threshold).await?;
         self.prefix_sent = true;
@@ -179,7 +179,7 @@ impl MessageWriter {
     ///
     /// # Panics
     /// If the pieces exceed the announced length.
-    pub async fn write(&mut self, piece: Bytes) -> Result<(), Disconnected> {
+    pub(crate) async fn write(&mut self, piece: Bytes) -> Result<(), Disconnected> {
         assert!(
             piece.len() <= self.remaining_bytes,
             "more bytes than announced"
@@ -194,7 +194,7 @@ impl MessageWriter {
     ///
     /// # Panics
     /// If fewer bytes were written than announced.
-    pub fn finish(mut self) {
+    pub(crate) fn finish(mut self) {
         assert_eq!(self.remaining_bytes, 0, "fewer bytes than announced");
         if let Some((transport, sending)) = self.open.take() {
             transport.finish(self.call, Ok(None));

@@ -7,7 +7,7 @@ use std::rc::Rc;
 ///
 /// Calls that repeat the same headers share them, so holding the metadata usually costs only a reference count.
 #[derive(Clone, Debug)]
-pub struct Metadata {
+pub(crate) struct Metadata {
     source: Source,
 }
 
@@ -38,13 +38,13 @@ impl Metadata {
     }
 
     /// The first value under `name` (lower case), if it is valid UTF-8.
-    pub fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.get_bytes(name)
             .and_then(|value| std::str::from_utf8(value).ok())
     }
 
     /// The first value under `name` (lower case), as raw bytes.
-    pub fn get_bytes(&self, name: &str) -> Option<&[u8]> {
+    pub(crate) fn get_bytes(&self, name: &str) -> Option<&[u8]> {
         match &self.source {
             Source::Head(head) => {
                 let mut fields = head.metadata().iter();
@@ -56,20 +56,5 @@ impl Metadata {
                 Some(value)
             }
         }
-    }
-
-    /// All values under `name` (lower case), in the order received.
-    pub fn get_all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
-        let (head, fields) = match &self.source {
-            Source::Head(head) => (head.metadata(), &[][..]),
-            Source::Fields(fields) => (&[][..], &**fields),
-        };
-        let of_head = head.iter().map(|field| (field.name(), field.value()));
-        let others = fields
-            .iter()
-            .map(|(name, value)| (name.as_bytes(), &**value));
-        let matching =
-            move |(known, value): (&'a [u8], &'a [u8])| (known == name.as_bytes()).then_some(value);
-        of_head.chain(others).filter_map(matching)
     }
 }

@@ -23,12 +23,12 @@ mod status;
 mod throttle;
 mod timeout;
 
-pub use call::{Disconnected, RequestStream, Responder, ResponseSink};
-pub use context::RequestContext;
-pub use message_writer::MessageWriter;
-pub use metadata::Metadata;
-pub use router::Router;
-pub use status::{Code, Status};
+pub(crate) use call::{Disconnected, RequestStream, Responder, ResponseSink};
+pub(crate) use context::RequestContext;
+pub(crate) use message_writer::MessageWriter;
+pub(crate) use metadata::Metadata;
+pub(crate) use router::Router;
+pub(crate) use status::{Code, Status};
 
 pub(crate) use allowance::Allowance;
 pub(crate) use call::{CallId, CallTransport, ResponseSlot, check_length};

@@ -40,7 +40,7 @@ type Guard = Box<dyn Fn(&str) -> Result<(), Status>>;
 
 /// The methods that a reactor serves. Built once per reactor, then shared by its connections.
 #[derive(Default)]
-pub struct Router {
+pub(crate) struct Router {
     methods: Vec<(&'static str, Method)>,
     /// The metrics of each method.
     counts: Vec<MethodCounts>,
@@ -58,7 +58,7 @@ pub struct Router {
 
 impl Router {
     /// Creates an empty router.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
 
@@ -66,7 +66,7 @@ impl Router {
     ///
     /// The future is first polled inline, and becomes a task only if it is pending. It is dropped at its next wakeup if the client
     /// resets the call or the deadline passes.
-    pub fn unary<H, F>(&mut self, path: &'static str, handler: H)
+    pub(crate) fn unary<H, F>(&mut self, path: &'static str, handler: H)
     where
         H: Fn(RequestContext, Bytes) -> F + 'static,
         F: Future<Output = Result<Bytes, Status>> + 'static,
@@ -77,7 +77,7 @@ impl Router {
     }
 
     /// Serves the unary method `path` with an async function over decoded messages.
-    pub fn unary_message<Q, A, H, F>(&mut self, path: &'static str, handler: H)
+    pub(crate) fn unary_message<Q, A, H, F>(&mut self, path: &'static str, handler: H)
     where
         Q: prost::Message + Default + 'static,
         A: prost::Message + 'static,
@@ -117,7 +117,7 @@ impl Router {
 
     /// Serves the unary method `path` with a plain function that takes the [`Responder`] and may respond immediately or later. This
     /// is the cheapest kind of handler, since it needs no future and no task.
-    pub fn unary_deferred<H>(&mut self, path: &'static str, handler: H)
+    pub(crate) fn unary_deferred<H>(&mut self, path: &'static str, handler: H)
     where
         H: Fn(RequestContext, Bytes, Responder) + 'static,
     {
@@ -141,7 +141,7 @@ impl Router {
 
     /// Serves the streaming method `path` (client, server or bidirectional) with an async function. It runs as a task, and its
     /// result ends the call. It is dropped if the client resets the call.
-    pub fn streaming<H, F>(&mut self, path: &'static str, handler: H)
+    pub(crate) fn streaming<H, F>(&mut self, path: &'static str, handler: H)
     where
         H: Fn(RequestContext, RequestStream, ResponseSink) -> F + 'static,
         F: Future<Output = Result<(), Status>> + 'static,
@@ -180,12 +180,12 @@ impl Router {
     }
 
     /// Responds to all unregistered methods with `status` instead of `Unimplemented`.
-    pub fn refuse_unknown(&mut self, status: Status) {
+    pub(crate) fn refuse_unknown(&mut self, status: Status) {
         self.unknown = Some(status);
     }
 
     /// Runs `guard` before each call to a registered method. If it returns an error, that is the response.
-    pub fn guard(&mut self, guard: impl Fn(&str) -> Result<(), Status> + 'static) {
+    pub(crate) fn guard(&mut self, guard: impl Fn(&str) -> Result<(), Status> + 'static) {
         self.guard = Some(Box::new(guard));
     }
 

@@ -1,22 +1,22 @@
 //! gRPC statuses: a code and a message.
 
-pub use reeve_http2::grpc::Code;
+pub(crate) use reeve_http2::grpc::Code;
 
 use std::borrow::Cow;
 
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code:?}: {message}")]
-pub struct Status {
+pub(crate) struct Status {
     /// The gRPC status code.
-    pub code: Code,
+    pub(crate) code: Code,
     /// The message that clients see. Many of them match on it exactly.
-    pub message: Cow<'static, str>,
+    pub(crate) message: Cow<'static, str>,
 }
 
 impl Status {
     /// A failure with `code` and `message`.
-    pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Status {
             code,
             message: message.into(),
@@ -24,27 +24,27 @@ impl Status {
     }
 
     /// [`Code::Internal`] with `message`.
-    pub fn internal(message: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn internal(message: impl Into<Cow<'static, str>>) -> Self {
         Status::new(Code::Internal, message)
     }
 
     /// [`Code::Unavailable`] with `message`.
-    pub fn unavailable(message: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn unavailable(message: impl Into<Cow<'static, str>>) -> Self {
         Status::new(Code::Unavailable, message)
     }
 
     /// [`Code::Unimplemented`] with `message`.
-    pub fn unimplemented(message: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn unimplemented(message: impl Into<Cow<'static, str>>) -> Self {
         Status::new(Code::Unimplemented, message)
     }
 
     /// The caller's deadline has passed; the text of Go's `context.DeadlineExceeded`.
-    pub fn deadline_exceeded() -> Self {
+    pub(crate) fn deadline_exceeded() -> Self {
         Status::new(Code::DeadlineExceeded, "context deadline exceeded")
     }
 
     /// The caller has canceled the call; the text of Go's `context.Canceled`.
-    pub fn canceled() -> Self {
+    pub(crate) fn canceled() -> Self {
         Status::new(Code::Canceled, "context canceled")
     }
 }

@@ -24,7 +24,7 @@ fn a_unary_call_completes() {
     assert_eq!(request.message, b"request"[..]);
     assert_eq!(context.path(), UNARY);
     assert_eq!(context.metadata().get("token"), Some("x.7"));
-    assert_eq!(context.metadata().get_all("other").count(), 0);
+    assert_eq!(context.metadata().get("other"), None);
     host.calls.finish(call, Ok(Some(Bytes::from("answer"))));
     let frames = host.written();
     assert_eq!(body(&frames, 1), message(b"answer"));

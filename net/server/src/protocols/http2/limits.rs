@@ -7,24 +7,24 @@ use std::time::Duration;
 
 /// Limits of each connection.
 #[derive(Clone, Debug)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// Largest request message in bytes.
-    pub max_message_bytes: usize,
+    pub(crate) max_message_bytes: usize,
     /// Calls that may be open at once.
-    pub max_concurrent_streams: u32,
+    pub(crate) max_concurrent_streams: u32,
     /// A ping that arrives sooner than this after the previous one is a violation, and repeated violations close the connection
     /// (`--grpc-keepalive-min-time`).
-    pub ping_min_interval: Duration,
+    pub(crate) ping_min_interval: Duration,
     /// A connection that is idle for this long is pinged (`--grpc-keepalive-interval`). Zero disables these pings.
-    pub ping_after_idle: Duration,
+    pub(crate) ping_after_idle: Duration,
     /// A ping must be acknowledged within this time (`--grpc-keepalive-timeout`).
-    pub ping_timeout: Duration,
+    pub(crate) ping_timeout: Duration,
     /// A client must send a valid preface or request within this time after connecting.
-    pub handshake_timeout: Duration,
+    pub(crate) handshake_timeout: Duration,
     /// The TLS handshake must finish within this time.
-    pub encryption_timeout: Duration,
+    pub(crate) encryption_timeout: Duration,
     /// The header of an HTTP/1 request must be complete within this time.
-    pub header_timeout: Duration,
+    pub(crate) header_timeout: Duration,
 }
 
 impl Default for Limits {
@@ -73,7 +73,7 @@ impl Limits {
 
 /// The default limit on open calls per connection, far above what clients use. etcd has no default limit, so one connection can
 /// exhaust its memory.
-pub const DEFAULT_CONCURRENT_STREAMS: u32 = 16_384;
+pub(crate) const DEFAULT_CONCURRENT_STREAMS: u32 = 16_384;
 
 /// The base receive window of each stream, in bytes. It limits how much a client can send before the handler reads it.
 pub(super) const STREAM_WINDOW: u32 = 256 * 1024;

@@ -18,7 +18,7 @@ mod serve;
 mod waiting;
 mod windows;
 
-pub use limits::{DEFAULT_CONCURRENT_STREAMS, Limits};
+pub(crate) use limits::{DEFAULT_CONCURRENT_STREAMS, Limits};
 
 pub(crate) use reeve_http2::PREFACE;
 pub(crate) use serve::{Service, serve};

@@ -116,7 +116,7 @@ impl AcceptedLink {
 /// The result of a successful handshake.
 pub(super) enum Accepted {
     /// The peer sends on this link.
-    Forward(AcceptedLink),
+    Forward(Box<AcceptedLink>),
     /// An outgoing lane has taken over the connection.
     Reverse,
 }
@@ -219,7 +219,7 @@ async fn handshake(
             let (from, lane) = (&hello.from, hello.lane);
             let link = AcceptedLink::register(links, from, origin, lane, Rc::clone(stream), rest);
             welcome(links, stream, from.member, response).await?;
-            Some(Accepted::Forward(link))
+            Some(Accepted::Forward(Box::new(link)))
         }
         Err(refusal) => {
             links.log_rejection(refusal.to_string());

@@ -120,7 +120,7 @@ async fn serve(shared: Rc<Shared>, arrival: Arrival) {
         Some(IdentifiedConnection::Link(Accepted::Reverse)) => return,
         Some(IdentifiedConnection::Link(Accepted::Forward(link))) => {
             drop(admission);
-            incoming::serve(&shared.links, link).await;
+            incoming::serve(&shared.links, *link).await;
         }
         Some(IdentifiedConnection::Http { stream, first }) => {
             drop(admission);

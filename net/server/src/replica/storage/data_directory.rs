@@ -3,7 +3,7 @@
 use super::fatal_error::FatalError;
 use super::lock::{Locks, await_release, unusable};
 use super::old_layout;
-use reeve_datadir::layout::{Layout, has_wal};
+use reeve_datadir::layout::Layout;
 use reeve_datadir::names::{MEMBER_LOCK, WAL_LOCK};
 use reeve_datadir::{DataDirectoryError, Refusal, Start, files};
 use reeve_engine::disk::{Directory, Namespace};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 /// A data directory, locked until this is dropped and the last write has completed.
 #[derive(Debug)]
-pub struct DataDirectory {
+pub(crate) struct DataDirectory {
     layout: Layout,
     pages: PathBuf,
     write_ahead_log: PathBuf,
@@ -25,7 +25,10 @@ impl DataDirectory {
     ///
     /// # Errors
     /// See [`DataDirectoryError`].
-    pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirectoryError> {
+    pub(crate) fn open(
+        data_dir: &Path,
+        wal_dir: Option<&Path>,
+    ) -> Result<Self, DataDirectoryError> {
         let layout = Layout::new(data_dir, wal_dir);
         layout.inspect().check_is_reeve()?;
         Self::lock_wal(lock_member(&layout)?, layout)
@@ -87,7 +90,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// [`DataDirectoryError::Locked`] or [`DataDirectoryError::LogLocked`].
-    pub fn await_release(
+    pub(crate) fn await_release(
         data_dir: &Path,
         wal_dir: Option<&Path>,
     ) -> Result<(), DataDirectoryError> {
@@ -97,14 +100,14 @@ impl DataDirectory {
     }
 
     /// Whether there is no WAL yet.
-    #[must_use]
-    pub fn is_fresh(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
-        !has_wal(&Layout::new(data_dir, wal_dir).reeve_wal())
+    #[cfg(test)]
+    pub(crate) fn is_fresh(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
+        !reeve_datadir::layout::has_wal(&Layout::new(data_dir, wal_dir).reeve_wal())
     }
 
     /// The `member` directory.
     #[must_use]
-    pub fn member(&self) -> &Path {
+    pub(crate) fn member(&self) -> &Path {
         self.layout.member()
     }
 
@@ -135,13 +138,13 @@ impl DataDirectory {
 
     /// The path of the page file.
     #[must_use]
-    pub fn pages(&self) -> PathBuf {
+    pub(crate) fn pages(&self) -> PathBuf {
         self.pages.clone()
     }
 
     /// The WAL directory.
     #[must_use]
-    pub fn write_ahead_log(&self) -> &Path {
+    pub(crate) fn write_ahead_log(&self) -> &Path {
         &self.write_ahead_log
     }
 

@@ -12,9 +12,8 @@ mod open;
 mod small_volume;
 mod warm_up;
 
-pub use data_directory::DataDirectory;
-pub use open::StorageError;
-pub use reeve_datadir::DataDirectoryError;
+pub(crate) use data_directory::DataDirectory;
+pub(crate) use open::StorageError;
 
 pub(crate) use cache_size::{
     cache_share, certain_memory_limit, dirty_page_bytes, dirty_share, memory_limit, recovered_bytes,

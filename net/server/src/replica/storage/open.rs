@@ -38,7 +38,7 @@ const FULL_VERIFY_MAX_BYTES: u64 = 64 << 20;
 
 /// Why the storage cannot be opened.
 #[derive(Debug, thiserror::Error)]
-pub enum StorageError {
+pub(crate) enum StorageError {
     /// The disk I/O backend is unavailable.
     #[error(transparent)]
     Unreachable(#[from] DiskUnavailable),

@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///
 /// # Errors
 /// A message for the operator if the thread or the executor cannot be created.
-pub fn run_interruptible<T: Send + 'static>(
+pub(crate) fn run_interruptible<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<Result<T, i32>, String> {
     let executor = Executor::new(1).map_err(|error| error.to_string())?;

@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 
 /// Which of the two queues of a mailbox an item goes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Priority {
+pub(crate) enum Priority {
     /// Raft messages, keepalives and compaction, which a flood of client requests must not delay. Drained first.
     System,
     /// Client requests.
@@ -22,16 +22,16 @@ pub enum Priority {
 
 /// How many items each queue holds. Concurrent senders can exceed it by one item each.
 #[derive(Clone, Copy, Debug)]
-pub struct Capacity {
+pub(crate) struct Capacity {
     /// Items of [`Priority::System`], at least 1.
-    pub system: usize,
+    pub(crate) system: usize,
     /// Items of [`Priority::Client`], at least 1.
-    pub client: usize,
+    pub(crate) client: usize,
 }
 
 /// The queue is full. The item is returned, and the caller must apply back-pressure to its own source.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Full<T>(pub T);
+pub(crate) struct Full<T>(pub T);
 
 /// The queues allocate as they fill. Arrays of the sequencer's capacity would take several megabytes in every member.
 struct Shared<T> {
@@ -57,7 +57,7 @@ impl<T> Shared<T> {
 }
 
 /// Creates a mailbox. The receiver should be moved to the reactor that owns it.
-pub fn mailbox<T: Send>(capacity: Capacity) -> (MailboxSender<T>, MailboxReceiver<T>) {
+pub(crate) fn mailbox<T: Send>(capacity: Capacity) -> (MailboxSender<T>, MailboxReceiver<T>) {
     let shared = Arc::new(Shared {
         system: SegQueue::new(),
         client: SegQueue::new(),
@@ -74,7 +74,7 @@ pub fn mailbox<T: Send>(capacity: Capacity) -> (MailboxSender<T>, MailboxReceive
 }
 
 /// The sending end of a mailbox, usable from any thread.
-pub struct MailboxSender<T> {
+pub(crate) struct MailboxSender<T> {
     shared: Arc<Shared<T>>,
 }
 
@@ -88,7 +88,7 @@ impl<T> Clone for MailboxSender<T> {
 
 impl<T: Send> MailboxSender<T> {
     /// Queues `item` without waking the receiver. Never blocks.
-    pub fn push(&self, priority: Priority, item: T) -> Result<(), Full<T>> {
+    pub(crate) fn push(&self, priority: Priority, item: T) -> Result<(), Full<T>> {
         let capacity = match priority {
             Priority::System => self.shared.capacity.system,
             Priority::Client => self.shared.capacity.client,
@@ -102,38 +102,34 @@ impl<T: Send> MailboxSender<T> {
     }
 
     /// Wakes the receiver so that it sees all items pushed so far. Call it once per batch.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         if !self.shared.notified.swap(true, Ordering::AcqRel) {
             self.shared.waker.wake();
         }
     }
 
     /// [`push`](Self::push) and [`wake`](Self::wake), for single items.
-    pub fn send(&self, priority: Priority, item: T) -> Result<(), Full<T>> {
+    pub(crate) fn send(&self, priority: Priority, item: T) -> Result<(), Full<T>> {
         self.push(priority, item)?;
         self.wake();
         Ok(())
     }
 
-    /// The number of queued items with this priority.
-    pub fn len(&self, priority: Priority) -> usize {
-        self.shared.queue(priority).len()
-    }
-
     /// Whether both queues are empty.
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.shared.is_empty()
     }
 }
 
 /// The receiving end of a mailbox.
-pub struct MailboxReceiver<T> {
+pub(crate) struct MailboxReceiver<T> {
     shared: Arc<Shared<T>>,
 }
 
 impl<T: Send> MailboxReceiver<T> {
     /// Removes up to `budget` items, those of [`Priority::System`] first, and returns their number.
-    pub fn drain(&mut self, budget: usize, mut visit: impl FnMut(Priority, T)) -> usize {
+    pub(crate) fn drain(&mut self, budget: usize, mut visit: impl FnMut(Priority, T)) -> usize {
         let mut taken = 0;
         for priority in [Priority::System, Priority::Client] {
             while taken < budget {
@@ -148,12 +144,12 @@ impl<T: Send> MailboxReceiver<T> {
     }
 
     /// Waits until the mailbox is not empty.
-    pub async fn ready(&mut self) {
+    pub(crate) async fn ready(&mut self) {
         poll_fn(|cx| self.poll_ready(cx)).await;
     }
 
     /// [`ready`](Self::ready) for hand-written futures.
-    pub fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if !self.shared.is_empty() {
             return Poll::Ready(());
         }

@@ -13,22 +13,25 @@ mod signal;
 mod signals;
 mod stop;
 
-pub use cores::available_cores;
+pub(crate) use cores::available_cores;
 #[cfg(feature = "simulation")]
 pub(crate) use executor::SimulatedExecutor;
 pub(crate) use executor::at_end;
+pub use executor::sleep;
 pub(crate) use executor::sleep_with_slack;
 pub(crate) use executor::{
     Background, Watched, is_overdue, spawn_blocking, with_time_slice, yield_to_requests,
 };
-pub use executor::{Detached, Task, sleep, spawn, yield_if_needed, yield_now};
-pub use interruptible::run_interruptible;
-pub use mailbox::{Capacity, Full, MailboxReceiver, MailboxSender, Priority, mailbox};
+pub(crate) use executor::{Detached, Task, spawn, yield_if_needed, yield_now};
+pub(crate) use interruptible::run_interruptible;
+pub(crate) use mailbox::{Capacity, Full, MailboxReceiver, MailboxSender, Priority, mailbox};
 pub(crate) use names::{NameResolver, Requester};
 pub use panics::end_with_reactors;
 pub(crate) use signal::{Signal, Waiters};
-pub use signals::{end_by_signal, stop_signal};
-pub use stop::{Stop, StopSignal};
+pub use signals::end_by_signal;
+pub(crate) use signals::stop_signal;
+pub use stop::Stop;
+pub(crate) use stop::StopSignal;
 
 use executor::Executor;
 use panics::REACTOR_THREAD;
@@ -41,7 +44,7 @@ use std::thread::{Builder, JoinHandle};
 pub const SEQUENCER: usize = 0;
 
 /// With this many reactors or more, the sequencer has a dedicated one.
-pub const DEDICATED_FROM: usize = 4;
+pub(crate) const DEDICATED_FROM: usize = 4;
 
 /// Blocking threads of the sequencer's reactor, mainly for reading certificate files. DNS lookups can block indefinitely, so they
 /// use their own threads ([`NameResolver`]).
@@ -50,18 +53,18 @@ const SEQUENCER_BLOCKING_THREADS: usize = 4;
 /// A reactor failed to start, or panicked.
 #[derive(Debug, thiserror::Error)]
 #[error("reactor {} of {count}: {reason}", index + 1)]
-pub struct ReactorError {
+pub(crate) struct ReactorError {
     /// The index of the reactor.
-    pub index: usize,
+    pub(crate) index: usize,
     /// The total number of reactors.
-    pub count: usize,
+    pub(crate) count: usize,
     /// The cause.
-    pub reason: String,
+    pub(crate) reason: String,
 }
 
 /// The running reactors of the process.
 #[derive(Debug)]
-pub struct Reactors {
+pub(crate) struct Reactors {
     threads: Vec<JoinHandle<io::Result<()>>>,
 }
 
@@ -70,7 +73,7 @@ impl Reactors {
     ///
     /// `body` is called on the executor's thread. The threads are not pinned to cores, because other processes may be busy on any
     /// of them.
-    pub fn start<B, F>(count: usize, body: B) -> Result<Reactors, ReactorError>
+    pub(crate) fn start<B, F>(count: usize, body: B) -> Result<Reactors, ReactorError>
     where
         B: Fn(usize) -> F + Clone + Send + 'static,
         F: Future<Output = ()> + 'static,
@@ -104,7 +107,7 @@ impl Reactors {
     }
 
     /// Waits until all reactors have exited.
-    pub fn join(self) -> Result<(), ReactorError> {
+    pub(crate) fn join(self) -> Result<(), ReactorError> {
         let (mut outcome, count) = (Ok(()), self.threads.len());
         for (index, thread) in self.threads.into_iter().enumerate() {
             if let Err(error) = join_thread(thread) {
@@ -141,7 +144,7 @@ fn failed(index: usize, count: usize, error: &io::Error) -> ReactorError {
 }
 
 /// The indexes of the reactors that serve client connections, out of `count` reactors.
-pub fn client_reactors(count: usize) -> std::ops::Range<usize> {
+pub(crate) fn client_reactors(count: usize) -> std::ops::Range<usize> {
     if count >= DEDICATED_FROM {
         SEQUENCER + 1..count
     } else {

@@ -85,7 +85,7 @@ impl Side {
 
 /// The TLS certificates, keys and CAs of one port. Created once at startup; the files are reloaded when they change.
 #[derive(Debug)]
-pub struct Credentials {
+pub(crate) struct Credentials {
     side: Side,
     security: TransportSecurity,
     server_loader: Arc<Loader>,
@@ -118,7 +118,7 @@ impl Credentials {
     ///
     /// # Errors
     /// A message for the operator, with etcd's text if etcd has the same error.
-    pub fn for_peers(config: &Config) -> Result<Arc<Self>, String> {
+    pub(crate) fn for_peers(config: &Config) -> Result<Arc<Self>, String> {
         Self::new(Side::Peers, config)
     }
 
@@ -126,7 +126,7 @@ impl Credentials {
     ///
     /// # Errors
     /// A message for the operator, with etcd's text if etcd has the same error.
-    pub fn for_clients(config: &Config) -> Result<Arc<Self>, String> {
+    pub(crate) fn for_clients(config: &Config) -> Result<Arc<Self>, String> {
         Self::new(Side::Clients, config)
     }
 

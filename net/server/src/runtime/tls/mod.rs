@@ -14,7 +14,7 @@ mod expiry;
 mod origin;
 mod secret;
 
-pub use credentials::Credentials;
+pub(crate) use credentials::Credentials;
 pub(crate) use credentials::{ClientSession, ServerSession};
 pub(crate) use expiry::CertificateFiles;
 pub(crate) use origin::check_origin;

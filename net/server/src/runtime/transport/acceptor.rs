@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// A newly accepted connection, as it is sent to its reactor.
 #[derive(Debug)]
-pub struct Arrival {
+pub(crate) struct Arrival {
     pub(crate) stream: Stream,
     pub(crate) remote: RemoteAddress,
     /// Whether the connection starts with a TLS handshake.
@@ -46,7 +46,7 @@ impl Drop for ConnectionSlot {
 
 /// Assigns connections to reactors, and tracks the number of connections on each.
 #[derive(Clone, Debug)]
-pub struct Placement {
+pub(crate) struct Placement {
     targets: Vec<(MailboxSender<Arrival>, Arc<AtomicUsize>)>,
     max_connections: usize,
     /// The first reactor takes only one connection at a time.
@@ -55,7 +55,7 @@ pub struct Placement {
 
 impl Placement {
     /// Distributes connections over the reactors that own `mailboxes`, with at most `max_connections` open in total.
-    pub fn new(mailboxes: Vec<MailboxSender<Arrival>>, max_connections: usize) -> Self {
+    pub(crate) fn new(mailboxes: Vec<MailboxSender<Arrival>>, max_connections: usize) -> Self {
         let targets = mailboxes
             .into_iter()
             .map(|mailbox| (mailbox, Arc::default()))
@@ -73,7 +73,7 @@ impl Placement {
     }
 
     /// The number of open connections on all reactors.
-    pub fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         self.targets
             .iter()
             .map(|(_, load)| load.load(Ordering::Relaxed))
@@ -133,7 +133,7 @@ fn warn_not_accepting(lines: &RepeatedLines<()>, why: &str) {
 
 /// Accepts the connections of one listener.
 #[derive(Debug)]
-pub struct Acceptor {
+pub(crate) struct Acceptor {
     listener: Watched<Listener>,
     is_secure: bool,
     detects_tls: bool,
@@ -143,7 +143,7 @@ pub struct Acceptor {
 
 impl Acceptor {
     /// Creates an acceptor on the current reactor.
-    pub fn new(listener: UrlListener, placement: Placement) -> Acceptor {
+    pub(crate) fn new(listener: UrlListener, placement: Placement) -> Acceptor {
         let UrlListener {
             listener,
             is_secure,
@@ -181,7 +181,7 @@ impl Acceptor {
 
     /// Accepts connections until the future is dropped, which closes the listener. At the connection limit, new connections wait in
     /// the kernel's backlog.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let warning_limiter = RepeatedLines::every(WARNING_INTERVAL);
         loop {
             if self.placement.is_full() {

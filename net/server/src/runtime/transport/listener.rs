@@ -13,7 +13,7 @@ const BACKLOG: i32 = 4096;
 
 /// An address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ListenAddress {
+pub(crate) enum ListenAddress {
     /// A TCP address. With port 0, the kernel chooses a port.
     Tcp(SocketAddr),
     /// A Unix socket at a path.
@@ -31,7 +31,7 @@ impl fmt::Display for ListenAddress {
 
 /// Why a listener cannot be bound.
 #[derive(Debug, thiserror::Error)]
-pub enum BindError {
+pub(crate) enum BindError {
     /// Another process is listening on the address.
     #[error(
         "listen {address}: address already in use. Stop the process that listens there (etcd or another reeve), or \
@@ -53,7 +53,7 @@ pub enum BindError {
 
 /// The protocols that a listener serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Traffic {
+pub(crate) enum Traffic {
     /// Both gRPC and HTTP.
     #[default]
     Any,
@@ -65,7 +65,7 @@ pub enum Traffic {
 
 impl Traffic {
     /// The name that etcd logs.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Traffic::Any => "grpc+http",
             Traffic::Grpc => "grpc",
@@ -76,18 +76,18 @@ impl Traffic {
 
 /// A listener with the settings of its URL.
 #[derive(Debug)]
-pub struct UrlListener {
+pub(crate) struct UrlListener {
     /// The socket.
-    pub listener: Listener,
+    pub(crate) listener: Listener,
     /// Whether its connections use TLS.
-    pub is_secure: bool,
+    pub(crate) is_secure: bool,
     /// The protocols that it serves.
-    pub traffic: Traffic,
+    pub(crate) traffic: Traffic,
 }
 
 /// A bound, listening socket.
 #[derive(Debug)]
-pub enum Listener {
+pub(crate) enum Listener {
     /// TCP.
     Tcp(TcpListener),
     /// A Unix socket and its path.
@@ -103,7 +103,7 @@ impl Listener {
     /// `SO_REUSEPORT` is set only if `reuse_port` is true. It is off by default because a second server on the same port should
     /// fail to start, and because the kernel's hashing would distribute a few long-lived connections unevenly. `SO_REUSEADDR` is
     /// always set, as in Go; on Linux it only allows a restart while old connections are in `TIME_WAIT`.
-    pub fn bind(address: &ListenAddress, reuse_port: bool) -> Result<Listener, BindError> {
+    pub(crate) fn bind(address: &ListenAddress, reuse_port: bool) -> Result<Listener, BindError> {
         let bound = match address {
             ListenAddress::Tcp(at) => {
                 bind_tcp(*at, |at| bind_family(at, reuse_port)).map(Listener::Tcp)
@@ -123,7 +123,7 @@ impl Listener {
     }
 
     /// The address that it is bound to, with the port that the kernel chose.
-    pub fn address(&self) -> io::Result<ListenAddress> {
+    pub(crate) fn address(&self) -> io::Result<ListenAddress> {
         match self {
             Listener::Tcp(listener) => listener.local_addr().map(ListenAddress::Tcp),
             Listener::Unix(_, path) => Ok(ListenAddress::Unix(path.clone())),

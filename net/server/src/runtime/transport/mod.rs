@@ -12,9 +12,9 @@ mod socket;
 mod stream;
 mod tls_stream;
 
-pub use acceptor::{Acceptor, Arrival, Placement};
-pub use listener::{BindError, ListenAddress, Listener, Traffic, UrlListener};
-pub use remote_address::RemoteAddress;
+pub(crate) use acceptor::{Acceptor, Arrival, Placement};
+pub(crate) use listener::{BindError, ListenAddress, Listener, Traffic, UrlListener};
+pub(crate) use remote_address::RemoteAddress;
 
 pub(crate) use connections::{Connections, PendingOutput, Supervised};
 pub(crate) use rejections::Rejections;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 /// The remote end of an accepted connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RemoteAddress {
+pub(crate) enum RemoteAddress {
     /// A TCP peer.
     Ip(SocketAddr),
     /// A client of the Unix socket at this path.

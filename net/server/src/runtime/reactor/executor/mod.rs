@@ -40,7 +40,7 @@ pub(crate) use self::live_tasks::at_end;
 #[cfg(feature = "simulation")]
 pub(crate) use self::simulated::SimulatedExecutor;
 pub(crate) use self::task::Background;
-pub use self::task::{Detached, Task, spawn};
+pub(crate) use self::task::{Detached, Task, spawn};
 pub use self::timers::sleep;
 pub(crate) use self::timers::sleep_with_slack;
 
@@ -279,7 +279,7 @@ fn schedule(remote: &Remote, queue: QueueId, task: Runnable, info: ScheduleInfo)
 }
 
 /// Lets all other ready tasks run first. The executor also polls for events if the time slice is over.
-pub async fn yield_now() {
+pub(crate) async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|context| {
         if std::mem::replace(&mut has_yielded, true) {
@@ -292,7 +292,7 @@ pub async fn yield_now() {
 }
 
 /// Yields if the current time slice is over. Long-running work should call this regularly.
-pub async fn yield_if_needed() {
+pub(crate) async fn yield_if_needed() {
     #[cfg(feature = "simulation")]
     crate::runtime::simulation::yield_point();
     if current().slice_start.get().elapsed() >= TIME_SLICE {

@@ -9,16 +9,16 @@ use std::task::{Context, Poll};
 /// A handle to a task on this reactor. Dropping it cancels the task.
 #[must_use = "dropping a task cancels it; call `detach` to let it run"]
 #[derive(Debug)]
-pub struct Task<T: 'static>(async_task::Task<T>);
+pub(crate) struct Task<T: 'static>(async_task::Task<T>);
 
 /// Spawns a task on the current reactor.
-pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
+pub(crate) fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     Task(spawn_in(future, QueueId::FOREGROUND))
 }
 
 impl<T: 'static> Task<T> {
     /// Lets the task run to completion even if its handle is dropped.
-    pub fn detach(self) -> Detached<T> {
+    pub(crate) fn detach(self) -> Detached<T> {
         Detached(Some(self.0))
     }
 
@@ -27,7 +27,7 @@ impl<T: 'static> Task<T> {
     }
 
     /// Cancels the task and waits until it has stopped.
-    pub async fn cancel(self) {
+    pub(crate) async fn cancel(self) {
         drop(self.0.cancel().await);
     }
 }
@@ -42,7 +42,7 @@ impl<T: 'static> Future for Task<T> {
 
 /// A handle to a detached task. Awaiting it waits for the task to finish.
 #[derive(Debug)]
-pub struct Detached<T: 'static>(Option<async_task::Task<T>>);
+pub(crate) struct Detached<T: 'static>(Option<async_task::Task<T>>);
 
 impl<T: 'static> Future for Detached<T> {
     type Output = ();

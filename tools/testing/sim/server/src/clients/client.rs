@@ -8,7 +8,7 @@ use crate::scheduler::{MILLISECOND, SECOND, sleep, timeout};
 use crate::world::World;
 use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
-use reeve_net::grpc::Code;
+use reeve_http2::grpc::Code;
 use std::cell::RefCell;
 use std::rc::Rc;
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::{self as pb, lease_methods};
 use reeve_api::v3lockpb::{self, lock_methods};
-use reeve_net::grpc::Code;
+use reeve_http2::grpc::Code;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;

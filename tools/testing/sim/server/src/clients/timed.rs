@@ -17,7 +17,7 @@ use reeve_api::etcdserverpb::watch_request::RequestUnion;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods, watch_methods};
 use reeve_api::v3electionpb::{self as election, election_methods};
 use reeve_api::v3lockpb::{self as lock, lock_methods};
-use reeve_net::grpc::Code;
+use reeve_http2::grpc::Code;
 use std::rc::Rc;
 
 /// The names of a lock and of an election. Both are in the first zone.

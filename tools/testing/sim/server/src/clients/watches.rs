@@ -11,7 +11,7 @@ use crate::world::Phase;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::watch_request::RequestUnion;
 use reeve_api::etcdserverpb::{self as pb, watch_methods};
-use reeve_net::grpc::Code;
+use reeve_http2::grpc::Code;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The maximum number of watchers per stream.
