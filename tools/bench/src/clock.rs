@@ -1,7 +1,7 @@
 //! The load generator's monotonic clock: nanoseconds since its first use in this process.
 
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Nanoseconds since this process's epoch. It is a plain integer because it is stored per request and embedded in the values of
 /// watched keys.
@@ -20,6 +20,11 @@ fn epoch() -> Instant {
 #[must_use]
 pub fn now() -> Nanos {
     epoch().elapsed().as_nanos() as Nanos
+}
+
+/// The wall clock, in seconds since the Unix epoch.
+pub(crate) fn unix_seconds() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
 /// `duration` in nanoseconds.

@@ -26,13 +26,14 @@ use super::rounds::run_rounds;
 use super::run::Outcome;
 use super::servers::Servers;
 use super::settle;
-use super::summary::{Case, Summary};
-use super::thresholds::{Breaches, Thresholds};
+use super::summary::{Case, FirstServer, Summary};
+use super::thresholds::Thresholds;
+use super::verdict::Verdict;
 
 const NAMES: [&str; 2] = ["A", "B"];
 
 /// Runs the comparison and prints its table. The keys that it creates are deleted at the end.
-pub(crate) fn compare(options: &CompareOptions, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
+pub(crate) fn compare(options: &CompareOptions, stop: &Arc<AtomicBool>) -> BenchResult<Verdict> {
     if options.rounds == 0 {
         return Err(BenchError::Options("--rounds must be at least 1".into()));
     }
@@ -54,9 +55,12 @@ pub(crate) fn compare(options: &CompareOptions, stop: &Arc<AtomicBool>) -> Bench
     write_keys(&sides.each_ref(), stop)?;
 
     let rate = a.run_options().rate.0.first().copied();
-    let mut cases = [run_rounds(options.rounds, NAMES, |side| {
-        sides[side].run(|_| {}, stop)
-    })?];
+    let mut cases = [run_rounds(
+        options.rounds,
+        NAMES,
+        FirstServer::MustSucceed,
+        |side| sides[side].run(|_| {}, stop),
+    )?];
     cases[0].rate = rate;
 
     let tls = sides
@@ -64,10 +68,11 @@ pub(crate) fn compare(options: &CompareOptions, stop: &Arc<AtomicBool>) -> Bench
         .map(|side| side.servers.target.tls.is_some());
     let mut report = Report::of_endpoints(&cases, Some(tls));
     report.notes = notes;
-    publish(&report, &output, &thresholds)
+    report.judge(&thresholds, &options.ratios);
+    publish(report, &output)
 }
 
-fn compare_replays(options: &CompareOptions, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
+fn compare_replays(options: &CompareOptions, stop: &Arc<AtomicBool>) -> BenchResult<Verdict> {
     let replay = reeve_cli::with_go_booleans(Replay::command())
         .try_get_matches_from(&options.workload)
         .and_then(|matches| Replay::from_arg_matches(&matches))
@@ -94,7 +99,7 @@ fn compare_replays(options: &CompareOptions, stop: &Arc<AtomicBool>) -> BenchRes
 
     let runs = Cell::new(0);
     let problems = RefCell::new(Vec::new());
-    let case = run_rounds(options.rounds, NAMES, |side| {
+    let case = run_rounds(options.rounds, NAMES, FirstServer::MustSucceed, |side| {
         let is_last_round = runs.replace(runs.get() + 1) / 2 + 1 == options.rounds;
         let mut playback = sides[side].replay(&script, replay.options.speed, &mut (), stop)?;
         // After a failed check, the store may hold another client's keys, so nothing is deleted.
@@ -117,11 +122,15 @@ fn compare_replays(options: &CompareOptions, stop: &Arc<AtomicBool>) -> BenchRes
         .into_iter()
         .max_by_key(BenchError::exit_code);
     let cases = [case.map_err(|error| worst.take().unwrap_or(error))?];
-    let report = replay_report(&cases, &script, sides.each_ref().map(Destination::uses_tls));
-    let published = publish(&report, &output, thresholds);
-    let breaches = worst.map_or(published, Err)?;
-    printer::line("A and B ended with the recorded keys and values, and delivered every event.");
-    Ok(breaches)
+    let mut report = replay_report(&cases, &script, sides.each_ref().map(Destination::uses_tls));
+    report.judge(thresholds, &options.ratios);
+    if worst.is_some() {
+        report.verdict = Verdict::new(worst, report.verdict.reasons);
+    } else if cases[0].failures.is_empty() {
+        let text = "A and B ended with the recorded keys and values, and delivered every event.";
+        report.conditions.push(text.to_owned());
+    }
+    publish(report, &output)
 }
 
 fn replay_report<'a>(cases: &'a [Case; 1], script: &Script, tls: [bool; 2]) -> Report<'a> {
@@ -150,6 +159,7 @@ fn output_files(options: &CompareOptions, run: &RunOptions) -> BenchResult<Outpu
 
 #[derive(Serialize)]
 struct Json<'a> {
+    verdict: &'a Verdict,
     #[serde(flatten)]
     comparison: &'a Option<Comparison>,
     servers: &'a [String; 2],
@@ -158,15 +168,12 @@ struct Json<'a> {
     notes: &'a [String],
 }
 
-fn publish(
-    report: &Report<'_>,
-    output: &OutputOptions,
-    thresholds: &Thresholds,
-) -> BenchResult<Breaches> {
+fn publish(report: Report<'_>, output: &OutputOptions) -> BenchResult<Verdict> {
     let case = &report.cases[0];
     publish_document(&report.document(), output.html.as_deref())?;
     if let Some(path) = &output.json {
         let json = Json {
+            verdict: &report.verdict,
             comparison: &case.comparison,
             servers: &report.names,
             summary: &case.summary,
@@ -174,7 +181,7 @@ fn publish(
         };
         write(path, &to_json(&json)?)?;
     }
-    report.check(thresholds)
+    Ok(report.verdict)
 }
 
 fn reads_history(workload: &Workload) -> bool {
@@ -348,6 +355,7 @@ mod tests {
             html: None,
             compact: false,
             keep_data: false,
+            ratios: Default::default(),
             workload: vec!["put".to_owned(), "--target-leader=true".to_owned()],
         };
         let (workload, _) = workload_for(&options, &options.a).unwrap();

@@ -20,6 +20,7 @@ mod control_plane;
 #[cfg(test)]
 mod data_test;
 pub mod delay;
+mod disks;
 pub mod environment;
 pub mod error;
 mod expected_events;
@@ -68,6 +69,7 @@ mod tls;
 mod trace;
 mod units;
 mod variables;
+mod verdict;
 mod verify;
 mod versus;
 mod watchers;

@@ -17,7 +17,8 @@ use crate::plan::warm_up;
 use crate::report::{hdr_log, html, printer, table};
 use crate::result::{OperationResult, RunResult};
 use crate::run::Outcome;
-use crate::thresholds::{Breaches, Thresholds};
+use crate::thresholds::Thresholds;
+use crate::verdict::{Judged, Verdict};
 
 /// The JSON of a single run.
 #[derive(Serialize)]
@@ -35,7 +36,7 @@ pub(crate) fn measure(
     thresholds: &Thresholds,
     observer: &mut dyn Observer,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<Breaches> {
+) -> BenchResult<Verdict> {
     let options = workload.run_options();
     if let Some(control_plane) = control_plane {
         return control_plane::run(control_plane, options, thresholds, observer, stop);
@@ -57,35 +58,65 @@ pub(crate) fn measure(
         None if rates.len() > 1 => stepped(workload, rates, &servers, stop, print_step)?,
         None => {
             let outcome = once(workload, &servers, stop)?;
-            let threads = &outcome.thread_costs;
-            printer::line(table::run(&outcome.result));
-            threads.lines().for_each(printer::line);
-            let json = RunJson {
-                outcome: &outcome,
-                server_name: outcome.result.server_name(),
-            };
-            let sections = threads.html() + &observer.end(&servers);
-            write_files(&outcome, &json, options, "", &sections)?;
-            check_result(&outcome.result)?;
-            return Ok(thresholds.check(&outcome.result));
+            let sections = || observer.end(&servers);
+            return publish_run(&outcome, options, thresholds, sections);
         }
     };
+
+    let problem = match &campaign.ended_early {
+        Some(why) => Some(BenchError::Partial(why.clone())),
+        None => campaign
+            .runs
+            .last()
+            .and_then(|(_, result)| check_result(result).err()),
+    };
+    let verdict = Verdict::new(problem, thresholds.check_campaign(&campaign));
     printer::line(table::campaign(&campaign));
     let sections = observer.end(&servers);
+    printer::verdict(&verdict);
+
     if let Some(path) = &options.output.json {
-        write(path, &to_json(&campaign)?)?;
+        write(
+            path,
+            &to_json(&Judged {
+                verdict: &verdict,
+                results: &campaign,
+            })?,
+        )?;
     }
     if let Some(path) = &options.output.html {
-        write(path, &html::campaign(&campaign, &sections))?;
+        write(
+            path,
+            &html::campaign(&campaign, &html::verdict(&verdict), &sections),
+        )?;
     }
-    if let Some(why) = &campaign.ended_early {
-        return Err(BenchError::Partial(why.clone()));
-    }
-    campaign
-        .runs
-        .last()
-        .map_or(Ok(()), |(_, result)| check_result(result))?;
-    Ok(thresholds.check_campaign(&campaign))
+    Ok(verdict)
+}
+
+/// `observed` prints the observer's findings, and returns them as HTML.
+fn publish_run(
+    outcome: &Outcome,
+    options: &RunOptions,
+    thresholds: &Thresholds,
+    observed: impl FnOnce() -> String,
+) -> BenchResult<Verdict> {
+    let result = &outcome.result;
+    let verdict = Verdict::new(check_result(result).err(), thresholds.check(result));
+    printer::line(table::run(result));
+    outcome.thread_costs.lines().for_each(printer::line);
+    let sections = outcome.thread_costs.html() + &observed();
+    printer::verdict(&verdict);
+
+    let results = RunJson {
+        outcome,
+        server_name: result.server_name(),
+    };
+    let json = Judged {
+        verdict: &verdict,
+        results,
+    };
+    write_files(outcome, &json, options, &html::verdict(&verdict), &sections)?;
+    Ok(verdict)
 }
 
 /// Checks the output options before the run, so that a bad option cannot lose the results after the run.

@@ -66,7 +66,7 @@ impl ObservedProcess {
             cpu_us_per_request: per_request(cpu_seconds, requests_served),
             rss_bytes: latest.rss_bytes,
             rss_peak_bytes: self.rss_peak_bytes,
-            written_bytes: latest.written_bytes.saturating_sub(before.written_bytes),
+            dirtied_bytes: latest.dirtied_bytes.saturating_sub(before.dirtied_bytes),
             read_bytes: latest.read_bytes.saturating_sub(before.read_bytes),
         })
     }

@@ -420,6 +420,36 @@ pub(crate) struct CompareOptions {
     /// The workload and its options, as for a single run, without --endpoints
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
     pub(crate) workload: Vec<String>,
+    #[command(flatten)]
+    pub(crate) ratios: RatioThresholds,
+}
+
+fn parse_ratio(text: &str) -> Result<f64, &'static str> {
+    let ratio = text
+        .parse()
+        .ok()
+        .filter(|ratio: &f64| ratio.is_finite() && *ratio > 0.0);
+    ratio.ok_or("expected a number above zero, as in 0.5")
+}
+
+#[derive(Clone, Debug, Default, Args)]
+#[command(next_help_heading = "Thresholds on Reeve / etcd, or on B / A (exit code 5)")]
+pub(crate) struct RatioThresholds {
+    /// Fail if the ratio of the CPU time per request is higher, as in 0.5
+    #[arg(long, global = true, value_name = "RATIO", value_parser = parse_ratio)]
+    pub(crate) max_cpu_ratio: Option<f64>,
+    /// Fail if the ratio of the peak RSS is higher
+    #[arg(long, global = true, value_name = "RATIO", value_parser = parse_ratio)]
+    pub(crate) max_rss_ratio: Option<f64>,
+    /// Fail if the ratio of the median latency is higher
+    #[arg(long, global = true, value_name = "RATIO", value_parser = parse_ratio)]
+    pub(crate) max_p50_ratio: Option<f64>,
+    /// Fail if the ratio of the 99th percentile is higher
+    #[arg(long, global = true, value_name = "RATIO", value_parser = parse_ratio)]
+    pub(crate) max_p99_ratio: Option<f64>,
+    /// Fail if the ratio of the requests per second is lower
+    #[arg(long, global = true, value_name = "RATIO", value_parser = parse_ratio)]
+    pub(crate) min_rate_ratio: Option<f64>,
 }
 
 /// Options of `verify`.

@@ -14,7 +14,7 @@ use super::operations::{Load, OperationDriver};
 use super::options::RunOptions;
 use super::pacing::Arrivals;
 use super::session::Session;
-use super::sessions::mix::{Entry, MixSession};
+use super::sessions::mix::{Action, Entry, MixSession};
 use super::sizes::Values;
 use super::watchers::{WatchDriver, WatchPlan};
 use super::worker::Driver;
@@ -48,6 +48,8 @@ pub(crate) struct Group {
     pub(crate) links: usize,
     /// Whether the group runs until the other groups have finished, as watchers do.
     pub(crate) follower: bool,
+    /// The smallest and the largest size of the values that the workers write or read, if the workload generates them.
+    pub(crate) value_bytes: Option<(usize, usize)>,
     /// Creates the drivers.
     pub(crate) make: MakeDriver,
 }
@@ -172,6 +174,7 @@ impl CommonOptions {
             threads,
             links: connections,
             follower: false,
+            value_bytes: None,
             make,
         }
     }
@@ -206,6 +209,7 @@ pub(super) fn watch_group(
         threads: 1,
         links: connections,
         follower: true,
+        value_bytes: None,
         make,
     }
 }
@@ -222,9 +226,20 @@ pub(super) fn mix_groups(
         .as_ref()
         .map(|plan| Arc::new(ExpectedEvents::new(plan, connections)));
     let watchers = watch.zip(expected.clone());
+    // The other actions ignore `--val-size`.
+    let with_values = entries.iter().filter(|entry| {
+        !matches!(
+            entry.action,
+            Action::Range { .. } | Action::LeaseGrant { attach: false, .. }
+        )
+    });
+    let bounds = with_values.map(|entry| (entry.values.smallest(), entry.values.largest()));
+    let value_bytes = bounds.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+
     let mut groups = vec![common.group(move |_, clients, seed| {
         MixSession::new(entries.clone(), clients, seed).expecting(expected.clone())
     })];
+    groups[0].value_bytes = value_bytes;
     groups.extend(watchers.map(|(plan, expected)| watch_group(plan, connections, expected)));
     Ok(groups)
 }

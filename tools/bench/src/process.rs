@@ -48,8 +48,8 @@ pub struct ProcessSample {
     pub rss_bytes: u64,
     /// Anonymous part of the resident set, in bytes.
     pub anonymous_bytes: u64,
-    /// Bytes that the process caused to be written to storage.
-    pub written_bytes: u64,
+    /// Bytes that the process has dirtied, in whole folios. This is an upper bound of the data that it has written.
+    pub dirtied_bytes: u64,
     /// Bytes that the process caused to be read from storage.
     pub read_bytes: u64,
 }
@@ -67,7 +67,7 @@ impl ProcessSample {
             // A process that has exited has no memory, even before its parent has waited for it.
             rss_bytes: status.vmrss? * 1024,
             anonymous_bytes: status.rssanon.unwrap_or(0) * 1024,
-            written_bytes: io.map_or(0, |io| io.write_bytes),
+            dirtied_bytes: io.map_or(0, |io| io.write_bytes),
             read_bytes: io.map_or(0, |io| io.read_bytes),
         })
     }
@@ -87,7 +87,7 @@ pub fn command(pid: u32) -> String {
 }
 
 /// The numbers that name the entries of a directory, in the kernel's order.
-fn numbered_entries(directory: &str) -> impl Iterator<Item = u32> + use<> {
+pub(crate) fn numbered_entries(directory: &str) -> impl Iterator<Item = u32> + use<> {
     let entries = fs::read_dir(directory).into_iter().flatten();
     entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
 }

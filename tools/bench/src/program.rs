@@ -23,8 +23,9 @@ use super::profile::{self, ProfileOptions};
 use super::record::{self, RecordOptions};
 use super::replay::{self, Replay};
 use super::report::printer;
-use super::thresholds::{Breaches, Thresholds};
+use super::thresholds::Thresholds;
 use super::variables;
+use super::verdict::Verdict;
 use super::verify::verify;
 use super::versus::{self, VersusOptions};
 
@@ -65,9 +66,11 @@ pub fn main() -> ExitCode {
             replay,
             starts_server,
         } => profile::run_replay(&options, &replay, starts_server, &stop),
-        Invocation::Record(options) => record::run(&options, &stop).map(|()| Breaches::new()),
+        Invocation::Record(options) => record::run(&options, &stop).map(|()| Verdict::default()),
         Invocation::Replay(replay) => replay.run(&stop),
-        Invocation::Bystander(options) => bystander::run(&options, &stop).map(|()| Breaches::new()),
+        Invocation::Bystander(options) => {
+            bystander::run(&options, &stop).map(|()| Verdict::default())
+        }
         Invocation::Versus(options) => versus::run(&options, &stop),
     };
     let outcome = outcome.map_err(|error| match error {
@@ -77,17 +80,11 @@ pub fn main() -> ExitCode {
         }
         other => other,
     });
-    match outcome {
-        Ok(breaches) if breaches.is_empty() => ExitCode::SUCCESS,
-        Ok(breaches) => {
-            printer::breaches(&breaches);
-            ExitCode::from(THRESHOLD_MISSED)
-        }
-        Err(error) => {
-            printer::error_line(format!("reeve-bench: {error}"));
-            ExitCode::from(error.exit_code())
-        }
+    let verdict = outcome.unwrap_or_else(|error| Verdict::new(Some(error), Vec::new()));
+    for reason in &verdict.reasons {
+        printer::error_line(format!("reeve-bench: {reason}"));
     }
+    ExitCode::from(verdict.exit_code)
 }
 
 const KUBERNETES: &str = "kubernetes";
@@ -96,7 +93,6 @@ const PROFILE: &str = "profile";
 const RECORD: &str = "record";
 const VERSUS: &str = "versus";
 
-const THRESHOLD_MISSED: u8 = 5;
 const BAD_ARGUMENTS: u8 = 128;
 
 /// A parsed command line.
@@ -254,15 +250,15 @@ fn execute(
     control_plane: Option<&ControlPlaneOptions>,
     thresholds: &Thresholds,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<Breaches> {
+) -> BenchResult<Verdict> {
     match command {
         Command::Run(workload) => measure(&workload, control_plane, thresholds, &mut (), stop),
         Command::Compare(options) => compare(&options, stop),
-        Command::Verify(options) => verify(&options, stop).map(|()| Breaches::new()),
+        Command::Verify(options) => verify(&options, stop).map(|()| Verdict::default()),
         Command::Environment { probe_dir } => {
             let environment = Environment::read(Some(&probe_dir))?;
             printer::line(to_json(&environment)?);
-            Ok(Breaches::new())
+            Ok(Verdict::default())
         }
     }
 }

@@ -18,7 +18,7 @@ pub const UNANSWERED: &str = "requests that were due but had no response when th
 pub(crate) const TIMED_OUT: &str = "no response within --timeout";
 
 /// The error of watchers that still lack events when they give up.
-pub(crate) const MISSING_EVENTS: &str = "watch events of acknowledged puts did not arrive";
+pub(crate) const MISSING_EVENTS: &str = "watch events of acknowledged writes did not arrive";
 
 /// The name of the operation that measures the watchers' events.
 pub(crate) const WATCH_EVENT: &str = "watch event";
@@ -39,7 +39,7 @@ pub(crate) fn is_request(workload: &str, operation: &str) -> bool {
 }
 
 /// The result of one run.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct RunResult {
     /// [`FORMAT`].
     pub format: u32,
@@ -55,6 +55,10 @@ pub struct RunResult {
     pub server_versions: Vec<String>,
     /// Connections, clients and threads.
     pub shape: Shape,
+    /// The target of an open loop, in requests per second.
+    pub target_rate: Option<f64>,
+    /// The smallest and the largest size of the generated values.
+    pub value_bytes: Option<(usize, usize)>,
     /// Length of the measurement period in seconds.
     pub seconds: f64,
     /// Why the run ended early, if it did.
@@ -65,6 +69,8 @@ pub struct RunResult {
     pub generator: GeneratorCost,
     /// Resource usage of the local server processes.
     pub servers: Vec<ServerCost>,
+    /// Bytes that the disks of those processes wrote, if they can be attributed to them.
+    pub disk_written_bytes: Option<u64>,
     /// Error counts by message. They include failures during the warm-up, failed compactions and canceled watchers.
     pub errors: BTreeMap<String, u64>,
     /// Workload-specific counters.
@@ -145,7 +151,7 @@ pub struct Figure {
 }
 
 /// Connections, clients and threads of a run.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Shape {
     /// Number of connections.
     pub conns: usize,
@@ -295,8 +301,9 @@ pub struct ServerCost {
     pub rss_bytes: u64,
     /// Largest resident set seen, in bytes.
     pub rss_peak_bytes: u64,
-    /// Bytes written to storage.
-    pub written_bytes: u64,
+    /// The kernel's count of the bytes that the process has dirtied. It includes whole folios, so the disk may write far less.
+    #[serde(alias = "written_bytes")]
+    pub dirtied_bytes: u64,
     /// Bytes read from storage.
     pub read_bytes: u64,
 }
@@ -311,6 +318,21 @@ pub struct MetricChange {
 }
 
 impl RunResult {
+    /// The result of a server that could not complete the same run, for the reason `why`.
+    pub(crate) fn failed_twin(&self, why: String) -> Self {
+        Self {
+            format: FORMAT,
+            workload: self.workload.clone(),
+            started: self.started,
+            shape: self.shape,
+            target_rate: self.target_rate,
+            value_bytes: self.value_bytes,
+            ended_early: Some(why),
+            environment: self.environment.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Why this run is not a valid measurement, if it is not. A server rejects requests faster than it serves them.
     pub(crate) fn failure(&self) -> Option<String> {
         if self.ended_early.is_some() {
@@ -330,7 +352,8 @@ impl RunResult {
     }
 
     /// Whether an open loop achieved its target `rate` without failures.
-    pub(crate) fn holds(&self, rate: f64) -> bool {
+    #[must_use]
+    pub fn holds(&self, rate: f64) -> bool {
         self.failure().is_none() && self.request_rate() >= rate * MIN_ACHIEVED_SHARE
     }
 

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use super::clock::{Nanos, SECOND, micros, nanos, now};
+use super::clock::{Nanos, SECOND, micros, nanos, now, unix_seconds};
 use super::collector::Collector;
 use super::compactions::{CompactionStats, compact_during};
+use super::disks::DiskSample;
 use super::environment::Environment;
 use super::error::{BenchError, BenchResult};
 use super::meter::{Report, Schedule};
@@ -63,6 +64,8 @@ struct Progress {
     processes: Vec<(u32, String)>,
     /// The servers' threads at the start and at the end of the measurement.
     threads: Vec<ThreadSample>,
+    disks_before: Option<DiskSample>,
+    disk_written_bytes: Option<u64>,
     ended_at: Nanos,
     leases: Vec<i64>,
 }
@@ -93,12 +96,10 @@ pub(crate) fn run(
 ) -> BenchResult<Outcome> {
     let environment = Environment::read(run.output.probe_dir.as_deref())?;
     let metrics_before = servers.scrape(metrics::REQUEST_TIMEOUT);
-    let started = SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default();
+    let started = unix_seconds();
     let pool = WorkerPool::connect(plan, servers, stop)?;
-    let schedule = schedule(run);
-    let mut progress = Progress::new(plan, run, schedule, servers);
+
+    let (schedule, mut progress) = Progress::scheduled(plan, run, servers);
     pool.start(&mut progress, schedule);
     let mut live = LiveLine::new(&plan.name, run.output.quiet);
     let compacted = compact_during(servers, run.compact_every, || {
@@ -107,6 +108,7 @@ pub(crate) fn run(
     progress.record_compactions(compacted);
     live.finish();
     servers.revoke(&progress.leases, clean_up_timeout(run.timeout, stop));
+
     let measured = progress
         .ended_at
         .min(schedule.end)
@@ -118,6 +120,7 @@ pub(crate) fn run(
         .zip(&metrics_after)
         .map(|(before, after)| metrics::changes(before, after))
         .collect();
+
     let interrupted = stop
         .load(Ordering::Relaxed)
         .then(|| "interrupted".to_owned());
@@ -125,23 +128,23 @@ pub(crate) fn run(
     let seconds = measured as f64 / SECOND as f64;
     let operations = operations(plan, &progress.collector, seconds);
     let completed = progress.completed(plan);
+    let endpoints = servers.target.endpoints.iter();
+
     let result = RunResult {
         format: FORMAT,
         workload: plan.name.clone(),
         arguments: redacted_arguments(std::env::args().skip(1)),
-        started: started.as_secs(),
-        endpoints: servers
-            .target
-            .endpoints
-            .iter()
-            .map(|end| end.authority.clone())
-            .collect(),
+        started,
+        endpoints: endpoints.map(|end| end.authority.clone()).collect(),
         server_versions: servers.versions.clone(),
         shape: shape(plan, run),
+        target_rate: run.rate.0.first().copied(),
+        value_bytes: plan.groups.iter().find_map(|group| group.value_bytes),
         seconds,
         ended_early,
         generator: progress.generator_cost(completed),
         servers: progress.servers.costs(completed),
+        disk_written_bytes: progress.disk_written_bytes,
         operations,
         longest_stall_ms: micros(progress.collector.stall) / 1e3,
         lateness_us: progress.collector.lateness.as_ref().map(lateness),
@@ -150,6 +153,7 @@ pub(crate) fn run(
         metrics,
         environment,
     };
+
     let thread_costs = match &progress.threads[..] {
         [before, after] => after
             .since(before, completed, counted_work(plan, &result))
@@ -252,14 +256,21 @@ fn operations(plan: &Plan, collector: &Collector, seconds: f64) -> Vec<Operation
 }
 
 impl Progress {
-    fn new(plan: &Plan, run: &RunOptions, schedule: Schedule, servers: &Servers) -> Self {
+    /// Schedules the run to start in a moment.
+    fn scheduled(plan: &Plan, run: &RunOptions, servers: &Servers) -> (Schedule, Self) {
+        // Without a warm-up, this slow sample would delay the first requests if it followed the schedule.
+        let disks = warm_up(run)
+            .is_zero()
+            .then(|| DiskSample::read(&servers.processes));
+        let schedule = schedule(run);
+
         let keep_log = run.output.hdr_log.is_some();
         let mut collector = Collector::new(plan.operations.len(), schedule.interval, keep_log);
         collector
             .requests
             .retain(|index| is_request(&plan.name, &plan.operations[*index]));
 
-        Self {
+        let progress = Self {
             collector,
             errors: BTreeMap::new(),
             counters: BTreeMap::new(),
@@ -270,9 +281,12 @@ impl Progress {
             servers: ObservedServers::new(&servers.processes),
             processes: servers.processes.clone(),
             threads: Vec::new(),
+            disks_before: disks.flatten(),
+            disk_written_bytes: None,
             ended_at: 0,
             leases: Vec::new(),
-        }
+        };
+        (schedule, progress)
     }
 
     fn handle_report(&mut self, report: Report) -> bool {
@@ -316,6 +330,9 @@ impl Progress {
             self.own_cpu_before = Some(own_cpu_seconds());
             self.threads.push(ThreadSample::read(&self.processes));
             self.servers.sample();
+            if self.disks_before.is_none() {
+                self.disks_before = DiskSample::read(&self.processes);
+            }
         }
     }
 
@@ -325,6 +342,10 @@ impl Progress {
             self.own_cpu_after = Some(own_cpu_seconds());
             self.servers.sample();
             self.threads.push(ThreadSample::read(&self.processes));
+            self.disk_written_bytes = self
+                .disks_before
+                .as_ref()
+                .and_then(|before| DiskSample::read(&self.processes)?.written_since(before));
             self.ended_at = at;
         }
     }

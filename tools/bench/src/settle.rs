@@ -17,7 +17,7 @@ const MAX_INTERVALS: u32 = 60;
 
 /// An idle member uses less than these in one interval.
 const IDLE_CPU_SECONDS: f64 = 0.05;
-const IDLE_WRITTEN_BYTES: u64 = 100_000;
+const IDLE_DIRTIED_BYTES: u64 = 100_000;
 
 /// A load below both of these leaves too little work to wait for.
 const MANY_KEYS: u64 = 1_000;
@@ -51,7 +51,7 @@ pub(crate) fn after_loading(
         let earlier = std::mem::replace(&mut latest, read());
         let is_quiet = earlier.iter().zip(&latest).all(|(before, after)| {
             after.cpu_seconds - before.cpu_seconds < IDLE_CPU_SECONDS
-                && after.written_bytes < before.written_bytes + IDLE_WRITTEN_BYTES
+                && after.dirtied_bytes < before.dirtied_bytes + IDLE_DIRTIED_BYTES
         });
         quiet = if is_quiet { quiet + 1 } else { 0 };
         if quiet == QUIET_INTERVALS {

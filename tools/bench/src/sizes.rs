@@ -153,6 +153,10 @@ impl Values {
         (self.sizes.smallest()..=self.sizes.largest()).contains(&length)
     }
 
+    pub(crate) fn smallest(&self) -> usize {
+        self.sizes.smallest()
+    }
+
     pub(crate) fn largest(&self) -> usize {
         self.sizes.largest()
     }

@@ -85,6 +85,16 @@ pub(crate) enum Goal {
     HighestRate { limit_p99_us: f64 },
 }
 
+/// What a failure of the first server means for a comparison.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) enum FirstServer {
+    /// The comparison is incomplete, as in `compare`.
+    #[default]
+    MustSucceed,
+    /// It is a result, as etcd's is in `versus`.
+    MayFail,
+}
+
 /// One workload at one rate, on both servers.
 #[derive(Default, Serialize)]
 pub(crate) struct Case {
@@ -94,6 +104,11 @@ pub(crate) struct Case {
     pub(crate) rate: Option<f64>,
     pub(crate) goal: Goal,
     pub(crate) summary: [Summary; 2],
+    /// The medians of the counted rounds' ratios of the second server to the first. [`Case::ratio`] omits the meaningless ones.
+    #[serde(skip)]
+    pub(crate) ratios: Summary,
+    #[serde(skip)]
+    pub(crate) first: FirstServer,
     #[serde(skip)]
     pub(crate) details: Vec<Compared>,
     /// `None` if the first round could not start.
@@ -109,6 +124,7 @@ impl Case {
         comparison: Comparison,
         latencies: &[[Latency; 2]],
         names: [&str; 2],
+        first: FirstServer,
     ) -> Self {
         let mut failures = comparison.failed_rounds(names);
         if failures.is_empty() {
@@ -133,7 +149,18 @@ impl Case {
                 .collect()
         };
 
+        let ratio_of = |measure: Measure| {
+            let ratios = counted_rounds(&comparison.rounds).filter_map(|(round, (a, b))| {
+                let requests =
+                    |side: usize| latencies.get(round as usize - 1).map(|pair| pair[side]);
+                Some(measure.of(b, requests(1))? / measure.of(a, requests(0))?)
+            });
+            Some((measure, median(ratios.collect())?))
+        };
+
         Self {
+            ratios: Measure::SUMMARY.into_iter().filter_map(ratio_of).collect(),
+            first,
             name: comparison.workload.clone(),
             summary: [0, 1].map(summary),
             details: Compared::all(&comparison.rounds),
@@ -161,14 +188,23 @@ impl Case {
         comparison.map_or(0, |all| counted_rounds(&all.rounds).count())
     }
 
-    /// Whether a ratio of `measure` is meaningful: a round must count, and latencies must come from the same load.
+    /// Whether a ratio of `measure` is meaningful: a round must count, and latencies must come from the same load. Those of a
+    /// server that fell behind only measure its backlog, which grows with the duration.
     pub(crate) fn has_ratio(&self, measure: Measure) -> bool {
         let is_same_load = !matches!(self.goal, Goal::HighestRate { .. })
             && self
                 .runs(0)
                 .zip(self.runs(1))
                 .all(|(a, b)| a.shape.clients == b.shape.clients);
-        self.counted_rounds() > 0 && (is_same_load || !measure.is_latency())
+        let has_backlog = (0..2).any(|side| self.reaches_target(side) == Some(false));
+        self.counted_rounds() > 0 && (!measure.is_latency() || (is_same_load && !has_backlog))
+    }
+
+    pub(crate) fn ratio(&self, measure: Measure) -> Option<f64> {
+        self.ratios
+            .get(&measure)
+            .copied()
+            .filter(|_| self.has_ratio(measure))
     }
 
     /// A case that could not start is not the failure of a particular server.

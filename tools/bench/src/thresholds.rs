@@ -7,14 +7,14 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use crate::clock::parse_latency;
 use crate::error::{BenchError, BenchResult};
 use crate::options::Workload;
-use crate::result::{Campaign, MISSING_EVENTS, RunResult, TIMED_OUT, UNANSWERED};
+use crate::result::{
+    Campaign, MIN_ACHIEVED_SHARE, MISSING_EVENTS, RunResult, TIMED_OUT, UNANSWERED,
+};
 use crate::units::latency;
+use crate::verdict::Breaches;
 
 /// The share of a closed loop's time that may pass without a response before its percentiles no longer describe it.
 const MAX_STALL_SHARE: f64 = 0.1;
-
-/// A sentence for each threshold that was missed.
-pub(crate) type Breaches = Vec<String>;
 
 #[derive(Clone, Debug, Default, PartialEq, Args)]
 #[command(next_help_heading = "Thresholds (exit code 5; a comparison applies them to Reeve or B)")]
@@ -22,7 +22,7 @@ pub(crate) struct Thresholds {
     /// Fail if the 99th percentile of any operation exceeds this latency, as in 10ms
     #[arg(long, value_parser = parse_latency)]
     max_p99: Option<Duration>,
-    /// Fail if fewer requests per second succeed
+    /// Fail if fewer requests per second succeed [default: 98 % of --rate]
     #[arg(long)]
     min_rate: Option<u32>,
     /// Fail if there are more errors, including requests without a response; a comparison accepts only 0
@@ -92,7 +92,7 @@ impl Thresholds {
             .map(|one| (one.name.as_str(), one.latency_us.p99));
         let unanswered = run.counters.get(UNANSWERED);
         let errors = run.errors.values().chain(unanswered).sum();
-        let mut breaches = self.check_figures(p99s, run.request_rate(), errors);
+        let mut breaches = self.check_figures(p99s, run.request_rate(), run.target_rate, errors);
         let hidden = self.max_p99.and_then(|limit| hidden_wait(run, limit));
         breaches.extend(hidden.map(|why| format!("--max-p99 cannot be checked: {why}")));
         breaches
@@ -101,8 +101,8 @@ impl Thresholds {
     /// Checks every step. A search overloads the server on purpose, so only the rate that it found is checked.
     pub(crate) fn check_campaign(&self, campaign: &Campaign) -> Breaches {
         let is_search = campaign.limit_p99_us.is_some();
-        if is_search && campaign.highest_rate.is_none() && *self != Self::default() {
-            return vec!["the search found no rate to check the thresholds at".to_owned()];
+        if is_search && campaign.highest_rate.is_none() {
+            return vec!["the search found no rate within --search-p99".to_owned()];
         }
 
         let mut breaches = Breaches::new();
@@ -123,6 +123,7 @@ impl Thresholds {
         &self,
         p99s: impl IntoIterator<Item = (&'a str, f64)>,
         rate: f64,
+        target_rate: Option<f64>,
         errors: u64,
     ) -> Breaches {
         let mut breaches = Breaches::new();
@@ -134,9 +135,19 @@ impl Thresholds {
                 ));
             }
         }
-        if let Some(limit) = self.min_rate.filter(|limit| rate < f64::from(*limit)) {
-            breaches.push(format!("the rate is {rate:.1}/s, below --min-rate {limit}"));
+
+        match (self.min_rate, target_rate) {
+            (Some(limit), _) if rate < f64::from(limit) => {
+                breaches.push(format!("the rate is {rate:.1}/s, below --min-rate {limit}"));
+            }
+            (None, Some(target)) if rate < target * MIN_ACHIEVED_SHARE => {
+                breaches.push(format!(
+                    "the rate is {rate:.1}/s, and its target is {target}/s"
+                ));
+            }
+            _ => {}
         }
+
         if let Some(limit) = self.max_errors.filter(|limit| errors > *limit) {
             breaches.push(format!(
                 "the error count is {errors}, above --max-errors {limit}"

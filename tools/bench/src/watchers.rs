@@ -1,5 +1,5 @@
-//! The driver for watchers. It opens watch streams, and measures the time from each put (or lease expiry) to the arrival of its
-//! event.
+//! The driver for watchers. It opens watch streams, and measures the time from each put, delete or lease expiry to the
+//! arrival of its event.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ use super::worker::{Driver, Finish, Turn};
 
 /// After the writers finish, watchers wait until no event has arrived for this long.
 pub(super) const QUIET_PERIOD: Nanos = 300_000_000;
-/// They wait at least this long while the event of an acknowledged put is missing.
+/// They wait at least this long while the event of an acknowledged write is missing.
 const MISSING_EVENT_TIMEOUT: Nanos = 10 * SECOND;
 const TICK: Nanos = SECOND / 20;
 /// A timestamp older than this is ignored, because another client must have written the value.
@@ -55,8 +55,11 @@ pub(crate) struct WatchDriver {
     cancelled: u64,
     unstamped: u64,
     expected: Arc<ExpectedEvents>,
-    /// The put events or expiries received, including those of the warm-up.
+    /// The expected events that have arrived, including those of the warm-up.
     received: u64,
+    /// The revision and the arrival of each delete event without a known request. An event can overtake its request's response.
+    unmatched_deletes: Vec<(i64, Nanos)>,
+    next_match: Nanos,
     last_event: Nanos,
     writers_done_at: Option<Nanos>,
     failure: Option<String>,
@@ -86,6 +89,8 @@ impl WatchDriver {
             unstamped: 0,
             expected: Arc::default(),
             received: 0,
+            unmatched_deletes: Vec::new(),
+            next_match: 0,
             last_event: 0,
             writers_done_at: None,
             failure: None,
@@ -112,23 +117,50 @@ impl WatchDriver {
         requests::watch_create(out, key, end, 0, self.plan.expiries);
     }
 
-    fn event(&mut self, deletion: bool, value: &[u8], now: Nanos) {
-        let wanted = deletion == self.plan.expiries;
-        self.received += u64::from(wanted);
+    /// With `--total`, the time and the CPU samples end with the writers, so later events would inflate the rate.
+    fn end_period_with_writers(&mut self, now: Nanos) {
+        if let Some(meter) = self
+            .meter
+            .as_mut()
+            .filter(|_| self.writers_done.load(Ordering::Relaxed))
+        {
+            meter.end_period(now);
+        }
+    }
+
+    /// An event whose `value` begins with the time from which its latency counts.
+    fn stamped_event(&mut self, value: &[u8], now: Nanos) {
+        self.received += 1;
+        self.end_period_with_writers(now);
+
         let stamp = value.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
-        match stamp {
-            Some(stamp) if wanted && stamp <= now && now - stamp < MAX_TIMESTAMP_AGE => {
+        match stamp.filter(|stamp| *stamp <= now && now - stamp < MAX_TIMESTAMP_AGE) {
+            Some(stamp) => {
                 if let Some(meter) = &mut self.meter {
-                    // With `--total`, the time and the CPU samples end with the writers, so later events would inflate the rate.
-                    if self.writers_done.load(Ordering::Relaxed) {
-                        meter.end_period(now);
-                    }
                     meter.completed(self.plan.operation, stamp, now);
                 }
             }
-            _ if wanted => self.unstamped += 1,
-            _ => {}
+            None => self.unstamped += 1,
         }
+    }
+
+    fn delete_event(&mut self, revision: i64, now: Nanos) {
+        self.end_period_with_writers(now);
+        self.unmatched_deletes.push((revision, now));
+    }
+
+    /// Records the delete events whose requests have been acknowledged.
+    fn match_deletes(&mut self) {
+        self.unmatched_deletes.retain(|&(revision, arrived_at)| {
+            let Some(sent_at) = self.expected.delete_sent_at(revision) else {
+                return true;
+            };
+            self.received += 1;
+            if let Some(meter) = &mut self.meter {
+                meter.completed(self.plan.operation, sent_at, arrived_at);
+            }
+            false
+        });
     }
 }
 
@@ -176,14 +208,15 @@ impl Driver for WatchDriver {
         }
         for (deletion, key_value) in responses::watch_events(payload) {
             self.last_event = now;
-            if self.plan.expiries && deletion {
-                continue;
+            match (self.plan.expiries, deletion) {
+                (false, false) => self.stamped_event(key_value.value, now),
+                (false, true) => self.delete_event(key_value.mod_revision, now),
+                (true, _) => {}
             }
-            self.event(deletion, key_value.value, now);
         }
         if self.plan.expiries {
             for previous in responses::watch_previous(payload) {
-                self.event(true, previous.value, now);
+                self.stamped_event(previous.value, now);
             }
         }
     }
@@ -233,6 +266,10 @@ impl Driver for WatchDriver {
     }
 
     fn turn(&mut self, _pool: &mut ConnectionPool, now: Nanos) -> Turn {
+        if now >= self.next_match {
+            self.next_match = now + TICK;
+            self.match_deletes();
+        }
         if let Some(meter) = &mut self.meter {
             meter.tick(now);
         }
@@ -254,6 +291,7 @@ impl Driver for WatchDriver {
     }
 
     fn finish(&mut self, now: Nanos) -> Finish {
+        self.match_deletes();
         let is_incomplete = self.lacks_events() && !self.stop.load(Ordering::Relaxed);
         if let Some(meter) = self.meter.as_mut().filter(|_| is_incomplete) {
             meter.count_error(MISSING_EVENTS);
@@ -264,6 +302,10 @@ impl Driver for WatchDriver {
         }
         if self.unstamped > 0 {
             counters.push(("events without a time stamp".into(), self.unstamped));
+        }
+        if !self.unmatched_deletes.is_empty() {
+            let name = "delete events without a request, such as expiries";
+            counters.push((name.into(), self.unmatched_deletes.len() as u64));
         }
         let errors = self
             .meter
@@ -302,7 +344,7 @@ mod tests {
             accept_until: SECOND,
             interval: SECOND,
         });
-        driver.event(false, &1_u64.to_be_bytes(), 10 * SECOND);
+        driver.stamped_event(&1_u64.to_be_bytes(), 10 * SECOND);
         driver.finish(11 * SECOND);
         let Ok(Report::Interval(interval)) = reports.recv() else {
             unreachable!("finish must send the last interval")
@@ -329,14 +371,51 @@ mod tests {
             accept_until: Nanos::MAX,
             interval: SECOND,
         });
-        driver.event(false, &1_u64.to_be_bytes(), 10);
+        driver.stamped_event(&1_u64.to_be_bytes(), 10);
         driver.writers_done.store(true, Ordering::Relaxed);
-        driver.event(false, &1_u64.to_be_bytes(), 20);
+        driver.stamped_event(&1_u64.to_be_bytes(), 20);
         driver.finish(30);
         let Ok(Report::Interval(interval)) = reports.recv() else {
             unreachable!("finish must send the last interval")
         };
         assert_eq!((interval.completed(), interval.in_time[0]), (2, 1));
+    }
+
+    #[test]
+    fn the_event_of_a_delete_is_expected_and_an_expiry_does_not_replace_it() {
+        let plan = WatchPlan {
+            operation: 0,
+            streams: 1,
+            watchers: 1,
+            intervals: vec![(b"a".to_vec(), b"b".to_vec())],
+            expiries: false,
+            quiet: QUIET_PERIOD,
+        };
+        for (revision, latencies) in [(7, 1), (8, 0)] {
+            let expected = Arc::new(ExpectedEvents::new(&plan, 1));
+            let (sender, reports) = std::sync::mpsc::channel();
+            let driver =
+                WatchDriver::new(plan.clone(), 1, 1, Arc::default(), Arc::default(), sender);
+            let mut driver = driver.expecting(Arc::clone(&expected));
+            driver.start(Schedule {
+                start: 0,
+                measure: 0,
+                end: SECOND,
+                accept_until: SECOND,
+                interval: SECOND,
+            });
+
+            // The event arrives before the response.
+            driver.delete_event(revision, 20);
+            driver.match_deletes();
+            expected.record_delete(b"a1", 7, 10);
+
+            let errors = driver.finish(SECOND).errors;
+            assert_eq!(errors.contains_key(MISSING_EVENTS), latencies == 0);
+            assert!(
+                matches!(reports.recv(), Ok(Report::Interval(seen)) if seen.completed() == latencies)
+            );
+        }
     }
 
     #[test]
@@ -367,7 +446,7 @@ mod tests {
                 interval: SECOND,
             });
             for _ in 0..received {
-                driver.event(false, &1_u64.to_be_bytes(), 2);
+                driver.stamped_event(&1_u64.to_be_bytes(), 2);
             }
             assert_eq!(driver.lacks_events(), received < 3);
             assert_eq!(driver.finish(SECOND).errors.is_empty(), received == 3);

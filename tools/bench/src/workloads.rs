@@ -376,6 +376,7 @@ impl Plan {
                 threads,
                 links: conns,
                 follower: false,
+                value_bytes: None,
                 make,
             }],
             to_load: Vec::new(),

@@ -219,13 +219,13 @@ def check_memory(options: argparse.Namespace) -> None:
         entries = entries_without_revision()
         # The load alone makes etcd grow, so it first runs for as long as the listing should take.
         seconds = max(10, options.megabytes // 20)
-        load = [*put, "--rate=100", f"--total={100 * seconds}"]
+        load = [*put, "--rate=100", "--min-rate=0", f"--total={100 * seconds}"]
         with process(load, "load.log") as writer:
             alone = peak_mb(etcd, "RssAnon", writer)
         peaks = []
         with process([bench, "record", f"--duration={seconds}s", "trace"], "record.log") as recorder:
             while recorder.poll() is None:
-                with process([*put, "--rate=100", "--total=500"], "load.log") as writer:
+                with process([*put, "--rate=100", "--min-rate=0", "--total=500"], "load.log") as writer:
                     peaks.append(peak_mb(etcd, "RssAnon", writer))
         require(recorder.returncode == 0, log("record"))
         recorded, writes = max(peaks), keys + 100 * seconds + 500 * len(peaks)

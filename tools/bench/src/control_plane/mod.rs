@@ -21,6 +21,8 @@ use std::time::Duration;
 
 use crate::clock::{Nanos, nanos, now};
 use crate::compactions::holds_only;
+use crate::disks::DiskSample;
+use crate::environment::Environment;
 use crate::error::{BenchError, BenchResult};
 use crate::files::{check_writable, to_json, write};
 use crate::http2::Code;
@@ -29,10 +31,12 @@ use crate::meter::Schedule;
 use crate::method::Method;
 use crate::observer::Observer;
 use crate::options::RunOptions;
+use crate::report::document::date_and_host;
 use crate::report::{html, printer};
 use crate::servers::Servers;
 use crate::threads::{ThreadCosts, ThreadSample, Work};
-use crate::thresholds::{Breaches, Thresholds};
+use crate::thresholds::Thresholds;
+use crate::verdict::{Judged, Verdict};
 use crate::worker::Worker;
 use api_servers::{ApiServers, WriteStats};
 use lists::{ListStats, Lister};
@@ -56,7 +60,7 @@ pub(crate) fn run(
     thresholds: &Thresholds,
     observer: &mut dyn Observer,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<Breaches> {
+) -> BenchResult<Verdict> {
     options.check(run)?;
     for path in [&run.output.json, &run.output.html] {
         path.as_deref().map_or(Ok(()), check_writable)?;
@@ -67,6 +71,7 @@ pub(crate) fn run(
         objects = objects.with_custom_resources();
     }
     let objects = Arc::new(objects.with_versions(!options.no_key_versions));
+    let started = crate::clock::unix_seconds();
     let mut report = Report::default();
     let mut threads = ThreadCosts::default();
     if !run.data.no_load {
@@ -86,10 +91,24 @@ pub(crate) fn run(
         let used = before.map(|before| Usage::read(&servers).since(&before));
         report.add_idle_list(&listed, used);
     }
+
+    // Without the load, there are no writes that could have a rate.
+    let target_rate = run.rate.0.first().copied().filter(|_| !run.data.no_load);
+    let verdict = report.verdict(thresholds, target_rate);
     printer::line(&report);
     threads.lines().for_each(printer::line);
+    printer::verdict(&verdict);
+
     if let Some(path) = &run.output.html {
-        let body = format!("<pre>{report}</pre>{sections}");
+        let host = date_and_host(started, &Environment::read(None)?);
+        let conditions = html::paragraph(
+            "",
+            &format!("{:?} of writes of Kubernetes objects. {host}", run.duration),
+        );
+        let body = format!(
+            "{}<pre>{report}</pre>{conditions}{sections}",
+            html::verdict(&verdict)
+        );
         let metrics = servers.scrape(crate::metrics::REQUEST_TIMEOUT);
         let name = crate::metrics::server_name(metrics[0].keys().map(String::as_str));
         let title = format!(
@@ -98,9 +117,16 @@ pub(crate) fn run(
         );
         write(path, &html::page(&title, &body))?;
     }
-    let json = run.output.json.as_deref();
-    json.map_or(Ok(()), |path| write(path, &to_json(&report)?))?;
-    Ok(report.breaches(thresholds))
+    if let Some(path) = &run.output.json {
+        write(
+            path,
+            &to_json(&Judged {
+                verdict: &verdict,
+                results: &report,
+            })?,
+        )?;
+    }
+    Ok(verdict)
 }
 
 /// Waits for the servers to finish their background work, such as compaction, and returns their usage at that time. Returns `None`
@@ -148,6 +174,7 @@ fn write_load(
     run_until(Nanos::MAX)?;
     observer.begin(servers, Duration::ZERO, run.duration);
     let before = Usage::read(servers);
+    let disks_before = DiskSample::read(&servers.processes);
     let threads_before = ThreadSample::read(&servers.processes);
     let is_over = AtomicBool::new(false);
     let (written, listed, compacted, memory) = std::thread::scope(|scope| {
@@ -172,6 +199,11 @@ fn write_load(
     let threads_after = ThreadSample::read(&servers.processes);
     let threads = threads_after.since(&threads_before, stats.latency.len(), Work::Writes);
     report.add_sequencer(&threads);
+    let disks = DiskSample::read(&servers.processes).zip(disks_before);
+    report.add_disk_writes(
+        &stats,
+        disks.and_then(|(after, before)| after.written_since(&before)),
+    );
     let status = servers.client()?.call(Method::Status, |_| {})?;
     report.add_sizes(&status, memory);
     Ok((report, threads))

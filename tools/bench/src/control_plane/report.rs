@@ -13,7 +13,8 @@ use crate::process::ProcessSample;
 use crate::report::number::number;
 use crate::servers::Servers;
 use crate::threads::ThreadCosts;
-use crate::thresholds::{Breaches, Thresholds};
+use crate::thresholds::Thresholds;
+use crate::verdict::Verdict;
 
 /// The total resource usage of the local server processes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -21,7 +22,6 @@ pub(crate) struct Usage {
     /// The number of server processes that were found.
     pub(super) processes: usize,
     pub(crate) cpu_seconds: f64,
-    written_bytes: u64,
     pub(crate) anonymous_bytes: u64,
 }
 
@@ -32,7 +32,6 @@ impl Usage {
         samples.fold(Self::default(), |sum, sample| Self {
             processes: sum.processes + 1,
             cpu_seconds: sum.cpu_seconds + sample.cpu_seconds,
-            written_bytes: sum.written_bytes + sample.written_bytes,
             anonymous_bytes: sum.anonymous_bytes + sample.anonymous_bytes,
         })
     }
@@ -40,7 +39,6 @@ impl Usage {
     pub(super) fn since(&self, before: &Self) -> Self {
         Self {
             cpu_seconds: self.cpu_seconds - before.cpu_seconds,
-            written_bytes: self.written_bytes.saturating_sub(before.written_bytes),
             ..*self
         }
     }
@@ -92,25 +90,32 @@ impl Report {
         }
         if used.processes > 0 && writes > 0.0 {
             figures.insert("server_cpu_us_per_write", used.cpu_seconds * 1e6 / writes);
-            let amplification = used.written_bytes as f64 / stats.bytes as f64;
-            figures.insert("device_bytes_per_byte", amplification);
         }
         Self(figures)
     }
 
     /// A failed request ends this workload, so a report has no errors.
-    pub(super) fn breaches(&self, thresholds: &Thresholds) -> Breaches {
+    pub(super) fn verdict(&self, thresholds: &Thresholds, target_rate: Option<f64>) -> Verdict {
         let figure = |name| self.0.get(name).copied().unwrap_or(0.0);
         let p99s = [
             ("write", "write_p99_ms"),
             ("watch event", "watch_lag_p99_ms"),
             ("get", "consistent_get_p99_ms"),
         ];
-        thresholds.check_figures(
+        let breaches = thresholds.check_figures(
             p99s.map(|(name, key)| (name, figure(key) * 1e3)),
             figure("writes_per_second"),
+            target_rate,
             0,
-        )
+        );
+        Verdict::new(None, breaches)
+    }
+
+    pub(super) fn add_disk_writes(&mut self, stats: &WriteStats, written_bytes: Option<u64>) {
+        if let Some(written) = written_bytes.filter(|_| stats.bytes > 0) {
+            self.0
+                .insert("device_bytes_per_byte", written as f64 / stats.bytes as f64);
+        }
     }
 
     pub(super) fn add_sequencer(&mut self, threads: &ThreadCosts) {

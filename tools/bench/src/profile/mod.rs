@@ -32,7 +32,8 @@ use crate::options::{RunOptions, Workload};
 use crate::replay::{self, Replay, Script};
 use crate::report::{html, printer};
 use crate::servers::Servers;
-use crate::thresholds::{Breaches, Thresholds};
+use crate::thresholds::Thresholds;
+use crate::verdict::Verdict;
 
 pub(crate) const ABOUT: &str =
     "Run a workload on a temporary Reeve, and write an HTML report with a flame graph";
@@ -74,7 +75,7 @@ pub(crate) struct Request {
 }
 
 /// Runs the workload and writes the report. No server and no data directory outlives this call.
-pub(crate) fn run(mut request: Request, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
+pub(crate) fn run(mut request: Request, stop: &Arc<AtomicBool>) -> BenchResult<Verdict> {
     let run = request.workload.run_options_mut();
     let mut profiler = Profiler::new(&request.options, request.starts_server, &[], run, stop)?;
     // `range` reads existing keys, and a temporary server has none.
@@ -102,7 +103,7 @@ pub(crate) fn run_replay(
     replay: &Replay,
     starts_server: bool,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<Breaches> {
+) -> BenchResult<Verdict> {
     let mut run = replay.run_options()?;
     let endpoints = run.target.endpoints.len();
     let script = Script::read(&replay.options, starts_server, endpoints, stop)?;

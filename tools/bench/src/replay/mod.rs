@@ -26,10 +26,10 @@ use crate::arguments;
 use crate::error::BenchResult;
 use crate::measure::{check_output, write_files};
 use crate::observer::Observer;
-use crate::options::{OutputOptions, RunOptions, TargetOptions};
+use crate::options::{OutputOptions, RatioThresholds, RunOptions, TargetOptions};
 use crate::report::document::conditions;
 use crate::report::{printer, table};
-use crate::thresholds::Breaches;
+use crate::verdict::{Judged, Verdict};
 
 pub(crate) const NAME: &str = "replay";
 pub(crate) const ABOUT: &str =
@@ -57,7 +57,7 @@ impl Replay {
     }
 
     /// Replays on the servers that `--endpoints` names.
-    pub(crate) fn run(&self, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
+    pub(crate) fn run(&self, stop: &Arc<AtomicBool>) -> BenchResult<Verdict> {
         let script = Script::read(&self.options, false, self.target.endpoints.len(), stop)?;
         measure(&script, &self.run_options()?, &mut (), stop)
     }
@@ -69,7 +69,7 @@ pub(crate) fn measure(
     options: &RunOptions,
     observer: &mut dyn Observer,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<Breaches> {
+) -> BenchResult<Verdict> {
     check_output(options)?;
     let destination = Destination::connect(options)?;
     printer::line(script.description());
@@ -87,16 +87,18 @@ pub(crate) fn measure(
     let run = &report.servers[0].run;
     let result = &run.outcome.result;
     let endpoints = reeve_cli::counted(result.endpoints.len(), "endpoint");
-    let document = report.document(vec![conditions(
-        &endpoints,
-        Some([report.tls; 2]),
-        &result.environment,
-    )]);
+    let verdict = report.verdict(&RatioThresholds::default(), None);
+    let conditions = conditions(&endpoints, Some([report.tls; 2]), &result.environment);
+    let document = report.document(verdict, vec![conditions]);
 
     document.print();
     printer::line(table::run(&run.outcome.result));
     run.outcome.thread_costs.lines().for_each(printer::line);
     let sections = run.outcome.thread_costs.html() + &run.sections;
-    write_files(&run.outcome, run, options, &document.html(), &sections)?;
-    report.check()
+    let json = Judged {
+        verdict: &document.verdict,
+        results: run,
+    };
+    write_files(&run.outcome, &json, options, &document.html(), &sections)?;
+    Ok(document.verdict)
 }

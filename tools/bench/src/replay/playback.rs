@@ -244,6 +244,7 @@ impl Destination {
                 threads: 1,
                 links: CONNECTIONS_PER_ENDPOINT * self.servers.target.endpoints.len(),
                 follower: false,
+                value_bytes: None,
                 make: Box::new(move |context| {
                     Box::new(ReplayDriver::new(settings, Arc::clone(&shared), context))
                 }),

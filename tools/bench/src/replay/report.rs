@@ -11,15 +11,16 @@ use super::driver::{EVENT, OPERATIONS, READ, WRITE};
 use super::fidelity::Fidelity;
 use super::playback::{Playback, Sample};
 use super::script::Script;
-use crate::error::{BenchError, BenchResult};
+use crate::error::BenchError;
+use crate::figures::Measure;
+use crate::options::RatioThresholds;
 use crate::report::charts::{Axes, Line, server_lines};
-use crate::report::document::{Better, Document, Grid, winner};
+use crate::report::document::{Better, Document, Grid, ratio_cells};
 use crate::report::number::number;
-use crate::report::printer;
 use crate::report::table::{latency, size};
 use crate::result::{Point, ServerCost};
 use crate::summary::{Bottleneck, small_samples_warning};
-use crate::thresholds::Breaches;
+use crate::verdict::Verdict;
 
 const LIMITS: &str = "A trace cannot hold the actual reads, failed comparisons, the watched ranges, lease renewals, or the history \
     before the recording. Reads are replayed as gets or as lists of their mean size, and writes without their comparisons.";
@@ -43,8 +44,8 @@ impl Column {
         [&self.run].into_iter().chain(&self.full_speed)
     }
 
-    fn verdict(&self, violation: fn(&Playback) -> &Option<String>) -> String {
-        let verdict = if self.runs().any(|run| violation(run).is_some()) {
+    fn correctness(&self, violation: fn(&Playback) -> &Option<String>) -> String {
+        let answer = if self.runs().any(|run| violation(run).is_some()) {
             "NO"
         } else if self.run.outcome.result.ended_early.is_some() {
             "not checked"
@@ -56,7 +57,7 @@ impl Column {
         } else {
             "yes"
         };
-        verdict.to_owned()
+        answer.to_owned()
     }
 }
 
@@ -143,34 +144,56 @@ fn limit(run: &Playback) -> &'static str {
 }
 
 impl Report<'_> {
-    fn problems(&self) -> impl Iterator<Item = BenchError> {
-        self.servers.iter().flat_map(|column| {
-            let names = [
-                column.name.clone(),
-                format!("{} at full speed", column.name),
-            ];
-            column
-                .runs()
-                .zip(names)
-                .filter_map(|(run, name)| run.check(&name).err())
-        })
+    fn problems(column: &Column) -> impl Iterator<Item = BenchError> {
+        let names = [
+            column.name.clone(),
+            format!("{} at full speed", column.name),
+        ];
+        column
+            .runs()
+            .zip(names)
+            .filter_map(|(run, name)| run.check(&name).err())
     }
 
-    /// Applies the thresholds to the last server. If a replay failed, it prints the breaches and returns the most serious problem.
-    pub(crate) fn check(&self) -> BenchResult<Breaches> {
-        let check = |column: &Column| {
-            self.trace
-                .options
-                .thresholds
-                .check(&column.run.outcome.result)
+    /// Applies the thresholds to the last server. A failure of etcd before it is a result, unless it is a violation. `unfinished` is
+    /// why some replay did not run.
+    pub(crate) fn verdict(
+        &self,
+        ratios: &RatioThresholds,
+        unfinished: Option<BenchError>,
+    ) -> Verdict {
+        let Some((judged, others)) = self.servers.split_last() else {
+            return Verdict::new(unfinished, Vec::new());
         };
-        let breaches = self.servers.last().map(check).unwrap_or_default();
+        let of_others = Vec::from_iter(others.iter().flat_map(Self::problems));
 
-        if let Some(problem) = self.problems().max_by_key(BenchError::exit_code) {
-            printer::breaches(&breaches);
-            return Err(problem);
-        }
-        Ok(breaches)
+        let mut breaches = self
+            .trace
+            .options
+            .thresholds
+            .check(&judged.run.outcome.result);
+        breaches.extend(ratios.check(|measure| self.ratio(measure), !of_others.is_empty()));
+
+        let violations = of_others
+            .into_iter()
+            .filter(|problem| matches!(problem, BenchError::Violation(_)));
+        let worst = violations
+            .chain(Self::problems(judged))
+            .max_by_key(BenchError::exit_code);
+        Verdict::new(worst.or(unfinished), breaches)
+    }
+
+    /// Reeve's figure divided by etcd's. Latencies are those of the writes, and the rate is the one at full speed.
+    pub(crate) fn ratio(&self, measure: Measure) -> Option<f64> {
+        let value = |column: &Column| {
+            if measure == Measure::Rate {
+                return Some(self.fastest(column)?.outcome.result.operations[WRITE].rate);
+            }
+            let result = &column.run.outcome.result;
+            column.run.check("").ok()?;
+            measure.of(result, Some(result.operations[WRITE].latency_us))
+        };
+        Some(value(self.servers.get(1)?)? / value(&self.servers[0])?)
     }
 
     /// The successful replay at the maximum speed, if it had any writes.
@@ -216,8 +239,11 @@ impl Report<'_> {
         let mut row = self.text_row(name, |column| value(column).map_or("-".to_owned(), format));
         if let [a, b] = &self.servers[..] {
             let counts = [a, b].iter().all(|column| column.run.check("").is_ok());
-            let values = [a, b].map(|column| value(column).filter(|_| counts));
-            row.push(winner(["etcd", "Reeve"], values, better));
+            let ratio = value(a)
+                .zip(value(b))
+                .filter(|_| counts)
+                .map(|(a, b)| b / a);
+            row.extend(ratio_cells(["etcd", "Reeve"], ratio, better));
         }
         Some(row)
     }
@@ -266,7 +292,7 @@ impl Report<'_> {
             total(run, |server| server.rss_peak_bytes as f64)
         });
         add("written to disk", bytes, &|run| {
-            total(run, |server| server.written_bytes as f64)
+            Some(run.outcome.result.disk_written_bytes? as f64)
         });
         add("database size per member", bytes, &|run| {
             Some(run.samples.last()?.database_bytes as f64)
@@ -344,7 +370,7 @@ impl Report<'_> {
         notes
     }
 
-    pub(crate) fn document(&self, mut conditions: Vec<String>) -> Document {
+    pub(crate) fn document(&self, verdict: Verdict, mut conditions: Vec<String>) -> Document {
         let speed = match self.trace.options.speed {
             1.0 => "at the recorded speed".to_owned(),
             f64::INFINITY => "at full speed".to_owned(),
@@ -354,25 +380,32 @@ impl Report<'_> {
             header: self.text_row(&speed, |column| column.name.clone()),
             rows: vec![
                 self.text_row("ended with the recorded keys and values", |column| {
-                    column.verdict(|run| &run.state_violation)
+                    column.correctness(|run| &run.state_violation)
                 }),
                 self.text_row("delivered every event", |column| {
-                    column.verdict(|run| &run.event_violation)
+                    column.correctness(|run| &run.event_violation)
                 }),
             ],
         };
-        answer
-            .header
-            .extend((self.servers.len() > 1).then(|| "better".to_owned()));
+        if self.servers.len() > 1 {
+            answer
+                .header
+                .extend(["Reeve / etcd", "better"].map(str::to_owned));
+        }
         answer.rows.extend(self.cost_rows());
         answer.rows.extend(self.capacity_rows());
 
         let fidelity = self.fidelity();
         conditions.extend(fidelity.alert().is_none().then(|| fidelity.to_string()));
-        let failures = self.problems().map(|problem| format!("FAILED: {problem}"));
+        let failures = self
+            .servers
+            .iter()
+            .flat_map(Self::problems)
+            .map(|problem| format!("FAILED: {problem}"));
         Document {
             title: format!("Replay on {}", self.names().join(" and ")),
-            verdicts: Vec::new(),
+            verdict,
+            sentences: Vec::new(),
             alerts: fidelity.alert().into_iter().chain(failures).collect(),
             answer,
             conditions,

@@ -9,7 +9,7 @@ use super::comparison::{Report, format_figure};
 use super::html::{LATENCY_OVER_RATE, PERCENTILES, escape, percentile_curve};
 use crate::figures::Measure;
 use crate::result::{Comparison, RunResult, counted_rounds};
-use crate::summary::Case;
+use crate::summary::{Case, FirstServer};
 
 const RATE_BY_ROUND: Axes<'_> = Axes {
     x: "round",
@@ -30,7 +30,12 @@ const RATE_BY_ROUND: Axes<'_> = Axes {
 /// The page of a comparison.
 #[must_use]
 pub fn comparison(comparison: &Comparison) -> String {
-    let cases = [Case::new(comparison.clone(), &[], ["A", "B"])];
+    let cases = [Case::new(
+        comparison.clone(),
+        &[],
+        ["A", "B"],
+        FirstServer::MustSucceed,
+    )];
     Report::of_endpoints(&cases, None).document().page()
 }
 

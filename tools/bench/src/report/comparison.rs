@@ -2,19 +2,17 @@
 
 use reeve_cli::counted;
 
-use super::document::{Better, Document, Grid, TIE_RATIO, conditions, winner};
+use super::document::{Better, Document, Grid, TIE_RATIO, conditions, date_and_host, ratio_cells};
 use super::html::escape;
 use super::number::{number, spread};
-use super::printer;
-use super::table::{latency, size};
-use super::verdict::verdict;
-use crate::error::{BenchError, BenchResult};
+use super::sentences::sentence;
+use super::table::{latency, size, value_sizes};
 use crate::figures::Measure;
 use crate::metrics::product;
 use crate::result::{RunResult, WATCH_EVENT};
 use crate::sessions::mix::{KEYS_READ, LOST_RACES, MISSED_DELETIONS, MISSED_GETS};
 use crate::summary::{Bottleneck, Case, small_samples_warning};
-use crate::thresholds::{Breaches, Thresholds};
+use crate::verdict::Verdict;
 
 #[derive(Default)]
 pub(crate) struct Report<'a> {
@@ -25,6 +23,7 @@ pub(crate) struct Report<'a> {
     pub(crate) conditions: Vec<String>,
     pub(crate) alerts: Vec<String>,
     pub(crate) notes: Vec<String>,
+    pub(crate) verdict: Verdict,
 }
 
 /// A row of the first table.
@@ -33,6 +32,7 @@ struct Headline<'a> {
     operation: Option<&'a str>,
     measure: Measure,
     values: [Option<f64>; 2],
+    ratio: Option<f64>,
 }
 
 pub(super) fn format_figure(measure: Measure, value: f64) -> String {
@@ -56,7 +56,11 @@ impl<'a> Report<'a> {
             return report;
         };
         let endpoints = format!("endpoints: {} and {}", a.endpoints.len(), b.endpoints.len());
-        report.conditions = vec![conditions(&endpoints, tls, &a.environment), report.load()];
+        report.conditions = vec![
+            conditions(&endpoints, tls, &a.environment),
+            date_and_host(a.started, &a.environment),
+            report.load(),
+        ];
 
         for (side, (letter, run)) in [("A", a), ("B", b)].into_iter().enumerate() {
             report.names[side] = format!("{} ({letter})", run.server_name());
@@ -89,22 +93,17 @@ impl<'a> Report<'a> {
         };
         let clients = range(|run| run.shape.clients, "client");
         let connections = range(|run| run.shape.conns, "connection");
-        format!("{}: {clients}, {connections} in all", self.workload)
-    }
 
-    /// Applies the thresholds to every run of the second server. Unless every round was counted, it prints the breaches and fails.
-    pub(crate) fn check(&self, thresholds: &Thresholds) -> BenchResult<Breaches> {
-        let mut breaches = Breaches::new();
-        for case in self.cases {
-            let missed = case.runs(1).flat_map(|run| thresholds.check(run));
-            breaches.extend(missed.map(|text| format!("{}, {}: {text}", self.names[1], case.name)));
-        }
-
-        if let Some(why) = self.cases.iter().find_map(|case| case.failures.first()) {
-            printer::breaches(&breaches);
-            return Err(BenchError::Partial(why.clone()));
-        }
-        Ok(breaches)
+        let longest = self
+            .runs(0)
+            .chain(self.runs(1))
+            .map(|run| run.seconds)
+            .fold(0.0, f64::max);
+        let values = self.runs(1).next().map(value_sizes).unwrap_or_default();
+        format!(
+            "{}: runs of up to {longest:.1} s{values}, {clients}, {connections} in all",
+            self.workload
+        )
     }
 
     /// The shortest names that distinguish the servers.
@@ -156,6 +155,7 @@ impl<'a> Report<'a> {
             };
             figures.extend(is_shown.then_some(Headline {
                 operation: None,
+                ratio: case.ratio(measure),
                 measure,
                 values,
             }));
@@ -173,6 +173,7 @@ impl<'a> Report<'a> {
                 figures.push(Headline {
                     operation,
                     measure: figure.measure,
+                    ratio: Some(figure.ratio.0),
                     values,
                 });
             }
@@ -181,13 +182,22 @@ impl<'a> Report<'a> {
     }
 
     fn answer(&self) -> Grid {
-        let mut grid = Grid::new(&["", "", &self.names[0], &self.names[1], "better"]);
+        let [first, second] = self.labels();
+        let mut grid = Grid::new(&[
+            "",
+            "",
+            &self.names[0],
+            &self.names[1],
+            &format!("{second} / {first}"),
+            "better",
+        ]);
         for case in self.cases {
             let mut name = case.name.clone();
             for Headline {
                 operation,
                 measure,
                 values,
+                ratio,
             } in self.headlines(case)
             {
                 let label = match operation {
@@ -199,17 +209,18 @@ impl<'a> Report<'a> {
                     None if case.has_failed(side) => "failed".to_owned(),
                     None => "-".to_owned(),
                 });
-                let better = match measure {
-                    _ if !case.has_ratio(measure) => "-".to_owned(),
-                    // A server exceeds the target only by catching up on the warm-up, which is no advantage.
-                    Measure::Rate if (0..2).all(|side| case.reaches_target(side) == Some(true)) => {
-                        "equal".to_owned()
-                    }
-                    Measure::Rate | Measure::Swaps => winner(self.labels(), values, Better::Higher),
-                    _ => winner(self.labels(), values, Better::Lower),
+                let direction = match measure {
+                    Measure::Rate | Measure::Swaps => Better::Higher,
+                    _ => Better::Lower,
                 };
+                let [ratio, mut better] = ratio_cells(self.labels(), ratio, direction);
+                // A server exceeds the target only by catching up on the warm-up, which is no advantage.
+                let both_held = (0..2).all(|side| case.reaches_target(side) == Some(true));
+                if measure == Measure::Rate && case.has_ratio(measure) && both_held {
+                    "equal".clone_into(&mut better);
+                }
                 grid.rows
-                    .push(vec![std::mem::take(&mut name), label, a, b, better]);
+                    .push(vec![std::mem::take(&mut name), label, a, b, ratio, better]);
             }
         }
         grid
@@ -249,7 +260,7 @@ impl<'a> Report<'a> {
             );
 
             let overloaded = self.scope(|case| case.reaches_target(side) == Some(false));
-            warnings.extend(overloaded.map(|scope| format!("{name} fell behind the target rate{scope}, so its latency includes the backlog, or is omitted if the backlog remained.")));
+            warnings.extend(overloaded.map(|scope| format!("{name} fell behind the target rate{scope}, so its latency includes the backlog and has no ratio, or is omitted if the backlog remained.")));
         }
         warnings
     }
@@ -268,7 +279,9 @@ impl<'a> Report<'a> {
         }));
         warnings.extend(self.overloads());
         warnings.extend(self.small_samples());
-        let differs = |case: &Case| case.has_ratio(Measure::Rate) && !case.has_ratio(Measure::P99);
+        let differs = |case: &Case| {
+            case.rate.is_none() && case.has_ratio(Measure::Rate) && !case.has_ratio(Measure::P99)
+        };
         warnings.extend(self.scope(differs).map(|scope| {
             format!("The latencies have no ratio{scope}, because the servers had different loads; compare them with --rate.")
         }));
@@ -375,15 +388,16 @@ impl<'a> Report<'a> {
             }
         }
 
-        let sentence = |side: usize| {
+        let named_sentence = |side: usize| {
             Some(format!(
                 "{} {}.",
                 self.names[side],
-                verdict(self.cases, side)?
+                sentence(self.cases, side)?
             ))
         };
         Document {
-            verdicts: (0..2).filter_map(sentence).collect(),
+            verdict: self.verdict.clone(),
+            sentences: (0..2).filter_map(named_sentence).collect(),
             title: format!("{} on {}", self.workload, self.names.join(" and ")),
             alerts,
             answer: self.answer(),

@@ -1,15 +1,13 @@
 //! Tests of a comparison's first table and warnings.
 
-use std::collections::BTreeMap;
-
 use super::comparison::Report;
 use super::document::Document;
 use crate::environment::Environment;
-use crate::result::{
-    Comparison, FORMAT, GeneratorCost, Latency, OperationResult, RunResult, Shape, UNANSWERED,
-};
+use crate::options::RatioThresholds;
+use crate::result::{Comparison, FORMAT, Latency, OperationResult, RunResult, Shape, UNANSWERED};
 use crate::sessions::mix::{LOST_RACES, SWAPS};
-use crate::summary::{Case, Goal, Limit};
+use crate::summary::{Case, FirstServer, Goal, Limit};
+use crate::thresholds::Thresholds;
 
 /// A run of one second. Each operation has a name and a count.
 fn run(workload: &str, operations: &[(&str, u64)]) -> RunResult {
@@ -26,31 +24,24 @@ fn run(workload: &str, operations: &[(&str, u64)]) -> RunResult {
     RunResult {
         format: FORMAT,
         workload: workload.to_owned(),
-        arguments: Vec::new(),
-        started: 0,
-        endpoints: Vec::new(),
-        server_versions: Vec::new(),
         shape: Shape {
             conns: 1,
             clients: 1,
             threads: 1,
         },
         seconds: 1.0,
-        ended_early: None,
         operations: operations.collect(),
-        generator: GeneratorCost::default(),
-        servers: Vec::new(),
-        errors: BTreeMap::new(),
-        counters: BTreeMap::new(),
-        longest_stall_ms: 0.0,
-        lateness_us: None,
-        metrics: Vec::new(),
         environment: Environment::read(None).unwrap(),
+        ..RunResult::default()
     }
 }
 
 /// The median of all requests together is 1 us on both servers.
-fn case([a, b]: [RunResult; 2], rate: Option<f64>) -> Case {
+fn case(runs: [RunResult; 2], rate: Option<f64>) -> Case {
+    let [a, b] = runs.map(|run| RunResult {
+        target_rate: rate,
+        ..run
+    });
     let comparison = Comparison {
         workload: a.workload.clone(),
         rounds: vec![(a, b)],
@@ -63,7 +54,12 @@ fn case([a, b]: [RunResult; 2], rate: Option<f64>) -> Case {
     };
     Case {
         rate,
-        ..Case::new(comparison, &[[latency; 2]], ["A", "B"])
+        ..Case::new(
+            comparison,
+            &[[latency; 2]],
+            ["A", "B"],
+            FirstServer::MayFail,
+        )
     }
 }
 
@@ -85,9 +81,10 @@ fn versus(cases: &[Case]) -> Document {
     .document()
 }
 
-fn verdict<'a>(document: &'a Document, label: &str) -> Option<&'a str> {
+/// The ratio and the better server.
+fn ratio<'a>(document: &'a Document, label: &str) -> Option<[&'a str; 2]> {
     let row = document.answer.rows.iter().find(|row| row[1] == label)?;
-    Some(row[4].as_str())
+    Some([row[4].as_str(), row[5].as_str()])
 }
 
 #[test]
@@ -101,23 +98,23 @@ fn successful_swaps_are_shown_if_comparisons_fail() {
         result
     };
     let contended = document([swaps(100, 0), swaps(200, 300)], None);
-    assert_eq!(verdict(&contended, "requests/s"), Some("B 5.00x"));
-    assert_eq!(verdict(&contended, "successful swaps/s"), Some("B 2.00x"));
+    assert_eq!(ratio(&contended, "requests/s"), Some(["5.00", "B"]));
+    assert_eq!(ratio(&contended, "successful swaps/s"), Some(["2.00", "B"]));
     assert!(contended.warnings.concat().contains("race: A 0, B 300"));
 
     let uncontended = document([swaps(100, 0), swaps(200, 0)], None);
-    assert_eq!(verdict(&uncontended, "successful swaps/s"), None);
+    assert_eq!(ratio(&uncontended, "successful swaps/s"), None);
 }
 
 #[test]
 fn rates_are_equal_if_both_reach_the_target() {
     for (counts, target, expected) in [
-        ([520, 500], Some(500.0), "equal"),
-        ([500, 250], Some(500.0), "A 2.00x"),
-        ([520, 500], None, "A 1.04x"),
+        ([520, 500], Some(500.0), ["0.96", "equal"]),
+        ([500, 250], Some(500.0), ["0.50", "A"]),
+        ([520, 500], None, ["0.96", "A"]),
     ] {
         let report = document(counts.map(|count| run("put", &[("put", count)])), target);
-        assert_eq!(verdict(&report, "requests/s"), Some(expected));
+        assert_eq!(ratio(&report, "requests/s"), Some(expected));
     }
 }
 
@@ -130,7 +127,7 @@ fn the_percentiles_of_a_contest_are_those_of_its_acquisitions() {
             result
         });
         let report = document(runs, None);
-        assert_eq!(verdict(&report, "acquisition p50"), Some("B 3.00x"));
+        assert_eq!(ratio(&report, "acquisition p50"), Some(["0.33", "B"]));
         assert!(!report.warnings.concat().contains("too few"));
     }
 }
@@ -149,7 +146,7 @@ fn the_first_lines_say_which_rates_each_server_held() {
         case(puts([6_000, 9_900]), Some(1e4)),
     ];
     assert_eq!(
-        versus(&steps).verdicts,
+        versus(&steps).sentences,
         [
             "etcd held 1,000/s: p50 1.00 us. It did not hold 10,000/s and served 6,000/s: p50 1.00 us.",
             "Reeve held 10,000/s: p50 1.00 us."
@@ -164,10 +161,10 @@ fn a_round_that_does_not_count_has_figures_but_no_ratio() {
     let report = versus(&[case(runs, Some(1e4))]);
 
     assert_eq!(
-        report.verdicts[0],
+        report.sentences[0],
         "etcd did not hold 10,000/s and served 9,900/s."
     );
-    assert_eq!(report.answer.rows[0][2..], ["9,900", "9,900", "-"]);
+    assert_eq!(report.answer.rows[0][2..], ["9,900", "9,900", "-", "-"]);
     assert!(report.answer.rows.iter().all(|row| row[4] == "-"));
     assert_eq!(report.text_details.trim(), "");
 }
@@ -201,12 +198,97 @@ fn latencies_under_different_loads_have_no_ratio() {
         let report = versus(&[case]);
         assert!(
             report
-                .verdicts
+                .sentences
                 .iter()
                 .zip(expected)
                 .all(|(line, text)| line.contains(text))
         );
-        assert_eq!(verdict(&report, "requests/s"), Some("Reeve 4.00x"));
-        assert_eq!(verdict(&report, "p50"), Some("-"));
+        assert_eq!(ratio(&report, "requests/s"), Some(["4.00", "Reeve"]));
+        assert_eq!(ratio(&report, "p50"), Some(["-", "-"]));
+    }
+}
+
+#[test]
+fn a_latency_that_includes_a_backlog_has_no_ratio() {
+    let behind = versus(&[case(puts([6_000, 10_000]), Some(1e4))]);
+    assert_eq!(ratio(&behind, "p50"), Some(["-", "-"]));
+
+    let held = versus(&[case(puts([10_000, 10_000]), Some(1e4))]);
+    assert_eq!(ratio(&held, "p50"), Some(["1.00", "equal"]));
+}
+
+fn exit_code(case: Case, ratios: &RatioThresholds) -> u8 {
+    let mut report = Report {
+        cases: std::slice::from_ref(&case),
+        ..Report::default()
+    };
+    report.judge(&Thresholds::default(), ratios);
+    report.verdict.exit_code
+}
+
+#[test]
+fn only_a_miss_of_reeve_fails_versus() {
+    let failing = |side: usize| {
+        let mut runs = puts([100, 100]);
+        runs[side].errors.insert("no space".to_owned(), 1);
+        runs
+    };
+    let in_compare = |case| Case {
+        first: FirstServer::MustSucceed,
+        ..case
+    };
+
+    for (number, (case, expected)) in [
+        (case(puts([100, 98]), Some(100.0)), 0),
+        (case(puts([50, 100]), Some(100.0)), 0),
+        (case(failing(0), Some(100.0)), 0),
+        (case(failing(0), None), 0),
+        (case(puts([100, 97]), Some(100.0)), 5),
+        (case(puts([50, 50]), Some(100.0)), 5),
+        (case(failing(1), Some(100.0)), 5),
+        (case(failing(1), None), 3),
+        (in_compare(case(failing(0), Some(100.0))), 3),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        assert_eq!(
+            exit_code(case, &RatioThresholds::default()),
+            expected,
+            "row {number}"
+        );
+    }
+}
+
+#[test]
+fn a_threshold_on_a_ratio_needs_that_ratio_unless_etcd_has_lost() {
+    let none = RatioThresholds::default;
+    let p50 = |limit| RatioThresholds {
+        max_p50_ratio: Some(limit),
+        ..none()
+    };
+    let rate = |limit| RatioThresholds {
+        min_rate_ratio: Some(limit),
+        ..none()
+    };
+    // These runs have no local processes.
+    let cpu = RatioThresholds {
+        max_cpu_ratio: Some(9.0),
+        ..none()
+    };
+
+    for (counts, target, ratios, expected) in [
+        ([100, 100], Some(100.0), p50(1.0), 0),
+        ([100, 100], Some(100.0), p50(0.9), 5),
+        ([50, 100], Some(100.0), p50(0.9), 0),
+        ([100, 400], None, rate(4.0), 0),
+        ([100, 400], None, rate(4.1), 5),
+        ([100, 100], None, cpu, 5),
+    ] {
+        assert_eq!(
+            exit_code(case(puts(counts), target), &ratios),
+            expected,
+            "{counts:?}, {ratios:?}"
+        );
     }
 }

@@ -1,13 +1,16 @@
 //! The layout of every comparison and replay, in the terminal and as HTML.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use reeve_cli::counted;
 use reeve_client::escape_controls;
 
 use super::html::{self, escape, paragraph};
 use super::number::number;
 use super::printer;
-use super::table::{figures, latency};
+use super::table::{figures, latency, size};
 use crate::environment::Environment;
+use crate::verdict::Verdict;
 
 /// Figures within this ratio are reported as equal.
 pub(super) const TIE_RATIO: f64 = 1.02;
@@ -46,8 +49,9 @@ impl Grid {
 /// The parts of a report, in their order.
 pub(crate) struct Document {
     pub(crate) title: String,
+    pub(crate) verdict: Verdict,
     /// The answer in one sentence per server.
-    pub(crate) verdicts: Vec<String>,
+    pub(crate) sentences: Vec<String>,
     /// Reasons not to believe the answer.
     pub(crate) alerts: Vec<String>,
     pub(crate) answer: Grid,
@@ -62,7 +66,9 @@ impl Document {
     pub(crate) fn print(&self) {
         let print = |text: &String| printer::line(escape_controls(text));
         printer::line("");
-        self.verdicts.iter().chain(&self.alerts).for_each(print);
+        self.sentences.iter().for_each(print);
+        printer::verdict(&self.verdict);
+        self.alerts.iter().for_each(print);
         printer::line(self.answer.text());
         self.conditions.iter().for_each(print);
         for warning in &self.warnings {
@@ -73,7 +79,8 @@ impl Document {
 
     pub(crate) fn html(&self) -> String {
         let conditions = Vec::from_iter(self.conditions.iter().map(|line| escape(line)));
-        let mut body = String::from_iter(self.verdicts.iter().map(|text| paragraph("", text)));
+        let mut body = String::from_iter(self.sentences.iter().map(|text| paragraph("", text)));
+        body += &html::verdict(&self.verdict);
         body.extend(self.alerts.iter().map(|text| paragraph("bad", text)));
         body += &format!(
             "<div class=answer>{}</div><p>{}</p>",
@@ -95,17 +102,30 @@ pub(crate) enum Better {
     Lower,
 }
 
-/// Names the better server and the ratio of the two values.
-pub(crate) fn winner(labels: [&str; 2], values: [Option<f64>; 2], better: Better) -> String {
-    let [Some(a), Some(b)] = values.map(|value| value.filter(|value| *value > 0.0)) else {
-        return "-".to_owned();
+/// The cells for the `ratio` of the second server to the first, and for the better server.
+pub(crate) fn ratio_cells(labels: [&str; 2], ratio: Option<f64>, better: Better) -> [String; 2] {
+    let Some(ratio) = ratio.filter(|ratio| ratio.is_normal()) else {
+        return ["-", "-"].map(str::to_owned);
     };
-    let ratio = a.max(b) / a.min(b);
-    if ratio < TIE_RATIO {
-        return "equal".to_owned();
-    }
-    let side = usize::from((b > a) == (better == Better::Higher));
-    format!("{} {}x", labels[side], number(ratio))
+    let winner = if ratio.max(ratio.recip()) < TIE_RATIO {
+        "equal"
+    } else {
+        labels[usize::from((ratio > 1.0) == (better == Better::Higher))]
+    };
+    [number(ratio), winner.to_owned()]
+}
+
+/// `started` is in seconds since the Unix epoch.
+pub(crate) fn date_and_host(started: u64, host: &Environment) -> String {
+    format!(
+        "{}, reeve-bench {} on {}, {}, {} of memory, Linux {}",
+        httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(started)),
+        host.generator,
+        host.processor,
+        counted(host.processors, "core"),
+        size(host.memory_bytes),
+        host.kernel
+    )
 }
 
 /// The conditions in one line. `tls` says whether each of two servers uses TLS.

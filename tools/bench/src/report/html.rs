@@ -3,8 +3,12 @@
 use std::fmt::Write;
 
 use super::charts::{Axes, Line, lines};
-use super::table::{LATENCIES, cores, cost, latency, operations, search_result, size, steps};
+use super::document::date_and_host;
+use super::table::{
+    LATENCIES, cores, cost, disk_writes, latency, load, operations, search_result, size, steps,
+};
 use crate::result::{Campaign, OperationResult, Point, RunResult};
+use crate::verdict::Verdict;
 
 const STYLE: &str = "body{font:15px/1.45 sans-serif;max-width:1000px;margin:2em auto;padding:0 1em;\
 color:#222}table{border-collapse:collapse;margin:1em 0}th,td{padding:.25em .8em;text-align:right;\
@@ -29,12 +33,13 @@ pub(crate) fn run(result: &RunResult, answer: &str, sections: &str) -> String {
     )
 }
 
-/// The page of runs at several rates, with more `sections` at the end.
-pub(crate) fn campaign(campaign: &Campaign, sections: &str) -> String {
+/// The page of runs at several rates, with an `answer` at the top, and more `sections` at the end.
+pub(crate) fn campaign(campaign: &Campaign, answer: &str, sections: &str) -> String {
     let Some((_, first)) = campaign.runs.first() else {
         return page("nothing was run", "");
     };
-    let mut body = String::from_iter(search_result(campaign).map(|text| paragraph("note", &text)));
+    let mut body = answer.to_owned();
+    body.extend(search_result(campaign).map(|text| paragraph("note", &text)));
     if let Some(why) = &campaign.ended_early {
         let _ = write!(body, "<p class=bad>Ended early: {}</p>", escape(why));
     }
@@ -103,6 +108,12 @@ pub(crate) fn paragraph(class: &str, text: &str) -> String {
     format!("<p class='{class}'>{}</p>", escape(text))
 }
 
+pub(crate) fn verdict(verdict: &Verdict) -> String {
+    let class = if verdict.has_passed() { "" } else { "bad" };
+    let lines = Vec::from_iter(verdict.lines().map(|line| escape(&line)));
+    format!("<p class='{class}'>{}</p>", lines.join("<br>"))
+}
+
 /// A warning at the top of the window, wherever it is in the document.
 pub(crate) fn banner(text: &str) -> String {
     let style = "<style>body{padding-top:2.5em}.banner{position:fixed;inset:0 0 auto;margin:0;font-weight:bold}</style>";
@@ -122,13 +133,14 @@ pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
 
 fn head(result: &RunResult) -> String {
     let mut text = format!(
-        "<p>{} connections, {} clients, {} threads; {:.1} s measured. Endpoints: {}.<br>\
+        "<p>{} connections, {} clients, {} threads; {}. Endpoints: {}.<br>{}<br>\
          <code>reeve-bench {}</code></p>",
         result.shape.conns,
         result.shape.clients,
         result.shape.threads,
-        result.seconds,
+        load(result),
         escape(&result.endpoints.join(", ")),
+        escape(&date_and_host(result.started, &result.environment)),
         escape(&shown_arguments(&result.arguments)),
     );
     if let Some(why) = &result.ended_early {
@@ -223,13 +235,13 @@ fn percentile_text(nines: f64) -> String {
 fn costs(result: &RunResult) -> String {
     let mut text = format!(
         "<table><tr><th>process<th>CPU per {}<th>cores<th>RSS\
-                    <th>peak RSS<th>written<th>read</tr>",
+                    <th>peak RSS<th>read</tr>",
         result.cost_unit()
     );
     for server in &result.servers {
         let _ = write!(
             text,
-            "<tr><td>{} ({}{})<td>{}<td>{}<td>{}<td>{}<td>{}<td>{}</tr>",
+            "<tr><td>{} ({}{})<td>{}<td>{}<td>{}<td>{}<td>{}</tr>",
             escape(&server.command),
             server.pid,
             if server.ended { ", ended" } else { "" },
@@ -237,17 +249,17 @@ fn costs(result: &RunResult) -> String {
             cores(server.cpu_seconds, result.seconds),
             size(server.rss_bytes),
             size(server.rss_peak_bytes),
-            size(server.written_bytes),
             size(server.read_bytes)
         );
     }
     let generator = &result.generator;
     let _ = write!(
         text,
-        "<tr><td>generator<td>{}<td>{}<td><td><td><td></tr></table>",
+        "<tr><td>generator<td>{}<td>{}<td><td><td></tr></table>",
         cost(generator.cpu_us_per_request),
         cores(generator.cpu_seconds, result.seconds)
     );
+    text.extend(disk_writes(result).map(|line| paragraph("", &line)));
     text
 }
 
@@ -257,25 +269,15 @@ fn remarks(result: &RunResult) -> String {
         let _ = write!(text, "<li>{}", escape(&remark));
     }
 
-    let machine = &result.environment;
-    let _ = write!(
-        text,
-        "</ul><h2>Machine</h2><p>{}, {} processors, {}, Linux {}, reeve-bench {}",
-        escape(&machine.processor),
-        machine.processors,
-        size(machine.memory_bytes),
-        escape(&machine.kernel),
-        escape(&machine.generator)
-    );
-    if let Some(flush) = &machine.flush {
+    text += "</ul>";
+    if let Some(flush) = &result.environment.flush {
         let _ = write!(
             text,
-            "; 4 KiB write and fsync: p50 {} growing, {} overwriting",
+            "<p>4 KiB write and fsync: p50 {} growing, {} overwriting</p>",
             latency(flush.growing_p50_us),
             latency(flush.overwrite_p50_us)
         );
     }
-    text += "</p>";
     for (endpoint, metrics) in result.endpoints.iter().zip(&result.metrics) {
         let _ = write!(
             text,

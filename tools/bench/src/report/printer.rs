@@ -4,6 +4,8 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::verdict::Verdict;
+
 static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
 
 /// Sends all further lines to standard error, because standard output carries a result file.
@@ -27,9 +29,7 @@ pub fn error_line(text: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{text}");
 }
 
-/// Prints the thresholds that were missed.
-pub(crate) fn breaches(breaches: &[String]) {
-    for breach in breaches {
-        error_line(format!("reeve-bench: {breach}"));
-    }
+/// Prints the verdict as a paragraph.
+pub(crate) fn verdict(verdict: &Verdict) {
+    verdict.lines().for_each(line);
 }

@@ -31,13 +31,13 @@ pub fn figures(header: &[&str]) -> Table {
 pub fn run(result: &RunResult) -> String {
     let mut lines = vec![
         format!(
-            "{} on {} ({}): {} connections, {} clients, {:.1} s",
+            "{} on {} ({}): {} connections, {} clients, {}",
             result.workload,
             result.endpoints.join(","),
             result.server_name(),
             result.shape.conns,
             result.shape.clients,
-            result.seconds
+            load(result)
         ),
         operations(result, &["mean", "p50", "p90", "p99", "p99.9", "max"]).text(),
     ];
@@ -50,6 +50,29 @@ pub fn run(result: &RunResult) -> String {
             .map(|why| format!("ENDED EARLY: {why}")),
     );
     lines.join("\n") + "\n"
+}
+
+/// The duration, the sizes of the values and the target rate.
+pub(super) fn load(result: &RunResult) -> String {
+    let mut text = format!("{:.1} s{}", result.seconds, value_sizes(result));
+    text.extend(result.target_rate.map(|rate| format!(", target {rate}/s")));
+    text
+}
+
+/// A phrase after a comma. It is empty for a workload without generated values.
+pub(super) fn value_sizes(result: &RunResult) -> String {
+    match result.value_bytes {
+        Some((min, max)) if min == max => format!(", values of {min} bytes"),
+        Some((min, max)) => format!(", values of {min} to {max} bytes"),
+        None => String::new(),
+    }
+}
+
+pub(super) fn disk_writes(result: &RunResult) -> Option<String> {
+    let bytes = size(result.disk_written_bytes?);
+    Some(format!(
+        "written to the servers' disks, counted at the device: {bytes}"
+    ))
 }
 
 pub(super) const LATENCIES: [&str; 7] = ["mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
@@ -102,7 +125,7 @@ fn costs(result: &RunResult, push: &mut impl FnMut(String)) {
     let unit = result.cost_unit();
     for server in &result.servers {
         push(format!(
-            "server {} ({}{}): {} CPU per {unit}, {} cores, RSS {} (peak {}), wrote {}",
+            "server {} ({}{}): {} CPU per {unit}, {} cores, RSS {} (peak {})",
             server.command,
             server.pid,
             if server.ended { ", ended" } else { "" },
@@ -110,9 +133,10 @@ fn costs(result: &RunResult, push: &mut impl FnMut(String)) {
             cores(server.cpu_seconds, result.seconds),
             size(server.rss_bytes),
             size(server.rss_peak_bytes),
-            size(server.written_bytes),
         ));
     }
+    disk_writes(result).into_iter().for_each(&mut *push);
+
     let generator = &result.generator;
     push(format!(
         "generator: {} CPU per {unit}, {} cores; busiest thread {:.0} % on a CPU, {:.0} % \

@@ -112,13 +112,14 @@ struct Client {
     step: u8,
     /// The chosen key.
     index: u64,
-    /// The mod revision that was read.
+    /// The mod revision that was read, or the revision of a delete.
     revision: i64,
     lease: i64,
     /// The granted TTL, which may exceed the requested one.
     ttl: i64,
-    /// When the grant was sent. The TTL may begin at any time from then on, so a lease can expire before the response plus the TTL.
-    grant_sent_at: clock::Nanos,
+    /// When the delete or the grant was sent. A TTL may begin at any time from then on, so a lease can expire before the response plus
+    /// the TTL.
+    sent_at: clock::Nanos,
     /// The unfinished pass of each entry that reads pages.
     passes: BTreeMap<usize, Pass>,
     /// The keys of a transaction.
@@ -184,6 +185,12 @@ impl MixSession {
         };
         let state = &self.clients[client];
         let entry = &self.entries[state.entry];
+        if entry.action == Action::Delete && state.found {
+            self.key.clear();
+            entry.keys.write(state.index, &mut self.key);
+            return expected.record_delete(&self.key, state.revision, state.sent_at);
+        }
+
         let has_put = match entry.action {
             Action::Put | Action::Insert | Action::ReadModifyWrite => true,
             Action::CompareAndSwap => state.succeeded,
@@ -236,7 +243,7 @@ impl MixSession {
         let length = entry.keys.length(state.index);
         let stamp = match entry.action {
             Action::LeaseGrant { .. } if !entry.stamped => {
-                Some(state.grant_sent_at + state.ttl.max(0).cast_unsigned() * clock::SECOND)
+                Some(state.sent_at + state.ttl.max(0).cast_unsigned() * clock::SECOND)
             }
             _ => entry.stamped.then(clock::now),
         };
@@ -339,6 +346,7 @@ impl MixSession {
     }
 
     fn send_delete(&mut self, client: usize, caller: &mut Caller<'_>) {
+        self.clients[client].sent_at = clock::now();
         let entry = &self.entries[self.clients[client].entry];
         self.key.clear();
         entry.keys.write(self.clients[client].index, &mut self.key);
@@ -397,7 +405,7 @@ impl Session for MixSession {
             Action::TxnPut { operations } => self.send_txn_put(client, operations, caller),
             Action::TxnGet => self.send_txn_get(client, caller),
             Action::LeaseGrant { ttl, .. } => {
-                self.clients[client].grant_sent_at = clock::now();
+                self.clients[client].sent_at = clock::now();
                 caller.unary(Method::LeaseGrant, |out| requests::lease_grant(out, ttl));
             }
         }
@@ -412,7 +420,10 @@ impl Session for MixSession {
                 state.found = found.is_some();
                 state.revision = found.map_or(0, |found| found.mod_revision);
             }
-            Action::Delete => state.found = responses::number_of(payload, 2) > 0,
+            Action::Delete => {
+                state.found = responses::number_of(payload, 2) > 0;
+                state.revision = responses::revision(payload);
+            }
             Action::CompareAndSwap => state.succeeded = responses::txn_succeeded(payload),
             Action::Range { .. } | Action::Scan if self.entries[state.entry].read.count_only => {
                 self.keys_read += responses::range_count(payload).cast_unsigned();

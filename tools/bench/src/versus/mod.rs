@@ -24,8 +24,8 @@ use crate::method::Method;
 use crate::profile::{Recording, flame_graph};
 use crate::report::printer;
 use crate::rounds::run_rounds;
-use crate::summary::Case;
-use crate::thresholds::Breaches;
+use crate::summary::{Case, FirstServer};
+use crate::verdict::Verdict;
 
 pub(crate) const ABOUT: &str = "Start etcd and Reeve on this host, and compare them with etcd's published benchmarks, a workload or a trace";
 
@@ -57,13 +57,13 @@ const BENCHMARKS: [Benchmark; 7] = [
 ];
 
 /// Runs the comparison. No server and no data directory outlives this call.
-pub(crate) fn run(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
+pub(crate) fn run(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<Verdict> {
     let outcome = start_and_measure(options, stop);
     // Ctrl-C also reaches the servers, so it would otherwise be reported as their failure.
     outcome.map_err(|error| check_stop(stop).err().unwrap_or(error))
 }
 
-fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
+fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<Verdict> {
     for path in [
         &options.html,
         &options.json,
@@ -82,7 +82,7 @@ fn start_and_measure(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchRe
     }
 }
 
-fn run_benchmarks(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<Breaches> {
+fn run_benchmarks(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResult<Verdict> {
     let testbed = Testbed::new(options, stop)?;
     let clusters = testbed.start_both(testbed.directory.path(), stop)?;
     let mut cases = Vec::new();
@@ -91,12 +91,17 @@ fn run_benchmarks(options: &VersusOptions, stop: &Arc<AtomicBool>) -> BenchResul
         check_stop(stop)?;
     }
 
-    let report = testbed.report("etcd's benchmarks", &cases);
-    testbed.publish(&report, options.html.as_deref())?;
+    let mut report = testbed.report("etcd's benchmarks", &cases);
+    report.conditions.push(report.load());
+    report.judge(&options.thresholds, &options.ratios);
     if let Some(path) = &options.flame_graph {
-        write_flame_graph(&clusters[1], path, options.profile_seconds, stop)?;
+        // The reports keep their results if this fails, and show the exit code that it causes.
+        if let Err(error) = write_flame_graph(&clusters[1], path, options.profile_seconds, stop) {
+            report.verdict = Verdict::new(Some(error), report.verdict.reasons);
+        }
     }
-    report.check(&options.thresholds)
+    testbed.publish(&report, options.html.as_deref())?;
+    Ok(report.verdict)
 }
 
 fn write_flame_graph(
@@ -149,8 +154,13 @@ fn measure(
         compact(&servers, true)?;
         testbed.measure(side, || once(&workload, &servers, stop))
     };
-    let case =
-        run_rounds(options.rounds.into(), testbed.names(), run_on).unwrap_or_else(Case::failed);
+    let case = run_rounds(
+        options.rounds.into(),
+        testbed.names(),
+        FirstServer::MayFail,
+        run_on,
+    )
+    .unwrap_or_else(Case::failed);
     Case {
         name: benchmark.name.to_owned(),
         command,

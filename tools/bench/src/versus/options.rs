@@ -10,7 +10,7 @@ use clap::{ArgMatches, Args, FromArgMatches, Subcommand, value_parser};
 
 use crate::arguments::command_of;
 use crate::clock::{parse_duration, parse_latency};
-use crate::options::{Command, Workload};
+use crate::options::{Command, RatioThresholds, Workload};
 use crate::replay::ReplayOptions;
 use crate::thresholds::Thresholds;
 
@@ -92,6 +92,8 @@ pub(crate) struct VersusOptions {
     /// Length of that profile in seconds
     #[arg(long, global = true, default_value_t = 5, value_parser = value_parser!(u64).range(1..=30))]
     pub(super) profile_seconds: u64,
+    #[command(flatten)]
+    pub(super) ratios: RatioThresholds,
     #[command(subcommand)]
     pub(super) workload: Option<VersusWorkload>,
     #[arg(skip)]

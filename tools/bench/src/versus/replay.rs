@@ -18,8 +18,8 @@ use crate::replay::{
     Column, Destination, Fidelity, Playback, Repetition, ReplayOptions, Report, Script,
 };
 use crate::report::printer;
-use crate::thresholds::Breaches;
 use crate::trace::copy_changes;
+use crate::verdict::Verdict;
 
 const DEFAULT_REPORT: &str = "replay.html";
 
@@ -35,7 +35,7 @@ pub(super) fn run(
     replay: &ReplayOptions,
     capacity_duration: Duration,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<Breaches> {
+) -> BenchResult<Verdict> {
     replay.thresholds.validate_for_comparison()?;
     let page = options.html.as_deref().unwrap_or(Path::new(DEFAULT_REPORT));
     check_writable(page)?;
@@ -71,16 +71,21 @@ pub(super) fn run(
         Ok(())
     });
 
-    let mut document = report.document(testbed.conditions());
+    let verdict = report.verdict(&options.ratios, repeated.err());
+    let mut document = report.document(verdict.clone(), testbed.conditions());
+    document
+        .warnings
+        .extend(options.ratios.unchecked(|measure| report.ratio(measure)));
     document.alerts.extend(testbed.warning.clone());
     publish_document(&document, Some(page))?;
-    testbed.write_json(Json {
-        replayed_to_recorded_cpu: report.fidelity(),
-        report: &report,
-    })?;
-    let breaches = report.check()?;
-    repeated.inspect_err(|_| printer::breaches(&breaches))?;
-    Ok(breaches)
+    testbed.write_json(
+        &verdict,
+        Json {
+            replayed_to_recorded_cpu: report.fidelity(),
+            report: &report,
+        },
+    )?;
+    Ok(verdict)
 }
 
 /// Each replay gets a new cluster, which has the host to itself.

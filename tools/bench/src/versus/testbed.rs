@@ -10,6 +10,7 @@ use serde::Serialize;
 use tempfile::TempDir;
 
 use super::options::VersusOptions;
+use crate::clock::unix_seconds;
 use crate::cluster::{
     Binary, Certificates, Cluster, Network, reserve_ports, temporary_directory,
     warn_of_development_build,
@@ -21,10 +22,11 @@ use crate::error::{BenchError, BenchResult};
 use crate::files::{publish_document, to_json, write};
 use crate::options::Workload;
 use crate::report::comparison::Report;
-use crate::report::document::conditions;
+use crate::report::document::{conditions, date_and_host};
 use crate::report::printer;
 use crate::summary::Case;
 use crate::units::latency;
+use crate::verdict::Verdict;
 
 /// A cluster and its workload. The fields are in the order in which they must be dropped.
 pub(super) struct Contender {
@@ -48,6 +50,8 @@ pub(super) struct Testbed<'a> {
     pub(super) directory: TempDir,
     certificates: Option<Certificates>,
     environment: Environment,
+    /// In seconds since the Unix epoch.
+    started: u64,
     /// Set if Reeve is a development build.
     pub(super) warning: Option<String>,
     /// The pings during each server's measured runs, in microseconds.
@@ -68,6 +72,7 @@ impl<'a> Testbed<'a> {
                 .transpose()
                 .map_err(BenchError::local("certificates"))?,
             environment: Environment::read(Some(directory.path()))?,
+            started: unix_seconds(),
             warning: warn_of_development_build(&reeve, directory.path(), stop),
             binaries: [etcd, reeve],
             directory,
@@ -201,6 +206,7 @@ impl<'a> Testbed<'a> {
         let line = conditions(&members, Some([self.options.tls; 2]), &self.environment);
         let mut lines = vec![
             line + " shared with the load generator; CPU and memory are sums over the members",
+            date_and_host(self.started, &self.environment),
         ];
 
         if let Some(RoundTrip {
@@ -234,7 +240,7 @@ impl<'a> Testbed<'a> {
             cases,
             conditions: self.conditions(),
             alerts: Vec::from_iter(self.warning.clone()),
-            notes: Vec::new(),
+            ..Report::default()
         }
     }
 
@@ -246,16 +252,20 @@ impl<'a> Testbed<'a> {
             benchmarks: &'a [Case],
         }
         publish_document(&report.document(), page)?;
-        self.write_json(Json {
-            servers: &report.names,
-            benchmarks: report.cases,
-        })
+        self.write_json(
+            &report.verdict,
+            Json {
+                servers: &report.names,
+                benchmarks: report.cases,
+            },
+        )
     }
 
     /// Writes `results` and their conditions, if `--json` is set.
-    pub(super) fn write_json(&self, results: impl Serialize) -> BenchResult<()> {
+    pub(super) fn write_json(&self, verdict: &Verdict, results: impl Serialize) -> BenchResult<()> {
         #[derive(Serialize)]
         struct Json<'a, T> {
+            verdict: &'a Verdict,
             members: u16,
             tls: bool,
             #[serde(skip_serializing_if = "Option::is_none")]
@@ -267,6 +277,7 @@ impl<'a> Testbed<'a> {
             results: T,
         }
         let json = Json {
+            verdict,
             members: self.options.members,
             tls: self.options.tls,
             round_trip: self.round_trip(),

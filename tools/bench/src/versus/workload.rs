@@ -11,6 +11,7 @@ use super::load::{Load, find_clients, find_rate};
 use super::options::VersusOptions;
 use super::testbed::{Contender, Testbed};
 use crate::campaign::validate;
+use crate::cluster::temporary_directory;
 use crate::error::{BenchResult, check_stop};
 use crate::files::{check_writable, write};
 use crate::mix_warnings::warn_of_ignored_settings;
@@ -18,8 +19,8 @@ use crate::options::{RunOptions, Workload};
 use crate::report::charts;
 use crate::report::comparison::Report;
 use crate::rounds::run_rounds;
-use crate::summary::{Case, Goal};
-use crate::thresholds::Breaches;
+use crate::summary::{Case, FirstServer, Goal};
+use crate::verdict::Verdict;
 
 const DEFAULT_REPORT: &str = "versus.html";
 
@@ -27,7 +28,7 @@ pub(super) fn run(
     options: &VersusOptions,
     workload: &Workload,
     stop: &Arc<AtomicBool>,
-) -> BenchResult<Breaches> {
+) -> BenchResult<Verdict> {
     options.thresholds.validate_for_comparison()?;
     let page = options.html.as_deref().unwrap_or(Path::new(DEFAULT_REPORT));
     check_writable(page)?;
@@ -52,6 +53,7 @@ pub(super) fn run(
     let mut report = testbed.report(&name, &cases);
     report.notes = notes;
     report.conditions.push(describe_load(&report, options, run));
+    report.judge(&options.thresholds, &options.ratios);
     testbed.publish(&report, Some(page))?;
     if let Some(path) = &options.svg {
         let captions = [
@@ -66,7 +68,7 @@ pub(super) fn run(
             &charts::standalone(&report.latency_chart(), &captions),
         )?;
     }
-    report.check(&options.thresholds)
+    Ok(report.verdict)
 }
 
 fn describe_load(report: &Report<'_>, options: &VersusOptions, run: &RunOptions) -> String {
@@ -100,12 +102,27 @@ fn within_latency(
     limit: Duration,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<Case> {
+    // The search starts its own clusters, and an etcd that cannot start must not count as one that lost.
+    testbed
+        .start(
+            0,
+            temporary_directory(testbed.directory.path())?.path(),
+            &[],
+            stop,
+        )
+        .map(drop)?;
+
     let search = |side| find_rate(testbed, side, workload, limit, stop);
     Ok(Case {
         goal: Goal::HighestRate {
             limit_p99_us: limit.as_secs_f64() * 1e6,
         },
-        ..run_rounds(testbed.options.rounds.into(), testbed.names(), search)?
+        ..run_rounds(
+            testbed.options.rounds.into(),
+            testbed.names(),
+            FirstServer::MayFail,
+            search,
+        )?
     })
 }
 
@@ -162,8 +179,13 @@ fn measure(
     loads: [Load; 2],
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<Case> {
-    run_rounds(testbed.options.rounds.into(), testbed.names(), |side| {
-        let adjust = |run: &mut RunOptions| loads[side].apply(testbed.options, run);
-        testbed.measure(side, || contenders[side].side.run(adjust, stop))
-    })
+    run_rounds(
+        testbed.options.rounds.into(),
+        testbed.names(),
+        FirstServer::MayFail,
+        |side| {
+            let adjust = |run: &mut RunOptions| loads[side].apply(testbed.options, run);
+            testbed.measure(side, || contenders[side].side.run(adjust, stop))
+        },
+    )
 }

@@ -49,7 +49,9 @@ fn reported_rate_does_not_exceed_server_capacity() {
         "--json",
         json.to_str().unwrap(),
     ]);
-    assert_eq!(output.status.code(), Some(0));
+    assert_eq!(output.status.code(), Some(5));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("its target is 500/s"));
+    assert_eq!(read::<serde_json::Value>(&json)["verdict"]["exit_code"], 5);
     let result: RunResult = read(&json);
     let put = &result.operations[0];
     // Puts are serialized, so no more than this many can have completed.
@@ -102,7 +104,7 @@ fn run_suspended(time: Duration) -> RunResult {
     let server = Fake::start(Fault::None);
     let mut generator = Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
         .args(["put", "--rate", "50", "--duration", "2s", "--warm-up", "0s"])
-        .args(["--endpoints", &server.endpoint(), "--json"])
+        .args(["--min-rate=0", "--endpoints", &server.endpoint(), "--json"])
         .arg(&json)
         .stdout(Stdio::null())
         .spawn()
@@ -189,7 +191,7 @@ fn total_ends_an_overloaded_run() {
     let load = ["put", "--rate", "2000", "--total", "150", "--clients", "3"];
     let output = ["--endpoints", &endpoint, "--json", json.to_str().unwrap()];
     let output = bench(&[&load[..], &output].concat());
-    assert_eq!(output.status.code(), Some(0));
+    assert_eq!(output.status.code(), Some(5));
     let result: RunResult = read(&json);
     assert_eq!(result.operations[0].count, 150);
     assert_eq!(server.puts_by_connection(), [150]);

@@ -46,7 +46,11 @@ pub(crate) fn run(line: &str, mix: &str, code: i32) -> (Value, String) {
 
 #[track_caller]
 fn measure(endpoint: &str, line: &str, mix: &str) -> RunResult {
-    let (json, _) = run(&format!("{line} --endpoints={endpoint}"), mix, 0);
+    let (json, _) = run(
+        &format!("{line} --endpoints={endpoint} --min-rate=0"),
+        mix,
+        0,
+    );
     let result: RunResult = serde_json::from_value(json).unwrap();
     assert!(result.errors.is_empty(), "{line}: {:?}", result.errors);
     result
@@ -150,6 +154,20 @@ fn open_loops_agree_with_the_counters_of_etcd() {
     if let Some(etcd) = Etcd::start("open_loops_agree_with_the_counters_of_etcd") {
         check_workloads(&etcd, 400);
     }
+}
+
+#[test]
+fn the_events_of_deletes_are_counted() {
+    let Some(etcd) = Etcd::start("the_events_of_deletes_are_counted") else {
+        return;
+    };
+    let mix = "operation = [{action = 'delete'}]\nwatch = [{key-prefix = 'bench/', watchers = 2}]";
+    // The last ten deletes find no key.
+    let line = "mix mix --key-space-size=20 --sequential-keys --total=30 --clients=4";
+    assert_eq!(
+        measure(&etcd.endpoint, line, mix).operations[1].count,
+        2 * 20
+    );
 }
 
 #[test]
@@ -300,7 +318,7 @@ fn a_step_reports_the_rate_of_all_requests_without_events() {
         return;
     };
     let line = format!(
-        "mix mix --key-space-size=9 --rate=50,70 --duration=1s --warm-up=0s --endpoints={}",
+        "mix mix --key-space-size=9 --rate=50,70 --min-rate=0 --duration=1s --warm-up=0s --endpoints={}",
         etcd.endpoint
     );
     let (json, text) = run(&line, WATCHED_MIX, 0);
@@ -360,7 +378,10 @@ fn the_control_plane_reports_the_cpu_time_of_its_writes_and_of_its_list() {
     // The share of etcd's CPU time during the whole command that a cost and its count account for.
     let share = |flags: &str, factors: [&str; 2]| {
         let before = cpu_seconds();
-        let line = format!("kubernetes {flags} --endpoints={}", etcd.endpoint());
+        let line = format!(
+            "kubernetes {flags} --min-rate=0 --endpoints={}",
+            etcd.endpoint()
+        );
         let (json, _) = run(&line, "", 0);
         let [cost, count] = factors.map(|name| json[name].as_f64().unwrap());
         cost * count / (cpu_seconds() - before)
@@ -445,7 +466,8 @@ fn every_rate_and_round_inserts_new_keys() {
     let mix = "operation = [{action = 'insert'}]";
     let line = format!("compare --rounds=2 --keep-data {a} {b} mix mix --total=5");
     let (rounds, _) = run(&line, mix, 0);
-    let line = format!("mix mix --endpoints={c} --rate=20,40 --duration=500ms --warm-up=0s");
+    let line =
+        format!("mix mix --endpoints={c} --rate=20,40 --min-rate=0 --duration=500ms --warm-up=0s");
     let (steps, _) = run(&line, mix, 0);
 
     let round = &rounds["rounds"][1];

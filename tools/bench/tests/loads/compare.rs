@@ -260,9 +260,11 @@ fn the_answer_names_each_winner_and_the_first_chart_follows_the_warning() {
         }
         let page = reeve_bench::report::compare_html::comparison(&comparison);
         let parts = [
-            "<td>100<td>300<td>B 3.00x",
-            "<td>10.0 us<td>20.0 us<td>A 2.00x",
+            "<td>100<td>300<td>3.00<td>B",
+            "<td>10.0 us<td>20.0 us<td>2.00<td>A",
             "fsync",
+            " GMT, ",
+            "values of 256 bytes",
             chart,
             "<svg",
         ];
@@ -306,7 +308,7 @@ fn the_answer_shows_a_slower_operation_and_the_rate_of_a_server_that_fell_behind
         run.operations.iter_mut().for_each(|one| one.rate = rate);
         run.operations[1].latency_us.p99 = p99;
     }
-    assert!(answer(&mut comparison).contains(" p99<td>20 us<td>80 us<td>A 4.00x"));
+    assert!(answer(&mut comparison).contains(" p99<td>20 us<td>80 us<td>4.00<td>A"));
 
     let unanswered = "requests that were due but had no response when the run ended";
     comparison.rounds[0].0.counters.insert(unanswered.into(), 9);

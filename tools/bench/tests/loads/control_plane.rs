@@ -12,6 +12,7 @@ use std::time::Duration;
 fn bench(etcd: &Etcd, arguments: &str) -> Output {
     Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
         .args(["kubernetes", "--nodes=20", "--endpoints", &etcd.endpoint])
+        .arg("--min-rate=0")
         .args(arguments.split(' '))
         .output()
         .unwrap()

@@ -54,6 +54,7 @@ fn an_expired_token_is_renewed_during_a_run() {
     let open = [
         "put",
         "--conns=1",
+        "--min-rate=0",
         "--rate",
         "500",
         "--duration",

@@ -607,8 +607,8 @@ fn an_outage_at_the_end_is_reported_and_a_second_signal_keeps_the_trace() {
 }
 
 #[test]
-fn a_failure_at_full_speed_qualifies_the_verdict() {
-    let oracle = Oracle::find("a_failure_at_full_speed_qualifies_the_verdict");
+fn a_failure_at_full_speed_qualifies_the_answer() {
+    let oracle = Oracle::find("a_failure_at_full_speed_qualifies_the_answer");
     let Some((oracle, workspace)) = oracle.zip(Workspace::new()) else {
         return;
     };
@@ -618,7 +618,7 @@ fn a_failure_at_full_speed_qualifies_the_verdict() {
     let script = format!("{limit}\nexec '{}' \"$@\"", oracle.etcd().display());
     reeve_testing::programs::write_script(&workspace.path("etcd"), &script);
     let line = "versus --etcd=./etcd replay trace --members=1 --speed=100 --capacity-duration=0s";
-    workspace.run(line, 3, &["not checked at full speed"]);
+    workspace.run(line, 0, &["not checked at full speed"]);
 }
 
 #[test]

@@ -126,7 +126,7 @@ fn the_work_that_follows_the_loading_of_keys_is_not_counted() {
         &[],
     );
     let json: Value = serde_json::from_str(&workspace.read("json")).unwrap();
-    let written = json["servers"][0]["written_bytes"].as_u64().unwrap();
+    let written = json["servers"][0]["dirtied_bytes"].as_u64().unwrap();
     assert!(written < 500_000, "{written}");
 }
 

@@ -19,6 +19,7 @@ fn report(directory: &Path) -> PathBuf {
         .args([
             "--total=200",
             "--rate=200",
+            "--min-rate=0",
             "--html",
             html.to_str().unwrap(),
         ])
@@ -68,6 +69,13 @@ fn the_report_has_no_external_references() {
         "http:", "https:", "src=", "href=", "url(", "@import", "<link", "<script", "<img",
     ] {
         assert!(!text.contains(mark), "the report contains {mark:?}");
+    }
+    for part in [
+        "Verdict: passed",
+        "values of 256 bytes, target 200/s",
+        " GMT, ",
+    ] {
+        assert!(text.contains(part), "{part}");
     }
     assert_eq!(text.matches("<svg").count(), text.matches("</svg>").count());
     assert!(

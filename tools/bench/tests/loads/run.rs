@@ -143,6 +143,7 @@ fn open_loop_latency_counts_from_the_scheduled_time() {
         &server.endpoint(),
         "--rate",
         "400",
+        "--min-rate=0",
         "--clients",
         "1",
         // A run with a fixed duration would drop the requests that a busy machine has not completed 2 s after the end.

@@ -111,7 +111,7 @@ fn a_mix_is_compared_at_several_rates_over_tls() {
     let mix = WATCHED_MIX.replace("watch = [", "watch = [{key-prefix = 'b/', watchers = 1}, ");
     fs::write(host.path("<b>.toml"), mix).unwrap();
     let flags = "--tls --members=2 --json=- --key-size=7 mix <b>.toml --key-space-size=20 --rate=20,40 --duration=1s --warm-up=0s \
-        --svg=v.svg --reeve-flag=--reactors=1 --min-rate=41";
+        --svg=v.svg --reeve-flag=--reactors=1 --min-rate=41 --max-rss-ratio=0.001";
     let output = host.versus(flags).output().unwrap();
     assert_eq!(output.status.code(), Some(5), "{}", errors(&output));
     host.assert_nothing_is_left();
@@ -119,11 +119,16 @@ fn a_mix_is_compared_at_several_rates_over_tls() {
     let page = read(&host.path("versus.html"));
     for report in [&page, &errors(&output)] {
         let parts = [
+            "Verdict: FAILED, with exit code 5",
             "at 20/s",
-            "watch event p99",
+            "below --min-rate 41",
+            "misses --max-rss-ratio 0.001",
             "at 40/s",
+            "watch event p99",
             "2 members each, TLS, fsync",
+            " GMT, ",
             "Reeve flags: --reactors=1",
+            "runs of up to 1.0 s, values of 256 bytes",
             "too few to compare tail latencies",
         ];
         assert!(parts.map(|part| report.find(part).expect(part)).is_sorted());
@@ -137,6 +142,7 @@ fn a_mix_is_compared_at_several_rates_over_tls() {
 
     // Of 40 requests, the slowest is the 99th percentile.
     let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(json["verdict"]["exit_code"], 5);
     let step = &json["benchmarks"][1];
     for side in 0..2 {
         let run: RunResult =
@@ -229,6 +235,12 @@ fn bad_input_is_reported_and_leaves_nothing_behind() {
     assert_fails("put --svg=v.svg", 128, "several rates");
     assert_fails("--max-requests=1 put", 128, "see --total");
     assert_fails("put --etcd-flag=--typo", 2, "etcd 3.7.5 failed to start");
+    assert_fails(
+        "put --search-p99=1s --etcd-flag=--typo",
+        2,
+        "etcd 3.7.5 failed to start",
+    );
+    assert_fails("put --max-cpu-ratio=0", 128, "above zero");
     assert_fails("put --reeve-flag=--typo", 2, "typo");
     fs::remove_file(host.path("bin/etcd.distrib")).unwrap();
     assert_fails("--rounds=1", 128, "etcd was not found on the PATH");
@@ -350,10 +362,17 @@ fn a_failure_at_one_rate_does_not_fail_the_next() {
         return;
     };
     let flags = "--members=1 --json=- --etcd-flag=--quota-backend-bytes=2000000 put --val-size=50kB --clients=1 --rate=60,2 \
-        --duration=2s --warm-up=0s";
+        --min-rate=0 --max-rss-ratio=1000000 --duration=2s --warm-up=0s";
     let output = host.versus(flags).output().unwrap();
     let text = errors(&output);
-    assert_eq!(output.status.code(), Some(3), "{text}");
+    // On a busy host, Reeve may leave requests unanswered too.
+    let has_reeve_failed = text.contains("NOT COUNTED: round 1, Reeve");
+    let expected = if has_reeve_failed { 5 } else { 0 };
+    assert_eq!(output.status.code(), Some(expected), "{text}");
+    assert!(
+        text.contains("no ratio for --max-rss-ratio (at 60/s)"),
+        "{text}"
+    );
     assert!(text.contains("etcd 3.7.5 failed (at 60/s), "), "{text}");
     host.assert_nothing_is_left();
 
@@ -384,13 +403,16 @@ fn first_round(json: &serde_json::Value) -> [RunResult; 2] {
 }
 
 #[test]
-fn a_round_trip_delays_the_members_and_the_report_begins_with_the_verdicts() {
+fn a_round_trip_delays_the_members_and_the_report_begins_with_the_answers() {
     let Some(host) =
-        Host::new("a_round_trip_delays_the_members_and_the_report_begins_with_the_verdicts")
+        Host::new("a_round_trip_delays_the_members_and_the_report_begins_with_the_answers")
     else {
         return;
     };
-    let (lines, json) = report(&host, "--rtt=20ms put --rate=20 --duration=2s --warm-up=0s");
+    let (lines, json) = report(
+        &host,
+        "--rtt=20ms put --rate=20 --min-rate=0 --duration=2s --warm-up=0s",
+    );
     for (line, name) in lines.iter().zip(["etcd", "Reeve"]) {
         assert!(
             line.starts_with(name) && line.contains(" 20/s") && line.contains("of CPU per request"),
@@ -449,7 +471,7 @@ fn a_search_says_so_if_no_rate_is_within_the_limit() {
     let flags = "--members=2 --json=v.json --rtt=10ms --search-p99=5s --rate=400 --clients=1 --duration=300ms --warm-up=0s";
     let output = host.versus(flags).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(output.status.code(), Some(3), "{text}{}", errors(&output));
+    assert_eq!(output.status.code(), Some(5), "{text}{}", errors(&output));
     assert_eq!(
         text.matches("kept p99 within 5.00 s at none of the tested rates")
             .count(),

@@ -9,7 +9,7 @@ use crate::figures::Measure;
 use crate::summary::{Bottleneck, Case, Goal, Limit};
 
 /// What follows the name of the server `side`. `None` for a closed loop with given clients in `compare` or in etcd's benchmarks.
-pub(super) fn verdict(cases: &[Case], side: usize) -> Option<String> {
+pub(super) fn sentence(cases: &[Case], side: usize) -> Option<String> {
     let first = cases.first()?;
     match first.goal {
         Goal::GivenLoad => at_rates(cases, side),
