@@ -67,6 +67,8 @@ impl Bench<'_> {
         let pids = Vec::from_iter(server.pids().iter().map(u32::to_string));
         let mut command = command::new(&self.lab.generator, workload);
         command.args(["--endpoints", endpoints, "--server-pid", &pids.join(",")]);
+        // A server that misses the rate still has figures.
+        command.args(workload.contains("--rate").then_some("--min-rate=0"));
         command.args(server.setup.tls.then_some("--insecure-skip-tls-verify"));
         Ok(Load {
             job: Job::start(

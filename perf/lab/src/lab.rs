@@ -23,6 +23,9 @@ pub(crate) enum Product {
     ZooKeeper,
     #[value(skip)]
     Nats,
+    /// The null server in `perf/floor`.
+    #[value(skip)]
+    Floor,
 }
 
 impl fmt::Display for Product {
@@ -33,6 +36,7 @@ impl fmt::Display for Product {
             Self::Baseline => "Baseline",
             Self::ZooKeeper => "ZooKeeper",
             Self::Nats => "NATS",
+            Self::Floor => "floor",
         })
     }
 }
@@ -60,6 +64,9 @@ pub(crate) struct LabArguments {
     /// An earlier reeve binary, to be measured as well; its figures are never published
     #[arg(long)]
     pub(crate) baseline: Option<PathBuf>,
+    /// A reeve-floor binary [default: built from this tree]
+    #[arg(long)]
+    floor: Option<PathBuf>,
     /// The directory with ZooKeeper and NATS [default: built by perf/peers/build]
     #[arg(long)]
     peers: Option<PathBuf>,
@@ -141,6 +148,7 @@ impl LabArguments {
                 build_workspace("reeveutl").and(build_workspace("reeve"))
             }),
             Product::Baseline => existing(&self.baseline.clone().unwrap_or_default()),
+            Product::Floor => given_or(&self.floor, || build_workspace("reeve-floor")),
             Product::Nats => existing(&peers()?.join("nats-server")),
             Product::ZooKeeper => {
                 let directory = peers()?.join("zookeeper");

@@ -18,8 +18,8 @@ use crate::{command, disk_settle, files, print_line};
 const LOAD: &str = "--rate 1000,2000,5000,10000,20000 --compact-every 5s --rounds 3";
 const QUICK_LOAD: &str = "--rate 50,100 --compact-every 1s --duration 1s --key-space-size 100";
 
-/// The exit code of `versus` if a server failed at some rate, which is a result too.
-const PARTIAL_RESULT: i32 = 3;
+/// The exit code of `versus` if Reeve missed some rate, which is a result too.
+const MISSED_RATE: i32 = 5;
 
 const SVG: &str = "latency.svg";
 const FIGURES: &str = "latency.json";
@@ -69,7 +69,7 @@ pub(crate) fn measure(lab: &Lab, versus: &str, directory: &Path) -> LabResult<()
         .current_dir(&scratch)
         .status()
         .map_err(LabError::file(&lab.generator))?;
-    if !matches!(status.code(), Some(0 | PARTIAL_RESULT)) {
+    if !matches!(status.code(), Some(0 | MISSED_RATE)) {
         return Err(LabError::Command(format!("reeve-bench ended ({status})")));
     }
 

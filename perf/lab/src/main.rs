@@ -84,21 +84,13 @@ enum Command {
         run: PublishArguments,
     },
     /// Measure and generate only that page's part on latency over load, reboots and large stores
-    PublishLatency {
-        /// Only generate the part, from the results in this directory
-        #[arg(long, value_name = "DIRECTORY")]
-        render: Option<PathBuf>,
-        #[command(flatten)]
-        run: PublishArguments,
-    },
+    PublishLatency(PartArguments),
     /// Measure and generate only that page's section "Across zones"
-    PublishZones {
-        /// Only generate the section, from the results in this directory
-        #[arg(long, value_name = "DIRECTORY")]
-        render: Option<PathBuf>,
-        #[command(flatten)]
-        run: PublishArguments,
-    },
+    PublishZones(PartArguments),
+    /// Measure and generate only that page's section on fixed rates, and the README's answer at 10,000 puts/s
+    PublishRates(PartArguments),
+    /// Measure and generate only that page's section "Disk writes"
+    PublishDiskWrites(PartArguments),
     /// Take a store that is larger than memory through a restart, a compaction, a snapshot and a new member
     LargeStore(large_store::LargeStoreArguments),
     /// Make a flame graph of a server under a workload
@@ -115,6 +107,15 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         workload: Vec<String>,
     },
+}
+
+#[derive(Debug, clap::Args)]
+struct PartArguments {
+    /// Only generate the part, from the results in this directory
+    #[arg(long, value_name = "DIRECTORY")]
+    render: Option<PathBuf>,
+    #[command(flatten)]
+    run: PublishArguments,
 }
 
 /// Writes a line to standard output.
@@ -154,8 +155,10 @@ fn execute(command: Command) -> LabResult<()> {
             Some(directory) => page::render(&results::Run::read(&directory)?),
             None => runner::publish(&run),
         },
-        Command::PublishLatency { render, run } => publish_part(&parts::LATENCY, render, &run),
-        Command::PublishZones { render, run } => publish_part(&parts::ZONES, render, &run),
+        Command::PublishLatency(arguments) => publish_part(&parts::LATENCY, &arguments),
+        Command::PublishZones(arguments) => publish_part(&parts::ZONES, &arguments),
+        Command::PublishRates(arguments) => publish_part(&parts::RATES, &arguments),
+        Command::PublishDiskWrites(arguments) => publish_part(&parts::DISK_WRITES, &arguments),
         Command::LargeStore(arguments) => large_store::run(&arguments),
         Command::Profile {
             server,
@@ -166,14 +169,10 @@ fn execute(command: Command) -> LabResult<()> {
     }
 }
 
-fn publish_part(
-    part: &parts::Part,
-    render: Option<PathBuf>,
-    run: &PublishArguments,
-) -> LabResult<()> {
-    match render {
-        Some(directory) => page::render_part(part, &results::Run::read(&directory)?),
-        None => runner::publish_part(part, run),
+fn publish_part(part: &parts::Part, arguments: &PartArguments) -> LabResult<()> {
+    match &arguments.render {
+        Some(directory) => page::render_part(part, &results::Run::read(directory)?),
+        None => runner::publish_part(part, &arguments.run),
     }
 }
 

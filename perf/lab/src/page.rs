@@ -1,10 +1,10 @@
 //! Generates the performance page and the README's Performance section from the results of one run.
 //!
-//! In the page's template, a line `$NAME NAME...` becomes the table and the methods of those benchmarks. `$summary`, `$host` and
+//! In the page's template, a line `$NAME NAME...` becomes the table and the methods of those benchmarks. `$summary`, `$host`, `$answer` and
 //! `$etcd_wins` are computed from the whole run. The [`parts`] are generated separately.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use reeve_bench::report::number::number;
 use reeve_bench::report::table::size;
@@ -24,6 +24,7 @@ const README: &str = "README.md";
 const README_HEADING: &str = "\n## Performance\n";
 const SUMMARY: &str = "$summary";
 const HOST: &str = "$host";
+const ANSWER: &str = "$answer";
 const CHART: &str = "$chart";
 const ETCD_WINS: &str = "$etcd_wins";
 
@@ -55,7 +56,7 @@ pub(crate) fn is_headline(benchmark: &str) -> bool {
 fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
     let lines = template
         .lines()
-        .filter(|line| ![SUMMARY, HOST, CHART, ETCD_WINS].contains(line));
+        .filter(|line| ![SUMMARY, HOST, ANSWER, CHART, ETCD_WINS].contains(line));
     let names = lines
         .filter_map(|line| line.strip_prefix('$'))
         .flat_map(str::split_whitespace);
@@ -64,7 +65,7 @@ fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
     Ok(benchmarks::ALL.into_iter().filter(is_named).collect())
 }
 
-/// Writes the page and the README. For a smoke test, it writes copies into the run's directory instead.
+/// Writes the page and the README.
 pub(crate) fn render(run: &Run) -> LabResult<()> {
     let (template, readme) = (
         files::read(Path::new(TEMPLATE))?,
@@ -76,38 +77,55 @@ pub(crate) fn render(run: &Run) -> LabResult<()> {
         page.replace_range(part.range_in(&page)?, &old[part.range_in(&old)?]);
     }
 
-    let paths = if run.is_quick {
-        ["performance.md", README].map(|name| run.directory.join(name))
-    } else {
-        [PAGE.into(), README.into()]
+    write(run, PAGE, &page)?;
+    write(run, README, &readme)
+}
+
+/// Replaces only this part of the page, and of the README if it is there.
+pub(crate) fn render_part(part: &Part, run: &Run) -> LabResult<()> {
+    let template = files::read(Path::new(part.template))?;
+    let chart = match part.chart {
+        Some(_) => latency_chart::markdown(&run.directory, &link(run, part.results))?,
+        None => String::new(),
     };
-    for (path, text) in paths.iter().zip([page, readme]) {
-        files::write(path, &text)?;
-        print_line(format!("wrote {}", path.display()));
+    let page = files::read(Path::new(PAGE))?;
+    write(
+        run,
+        PAGE,
+        &with_part(part, page, run.clone(), &template, &chart)?,
+    )?;
+
+    if part.is_in_readme {
+        write(
+            run,
+            README,
+            &with_answer(files::read(Path::new(README))?, part, run)?,
+        )?;
     }
     Ok(())
 }
 
-/// Replaces only this part of the page. For a smoke test, it writes a copy of the page into the run's directory instead.
-pub(crate) fn render_part(part: &Part, run: &Run) -> LabResult<()> {
-    let template = files::read(Path::new(part.template))?;
-    let chart = latency_chart::markdown(&run.directory, &link(run, part.results))?;
-    let page = with_part(
-        part,
-        files::read(Path::new(PAGE))?,
-        run.clone(),
-        &template,
-        &chart,
-    )?;
-
-    let path = if run.is_quick {
-        run.directory.join("performance.md")
-    } else {
-        PAGE.into()
-    };
-    files::write(&path, &page)?;
+/// For a smoke test, it writes a copy into the run's directory instead.
+fn write(run: &Run, page: &str, text: &str) -> LabResult<()> {
+    let mut path = PathBuf::from(page);
+    if run.is_quick {
+        path = run.directory.join(path.file_name().unwrap_or_default());
+    }
+    files::write(&path, text)?;
     print_line(format!("wrote {}", path.display()));
     Ok(())
+}
+
+fn with_answer(mut readme: String, part: &Part, run: &Run) -> LabResult<String> {
+    let text = format!(
+        "\n{}\nThe members and the load generator share {} cores. [These figures]({PAGE}#fixed-rates) are of commit {}, {}.\n\n",
+        benchmarks::answer(&run.measurements, 3),
+        run.environment.processors,
+        commit(run),
+        build(run),
+    );
+    readme.replace_range(part.range_in(&readme)?, &text);
+    Ok(readme)
 }
 
 fn with_part(
@@ -124,7 +142,14 @@ fn with_part(
         "The figures of this section come from a separate run",
         part.results,
     );
-    let text = expand(&run, template, &[(HOST, &host), (CHART, chart)])?;
+    let answer = [3, 1]
+        .map(|members| benchmarks::answer(&run.measurements, members))
+        .join("\n\n");
+    let text = expand(
+        &run,
+        template,
+        &[(HOST, &host), (ANSWER, &answer), (CHART, chart)],
+    )?;
 
     page.replace_range(part.range_in(&page)?, &format!("\n{text}\n"));
     Ok(page)
@@ -243,6 +268,12 @@ fn rounds(run: &Run, is_selected: fn(&str) -> bool) -> String {
     }
 }
 
+fn commit(run: &Run) -> &str {
+    run.binaries
+        .get(&Product::Reeve)
+        .map_or("", |reeve| &reeve.commit)
+}
+
 /// How the measured Reeve was built, as a phrase that follows its name.
 fn build(run: &Run) -> String {
     match &run.build {
@@ -254,10 +285,7 @@ fn build(run: &Run) -> String {
 fn host(run: &Run, opening: &str, parent: &str) -> String {
     let (host, date) = (&run.environment, &run.date);
     let rounds = rounds(run, |_| true);
-    let commit = run
-        .binaries
-        .get(&Product::Reeve)
-        .map_or("", |reeve| &reeve.commit);
+    let commit = commit(run);
     let mut others = BTreeSet::from_iter(run.measurements.iter().map(|one| one.product));
     others.remove(&Product::Reeve);
     let others =
@@ -467,6 +495,49 @@ mod tests {
         assert!(
             old[..before.start] == page[..after.start] && old[before.end..] == page[after.end..]
         );
+    }
+
+    #[test]
+    fn the_page_and_the_readme_begin_with_the_answer_at_fixed_rates() {
+        let figures = |cpu| {
+            let names = ["CPU per put, µs", "p50, ms", "p99, ms", "peak RSS, MB"];
+            ["One member", "Three members"]
+                .iter()
+                .flat_map(|cluster| {
+                    names.map(|name| lower(format!("{cluster}, 10,000 puts/s: {name}"), cpu))
+                })
+                .collect()
+        };
+        let run = run_of(vec![
+            ("rates", Etcd, 1, figures(8.0)),
+            ("rates", Reeve, 1, figures(4.0)),
+            ("rates", Product::Floor, 1, figures(2.0)),
+        ]);
+
+        let readme = with_answer(
+            include_str!("../../../README.md").to_owned(),
+            &parts::RATES,
+            &run,
+        )
+        .unwrap();
+        let old = include_str!("../../../docs/performance.md").to_owned();
+        let page = with_part(
+            &parts::RATES,
+            old,
+            run,
+            include_str!("../../rates.md.in"),
+            "",
+        )
+        .unwrap();
+
+        for text in [&readme, &page] {
+            let answer = text
+                .find("Reeve held the rate, with a p50 of 4.00 ms")
+                .unwrap();
+            assert!(answer < text.find("1,000 clients").unwrap());
+            assert!(text[parts::RATES.range_in(text).unwrap()].contains("commit abc"));
+        }
+        assert!(page.contains("CPU per put, µs | 8 | 4 | 2 | 0.50 | 2.00 |"));
     }
 
     #[test]

@@ -13,24 +13,44 @@ pub(crate) struct Part {
     /// The parent of its run's directory.
     pub(crate) results: &'static str,
     /// The arguments of `reeve-bench` for its chart of latency over load, without the rates.
-    pub(crate) chart: &'static str,
+    pub(crate) chart: Option<&'static str>,
+    /// Whether the README has this part's marks too, around the answer at 10,000 puts/s.
+    pub(crate) is_in_readme: bool,
 }
 
 pub(crate) const LATENCY: Part = Part {
     command: "publish-latency",
     template: "perf/latency.md.in",
     results: "perf/results/latency",
-    chart: "versus ycsb a --conns 12",
+    chart: Some("versus ycsb a --conns 12"),
+    is_in_readme: false,
 };
 
 pub(crate) const ZONES: Part = Part {
     command: "publish-zones",
     template: "perf/zones.md.in",
     results: "perf/results/zones",
-    chart: "versus --rtt 2ms ycsb a --conns 12",
+    chart: Some("versus --rtt 2ms ycsb a --conns 12"),
+    is_in_readme: false,
 };
 
-pub(crate) const ALL: [&Part; 2] = [&LATENCY, &ZONES];
+pub(crate) const RATES: Part = Part {
+    command: "publish-rates",
+    template: "perf/rates.md.in",
+    results: "perf/results/rates",
+    chart: None,
+    is_in_readme: true,
+};
+
+pub(crate) const DISK_WRITES: Part = Part {
+    command: "publish-disk-writes",
+    template: "perf/disk-writes.md.in",
+    results: "perf/results/disk-writes",
+    chart: None,
+    is_in_readme: false,
+};
+
+pub(crate) const ALL: [&Part; 4] = [&RATES, &LATENCY, &ZONES, &DISK_WRITES];
 
 impl Part {
     /// The text between the part's two marks.
@@ -40,7 +60,7 @@ impl Part {
         let range = start.and_then(|start| Some(start..start + page[start..].find(END)?));
         range.ok_or_else(|| {
             LabError::Unsupported(format!(
-                "the performance page and its template need the lines {mark:?} and {END:?}"
+                "a page or its template lacks the lines {mark:?} and {END:?}"
             ))
         })
     }

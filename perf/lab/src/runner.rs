@@ -89,7 +89,9 @@ pub(crate) fn publish(arguments: &PublishArguments) -> LabResult<()> {
 /// Like [`publish`], for one part of the page.
 pub(crate) fn publish_part(part: &Part, arguments: &PublishArguments) -> LabResult<()> {
     measure_and_render(arguments, part.template, part.results, |lab, run| {
-        latency_chart::measure(lab, part.chart, &run.directory)?;
+        if let Some(versus) = part.chart {
+            latency_chart::measure(lab, versus, &run.directory)?;
+        }
         page::render_part(part, run)
     })
 }

@@ -203,9 +203,14 @@ impl Server {
         Ok(())
     }
 
+    /// Kills all members with SIGKILL, and keeps their data.
+    pub(crate) fn kill(&mut self) {
+        self.members.clear();
+    }
+
     /// Kills all members with SIGKILL and starts them again. Returns the time from that start until they have served a read.
     pub(crate) fn kill_and_restart(&mut self) -> LabResult<Duration> {
-        self.members.clear();
+        self.kill();
         let start = Instant::now();
         self.launch()?;
         self.wait_until_ready()?;

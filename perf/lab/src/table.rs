@@ -1,4 +1,4 @@
-//! Tables of results: one row per figure, one column per product, and Reeve's ratios to etcd and to the baseline.
+//! Tables of results: one row per figure, one column per product, and Reeve's ratios to etcd, the baseline and the floor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,6 +79,14 @@ impl Row {
         median(self.rounds(product).filter_map(Value::number).collect())
     }
 
+    /// The number of rounds that have a number, and the number of all rounds.
+    pub(crate) fn successes(&self, product: Product) -> (usize, usize) {
+        (
+            self.rounds(product).filter_map(Value::number).count(),
+            self.rounds(product).count(),
+        )
+    }
+
     fn cell(&self, product: Product, ranges: Ranges) -> String {
         let Some(middle) = self.median(product) else {
             return self
@@ -119,7 +127,7 @@ impl Row {
     /// The median of those ratios, and their range if there are several.
     fn ratio_cell(&self, other: Product) -> String {
         // Such a ratio would suggest a winner. The ratio to the baseline still shows a change.
-        if self.better == Better::Neither && other == Product::Etcd {
+        if self.better == Better::Neither && other != Product::Baseline {
             return String::new();
         }
         let ratios = self.ratios(other);
@@ -150,7 +158,7 @@ impl Row {
 /// A Markdown table without a final newline. It has only the columns that hold a value.
 pub(crate) fn markdown(rows: &[Row], ranges: Ranges) -> String {
     let products = BTreeSet::from_iter(rows.iter().flat_map(|row| row.values.keys().copied()));
-    let mut others = vec![Product::Etcd, Product::Baseline];
+    let mut others = vec![Product::Etcd, Product::Baseline, Product::Floor];
     others.retain(|other| rows.iter().any(|row| !row.ratio_cell(*other).is_empty()));
     let mut headings = Vec::from_iter(products.iter().map(ToString::to_string));
     headings.extend(others.iter().map(|other| format!("Reeve / {other}")));

@@ -8,6 +8,7 @@ mod kubernetes;
 mod learners;
 mod lists;
 mod peers;
+mod rates;
 mod saturation;
 mod stores;
 mod sweep;
@@ -19,6 +20,7 @@ use crate::lab::Product;
 use crate::results::Figure;
 
 pub(crate) use lists::LISTS;
+pub(crate) use rates::answer;
 
 pub(crate) struct Benchmark {
     pub(crate) name: &'static str,
@@ -60,7 +62,8 @@ const DEFAULTS: Benchmark = Benchmark {
 };
 
 /// All benchmarks in the order of measurement. A time limit cuts off the last ones.
-pub(crate) const ALL: [&Benchmark; 35] = [
+pub(crate) const ALL: [&Benchmark; 37] = [
+    &rates::RATES,
     &everyday::CLUSTER,
     &everyday::WATCHERS,
     &interference::DISTANCE,
@@ -81,6 +84,7 @@ pub(crate) const ALL: [&Benchmark; 35] = [
     &cluster_tests::MIGRATION,
     &interference::IOPS,
     &kubernetes::ENCRYPTED,
+    &kubernetes::DISK_WRITES,
     &lists::LISTS,
     &saturation::MEMBERS,
     &sweep::SWEEP,
