@@ -45,7 +45,8 @@ impl V2Api {
             return;
         }
         let remote = RemoteAddress::Ip(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
-        let backend = self.backend(router, remote, reactor, ClientLoad::new(reactor));
+        let load = router.directory.new_load(reactor);
+        let backend = self.backend(router, remote, reactor, load);
         self.service.expire_keys(backend).await;
     }
 

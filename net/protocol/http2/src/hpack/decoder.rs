@@ -73,7 +73,7 @@ pub(crate) struct Decoder {
 impl Decoder {
     pub(crate) fn new() -> Self {
         Decoder {
-            statics: static_table::fields(),
+            statics: StaticFields::new(),
             table: DynamicTable::new(),
             scratch: Vec::new(),
         }
@@ -176,7 +176,7 @@ fn lookup<'a>(
     index: usize,
 ) -> Result<&'a Rc<Field>, HpackError> {
     let position = index.checked_sub(1).ok_or(HpackError::BadIndex)?;
-    let field = match position.checked_sub(statics.len()) {
+    let field = match position.checked_sub(static_table::ENTRIES.len()) {
         Some(dynamic) => table.get(dynamic),
         None => statics.get(position),
     };

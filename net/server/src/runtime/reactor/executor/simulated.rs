@@ -101,9 +101,7 @@ impl SimulatedExecutor {
         let local = &self.local;
         self.enter(|| {
             local.timers.wake_due(Instant::now());
-            local
-                .remote
-                .take(|queue, task| local.queues.push(queue, task));
+            local.take_woken();
             local.run_ready();
         });
     }
