@@ -10,7 +10,7 @@ use super::root::TreeRoot;
 use super::search::{child_index, find, likely_index, malformed};
 use super::view::{View, found_record};
 use crate::pages::node::Node;
-use crate::pages::{Outcome, PageBytes, Pages, Reference, TreeId, prefetch_lines};
+use crate::pages::{Outcome, PageBytes, PageNumber, Pages, TreeId, prefetch_lines};
 
 /// The number of keys to look up together. Their cells must stay in the CPU's first-level cache until they are used.
 pub(crate) const BATCH_KEYS: usize = 32;
@@ -38,32 +38,34 @@ pub(crate) fn get_batch<'v, T, K: AsRef<[u8]>>(
         }
         return;
     };
+
+    let keys: Vec<K> = items.iter().map(key_of).collect();
     let mut search = BatchSearch {
         pages: view.pages(),
         root,
         tree: tree as u8,
         recent: [None; 2],
     };
-    let leaves = items.iter().map(|item| search.leaf(key_of(item).as_ref()));
-    let leaves: Vec<_> = leaves.collect();
+    let leaves: Vec<_> = keys.iter().map(|key| search.leaf(key.as_ref())).collect();
+
     let mut guesses: Vec<Outcome<_>> = Vec::with_capacity(items.len());
     let mut previous: Option<(Node<'v>, usize)> = None;
-    for (leaf, item) in leaves.into_iter().zip(items) {
-        guesses.push(leaf.and_then(|(page, reference)| {
+    for (leaf, key) in leaves.into_iter().zip(&keys) {
+        guesses.push(leaf.and_then(|(page, number)| {
             let (leaf, next) = match previous {
                 Some((leaf, index)) if std::ptr::eq(leaf.page(), page) => (leaf, index + 1),
-                _ => (checked_node(page, &reference, search.tree, 0)?, 0),
+                _ => (checked_node(page, number, search.tree, 0)?, 0),
             };
             // Within a leaf, keys are most often wanted in the order in which they were written.
-            let index = likely_index(&leaf, key_of(item).as_ref(), next);
+            let index = likely_index(&leaf, key.as_ref(), next);
             let cell = leaf.cell(index).unwrap_or_default();
             prefetch_lines(&cell[..cell.len().min(CELL_HEAD_BYTES)]);
             Ok(*previous.insert((leaf, index)))
         }));
     }
-    for (guess, item) in guesses.into_iter().zip(items) {
+
+    for ((guess, key), item) in guesses.into_iter().zip(&keys).zip(items) {
         let record = guess.and_then(|(leaf, guess)| {
-            let key = key_of(item);
             let index = match leaf.short_key(guess) {
                 Some(own) if own == key.as_ref() && leaf.key_prefix().is_empty() => Ok(guess),
                 _ => find(&leaf, key.as_ref(), &search.pages)?,
@@ -74,11 +76,11 @@ pub(crate) fn get_batch<'v, T, K: AsRef<[u8]>>(
     }
 }
 
-/// A page that has not been checked against its reference yet, and the keys that belong below it.
+/// A page that has not been checked against its number yet, and the keys that belong below it.
 #[derive(Clone, Copy)]
 struct Subtree<'v> {
     page: &'v PageBytes,
-    reference: Reference,
+    number: PageNumber,
     from: &'v [u8],
     /// Exclusive. `None` means no upper bound.
     to: Option<&'v [u8]>,
@@ -102,14 +104,14 @@ struct BatchSearch<'v> {
 impl<'v> BatchSearch<'v> {
     /// Finds and prefetches the leaf that covers `key`, without reading it.
     #[inline]
-    fn leaf(&mut self, key: &[u8]) -> Outcome<(&'v PageBytes, Reference)> {
+    fn leaf(&mut self, key: &[u8]) -> Outcome<(&'v PageBytes, PageNumber)> {
         let (top, mut subtree) = match &self.recent {
-            [Some(leaf), _] if leaf.covers(key) => return Ok((leaf.page, leaf.reference)),
+            [Some(leaf), _] if leaf.covers(key) => return Ok((leaf.page, leaf.number)),
             [_, Some(parent)] if parent.covers(key) => (1, *parent),
             _ => {
                 let root = Subtree {
                     page: self.pages.page(&self.root.reference)?,
-                    reference: self.root.reference,
+                    number: self.root.reference.page,
                     from: &[],
                     to: None,
                 };
@@ -117,7 +119,7 @@ impl<'v> BatchSearch<'v> {
             }
         };
         for level in (0..top).rev() {
-            let node = checked_node(subtree.page, &subtree.reference, self.tree, level + 1)?;
+            let node = checked_node(subtree.page, subtree.number, self.tree, level + 1)?;
             let index = child_index(&node, key, &self.pages)?;
             let separator = |index| {
                 let key = node.short_key(index);
@@ -129,14 +131,14 @@ impl<'v> BatchSearch<'v> {
             if index + 1 < node.count() {
                 subtree.to = Some(separator(index + 1)?);
             }
-            subtree.reference = child(&node, index)?;
-            subtree.page = self.pages.page(&subtree.reference)?;
+            let reference = child(&node, index)?;
+            (subtree.page, subtree.number) = (self.pages.page(&reference)?, reference.page);
             prefetch_lines(&subtree.page[..LEAF_HEAD_BYTES]);
             if let Some(recent) = self.recent.get_mut(usize::from(level)) {
                 *recent = Some(subtree);
             }
         }
-        Ok((subtree.page, subtree.reference))
+        Ok((subtree.page, subtree.number))
     }
 }
 

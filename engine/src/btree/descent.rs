@@ -21,32 +21,31 @@ pub(crate) fn open<'a>(
 ) -> Outcome<Node<'a>> {
     let page = pages.page(reference)?;
     prefetch_slots(page);
-    checked_node(page, reference, tree, level)
+    checked_node(page, reference.page, tree, level)
 }
 
 #[inline]
 pub(super) fn checked_node<'a>(
     page: &'a PageBytes,
-    reference: &Reference,
+    number: PageNumber,
     tree: u8,
     level: u8,
 ) -> Outcome<Node<'a>> {
-    matching_node(page, reference, tree, level).ok_or_else(|| {
-        Corruption::malformed(reference.page, "the page does not match its reference").into()
+    matching_node(page, number, tree, level).ok_or_else(|| {
+        Corruption::malformed(number, "the page does not match its reference").into()
     })
 }
 
-/// Returns `None` unless `page` is the one that `reference` points to, belongs to this tree and level, and has cells.
+/// Returns `None` unless `page` has this number, belongs to this tree and level, and has cells.
 #[inline]
 pub(crate) fn matching_node<'a>(
     page: &'a PageBytes,
-    reference: &Reference,
+    number: PageNumber,
     tree: u8,
     level: u8,
 ) -> Option<Node<'a>> {
-    let fits = header::number(page) == reference.page
-        && header::kind(page) == level
-        && header::tree(page) == tree;
+    let fits =
+        header::number(page) == number && header::kind(page) == level && header::tree(page) == tree;
     Node::new(page).filter(|node| fits && node.count() > 0)
 }
 
@@ -92,7 +91,7 @@ pub(crate) fn leaf_with<'a>(
             prefetch_lines(expected_cell(&node, index, key, page).unwrap_or_default());
         }
         prefetch_slots(page);
-        node = checked_node(page, &reference, tree, level)?;
+        node = checked_node(page, reference.page, tree, level)?;
     }
     Ok(Some(node))
 }
@@ -192,7 +191,7 @@ pub(crate) fn open_staged<'a>(
     let Some(page) = workspace.staged(reference.page) else {
         unreachable!("page {} must be a staged tree page", reference.page)
     };
-    checked_node(page, reference, tree, level)
+    checked_node(page, reference.page, tree, level)
 }
 
 /// The leaf at the end of `path`, before any modification.

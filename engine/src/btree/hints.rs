@@ -70,7 +70,7 @@ impl Hint {
         let mut is_rightmost = true;
         for level in (0..=tree.root.level).rev() {
             let hinted = usize::from(*self.0.get(usize::from(level))?);
-            let node = matching_node(page_of(&reference)?, &reference, tree.id, level)?;
+            let node = matching_node(page_of(&reference)?, reference.page, tree.id, level)?;
             let page = reference.page;
             let last = node.count() - 1;
             let index = hinted.min(last);

@@ -63,7 +63,7 @@ struct Descent<'a> {
 
 impl<'a> Descent<'a> {
     fn choose_child(&mut self, pages: &Pages<'a>, tree: u8, level: u8) -> Option<()> {
-        let node = matching_node(self.page, &self.reference, tree, level)?;
+        let node = matching_node(self.page, self.reference.page, tree, level)?;
         let index = child_index(&node, self.key, pages).ok()?;
         self.hint.set(level, index);
         self.reference = child(&node, index).ok()?;
@@ -89,7 +89,7 @@ struct LeafSearch<'a> {
 
 impl<'a> LeafSearch<'a> {
     fn new(descent: &'a Descent<'a>, tree: u8) -> Option<Self> {
-        let leaf = matching_node(descent.page, &descent.reference, tree, 0)?;
+        let leaf = matching_node(descent.page, descent.reference.page, tree, 0)?;
         Some(LeafSearch {
             descent,
             leaf,

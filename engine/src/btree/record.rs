@@ -1,7 +1,8 @@
 //! The records that the trees store.
 
 use super::run;
-use crate::pages::cell::{CellBlob, LeafCell, RunShape};
+use super::view::View;
+use crate::pages::cell::{CellBlob, CellKey, RunShape};
 use crate::pages::header::{KIND_BLOB, KIND_KEY};
 use crate::pages::node::Node;
 use crate::pages::{Outcome, Pages};
@@ -11,25 +12,22 @@ use std::borrow::Cow;
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
     pages: Pages<'a>,
-    cell: LeafCell<'a>,
+    inline: &'a [u8],
+    blob: BlobHandle<'a>,
     live: bool,
 }
 
 impl<'a> Record<'a> {
     /// The record of cell `index` of a leaf.
+    #[inline]
     pub(crate) fn of(pages: &Pages<'a>, leaf: &Node<'a>, index: usize) -> Option<Record<'a>> {
-        let live = leaf.slot(index)?.is_live();
-        Some(Record {
-            pages: *pages,
-            cell: leaf.leaf_cell(index)?,
-            live,
-        })
+        Entry::of(pages, leaf, index).map(|entry| entry.record)
     }
 
     /// The inline part, which is always stored in the leaf.
     #[must_use]
     pub fn inline(&self) -> &'a [u8] {
-        self.cell.inline
+        self.inline
     }
 
     /// Whether the record counts in [`View::count_live`](super::View::count_live).
@@ -41,12 +39,12 @@ impl<'a> Record<'a> {
     /// The length of the blob in bytes, if there is a blob. This never requires loading a page.
     #[must_use]
     pub fn blob_length(&self) -> Option<u64> {
-        self.blob_handle().length()
+        self.blob.length()
     }
 
     /// The blob, if it is stored in the leaf.
     pub(crate) fn blob_in_leaf(&self) -> Option<&'a [u8]> {
-        match self.cell.blob {
+        match self.blob.0 {
             CellBlob::InCell(bytes) => Some(bytes),
             CellBlob::None | CellBlob::Run(_) => None,
         }
@@ -57,43 +55,42 @@ impl<'a> Record<'a> {
     /// # Errors
     /// [`PageAccessError::NeedPages`](crate::pages::PageAccessError::NeedPages) or corruption.
     pub fn blob(&self) -> Outcome<Option<&'a [u8]>> {
-        self.blob_handle().read()
+        self.blob.read_from(&self.pages)
     }
 
     #[inline]
     pub(crate) fn blob_handle(&self) -> BlobHandle<'a> {
-        BlobHandle {
-            pages: self.pages,
-            blob: self.cell.blob,
-        }
+        self.blob
     }
 }
 
-/// The part of a [`Record`] that gives access to its blob. It is half as large.
+/// The part of a [`Record`] that gives access to its blob. It is less than half as large.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BlobHandle<'a> {
-    pages: Pages<'a>,
-    blob: CellBlob<'a>,
-}
+pub(crate) struct BlobHandle<'a>(CellBlob<'a>);
 
 impl<'a> BlobHandle<'a> {
     /// As [`Record::blob_length`].
     #[inline]
     pub(crate) fn length(&self) -> Option<u64> {
-        match &self.blob {
+        match &self.0 {
             CellBlob::None => None,
             CellBlob::InCell(bytes) => Some(bytes.len() as u64),
             CellBlob::Run(reference) => Some(u64::from(RunShape::of(reference).length)),
         }
     }
 
-    /// As [`Record::blob`].
+    /// As [`Record::blob`]. `view` must be the one that found the record.
     #[inline]
-    pub(crate) fn read(&self) -> Outcome<Option<&'a [u8]>> {
-        match &self.blob {
+    pub(crate) fn read(&self, view: &'a impl View) -> Outcome<Option<&'a [u8]>> {
+        self.read_from(&view.pages())
+    }
+
+    #[inline]
+    fn read_from(&self, pages: &Pages<'a>) -> Outcome<Option<&'a [u8]>> {
+        match &self.0 {
             CellBlob::None => Ok(None),
             CellBlob::InCell(bytes) => Ok(Some(bytes)),
-            CellBlob::Run(reference) => run::read(&self.pages, reference, KIND_BLOB).map(Some),
+            CellBlob::Run(reference) => run::read(pages, reference, KIND_BLOB).map(Some),
         }
     }
 }
@@ -103,15 +100,24 @@ impl<'a> BlobHandle<'a> {
 pub struct Entry<'a> {
     /// The leaf's common key prefix, which the cell omits.
     key_prefix: &'a [u8],
+    key: CellKey<'a>,
     record: Record<'a>,
 }
 
 impl<'a> Entry<'a> {
     /// The entry of cell `index` of a leaf.
+    #[inline]
     pub(crate) fn of(pages: &Pages<'a>, leaf: &Node<'a>, index: usize) -> Option<Entry<'a>> {
+        let cell = leaf.leaf_cell(index)?;
         Some(Entry {
             key_prefix: leaf.key_prefix(),
-            record: Record::of(pages, leaf, index)?,
+            key: cell.key,
+            record: Record {
+                pages: *pages,
+                inline: cell.inline,
+                blob: BlobHandle(cell.blob),
+                live: leaf.slot(index)?.is_live(),
+            },
         })
     }
 
@@ -120,7 +126,7 @@ impl<'a> Entry<'a> {
     /// # Errors
     /// [`PageAccessError::NeedPages`](crate::pages::PageAccessError::NeedPages) or corruption.
     pub fn key(&self) -> Outcome<Cow<'a, [u8]>> {
-        let key = &self.record.cell.key;
+        let key = &self.key;
         Ok(match &key.run {
             None if self.key_prefix.is_empty() => key.stored.into(),
             None => [self.key_prefix, key.stored].concat().into(),
@@ -131,7 +137,7 @@ impl<'a> Entry<'a> {
     /// Appends the [key](Self::key), without allocating for one that is stored in two parts.
     #[inline]
     pub(crate) fn append_key(&self, into: &mut Vec<u8>) -> Outcome<()> {
-        let key = &self.record.cell.key;
+        let key = &self.key;
         if key.run.is_some() {
             into.extend_from_slice(&self.key()?);
         } else {

@@ -41,6 +41,9 @@ pub(crate) struct Version<'v> {
     value: ValueLocation<'v>,
 }
 
+// A read at an old revision moves its versions several times. Above this size, each move is a call of `memcpy`.
+const _: () = assert!(size_of::<Outcome<Option<Version<'static>>>>() <= 128);
+
 /// Where the value of a version is stored.
 #[derive(Clone, Copy, Debug)]
 enum ValueLocation<'v> {
@@ -61,6 +64,7 @@ struct Blob<'v> {
 }
 
 impl<'v> Blob<'v> {
+    #[inline]
     fn of(record: Record<'v>, change: &RevisionRow<'v>) -> Self {
         Blob {
             handle: record.blob_handle(),
@@ -71,7 +75,7 @@ impl<'v> Blob<'v> {
     }
 
     fn read<V: View>(&self, view: &'v V, revision: Revision) -> Outcome<StoredBytes<'v>> {
-        let first = self.handle.read()?.unwrap_or_default();
+        let first = self.handle.read(view)?.unwrap_or_default();
         let length = self.joined_length.unwrap_or(first.len());
         let bytes = match pieces::join(view, revision, first, length)? {
             _ if length < self.key_length => {
@@ -450,6 +454,7 @@ pub(super) fn missing<T>(revision: Revision) -> Outcome<T> {
 }
 
 /// The version that the change in this record created, or `None` if it deleted the key.
+#[inline]
 pub(crate) fn created_version<'v>(
     revision: Revision,
     record: Record<'v>,
@@ -482,6 +487,7 @@ pub(super) fn revision_of(key: &[u8]) -> Outcome<Revision> {
     }
 }
 
+#[inline]
 pub(crate) fn decode_revision_row(
     revision: Revision,
     record: Record<'_>,
