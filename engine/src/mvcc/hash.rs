@@ -34,6 +34,9 @@ use std::borrow::Cow;
 /// The range of all keys.
 const ALL_KEYS: Interval<'static> = Interval::From(&[0]);
 
+/// Records are hashed together once they take this many bytes. On a long input, CRC-32C runs three streams in parallel.
+const HASHED_TOGETHER_BYTES: usize = 12 << 10;
+
 /// A hash over the history up to a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KvHash {
@@ -59,7 +62,8 @@ pub struct HashKvTask {
     superseded: SupersededSet,
     next: Revision,
     dead: DeadRowLookup,
-    message: Vec<u8>,
+    /// The encoded records that `crc` does not cover yet.
+    records: Vec<u8>,
 }
 
 /// Whether any key existed at the hashed revision. If none did, etcd's hash includes all stored records, even superseded ones.
@@ -80,7 +84,7 @@ impl HashKvTask {
             superseded: SupersededSet::default(),
             next: Revision::default(),
             dead: DeadRowLookup::default(),
-            message: Vec::new(),
+            records: Vec::new(),
         }
     }
 
@@ -111,6 +115,7 @@ impl HashKvTask {
         if !hashed {
             return Ok(Step::Yield);
         }
+        self.hash_records();
         Ok(Step::Done(KvHash {
             hash: self.crc,
             compact_revision: state.compacted,
@@ -177,10 +182,14 @@ impl HashKvTask {
                     && !self.superseded.contains(revision)
                     && !self.dead.contains(view, key)?);
             if is_included {
+                let start = self.records.len();
                 let written = self.write(view, revision, current_entry.record(), &change);
                 written
                     .map_err(|error| with_blob_prefetch(cursor.clone(), error, &mut |_| true))?;
-                budget.take_bytes(self.message.len() as u64);
+                budget.take_bytes((self.records.len() - start) as u64);
+            }
+            if self.records.len() >= HASHED_TOGETHER_BYTES {
+                self.hash_records();
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
             entry = next_change(&mut cursor)?;
@@ -189,17 +198,15 @@ impl HashKvTask {
         Ok(true)
     }
 
-    /// Hashes the bump record, which has no value, unless the scan is already past it.
+    /// Appends the bump record, which has no value, unless the scan is already past it.
     fn write_bump(&mut self, bump: Option<Revision>) {
         if let Some(bump) = bump.filter(|bump| self.next <= *bump) {
-            self.crc = crc32c_append(self.crc, &bump.main.to_be_bytes());
-            self.crc = crc32c_append(self.crc, b"_");
-            self.crc = crc32c_append(self.crc, &bump.sub.to_be_bytes());
+            self.append_revision(bump);
             self.next = Revision::new(bump.main, bump.sub + 1);
         }
     }
 
-    /// Hashes one record. If a page is missing, the hash is unchanged.
+    /// Appends one record, and decompresses its value in place. Appends nothing if a page is missing.
     fn write<'v, V: View>(
         &mut self,
         view: &'v V,
@@ -209,28 +216,37 @@ impl HashKvTask {
     ) -> Outcome<()> {
         let key = &*changed_key(view, revision, record, change)?;
         let version = created_version(revision, record, change);
-        let value = version.map(|version| version.value(view)).transpose()?;
-        let pair = match &version {
-            Some(version) => KeyValue {
-                value: value.as_deref().unwrap_or_default(),
-                ..version.key_value(key)
-            },
-            None => KeyValue {
+        let start = self.records.len();
+        self.append_revision(revision);
+
+        let records = &mut self.records;
+        let Some(version) = version else {
+            records.push(b't');
+            let pair = KeyValue {
                 key,
                 ..KeyValue::default()
-            },
+            };
+            pair.encode(records);
+            return Ok(());
         };
-        let message = &mut self.message;
-        message.clear();
-        message.extend_from_slice(&revision.main.to_be_bytes());
-        message.push(b'_');
-        message.extend_from_slice(&revision.sub.to_be_bytes());
-        if version.is_none() {
-            message.push(b't');
-        }
-        pair.encode(message);
-        self.crc = crc32c_append(self.crc, message);
+
+        let pair = version.key_value(key);
+        pair.encode_before_value(records);
+        let appended = version.append_value(view, records);
+        appended.inspect_err(|_| records.truncate(start))?;
+        pair.encode_after_value(records);
         Ok(())
+    }
+
+    fn append_revision(&mut self, revision: Revision) {
+        self.records.extend_from_slice(&revision.main.to_be_bytes());
+        self.records.push(b'_');
+        self.records.extend_from_slice(&revision.sub.to_be_bytes());
+    }
+
+    fn hash_records(&mut self) {
+        self.crc = crc32c_append(self.crc, &self.records);
+        self.records.clear();
     }
 }
 
