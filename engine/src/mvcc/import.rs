@@ -7,7 +7,7 @@ use super::revision::Revision;
 use super::state::{CompactionProgress, State};
 use super::write::{Change, Scratch};
 use super::{Digest, NEVER_COMPACTED};
-use crate::btree::{TreeId, View};
+use crate::btree::{INTERLEAVED_KEYS, Store, TreeId, View};
 use crate::command::COMMAND_FORMAT;
 use crate::pages::Outcome;
 use crate::rows::Writer;
@@ -66,6 +66,9 @@ pub struct HistoryImport {
 }
 
 impl HistoryImport {
+    /// The number of keys to pass to [`prepare`](Self::prepare).
+    pub const PREPARED_KEYS: usize = INTERLEAVED_KEYS;
+
     /// Starts an import. `compacted` is the revision up to which the source is physically compacted, or [`NEVER_COMPACTED`].
     #[must_use]
     pub fn new(compacted: i64) -> Self {
@@ -98,6 +101,11 @@ impl HistoryImport {
             (row.create, row.version + 1)
         });
         Ok(next == (record.pair.create_revision, record.pair.version))
+    }
+
+    /// Searches for the keys of the next changes together, which is faster than one by one. It affects only speed.
+    pub fn prepare(store: &Store, keys: &[&[u8]]) {
+        store.prepare_keys(TreeId::Keys, keys);
     }
 
     /// Imports one change.

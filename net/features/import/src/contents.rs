@@ -2,7 +2,7 @@
 
 use crate::history::Compactions;
 use crate::new_store::NewStore;
-use crate::packed_history::each_packed_change;
+use crate::packed_history::{PackedChange, each_packed_group};
 use crate::snapshot_file::SnapshotFile;
 use prost::Message;
 use reeve_api::{authpb, leasepb};
@@ -42,7 +42,7 @@ pub fn import_database(
     };
     let mut last_record = 0;
     let mut history = HistoryImport::new(compactions.finished);
-    each_packed_change(file, |change| {
+    let mut add = |store: &mut NewStore<'_>, change: &PackedChange<'_>| {
         let revision = change.revision;
         summary.revision = summary.revision.max(revision.main);
         last_record = revision.main;
@@ -58,7 +58,16 @@ pub fn import_database(
             pair: change.pair,
         };
         store.change(|store| history.add_packed(store, &record, change.packed))
+    };
+    each_packed_group(file, |group| {
+        let keys: Vec<_> = group.iter().map(|change| change.pair.key).collect();
+        store.read(|store| {
+            HistoryImport::prepare(store, &keys);
+            Ok(())
+        })?;
+        group.iter().try_for_each(|change| add(store, change))
     })?;
+
     import_leases(file, store)?;
     import_auth(file, store)?;
     let mut compacted = compactions.scheduled;

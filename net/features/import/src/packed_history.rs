@@ -4,7 +4,8 @@ use crate::history::each_change;
 use crate::snapshot_file::SnapshotFile;
 use reeve_bbolt::schema::RevisionKey;
 use reeve_datadir::failure::Failure;
-use reeve_engine::mvcc::{ImportPacker, KeyValue};
+use reeve_engine::mvcc::{HistoryImport, ImportPacker, KeyValue};
+use reeve_engine::value::MIN_PACKED_BYTES;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,11 +37,9 @@ struct Batch {
 type PackedValues = Vec<Option<Vec<u8>>>;
 
 impl Batch {
-    fn pairs(&self) -> impl Iterator<Item = KeyValue<'_>> {
-        self.records.iter().map(|(_, range)| {
-            let pair = KeyValue::decode(&self.bytes[range.clone()]);
-            pair.unwrap_or_else(|| unreachable!("a record must be decoded before it joins a batch"))
-        })
+    fn pair(&self, range: &Range<usize>) -> KeyValue<'_> {
+        let pair = KeyValue::decode(&self.bytes[range.clone()]);
+        pair.unwrap_or_else(|| unreachable!("a record must be decoded before it joins a batch"))
     }
 
     /// A batch with a large value counts as several, so that the memory in use does not grow with the size of the values.
@@ -50,8 +49,12 @@ impl Batch {
 
     fn pack(&self) -> PackedValues {
         let mut packer = ImportPacker::default();
-        let pack = |pair: KeyValue<'_>| packer.pack(pair.value).map(<[u8]>::to_vec);
-        self.pairs().map(pack).collect()
+        let pack = |(_, range): &(RevisionKey, Range<usize>)| {
+            // A short record is not even read, because its bytes are in another core's cache.
+            let pair = (range.len() >= MIN_PACKED_BYTES).then(|| self.pair(range))?;
+            packer.pack(pair.value).map(<[u8]>::to_vec)
+        };
+        self.records.iter().map(pack).collect()
     }
 }
 
@@ -64,7 +67,7 @@ struct Pipeline<F> {
     visit: F,
 }
 
-impl<F: FnMut(PackedChange<'_>) -> Result<(), Failure>> Pipeline<F> {
+impl<F: FnMut(&[PackedChange<'_>]) -> Result<(), Failure>> Pipeline<F> {
     fn new(threads: usize, visit: F) -> Self {
         Pipeline {
             running: VecDeque::new(),
@@ -106,14 +109,19 @@ impl<F: FnMut(PackedChange<'_>) -> Result<(), Failure>> Pipeline<F> {
                 Some(Err(panic)) => std::panic::resume_unwind(panic),
                 None => batch.pack(),
             };
-            let changes = batch.records.iter().zip(batch.pairs()).zip(&values);
-            for (((revision, range), pair), packed) in changes {
-                (self.visit)(PackedChange {
-                    revision: *revision,
-                    bytes: range.len(),
-                    pair,
-                    packed: packed.as_deref(),
-                })?;
+
+            let records = batch.records.iter().zip(&values);
+            let mut changes = records.map(|((revision, range), packed)| PackedChange {
+                revision: *revision,
+                bytes: range.len(),
+                pair: batch.pair(range),
+                packed: packed.as_deref(),
+            });
+            let mut group = Vec::new();
+            while changes.len() > 0 {
+                group.clear();
+                group.extend(changes.by_ref().take(HistoryImport::PREPARED_KEYS));
+                (self.visit)(&group)?;
             }
         }
         Ok(())
@@ -125,10 +133,10 @@ impl<F: FnMut(PackedChange<'_>) -> Result<(), Failure>> Pipeline<F> {
     }
 }
 
-/// Calls `visit` for each revision in order, on the calling thread.
-pub(crate) fn each_packed_change(
+/// Calls `visit` for all revisions in order, a few at a time, on the calling thread.
+pub(crate) fn each_packed_group(
     file: &SnapshotFile,
-    visit: impl FnMut(PackedChange<'_>) -> Result<(), Failure>,
+    visit: impl FnMut(&[PackedChange<'_>]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let mut pipeline = Pipeline::new(cores.min(MAX_THREADS), visit);
@@ -140,7 +148,7 @@ pub(crate) fn each_packed_change(
 mod tests {
     use super::*;
     use prost::Message as _;
-    use reeve_engine::value::{MIN_PACKED_BYTES, unpack};
+    use reeve_engine::value::unpack;
 
     fn value_of(main: i64) -> Vec<u8> {
         main.to_string().repeat(main as usize * 7 % 900).into()
@@ -148,7 +156,7 @@ mod tests {
 
     fn push<F>(pipeline: &mut Pipeline<F>, main: i64, value: Vec<u8>)
     where
-        F: FnMut(PackedChange<'_>) -> Result<(), Failure>,
+        F: FnMut(&[PackedChange<'_>]) -> Result<(), Failure>,
     {
         let revision = RevisionKey {
             main,
@@ -165,7 +173,7 @@ mod tests {
     #[test]
     fn large_values_do_not_raise_the_bytes_in_flight() {
         for value_bytes in [BATCH_BYTES, 3 * BATCH_BYTES, 10 * BATCH_BYTES] {
-            let mut pipeline = Pipeline::new(MAX_THREADS, |_: PackedChange<'_>| Ok(()));
+            let mut pipeline = Pipeline::new(MAX_THREADS, |_: &[PackedChange<'_>]| Ok(()));
             for main in 0..20 {
                 push(&mut pipeline, main, vec![1; value_bytes]);
                 let in_flight = pipeline.running.len() * value_bytes;
@@ -178,13 +186,15 @@ mod tests {
     fn any_number_of_threads_gives_the_same_changes_in_order() {
         let run = |threads| {
             let mut visited = Vec::new();
-            let mut pipeline = Pipeline::new(threads, |change: PackedChange<'_>| {
-                let value = value_of(change.revision.main);
-                assert_eq!(change.pair.value, value);
-                let unpacked = change.packed.map(|packed| unpack(packed).unwrap());
-                let expected = (value.len() >= MIN_PACKED_BYTES).then_some(&value[..]);
-                assert_eq!(unpacked.as_deref(), expected);
-                visited.push((change.revision.main, change.packed.map(<[u8]>::to_vec)));
+            let mut pipeline = Pipeline::new(threads, |group: &[PackedChange<'_>]| {
+                for change in group {
+                    let value = value_of(change.revision.main);
+                    assert_eq!(change.pair.value, value);
+                    let unpacked = change.packed.map(|packed| unpack(packed).unwrap());
+                    let expected = (value.len() >= MIN_PACKED_BYTES).then_some(&value[..]);
+                    assert_eq!(unpacked.as_deref(), expected);
+                    visited.push((change.revision.main, change.packed.map(<[u8]>::to_vec)));
+                }
                 Ok(())
             });
             for main in 0..300 {
