@@ -32,7 +32,7 @@ pub(super) const CELLS: usize = (METHODS.len() + 1) * STRIDE;
 static IS_TIMED: MemberLocal<bool> = MemberLocal::new();
 
 thread_local! {
-    /// This thread's copy of `IS_TIMED`, which avoids the lock. Every reactor sets it on its own thread, while it starts.
+    /// This reactor's copy of `IS_TIMED`, which avoids the lock.
     static IS_TIMED_HERE: Cell<bool> = const { Cell::new(false) };
 }
 

@@ -45,8 +45,7 @@ impl V2Api {
             return;
         }
         let remote = RemoteAddress::Ip(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
-        let load = router.directory.new_load(reactor);
-        let backend = self.backend(router, remote, reactor, load);
+        let backend = self.backend(router, remote, reactor, ClientLoad::new(reactor));
         self.service.expire_keys(backend).await;
     }
 

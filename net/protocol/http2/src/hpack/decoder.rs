@@ -73,7 +73,7 @@ pub(crate) struct Decoder {
 impl Decoder {
     pub(crate) fn new() -> Self {
         Decoder {
-            statics: StaticFields::new(),
+            statics: static_table::fields(),
             table: DynamicTable::new(),
             scratch: Vec::new(),
         }
@@ -176,7 +176,7 @@ fn lookup<'a>(
     index: usize,
 ) -> Result<&'a Rc<Field>, HpackError> {
     let position = index.checked_sub(1).ok_or(HpackError::BadIndex)?;
-    let field = match position.checked_sub(static_table::ENTRIES.len()) {
+    let field = match position.checked_sub(statics.len()) {
         Some(dynamic) => table.get(dynamic),
         None => statics.get(position),
     };

@@ -1,7 +1,7 @@
 //! The static table (RFC 7541, Appendix A).
 
 use crate::field::Field;
-use std::{cell::OnceCell, rc::Rc};
+use std::rc::Rc;
 
 /// Names and values, index 1 first.
 pub(crate) const ENTRIES: [(&str, &str); 61] = [
@@ -68,18 +68,17 @@ pub(crate) const ENTRIES: [(&str, &str); 61] = [
     ("www-authenticate", ""),
 ];
 
-/// One connection's copy of the entries that it has used. Connections share none, because they can run on different threads.
-pub(crate) struct StaticFields([OnceCell<Rc<Field>>; ENTRIES.len()]);
+/// The entries as shared fields.
+pub(crate) type StaticFields = Rc<[Rc<Field>]>;
 
-impl StaticFields {
-    pub(crate) fn new() -> Self {
-        StaticFields([const { OnceCell::new() }; ENTRIES.len()])
-    }
+thread_local! {
+    static FIELDS: StaticFields = ENTRIES
+        .iter()
+        .map(|(name, value)| Rc::new(Field::new(name.as_bytes().into(), value.as_bytes())))
+        .collect();
+}
 
-    #[inline]
-    pub(crate) fn get(&self, position: usize) -> Option<&Rc<Field>> {
-        let (name, value) = ENTRIES.get(position)?;
-        let create = || Rc::new(Field::new(name.as_bytes().into(), value.as_bytes()));
-        Some(self.0.get(position)?.get_or_init(create))
-    }
+/// The entries, created once per thread.
+pub(crate) fn fields() -> StaticFields {
+    FIELDS.with(Rc::clone)
 }

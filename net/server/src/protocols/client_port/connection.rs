@@ -7,7 +7,7 @@ use crate::protocols::grpc::ConnectionInfo;
 use crate::protocols::http;
 use crate::protocols::http2::{self, PREFACE};
 use crate::runtime::budget::budget;
-use crate::runtime::client_load::{Carrier, Origin};
+use crate::runtime::client_load::{Carrier, ClientLoad, Origin};
 use crate::runtime::transport::{Arrival, RemoteAddress, Socket, Traffic, TransportStream};
 use std::io;
 use std::rc::{Rc, Weak};
@@ -37,7 +37,7 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
     } else {
         TransportStream::plain(socket)
     };
-    let load = server.router.directory.new_load(server.reactor);
+    let load = ClientLoad::new(server.reactor);
     let stream = Rc::new(stream.counted_in(&load.usage));
     if let Some(acceptor) = &server.encryption {
         stream.close_when_revoked(&acceptor.credentials);

@@ -29,8 +29,6 @@ pub(crate) struct Directory {
     is_observed: Cell<bool>,
     renewals: RefCell<Renewals>,
     last_number: Cell<u64>,
-    /// The number of [`ClientLoad`]s that were created, modulo 2^32.
-    loads: Cell<u32>,
 }
 
 /// Keeps a connection in the directory until it is dropped.
@@ -72,12 +70,6 @@ impl Tally {
 }
 
 impl Directory {
-    /// The load of a new connection. `reactor` is the index of this directory's reactor.
-    pub(crate) fn new_load(&self, reactor: usize) -> Rc<ClientLoad> {
-        let number = self.loads.replace(self.loads.get().wrapping_add(1));
-        ClientLoad::new(number << 8 | reactor as u32)
-    }
-
     fn next_number(&self) -> u64 {
         self.last_number.set(self.last_number.get() + 1);
         self.last_number.get()
@@ -213,7 +205,7 @@ mod tests {
     use super::*;
 
     fn connect(directory: &Rc<Directory>) -> (Rc<ClientLoad>, Registration) {
-        let client = directory.new_load(0);
+        let client = ClientLoad::new(0);
         let registration = directory.register(&client, origin("10.0.0.1:5"));
         client.usage.add_request();
         (client, registration)

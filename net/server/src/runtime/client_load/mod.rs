@@ -35,6 +35,10 @@ const MAX_USERS: usize = 64;
 /// A request up to this size is shared with its handler. Of a larger one, only this many bytes are kept.
 const KEPT_REQUEST_BYTES: usize = 1024;
 
+thread_local! {
+    static CONNECTIONS: Cell<u32> = const { Cell::new(0) };
+}
+
 /// The load of one connection. The calls that the JSON gateway and the v2 API make for a connection share it.
 #[derive(Debug, Default)]
 pub(crate) struct ClientLoad {
@@ -98,9 +102,11 @@ fn text(name: &[u8]) -> String {
 }
 
 impl ClientLoad {
-    pub(crate) fn new(id: u32) -> Rc<Self> {
+    /// The load of a new connection of the reactor with index `reactor`.
+    pub(crate) fn new(reactor: usize) -> Rc<Self> {
+        let number = CONNECTIONS.replace(CONNECTIONS.get().wrapping_add(1));
         Rc::new(ClientLoad {
-            id,
+            id: number << 8 | reactor as u32,
             ..ClientLoad::default()
         })
     }

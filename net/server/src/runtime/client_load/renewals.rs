@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn a_lease_remembers_its_last_renewers_until_it_ends() {
         let (mut renewals, now) = (Renewals::default(), Instant::now());
-        let clients = [0, 1, 2, 3, 4, 5].map(ClientLoad::new);
+        let clients = [(); 6].map(|()| ClientLoad::new(0));
         for client in clients.iter().chain(&clients[4..]) {
             renewals.record(renewal(client, 7, 600, now));
         }

@@ -2,8 +2,6 @@
 //!
 //! Reactor 0 runs the sequencer, the task that drives Raft, writes the WAL and applies entries. With [`DEDICATED_FROM`] or more
 //! reactors, reactor 0 does nothing else. With three it also serves one client connection, and with fewer its share of all.
-//!
-//! While one thread is enough for the load, the reactors that exchange messages with the sequencer run on its thread.
 
 mod cores;
 mod executor;
@@ -35,7 +33,7 @@ pub(crate) use signals::stop_signal;
 pub use stop::Stop;
 pub(crate) use stop::StopSignal;
 
-use executor::{Executor, Role};
+use executor::Executor;
 use panics::REACTOR_THREAD;
 use std::future::Future;
 use std::io;
@@ -73,8 +71,8 @@ pub(crate) struct Reactors {
 impl Reactors {
     /// Starts `count` executors. Each runs the future that `body` returns for its index, until that future completes.
     ///
-    /// `body` is called by the executor, which runs on its own thread or on that of the first one. The threads are not pinned to
-    /// cores, because other processes may be busy on any of them.
+    /// `body` is called on the executor's thread. The threads are not pinned to cores, because other processes may be busy on any
+    /// of them.
     pub(crate) fn start<B, F>(count: usize, body: B) -> Result<Reactors, ReactorError>
     where
         B: Fn(usize) -> F + Clone + Send + 'static,
@@ -82,14 +80,14 @@ impl Reactors {
     {
         assert!(count > 0, "there must be at least one reactor");
         let (mut threads, mut begins) = (Vec::new(), Vec::new());
-        for (index, role) in Role::for_reactors(count).into_iter().enumerate() {
+        for index in 0..count {
             let body = body.clone();
             let (begun, begin) = mpsc::sync_channel(1);
             let thread = Builder::new().name(REACTOR_THREAD.to_owned());
             let run = move || {
                 let executor = Executor::new(blocking_threads(index))?;
                 let _ = begun.send(());
-                executor.run_reactor(role, move || body(index));
+                executor.run(async move { body(index).await });
                 Ok(())
             };
             let thread = thread.spawn(crate::runtime::scope::awaited(run));

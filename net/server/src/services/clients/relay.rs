@@ -10,6 +10,7 @@ use crate::protocols::gateway::LocalCall;
 use crate::protocols::grpc::{ConnectionInfo, Metadata, Router, Status};
 use crate::protocols::survey::{PeerReply, RelayedCall};
 use crate::replica::peer::http::{CLUSTER_ID, PeerClient, relayed_request};
+use crate::runtime::client_load::ClientLoad;
 use crate::runtime::thread_reply::ThreadReply;
 use crate::runtime::tls::Credentials;
 use crate::runtime::transport::RemoteAddress;
@@ -191,7 +192,7 @@ impl RelayTarget {
             remote: RemoteAddress::Unix("(the console of another member)".into()),
             reactor: handle.reactor(),
             certificate_name: call.certificate_name.filter(|_| self.authenticates_peers),
-            load: self.router.directory.new_load(handle.reactor()),
+            load: ClientLoad::new(handle.reactor()),
             read_observer: Default::default(),
         });
         let (method, request) = (&call.method, call.request);

@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn only_busy_connections_are_paused_and_only_while_slots_are_scarce() {
         let writes = Rc::default();
-        let [flooder, bystander] = [1, 2].map(ClientLoad::new);
+        let [flooder, bystander] = [(); 2].map(|()| ClientLoad::new(0));
         let put = Body::Put(Put::default());
         let begin = |client| PendingWrite::new(&writes, client, b"", &put).0;
         let mut flood: Vec<_> = (0..PAUSE_REACTOR_WRITES).map(|_| begin(&flooder)).collect();

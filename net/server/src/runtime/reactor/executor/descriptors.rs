@@ -12,7 +12,6 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::os::fd::AsFd;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ enum Readiness {
 }
 
 pub(super) struct Descriptors {
-    epoll: Arc<Epoll>,
+    epoll: Epoll,
     slots: RefCell<Slots>,
     events: RefCell<Vec<EpollEvent>>,
 }
@@ -133,15 +132,10 @@ impl Descriptors {
             EpollEvent::new(edge_triggered, WAKE_TOKEN),
         )?;
         Ok(Descriptors {
-            epoll: Arc::new(epoll),
+            epoll,
             slots: RefCell::default(),
             events: RefCell::new(vec![EpollEvent::empty(); MAX_EVENTS]),
         })
-    }
-
-    /// The epoll instance, which is readable while it has events to report.
-    pub(super) fn epoll(&self) -> Arc<Epoll> {
-        Arc::clone(&self.epoll)
     }
 
     /// Wakes the tasks whose descriptors are ready. Blocks for up to `max_wait` if there are none; `None` means no limit.
@@ -298,22 +292,6 @@ impl<T> Watched<T> {
     /// Waits until the descriptor is writable.
     pub(crate) fn writable(&self) -> impl Future<Output = io::Result<()>> {
         self.ready(Readiness::Writable)
-    }
-
-    /// Whether the descriptor has become readable since the last call with the same `seen`. Either way, the task is woken when it
-    /// next does.
-    pub(super) fn take_readable(
-        &self,
-        seen: &mut Option<u64>,
-        context: &Context<'_>,
-    ) -> io::Result<bool> {
-        let poll =
-            |seen: &mut _| (self.descriptors).poll(self.slot, Readiness::Readable, seen, context);
-        if poll(seen)?.is_pending() {
-            return Ok(false);
-        }
-        *seen = None;
-        Ok(poll(seen)?.is_pending())
     }
 
     fn ready(&self, readiness: Readiness) -> impl Future<Output = io::Result<()>> {

@@ -3,17 +3,13 @@
 //! Each turn (one iteration of the event loop) polls for I/O events and expired timers. It then runs the ready tasks, including
 //! those that become ready meanwhile, until none is left or [`TIME_SLICE`] has passed. This batches the work per `epoll_wait`, and
 //! each connection writes to its socket once per turn.
-//!
-//! Between two turns, an executor can move to the thread of another one, with all its tasks: see [`sharing`].
 
 mod blocking_pool;
 mod descriptors;
 mod heap_trim;
 mod live_tasks;
-mod load;
 mod remote;
 mod run_queues;
-mod sharing;
 #[cfg(feature = "simulation")]
 mod simulated;
 mod task;
@@ -21,8 +17,6 @@ mod timers;
 
 #[cfg(test)]
 mod executor_test;
-#[cfg(test)]
-mod sharing_test;
 
 use self::blocking_pool::BlockingPool;
 use self::descriptors::Descriptors;
@@ -43,7 +37,6 @@ use std::time::{Duration, Instant};
 
 pub(crate) use self::descriptors::Watched;
 pub(crate) use self::live_tasks::at_end;
-pub(super) use self::sharing::Role;
 #[cfg(feature = "simulation")]
 pub(crate) use self::simulated::SimulatedExecutor;
 pub(crate) use self::task::Background;
@@ -85,10 +78,6 @@ struct Local {
     slice_start: Cell<Instant>,
     /// The running task has called [`yield_to_requests`], so it is rescheduled in the bulk queue.
     yields_to_requests: Cell<bool>,
-    /// The turns for which another reactor has woken a task, since this was last reset.
-    handovers: Cell<u32>,
-    /// The main task has finished, so the executor's thread must stop it.
-    has_finished: Cell<bool>,
 }
 
 /// The executor of this thread.
@@ -103,7 +92,7 @@ fn current() -> Rc<Local> {
     current
 }
 
-/// An executor, which the thread that created it runs or lends.
+/// An executor that runs on the thread that created it.
 pub(super) struct Executor(Rc<Local>);
 
 impl Executor {
@@ -122,55 +111,26 @@ impl Executor {
             live_tasks: crate::runtime::scope::is_embedded().then(Rc::default),
             slice_start: Cell::new(Instant::now()),
             yields_to_requests: Cell::new(false),
-            handovers: Cell::new(0),
-            has_finished: Cell::new(false),
             remote,
         })))
     }
 
     /// Runs until `future` completes, then drops all remaining tasks.
     pub(super) fn run<T: 'static>(self, future: impl Future<Output = T> + 'static) -> T {
-        self.run_in_role(Role::alone(), || future)
-    }
-
-    fn run_in_role<T: 'static, F>(self, role: Role, main: impl FnOnce() -> F + 'static) -> T
-    where
-        F: Future<Output = T> + 'static,
-    {
         let guard = EnterGuard::enter(&self.0);
         // Catch a panic, so that the tasks are not dropped during the unwinding, where another panic would abort the process.
-        let outcome = catch_unwind(AssertUnwindSafe(|| self.run_turns(role, main)));
+        let outcome = catch_unwind(AssertUnwindSafe(|| self.run_turns(future)));
         drop(guard);
         outcome.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    /// Runs one of several reactors until the future that `main` creates completes. Its tasks may run on the host's thread, so
-    /// they must not share anything with this one, which `Send` ensures.
-    pub(super) fn run_reactor<F>(self, role: Role, main: impl FnOnce() -> F + Send + 'static)
-    where
-        F: Future<Output = ()> + 'static,
-    {
-        self.run_in_role(role, main);
-    }
-
-    fn run_turns<T: 'static, F>(&self, mut role: Role, main: impl FnOnce() -> F + 'static) -> T
-    where
-        F: Future<Output = T> + 'static,
-    {
+    fn run_turns<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> T {
         let local = &self.0;
-        let _guests = role.start();
-        let main = async move {
-            let outcome = main().await;
-            current().has_finished.set(true);
-            outcome
-        };
-        let mut first = spawn_in(main, QueueId::FOREGROUND);
+        let mut first = spawn_in(future, QueueId::FOREGROUND);
         while !first.is_finished() {
-            let began = local.poll_events();
+            local.poll_events();
             local.run_ready();
-            role.end_turn(local, began);
         }
-
         let mut context = Context::from_waker(Waker::noop());
         match std::pin::Pin::new(&mut first).poll(&mut context) {
             Poll::Ready(outcome) => outcome,
@@ -200,8 +160,8 @@ impl Drop for EnterGuard {
 }
 
 impl Local {
-    /// Polls for I/O events, timers and remote wakeups. Blocks if no task is ready. Returns the time after the wait.
-    fn poll_events(&self) -> Instant {
+    /// Polls for I/O events, timers and remote wakeups. Blocks if no task is ready.
+    fn poll_events(&self) {
         let may_sleep = self.queues.is_idle() && self.remote.prepare_sleep();
         let mut max_wait = if may_sleep {
             self.timers.max_sleep()
@@ -215,51 +175,16 @@ impl Local {
         self.remote.mark_awake();
         let now = Instant::now();
         self.timers.wake_due(now);
-        self.take_woken();
+        self.remote
+            .take(|queue, task| self.queues.push(queue, task));
         if let Some(trimmer) = &self.heap_trimmer {
             trimmer.begin_turn(now, !self.queues.is_idle());
         }
-        now
-    }
-
-    /// Queues the tasks that were woken from outside this executor.
-    fn take_woken(&self) {
-        let is_handover = self
-            .remote
-            .take(|queue, task| self.queues.push(queue, task));
-        let handovers = self.handovers.get().saturating_add(is_handover.into());
-        self.handovers.set(handovers);
-    }
-
-    /// Whether the executor's own thread would have nothing to do but wait for events.
-    fn may_sleep(&self) -> bool {
-        self.queues.is_idle() && !self.has_finished.get()
-    }
-
-    /// Runs a turn on the host's thread. It never blocks, and leaves bulk and background tasks to the executor's own thread.
-    fn run_as_guest(&self, has_events: bool, now: Instant) {
-        if has_events {
-            self.descriptors.poll_events(Some(Duration::ZERO));
-        }
-        self.timers.wake_due(now);
-        self.take_woken();
-        self.run_foreground(now);
     }
 
     /// Runs the ready tasks for one time slice.
     fn run_ready(&self) {
         let slice_start = Instant::now();
-        self.run_foreground(slice_start);
-
-        let busy_time = slice_start.elapsed();
-        self.queues.run_background(busy_time);
-        if self.queues.has_bulk() {
-            self.run_bulk(busy_time.clamp(TIME_SLICE, MAX_BULK_SLICE));
-        }
-    }
-
-    /// Runs foreground tasks until none is ready, or the time slice that begins at `slice_start` is over.
-    fn run_foreground(&self, slice_start: Instant) {
         self.slice_start.set(slice_start);
         // Every task woken by the last poll must run before the next poll, which would otherwise report its event again.
         loop {
@@ -267,9 +192,14 @@ impl Local {
             for task in (0..ready).map_while(|_| self.queues.next()) {
                 task.run();
             }
-            if self.queues.ready() == 0 || slice_start.elapsed() >= TIME_SLICE {
+            if ready == 0 || slice_start.elapsed() >= TIME_SLICE {
                 break;
             }
+        }
+        let busy_time = slice_start.elapsed();
+        self.queues.run_background(busy_time);
+        if self.queues.has_bulk() {
+            self.run_bulk(busy_time.clamp(TIME_SLICE, MAX_BULK_SLICE));
         }
     }
 
@@ -302,7 +232,6 @@ impl Local {
 }
 
 /// Spawns a task in `queue` on this thread's executor.
-#[allow(unsafe_code)]
 fn spawn_in<T: 'static>(
     future: impl Future<Output = T> + 'static,
     queue: QueueId,
@@ -322,10 +251,7 @@ fn spawn_in<T: 'static>(
     let future = futures_lite::future::or(future, keep_registered);
     let remote = Arc::clone(&local.remote);
     let schedule = move |task, info| schedule(&remote, queue, task, info);
-    // SAFETY: the future is not `Send`, so only its own executor may poll or drop it. `spawn_local` would also insist on one thread.
-    // `schedule` puts the task into that executor's queues and nowhere else, and leaks it if the executor has stopped. The future
-    // is `'static`, and `schedule` is `Send`, `Sync` and `'static`.
-    let (task, handle) = unsafe { async_task::spawn_unchecked(future, WithInfo(schedule)) };
+    let (task, handle) = async_task::spawn_local(future, WithInfo(schedule));
     if let Some((tasks, slot)) = local.live_tasks.as_ref().zip(slot) {
         tasks.set_waker(slot, task.waker());
     }
@@ -336,7 +262,7 @@ fn spawn_in<T: 'static>(
 /// Queues a woken task on its own executor. May be called from any thread.
 fn schedule(remote: &Remote, queue: QueueId, task: Runnable, info: ScheduleInfo) {
     if EXECUTOR_ID.get() != remote.number() {
-        remote.push(queue, task, EXECUTOR_ID.get() != 0);
+        remote.push(queue, task);
         return;
     }
     CURRENT.with_borrow(|current| match current {

@@ -7,7 +7,6 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::Waker;
 
 pub(super) struct Remote {
     /// The executor's ID. It is unique within the process and never 0.
@@ -20,10 +19,6 @@ pub(super) struct Remote {
 #[derive(Default)]
 struct WokenTasks {
     tasks: Vec<(QueueId, Runnable)>,
-    /// Another reactor has woken one of the tasks.
-    has_handover: bool,
-    /// While the executor is lent, the host's task that runs it.
-    host_task: Option<Waker>,
     is_closed: bool,
 }
 
@@ -51,18 +46,15 @@ impl Remote {
         self.woken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues a task that was woken from outside its executor: by another reactor (a handover), or by a helper thread.
-    pub(super) fn push(&self, queue: QueueId, task: Runnable, is_handover: bool) {
+    /// Queues a task that another thread has woken.
+    pub(super) fn push(&self, queue: QueueId, task: Runnable) {
         let mut woken = self.lock();
         if woken.is_closed {
-            // Leak the task: only its own executor may drop it, and that has stopped.
+            // Leak the task: only its own thread may drop it, and that executor has stopped.
             std::mem::forget(task);
             return;
         }
         woken.tasks.push((queue, task));
-        woken.has_handover |= is_handover;
-        // This can take the host's lock too. A host is never lent, so the locks are never taken in the opposite order.
-        woken.host_task.iter().for_each(Waker::wake_by_ref);
         drop(woken);
         if self.is_asleep.swap(false, Ordering::AcqRel) {
             // Fails only if the counter overflows, which would take centuries.
@@ -81,23 +73,12 @@ impl Remote {
         self.is_asleep.store(false, Ordering::Release);
     }
 
-    /// Makes later pushes wake `task`, which runs the executor while it is lent.
-    pub(super) fn set_host_task(&self, task: Option<Waker>) {
-        let before = std::mem::replace(&mut self.lock().host_task, task);
-        drop(before);
-    }
-
-    /// Removes the queued tasks and passes them to `visit`. Returns whether another reactor has woken any.
-    pub(super) fn take(&self, mut visit: impl FnMut(QueueId, Runnable)) -> bool {
-        let mut woken = self.lock();
-        let tasks = std::mem::take(&mut woken.tasks);
-        let has_handover = std::mem::take(&mut woken.has_handover);
-        drop(woken);
-
+    /// Removes the tasks that other threads have woken and passes them to `visit`.
+    pub(super) fn take(&self, mut visit: impl FnMut(QueueId, Runnable)) {
+        let tasks = std::mem::take(&mut self.lock().tasks);
         for (queue, task) in tasks {
             visit(queue, task);
         }
-        has_handover
     }
 
     /// Marks the executor as stopped and drops the queued tasks.

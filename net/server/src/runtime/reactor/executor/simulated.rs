@@ -101,7 +101,9 @@ impl SimulatedExecutor {
         let local = &self.local;
         self.enter(|| {
             local.timers.wake_due(Instant::now());
-            local.take_woken();
+            local
+                .remote
+                .take(|queue, task| local.queues.push(queue, task));
             local.run_ready();
         });
     }

@@ -38,15 +38,11 @@ impl Timers {
 
     /// How long the executor may sleep; `None` if there are no timers.
     pub(super) fn max_sleep(&self) -> Option<Duration> {
-        self.wake_at().map(time_until)
-    }
-
-    /// The latest time for the executor's next turn; `None` if there are no timers.
-    pub(super) fn wake_at(&self) -> Option<Instant> {
         let waiting = self.waiting.borrow();
         let latest = waiting.keys().next()?.0 + SLACK;
         let mut exact = waiting.iter().filter(|(_, timer)| !timer.has_slack);
-        Some(exact.next().map_or(latest, |((at, _), _)| latest.min(*at)))
+        let at = exact.next().map_or(latest, |((at, _), _)| latest.min(*at));
+        Some(time_until(at))
     }
 
     /// Wakes the tasks whose timers have expired.
@@ -102,29 +98,6 @@ pub(crate) fn sleep_with_slack(wait: Duration) -> impl Future<Output = ()> {
         wait,
         has_slack: true,
         registration: None,
-    }
-}
-
-/// Wakes one task at a time that seldom changes.
-#[derive(Default)]
-pub(super) struct Alarm(Option<(Instant, Sleep)>);
-
-impl Alarm {
-    /// Wakes the current task at `deadline`, instead of at the previous one.
-    pub(super) fn set(&mut self, deadline: Option<Instant>, context: &mut Context<'_>) {
-        if self.0.as_ref().map(|(at, _)| *at) == deadline {
-            return;
-        }
-        self.0 = deadline.map(|at| {
-            let mut sleep = Sleep {
-                wait: at.saturating_duration_since(Instant::now()),
-                has_slack: false,
-                registration: None,
-            };
-            // The first poll only starts the timer.
-            let _ = Pin::new(&mut sleep).poll(context);
-            (at, sleep)
-        });
     }
 }
 
