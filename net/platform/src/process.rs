@@ -1,7 +1,7 @@
 //! The resource usage and limits of this process.
 
 use crate::metrics::{Exposition, Kind};
-use procfs_core::process::{Stat, Status};
+use procfs_core::process::Stat;
 use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI as _, KernelStats};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs;
@@ -40,9 +40,17 @@ fn open_files() -> u64 {
 
 /// Virtual and resident bytes.
 fn memory() -> (u64, u64) {
-    let bytes = |kibibytes: Option<u64>| kibibytes.unwrap_or(0) << 10;
-    Status::from_file("/proc/self/status")
-        .map_or((0, 0), |status| (bytes(status.vmsize), bytes(status.vmrss)))
+    memory_in(&fs::read_to_string("/proc/self/status").unwrap_or_default())
+}
+
+/// `procfs_core` refuses the whole file if it lacks the signal masks, as it does under gVisor.
+fn memory_in(status: &str) -> (u64, u64) {
+    let bytes = |name: &str| {
+        let value = status.lines().find_map(|line| line.strip_prefix(name))?;
+        let kibibytes: u64 = value.trim().strip_suffix(" kB")?.parse().ok()?;
+        Some(kibibytes << 10)
+    };
+    (bytes("VmSize:").unwrap_or(0), bytes("VmRSS:").unwrap_or(0))
 }
 
 /// Bytes received and sent. As in the Go client, this covers the whole network namespace. `procfs_core` has no parser
@@ -122,6 +130,13 @@ pub fn write_metrics(to: &mut Exposition) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn memory_is_read_from_a_status_that_lacks_other_fields() {
+        let status = "Name:\treeve\nVmSize:\t11100 kB\nVmRSS:\t    3688 kB\nThreads:\t1\n";
+        assert_eq!(memory_in(status), (11_100 << 10, 3_688 << 10));
+        assert_eq!(memory_in(""), (0, 0));
+    }
 
     #[test]
     fn the_kernels_figures_are_read() {
