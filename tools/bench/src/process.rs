@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::time::clock_getcpuclockid;
-use nix::unistd::Pid;
+use nix::unistd::{Pid, SysconfVar, sysconf};
 use procfs_core::net::{TcpNetEntries, TcpState};
-use procfs_core::process::{FDTarget, Io, Schedstat, Stat, Status};
+use procfs_core::process::{FDTarget, Io, Schedstat, Stat, StatM, Status};
 use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI as _};
 
 /// How a thread spent a period of time.
@@ -58,15 +58,18 @@ impl ProcessSample {
     /// Reads process `pid`; `None` when there is no such process.
     #[must_use]
     pub fn read(pid: u32) -> Option<Self> {
-        let status = Status::from_file(format!("/proc/{pid}/status")).ok()?;
+        // Not the file `status`, which the parser refuses under gVisor.
+        let pages = StatM::from_file(format!("/proc/{pid}/statm")).ok();
+        // A process that has exited has no memory, even before its parent has waited for it.
+        let pages = pages.filter(|pages| pages.size > 0)?;
+        let page_bytes = sysconf(SysconfVar::PAGE_SIZE).ok()??.unsigned_abs();
         // Only its owner may read this file.
         let io = Io::from_file(format!("/proc/{pid}/io")).ok();
 
         Some(Self {
             cpu_seconds: cpu_clock_seconds(pid)?,
-            // A process that has exited has no memory, even before its parent has waited for it.
-            rss_bytes: status.vmrss? * 1024,
-            anonymous_bytes: status.rssanon.unwrap_or(0) * 1024,
+            rss_bytes: pages.resident * page_bytes,
+            anonymous_bytes: pages.resident.saturating_sub(pages.shared) * page_bytes,
             dirtied_bytes: io.map_or(0, |io| io.write_bytes),
             read_bytes: io.map_or(0, |io| io.read_bytes),
         })
