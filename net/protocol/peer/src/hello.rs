@@ -340,25 +340,22 @@ impl Welcome {
         output.push_frame(FrameKind::Welcome, &content);
     }
 
-    /// Reads the content of a frame of kind [`FrameKind::Welcome`], sent in response to `hello`.
+    /// Reads the content of a frame of kind [`FrameKind::Welcome`], sent in response to `hello`. The sender may be another member
+    /// than the one that was dialed.
     ///
     /// # Errors
-    /// [`Malformed`] if the content is invalid or does not match the hello.
+    /// [`Malformed`] if the content is invalid, or has a protocol version that the hello did not offer.
     pub fn read(content: &[u8], hello: &Hello) -> Result<Welcome, Malformed> {
         let table = Table::root(content, WELCOME)?;
         let protocol = table.u16(welcome_field::PROTOCOL)?;
         if !(hello.protocol_oldest..=hello.protocol_newest).contains(&protocol) {
             return Err(Malformed::Field("protocol"));
         }
-        let member = table.u64(welcome_field::FROM)?;
-        if member != hello.to {
-            return Err(Malformed::Field("from"));
-        }
         Ok(Welcome {
             protocol,
             from: Local {
                 cluster: hello.from.cluster,
-                member,
+                member: table.u64(welcome_field::FROM)?,
                 process: table.u64(welcome_field::PROCESS)?,
                 format: table.u32(welcome_field::FORMAT)?,
                 release: release_text(table.vector(welcome_field::RELEASE, 1)?),

@@ -262,7 +262,13 @@ async fn read_response(
                     let welcome = Welcome::read(&frame.content, hello)?;
                     welcome.from.check_release()?;
                     let origin = StatedOrigin::from_bytes(&welcome.origin);
+                    // The origin comes before the ID, because a restore can give the member at this URL another ID.
                     links.origin.check(hello.to, origin)?;
+                    let (meant, answering) = (hello.to, welcome.from.member);
+                    if meant != answering {
+                        return Err(Refusal::WrongMember { meant, answering }.into());
+                    }
+
                     Ok(Connected {
                         origin,
                         stream: Rc::clone(stream),
