@@ -1,4 +1,4 @@
-//! The server's logging: the logger of [`reeve_platform::log`], plus rate limiting for lines that can repeat.
+//! The server's logging: the logger of [`mod@reeve_platform::log`], plus rate limiting for lines that can repeat.
 //!
 //! ```
 //! reeve_net::info!("saved snapshot", "path" => "a.db", "took" => std::time::Duration::from_millis(12));
