@@ -100,7 +100,7 @@ fn a_missed_threshold_sets_the_exit_code_and_keeps_the_results() {
         ("--rate=20 --search-p99=1ms", "found no rate"),
     ] {
         let line =
-            format!("put --endpoints={slow} {rates} --duration=200ms --warm-up=0s --max-p99=4ms");
+            format!("put --endpoints={slow} {rates} --duration=2s --warm-up=0s --max-p99=4ms");
         assert!(run(&line, "", 5).1.contains(expected));
     }
 }
