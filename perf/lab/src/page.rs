@@ -1,6 +1,6 @@
 //! Generates the performance page and the README's Performance section from the results of one run.
 //!
-//! In the page's template, a line `$NAME NAME...` becomes the table and the methods of those benchmarks. `$summary`, `$host`, `$answer` and
+//! In the page's template, a line `$NAME NAME...` becomes the table and the methods of those benchmarks. `$host`, `$answer` and
 //! `$etcd_wins` are computed from the whole run. The [`parts`] are generated separately.
 
 use std::collections::BTreeSet;
@@ -22,13 +22,12 @@ pub(crate) const RESULTS: &str = "perf/results";
 const PAGE: &str = "docs/performance.md";
 const README: &str = "README.md";
 const README_HEADING: &str = "\n## Performance\n";
-const SUMMARY: &str = "$summary";
 const HOST: &str = "$host";
 const ANSWER: &str = "$answer";
 const CHART: &str = "$chart";
 const ETCD_WINS: &str = "$etcd_wins";
 
-/// The rows of the README and of the page's summary: the benchmark, the figure, and its title there.
+/// The rows of the README: the benchmark, the figure, and its title there.
 #[rustfmt::skip]
 const HEADLINES: [(&str, &str, &str); 10] = [
     ("sustained", "1,000 clients, with compaction: puts/s", "Durable puts per second on one member with compaction, 256-byte values, 1,000 clients"),
@@ -56,7 +55,7 @@ pub(crate) fn is_headline(benchmark: &str) -> bool {
 fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
     let lines = template
         .lines()
-        .filter(|line| ![SUMMARY, HOST, ANSWER, CHART, ETCD_WINS].contains(line));
+        .filter(|line| ![HOST, ANSWER, CHART, ETCD_WINS].contains(line));
     let names = lines
         .filter_map(|line| line.strip_prefix('$'))
         .flat_map(str::split_whitespace);
@@ -198,11 +197,7 @@ fn generate(mut run: Run, template: &str, readme: &str) -> LabResult<(String, St
     let page = expand(
         &run,
         template,
-        &[
-            (HOST, &host),
-            (SUMMARY, &headline_table(&run, Ranges::All)),
-            (ETCD_WINS, &ranking.summary()),
-        ],
+        &[(HOST, &host), (ETCD_WINS, &ranking.summary())],
     )?;
 
     let parts = readme.split_once(README_HEADING);
@@ -240,7 +235,7 @@ impl Ranking {
             compared,
             etcd_wins,
         } = self;
-        format!("etcd is ahead in {etcd_wins} of {compared} comparisons.")
+        format!("etcd is ahead in {etcd_wins} of {compared} comparisons of this run.")
     }
 }
 
@@ -308,15 +303,6 @@ fn host(run: &Run, opening: &str, parent: &str) -> String {
             number(flush.overwrite_p50_us)
         );
     }
-    text += if run.measurements.iter().any(|one| one.round > 1) {
-        "\nFigures and ratios are the medians of the rounds, with their range in parentheses. One without a range was the same in every \
-         round or comes from a single round, in which a small difference may be noise."
-    } else {
-        "\nOne round cannot show how much the figures vary, so small differences may be noise."
-    };
-    if let Ok(notes) = files::read(&run.directory.join("notes.md")) {
-        text += &format!("\n\n{}", notes.trim());
-    }
     text
 }
 
@@ -355,19 +341,19 @@ fn section(run: &Run, benchmarks: &[&Benchmark]) -> String {
     format!("{}\n{list}", table::markdown(&rows, Ranges::All))
 }
 
-fn headline_table(run: &Run, ranges: Ranges) -> String {
+fn headline_table(run: &Run) -> String {
     let rows = HEADLINES.iter().filter_map(|(benchmark, figure, title)| {
         let mut rows = table::rows(&run.measurements, benchmark).into_iter();
         let Some(mut row) = rows.find(|row| row.name == *figure) else {
             print_line(format!(
-                "the summary leaves out {figure:?}, which the run lacks"
+                "the README leaves out {figure:?}, which the run lacks"
             ));
             return None;
         };
         row.name = (*title).to_owned();
         Some(row)
     });
-    table::markdown(&Vec::from_iter(rows), ranges)
+    table::markdown(&Vec::from_iter(rows), Ranges::OfRatios)
 }
 
 fn headlines(run: &Run, ranking: &Ranking) -> String {
@@ -381,7 +367,7 @@ fn headlines(run: &Run, ranking: &Ranking) -> String {
         versioned(run, Product::Etcd),
         rounds(run, is_headline),
         run.environment.processors,
-        headline_table(run, Ranges::OfRatios),
+        headline_table(run),
         ranking.summary(),
     )
 }

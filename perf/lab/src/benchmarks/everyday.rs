@@ -25,6 +25,7 @@ pub(super) const WATCHERS: Benchmark = Benchmark {
     method: "Three API servers of a cluster with 20 nodes write and watch every resource, measured for 8 s after a warm-up of 4 s. \
         Reeve runs with `--reactors` and etcd with `GOMAXPROCS` set as on a host with 4 or 64 cores. Threads beyond this host's cores \
         show the cost in CPU and wakeups, but say nothing about throughput.",
+    shown: &["Kubernetes at 100 writes/s, "],
     seconds: 32,
     measure: watchers,
     ..DEFAULTS

@@ -28,6 +28,14 @@ pub(super) const FLOODS: Benchmark = Benchmark {
     title: "one client's puts during floods of writes",
     method: "The leader of three members receives 4,000 concurrent puts of 256 bytes (small) or 500 of 200 KB (large) on 20 connections. \
         A bystander sends one put at a time to a follower, 10 ms apart. Each phase lasts 4 s, so a slow bystander gives few samples.",
+    shown: &[
+        "Small flood: bystander",
+        "Small flood: puts/s alone",
+        "Small flood: rate",
+        "Large flood: bystander",
+        "Large flood: puts/s alone",
+        "Large flood: rate",
+    ],
     guards_regressions: true,
     seconds: 37,
     measure: floods,

@@ -35,6 +35,15 @@ pub(super) const ROUND_TRIPS: Benchmark = Benchmark {
     method: "Three idle members are 40 ms apart. A figure is the median of five requests, divided by that time and rounded to half a \
         round trip. An event counts from when its put was sent. The hand-over repeats the requests of the Go client's mutex: the \
         holder's delete, its event at the waiter, and the waiter's two linearizable gets.",
+    // The other writes equal a put, and a get with a swap is the sum of both.
+    shown: &[
+        "Put",
+        "Linearizable get",
+        "Lease renewal",
+        "Lease TimeToLive",
+        "Event",
+        "Hand-over",
+    ],
     seconds: 30,
     measure: round_trips,
     ..DEFAULTS
