@@ -15,20 +15,16 @@ const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 pub(super) const SWEEP: Benchmark = Benchmark {
     name: "sweep",
     title: "the CPU time of each kind of request, through etcd's Go client",
-    method: "One client sends each request repeatedly for 0.6 s, unless the case names more clients. These are examples of the \
+    method: "One client sends each request repeatedly for 0.6 s. These are examples of the \
         [cases](../perf/README.md#sweep-of-the-api); the results file has all of them.",
     products: &[Product::Reeve],
     needs_etcd: true,
     shown: &[
         "`small/put`",
-        "`small/put/1000-clients`",
         "`small/get`",
         "`small/list/1000`",
-        "`small/list/10000`",
-        "`json/list/100`",
         "`json/list/1000`",
         "`pod/list/10000/pages-of-500`",
-        "`history/list/1000/back-3`",
         "`history/list/1000/back-60`",
         "`history/watch/resume-1000`",
         "`empty/lock`",
