@@ -1,6 +1,6 @@
 //! Checks that the flag table in docs/reference/flags.md matches the server.
 
-use super::{table::SECTIONS, without_effect};
+use super::{flags::Flag, table::SECTIONS, without_effect};
 use std::{fmt::Write as _, path::Path};
 
 /// The markers around the table in the page.
@@ -15,7 +15,12 @@ fn table() -> String {
             out,
             "\n### {section}\n\n| Flag | Default | Description |\n| --- | --- | --- |\n"
         );
-        for flag in *flags {
+        let (prefixed, flags): (Vec<&Flag>, Vec<_>) = flags.iter().partition(|flag| {
+            let successor = flag.name.strip_prefix("experimental-");
+            successor.is_some_and(|name| flag.help == format!("Former name of --{name}."))
+        });
+
+        for flag in flags {
             let default = match flag.default {
                 "" => String::new(),
                 text => format!("`{text}`"),
@@ -26,6 +31,15 @@ fn table() -> String {
             };
             let help = flag.help.replace('|', "\\|");
             let _ = writeln!(out, "| `--{}` | {default} | {help}{state} |", flag.name);
+        }
+
+        if !prefixed.is_empty() {
+            let names = Vec::from_iter(prefixed.iter().map(|flag| format!("`--{}`", flag.name)));
+            let _ = writeln!(
+                out,
+                "\nThese set the flag of the same name without `experimental-`: {}.",
+                names.join(", ")
+            );
         }
     }
     out.push('\n');
