@@ -231,10 +231,12 @@ impl<D: Disk> Node<D> {
 
     /// Executes Raft's output, and applies the committed entries.
     ///
-    /// The first exchange starts the fsync, which then overlaps with applying. It also decides whether a received snapshot is
+    /// The fsync starts first, so that it overlaps with applying. The first exchange also decides whether a received snapshot is
     /// installed, in which case nothing may be applied.
     fn replicate_and_apply(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
         self.exchange(now_ms, turn)?;
+        // Entries of earlier turns may have waited for the group commit that has just completed.
+        self.storage.wal.pump(&mut self.disk)?;
         self.apply(now_ms, turn)?;
         // Applying may have unblocked Raft, and its new writes should not wait for the next turn.
         let waiting = self.storage.pipeline.waiting();

@@ -144,6 +144,12 @@ impl<D: Disk> Node<D> {
         is_alone(&self.raft)
     }
 
+    /// Whether a group commit is in flight.
+    #[must_use]
+    pub fn is_syncing_wal(&self) -> bool {
+        self.storage.wal.is_committing()
+    }
+
     /// Whether this member was removed from the cluster. If so, it can no longer take part in the cluster and its data is obsolete.
     #[must_use]
     pub fn is_removed(&self) -> bool {

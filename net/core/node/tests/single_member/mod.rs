@@ -8,6 +8,7 @@ mod cold_sweep;
 mod compaction;
 mod defragmentation;
 mod full_disk;
+mod group_commit;
 mod large_checkpoint;
 mod large_store;
 mod nearly_full_disk;
