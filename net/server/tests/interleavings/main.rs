@@ -88,6 +88,35 @@ fn no_mailbox_wakeup_is_lost() {
     explore(send_and_receive);
 }
 
+/// Each item that the receiver finds starts an fsync, after which it returns without a wakeup. It sleeps if it then finds none.
+fn send_lazily_during_fsyncs() {
+    const ITEMS: usize = 3;
+    let (sender, mut receiver) = mailbox(Capacity {
+        system: 1,
+        client: 2 * ITEMS,
+    });
+    for sender in [sender.clone(), sender] {
+        thread::spawn(move || (0..ITEMS).for_each(|item| sender.send_lazily(item).unwrap()));
+    }
+
+    let mut received = 0;
+    while received < 2 * ITEMS {
+        let count = receiver.drain(usize::MAX, |_, _| {});
+        received += count;
+        receiver.set_returns_soon(count > 0);
+        if count > 0 {
+            thread::yield_now();
+        } else {
+            future::block_on(receiver.ready());
+        }
+    }
+}
+
+#[test]
+fn no_lazily_sent_item_is_left_behind() {
+    explore(send_lazily_during_fsyncs);
+}
+
 /// The sequencer publishes roots and keeps events only if there is a watcher. A watcher starts concurrently, and its reactor reads
 /// the ring while batches arrive, and afterwards only if it was woken.
 fn publish_and_watch() {

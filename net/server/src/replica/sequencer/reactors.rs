@@ -54,6 +54,11 @@ impl Reactors {
         self.outboxes.len()
     }
 
+    /// Sets whether clients' writes wait for the sequencer's next turn, instead of causing one.
+    pub(super) fn let_writes_wait(&mut self, may_wait: bool) {
+        self.submissions.set_returns_soon(may_wait);
+    }
+
     pub(super) fn poll_submissions(&mut self, context: &mut Context<'_>) -> bool {
         self.submissions.poll_ready(context).is_ready()
     }

@@ -164,6 +164,9 @@ impl Sequencer {
             }
 
             self.timing.schedule_wakeup(self.turn.work_later);
+            // Without peers to send it to, a new entry can only wait for the fsync in flight, whose completion starts a turn.
+            let may_wait = self.node.is_alone() && self.node.is_syncing_wal();
+            self.reactors.let_writes_wait(may_wait);
             if self.turn.work_left || has_more_messages || self.proposals.scheduler.is_ready() {
                 // A load starts only when it is polled, and a saturated sequencer may never wait.
                 poll_fn(|context| Poll::Ready(self.pages.poll(&mut self.node, context))).await;

@@ -11,6 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
+/// [`MailboxSender::send_lazily`] wakes the receiver once this many items wait, so that a busy receiver works on them early.
+const MAX_LAZY_ITEMS: usize = 32;
+
 /// Which of the two queues of a mailbox an item goes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
@@ -41,6 +44,8 @@ struct Shared<T> {
     waker: AtomicWaker,
     /// A wakeup is pending, or the receiver is draining the queues.
     notified: AtomicBool,
+    /// See [`MailboxReceiver::set_returns_soon`].
+    returns_soon: AtomicBool,
 }
 
 impl<T> Shared<T> {
@@ -64,6 +69,7 @@ pub(crate) fn mailbox<T: Send>(capacity: Capacity) -> (MailboxSender<T>, Mailbox
         capacity,
         waker: AtomicWaker::new(),
         notified: AtomicBool::new(false),
+        returns_soon: AtomicBool::new(false),
     });
     (
         MailboxSender {
@@ -115,6 +121,17 @@ impl<T: Send> MailboxSender<T> {
         Ok(())
     }
 
+    /// Sends an item of [`Priority::Client`], and does not wake a receiver that [returns soon](MailboxReceiver::set_returns_soon).
+    pub(crate) fn send_lazily(&self, item: T) -> Result<(), Full<T>> {
+        self.push(Priority::Client, item)?;
+        // A read-modify-write, not a load: a receiver that clears the flag afterwards then sees the item.
+        let returns_soon = self.shared.returns_soon.fetch_or(false, Ordering::AcqRel);
+        if !returns_soon || self.shared.client.len() >= MAX_LAZY_ITEMS {
+            self.wake();
+        }
+        Ok(())
+    }
+
     /// Whether both queues are empty.
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
@@ -141,6 +158,14 @@ impl<T: Send> MailboxReceiver<T> {
             }
         }
         taken
+    }
+
+    /// Declares whether another event will soon wake the receiver, which has no use for lazily sent items until then. Call it
+    /// before each wait.
+    pub(crate) fn set_returns_soon(&mut self, returns_soon: bool) {
+        self.shared
+            .returns_soon
+            .swap(returns_soon, Ordering::AcqRel);
     }
 
     /// Waits until the mailbox is not empty.

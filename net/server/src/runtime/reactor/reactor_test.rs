@@ -5,6 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Wake, Waker};
 
 const SMALL: Capacity = Capacity {
     system: 2,
@@ -24,6 +25,41 @@ fn a_full_client_queue_rejects_items_but_does_not_block_the_system_queue() {
     assert_eq!(order, [100, 0, 1]);
     assert_eq!(receiver.drain(usize::MAX, |_, item| order.push(item)), 2);
     assert!(sender.is_empty());
+}
+
+#[derive(Default)]
+struct WakeCount(AtomicU64);
+
+impl Wake for WakeCount {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// How often a waiting receiver is woken by `lazy` lazily sent items, and then `eager` others.
+fn wakeups(returns_soon: bool, lazy: usize, eager: usize) -> u64 {
+    let (sender, mut receiver) = mailbox(Capacity {
+        system: 1,
+        client: 100,
+    });
+    let count = Arc::<WakeCount>::default();
+    let waker = Waker::from(Arc::clone(&count));
+    receiver.set_returns_soon(returns_soon);
+    let polled = receiver.poll_ready(&mut Context::from_waker(&waker));
+    assert!(polled.is_pending());
+
+    (0..lazy).for_each(|item| sender.send_lazily(item).unwrap());
+    (0..eager).for_each(|item| sender.send(Priority::Client, item).unwrap());
+    assert_eq!(receiver.drain(usize::MAX, |_, _| {}), lazy + eager);
+    count.0.load(Ordering::Relaxed)
+}
+
+#[test]
+fn a_few_lazily_sent_items_do_not_wake_a_receiver_that_returns_soon() {
+    assert_eq!(wakeups(true, 10, 0), 0);
+    assert_eq!(wakeups(false, 1, 0), 1);
+    assert_eq!(wakeups(true, 10, 1), 1);
+    assert_eq!(wakeups(true, 100, 0), 1);
 }
 
 #[test]

@@ -119,8 +119,11 @@ impl SequencerHandle {
             stamp,
             origin,
         };
-        self.send(priority, submission)
-            .map_err(|Full(_)| Failure::TooManyRequests)
+        let sent = match priority {
+            Priority::Client => self.sequencer.send_lazily(submission),
+            Priority::System => self.send(priority, submission),
+        };
+        sent.map_err(|Full(_)| Failure::TooManyRequests)
     }
 
     /// Chooses the value encoding. Values stay plain until every member can read the packed format, so that a rolling upgrade can
