@@ -124,6 +124,33 @@ pub(super) fn likely_index(leaf: &Node<'_>, key: &[u8], guess: usize) -> usize {
     }
 }
 
+/// The child of an inner page that probably covers `key`. `guess` is tried first. Unless a slot has the key's head, no cell is read,
+/// so the result may be wrong for a key that lacks the bytes that all keys of the page share.
+#[inline]
+pub(super) fn likely_child(
+    node: &Node<'_>,
+    key: &[u8],
+    guess: usize,
+    pages: &Pages<'_>,
+) -> Option<usize> {
+    let head = head_of(key, node.head_offset());
+    let reaches = |child: usize| match node.slot(child) {
+        Some(slot) if slot.head() == head => node.short_key(child).is_some_and(|own| own <= key),
+        slot => slot.is_some_and(|slot| slot.head() < head),
+    };
+    // Without a short circuit, scattered keys cause no mispredicted branch.
+    if (guess == 0 || reaches(guess)) & !reaches(guess + 1) {
+        return Some(guess);
+    }
+
+    let separators = node.slots().get(1..)?;
+    let index = separators.partition_point(|slot| Slot::from_bytes(*slot).head() < head);
+    match node.slot(index + 1) {
+        Some(slot) if slot.head() == head => child_index(node, key, pages).ok(),
+        _ => Some(index),
+    }
+}
+
 /// The number of slots whose head is less than `head`. A large slot array spans many cache lines, and a plain binary search would
 /// stall on each of them.
 #[inline]
