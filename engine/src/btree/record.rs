@@ -19,13 +19,14 @@ pub struct Record<'a> {
 
 impl<'a> Record<'a> {
     /// The record of cell `index` of a leaf.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of(pages: &Pages<'a>, leaf: &Node<'a>, index: usize) -> Option<Record<'a>> {
         Entry::of(pages, leaf, index).map(|entry| entry.record)
     }
 
     /// The inline part, which is always stored in the leaf.
     #[must_use]
+    #[inline]
     pub fn inline(&self) -> &'a [u8] {
         self.inline
     }
@@ -106,7 +107,7 @@ pub struct Entry<'a> {
 
 impl<'a> Entry<'a> {
     /// The entry of cell `index` of a leaf.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of(pages: &Pages<'a>, leaf: &Node<'a>, index: usize) -> Option<Entry<'a>> {
         let cell = leaf.leaf_cell(index)?;
         Some(Entry {

@@ -371,7 +371,7 @@ impl<'v> Search<'v> {
     }
 
     /// Continues a search that needed `revision`, given its record.
-    #[inline]
+    #[inline(always)]
     pub(super) fn resume(
         key: &[u8],
         revision: Revision,
@@ -427,7 +427,7 @@ pub(crate) fn version_from<V: View>(
 }
 
 /// As [`version_from`], given the change's record.
-#[inline]
+#[inline(always)]
 fn version_in(
     revision: Revision,
     record: Option<Record<'_>>,
@@ -487,7 +487,7 @@ pub(super) fn revision_of(key: &[u8]) -> Outcome<Revision> {
     }
 }
 
-#[inline]
+#[inline(always)]
 pub(crate) fn decode_revision_row(
     revision: Revision,
     record: Record<'_>,

@@ -23,6 +23,7 @@ impl Revision {
     /// The key of its row in the `revisions` tree: main, then sub, each 8 bytes big-endian. Neither is ever negative, so keys sort
     /// in revision order.
     #[must_use]
+    #[inline]
     pub fn key(self) -> [u8; REVISION_KEY_BYTES] {
         let both =
             (u128::from(self.main.cast_unsigned()) << 64) | u128::from(self.sub.cast_unsigned());

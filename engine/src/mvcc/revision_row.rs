@@ -133,7 +133,7 @@ impl<'a> RevisionRow<'a> {
     }
 
     /// Decodes the row of `revision`. Returns `None` if it is malformed.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn decode(revision: Revision, row: &'a [u8]) -> Option<Self> {
         let mut reader = RowReader::new(row);
         let flags = reader.byte()?;
@@ -160,15 +160,14 @@ impl<'a> RevisionRow<'a> {
             0 => 0,
             _ => reader.word()?,
         };
-        let mut pointer = |present: u8| match flags & present {
-            0 => Some(None),
-            _ => {
-                let main = revision.main.checked_sub(reader.number()?)?;
-                Some(Some(Revision::new(main, reader.number()?)))
-            }
+        let previous = match flags & HAS_PREVIOUS {
+            0 => None,
+            _ => Some(read_pointer(&mut reader, revision)?),
         };
-        let previous = pointer(HAS_PREVIOUS)?;
-        let jump = pointer(HAS_JUMP)?;
+        let jump = match flags & HAS_JUMP {
+            0 => None,
+            _ => Some(read_pointer(&mut reader, revision)?),
+        };
         let packed = match flags & PACKED {
             0 => None,
             _ if kind == ChangeKind::Delete => return None,
@@ -197,6 +196,13 @@ impl<'a> RevisionRow<'a> {
             split_length,
         })
     }
+}
+
+/// Reads a pointer from the change at `from` to an earlier one.
+#[inline(always)]
+fn read_pointer(reader: &mut RowReader<'_>, from: Revision) -> Option<Revision> {
+    let main = from.main.checked_sub(reader.number()?)?;
+    Some(Revision::new(main, reader.number()?))
 }
 
 /// A change's row, ready to be encoded.

@@ -122,7 +122,8 @@ impl<'v> RowBatch<'v> {
         }
     }
 
-    #[inline]
+    // This and the decoders before it are always inlined. Returning their large results through memory took a third of a lookup.
+    #[inline(always)]
     fn advance(&mut self, index: usize, search: Outcome<Search<'v>>) {
         match search {
             Ok(Search::Needs(revision)) => self.changes.push((index, revision)),

@@ -49,6 +49,7 @@ pub(crate) const PREFIX_LIMIT: usize = LONG_KEY_STORED_BYTES - 4;
 
 const AMOUNT_LIMIT: u64 = 1 << 48;
 
+#[inline]
 fn u48(bytes: &[u8; 6]) -> u64 {
     let mut wide = [0; 8];
     wide[..6].copy_from_slice(bytes);
@@ -128,6 +129,7 @@ impl CellKey<'_> {
     }
 }
 
+#[inline]
 fn split_reference(bytes: &[u8]) -> Option<(Reference, &[u8])> {
     let (reference, rest) = bytes.split_first_chunk::<REFERENCE_BYTES>()?;
     Some((decode_reference(reference), rest))
@@ -142,7 +144,7 @@ pub(crate) struct InnerCell<'a> {
 
 impl<'a> InnerCell<'a> {
     /// Parses a cell. Returns `None` if it is malformed.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn parse(cell: &'a [u8]) -> Option<InnerCell<'a>> {
         let (flags, rest) = cell.split_first()?;
         let (child, rest) = split_reference(rest)?;
@@ -196,7 +198,7 @@ pub(crate) struct LeafCell<'a> {
 
 impl<'a> LeafCell<'a> {
     /// Parses a cell. Returns `None` if it is malformed.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn parse(cell: &'a [u8]) -> Option<LeafCell<'a>> {
         let (head, rest) = cell.split_first_chunk::<LEAF_KEY>()?;
         let flags = head[0];

@@ -104,6 +104,7 @@ impl<'a> Node<'a> {
         Some(Node { page, slots })
     }
 
+    #[inline]
     pub(crate) fn page(&self) -> &'a PageBytes {
         self.page
     }
@@ -176,13 +177,13 @@ impl<'a> Node<'a> {
     }
 
     /// Parses a leaf cell.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn leaf_cell(&self, index: usize) -> Option<LeafCell<'a>> {
         LeafCell::parse(self.cell(index)?)
     }
 
     /// Parses an inner cell.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn inner_cell(&self, index: usize) -> Option<InnerCell<'a>> {
         InnerCell::parse(self.cell(index)?)
     }

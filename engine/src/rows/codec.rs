@@ -12,7 +12,7 @@ pub(crate) fn put_varint(into: &mut Vec<u8>, mut number: u64) {
 }
 
 /// How many bytes [`put_varint`] appends.
-#[inline]
+#[inline(always)]
 pub(crate) fn varint_length(number: u64) -> usize {
     (64 - number.leading_zeros() as usize).div_ceil(7).max(1)
 }
@@ -35,12 +35,21 @@ impl<'a> RowReader<'a> {
         Some(first)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn varint(&mut self) -> Option<u64> {
-        if let [byte @ ..0x80, rest @ ..] = self.rest {
-            self.rest = rest;
-            return Some(u64::from(*byte));
-        }
+        let bits = |byte: &u8, index: u32| u64::from(byte & 0x7f) << (7 * index);
+        let number;
+        (number, self.rest) = match self.rest {
+            [a @ ..0x80, rest @ ..] => (bits(a, 0), rest),
+            [a, b @ ..0x80, rest @ ..] => (bits(a, 0) | bits(b, 1), rest),
+            [a, b, c @ ..0x80, rest @ ..] => (bits(a, 0) | bits(b, 1) | bits(c, 2), rest),
+            _ => self.long_varint()?,
+        };
+        Some(number)
+    }
+
+    /// The next varint and the bytes after it. It takes a copy of the reader, so that the caller can keep its own in registers.
+    fn long_varint(self) -> Option<(u64, &'a [u8])> {
         let mut number = 0_u64;
         for (index, &byte) in self.rest.iter().enumerate().take(10) {
             let bits = u64::from(byte & 0x7f);
@@ -50,21 +59,20 @@ impl<'a> RowReader<'a> {
                 if index == 9 && byte > 1 {
                     return None;
                 }
-                self.rest = self.rest.get(index + 1..)?;
-                return Some(number);
+                return Some((number, self.rest.get(index + 1..)?));
             }
         }
         None
     }
 
     /// Reads a varint that holds a length or a count.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn length(&mut self) -> Option<usize> {
         usize::try_from(self.varint()?).ok()
     }
 
     /// Reads a varint that holds a non-negative `i64`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn number(&mut self) -> Option<i64> {
         i64::try_from(self.varint()?).ok()
     }
@@ -93,5 +101,26 @@ impl<'a> RowReader<'a> {
     #[inline]
     pub(crate) fn is_empty(self) -> bool {
         self.rest.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn varints_of_every_length_are_read_back_unless_truncated() {
+        for number in (0..64).flat_map(|bits| [1 << bits, u64::MAX >> bits, (1 << bits) - 1]) {
+            let mut bytes = Vec::new();
+            put_varint(&mut bytes, number);
+            assert_eq!(RowReader::new(&bytes[..bytes.len() - 1]).varint(), None);
+
+            bytes.push(0x81);
+            let mut reader = RowReader::new(&bytes);
+            assert_eq!(
+                (reader.varint(), reader.rest()),
+                (Some(number), &[0x81][..])
+            );
+        }
     }
 }
