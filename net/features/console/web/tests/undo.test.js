@@ -60,14 +60,21 @@ test('the planner passes the cases that it shares with reevectl undo', async (t)
   }
 });
 
-function importBursts() {
-  const entryPoints = [join(import.meta.dirname, '../src/api/bursts.ts')];
+function importApi(name) {
+  const entryPoints = [join(import.meta.dirname, `../src/api/${name}.ts`)];
   const [bundle] = buildSync({ entryPoints, bundle: true, format: 'esm', write: false }).outputFiles;
   return import(`data:text/javascript;base64,${base64(bundle.contents)}`);
 }
 
+test('revisions match ranges that overlap, in any order', async () => {
+  const { ascendingMatcher, parseRevisions } = await importApi('revisions');
+  const all = Array.from({ length: 20 }, (_, index) => [index, index]).flat();
+  const matching = all.filter(ascendingMatcher(parseRevisions('15,3-9,4-5,8-11,1,15')));
+  assert.equal(matching.join(), [1, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15].flatMap((revision) => [revision, revision]).join());
+});
+
 test('a burst that may have begun before the search is not listed in part', async () => {
-  const { completeBursts, toBursts } = await importBursts();
+  const { completeBursts, toBursts } = await importApi('bursts');
   const change = (revision, time) => ({ revision, time, created: 0, updated: 0, deleted: 1 });
   const bursts = toBursts([change(11, 5000), change(12, 6000), change(13, 9000)]);
   const listed = (time) => completeBursts(bursts, { revision: 10, time }).map((burst) => burst.revisions);
@@ -94,7 +101,7 @@ test('a delete whose response is lost says that it may have been applied, and Un
 });
 
 test('bursts pass the cases that they share with reevectl history', async () => {
-  const { toBursts } = await importBursts();
+  const { toBursts } = await importApi('bursts');
   for (const { name, changes, lines } of cases.bursts) {
     const bursts = toBursts(changes.map((change) => ({ created: 0, updated: 0, deleted: 0, ...change })));
     assert.deepEqual(

@@ -73,9 +73,11 @@ function summarize(run: Change[]): Burst[] {
 
 /** Newest first. */
 export function toBursts(changes: Change[]): Burst[] {
-  const sorted = changes.toSorted((a, b) => a.revision - b.revision);
-  const users = [...new Set(sorted.map(({ user }) => user))];
-  const runs = users.flatMap((user) => split(sorted.filter((change) => change.user === user)));
+  const byUser = new Map<string | undefined, Change[]>();
+  for (const change of changes.toSorted((a, b) => a.revision - b.revision)) {
+    (byUser.get(change.user) ?? byUser.set(change.user, []).get(change.user))?.push(change);
+  }
+  const runs = [...byUser.values()].flatMap(split);
   return runs.flatMap(summarize).sort((a, b) => b.revision - a.revision);
 }
 

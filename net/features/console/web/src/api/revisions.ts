@@ -11,6 +11,15 @@ export function parseRevisions(text: string): Revisions | undefined {
   return ranges.every(([first, last]) => 0 < first && first <= last) ? ranges : undefined;
 }
 
+/** Tests revisions for membership, in ascending order. A burst that interleaves with other writes has thousands of ranges. */
+export function ascendingMatcher(revisions: Revisions): (revision: number) => boolean {
+  const remaining = revisions.toSorted(([a], [b]) => b - a);
+  return (revision) => {
+    while ((remaining.at(-1)?.[1] ?? Infinity) < revision) remaining.pop();
+    return (remaining.at(-1)?.[0] ?? Infinity) <= revision;
+  };
+}
+
 export function formatRevisions(revisions: Iterable<number>): string {
   const ranges: Revisions = [];
   for (const revision of [...revisions].sort((a, b) => a - b)) {

@@ -6,7 +6,7 @@ import { type Author, UndoError, revisionAuthors } from './journal';
 import { type KeyValue, currentRevision, readPages, readRange, toKeyValue } from './keys';
 import { getLease } from './leases';
 import { type Range, keyRange, wireRange } from './ranges';
-import { type Revisions, parseRevisions } from './revisions';
+import { type Revisions, ascendingMatcher, parseRevisions } from './revisions';
 import { Code, hasCode } from './transport';
 import { type WireEvent, replay } from './watch';
 
@@ -123,10 +123,11 @@ interface Trace {
 
 async function traceKeys(range: Range, revisions: Revisions, previewedAt: number, signal: AbortSignal) {
   const [traces, now, reverted] = [new Map<Bytes, Trace>(), new State(), new Set<number>()];
+  const isSelected = ascendingMatcher(revisions);
   const observe = (event: WireEvent) => {
     const [key, revision] = [atob(event.kv.key), Number(event.kv.mod_revision)];
     const trace = traces.get(key);
-    if (revisions.some(([first, last]) => first <= revision && revision <= last)) {
+    if (isSelected(revision)) {
       const before = event.kv.version === '1' ? undefined : revision - 1;
       if (!trace || trace.hasLaterWrite) traces.set(key, { before, hasLaterWrite: false });
       reverted.add(revision);
