@@ -2,12 +2,13 @@
 
 mod binary;
 mod certificates;
+mod ports;
 
 pub(crate) use binary::Binary;
 pub(crate) use certificates::Certificates;
+pub(crate) use ports::reserve_ports;
 
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Child;
@@ -62,23 +63,6 @@ impl Drop for Member {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
-}
-
-/// Finds `count` free ports: those from `first` on, or any.
-pub(crate) fn reserve_ports(first: Option<u16>, count: u16) -> BenchResult<Vec<u16>> {
-    // The listeners stay open until all ports are known, so that no port is returned twice.
-    let mut listeners = Vec::new();
-    let mut ports = Vec::new();
-    for offset in 0..count {
-        let port = first.map_or(0, |first| first + offset);
-        let what = format!("choose another --first-port: cannot listen on 127.0.0.1:{port}");
-        let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
-            .and_then(|listener| Ok((listener.local_addr()?, listener)));
-        let (address, listener) = bound.map_err(BenchError::local(what))?;
-        ports.push(address.port());
-        listeners.push(listener);
-    }
-    Ok(ports)
 }
 
 /// Creates a directory for the servers' data and logs, which is deleted when it is dropped.
