@@ -116,6 +116,8 @@ fn a_rolling_restart_ends_with_a_near_leader_and_fails_no_write() {
     let _permit = scheduler::shared();
     for round in 0..size(1, 1, 5) {
         let mut cluster = start(1);
+        // A new cluster takes up to a second to learn that it has ranks. The far member's notice of its transfer tells all members.
+        cluster.make_leader(FAR);
         cluster.make_leader(0);
         for member in [[FAR, 0, 1], [0, 1, FAR], [1, FAR, 0]][round % 3] {
             let writer = Writer::start(cluster.members[(member + 1) % 3].endpoint());

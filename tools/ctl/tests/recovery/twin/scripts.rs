@@ -222,7 +222,9 @@ fn check_stdin(site: &Site, programs: &Programs) {
 
 fn check_start_before_cluster(site: &mut Site, programs: &Programs) {
     let store = Store::new(&site.members[0]);
-    let watch = format!("watch early --rev={}", store.put("early", "value"));
+    // `history` has a key of its own, because etcd's proxy can merge a watch of the same key with one that ends as compacted.
+    store.put("early", "value");
+    let watch = format!("watch watched --rev={}", store.put("watched", "value"));
     let keep_alive = format!("lease keep-alive {:x}", store.grant(3600));
     let destination = site.destination.endpoint();
     let mirror = format!("make-mirror {destination} --prefix=early --dest-user=root:secret");
