@@ -39,7 +39,7 @@ fn an_outdated_jwt_is_replaced_when_the_watch_is_refused() {
 }
 
 #[test]
-fn a_wrong_password_is_reported_and_does_not_end_a_running_archiver() {
+fn a_wrong_password_is_reported_and_ends_a_running_archiver_only_if_it_lasts() {
     if !has_programs() {
         return;
     }
@@ -68,4 +68,8 @@ fn a_wrong_password_is_reported_and_does_not_end_a_running_archiver() {
     let output = reeve_testing::command::run(&mut restore, b"secret\n", TIMEOUT);
     assert_eq!(output.code, Some(0));
     archive.wait_for(Store::new(&server).put("key", "value"));
+
+    // A pod reads its Secret only when it starts.
+    Store::new(&server).call::<()>(auth_methods::USER_CHANGE_PASSWORD, &request);
+    archiver.assert_exits_with(1);
 }

@@ -284,14 +284,14 @@ impl Archiver {
     }
 
     /// Sends SIGTERM, after which the archive holds every acknowledged write.
-    pub fn stop(mut self) {
-        process::signal(self.process.id(), Signal::TERM);
+    pub fn stop(self) {
+        self.signal(Signal::TERM);
+        self.assert_exits_with(0);
+    }
+
+    pub fn assert_exits_with(mut self, code: i32) {
         let status = etcdctl::wait(&mut self.process, TIMEOUT);
-        assert!(
-            status.is_some_and(|status| status.success()),
-            "{}",
-            self.output()
-        );
+        assert_eq!(status.and_then(|status| status.code()), Some(code));
     }
 }
 

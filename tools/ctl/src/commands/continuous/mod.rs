@@ -31,6 +31,8 @@ const DEFAULT_FLUSH_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// A refusal lasts until an operator acts, and each failed login costs a member a password check and a warning.
 const REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// After this long, a refused archiver exits, so that its supervisor starts it with the current password.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_STORE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// How long the last changes may take to be stored after SIGINT or SIGTERM.
@@ -180,10 +182,11 @@ pub(super) async fn run(
 }
 
 impl Archiver {
-    /// Reads changes until a signal arrives, and then waits until they are stored.
+    /// Reads changes until a signal arrives or a refusal lasts, and then waits until they are stored.
     async fn follow(&self) -> Result<(), Failure> {
         let (mut failures, mut refusals) = (FailureLog::default(), FailureLog::default());
-        let mut final_attempts = 0;
+        let (mut final_attempts, mut refused_since, mut outcome) = (0, None, Ok(()));
+
         while !self.has_finished.get() {
             if self.writer.is_full() {
                 sleep(RETRY_DELAY).await;
@@ -194,7 +197,11 @@ impl Archiver {
                 print_stderr("Warning: stopping without having read the latest changes");
                 break;
             }
-            let result = match self.resume().await {
+
+            let resumed = self.resume().await;
+            let is_refused = matches!(resumed, Err(Interruption::Refused(_)));
+            refused_since = is_refused.then(|| refused_since.unwrap_or_else(Instant::now));
+            let result = match resumed {
                 Ok(source) => {
                     self.source.set(Some(source));
                     self.read_changes(source).await
@@ -202,10 +209,15 @@ impl Archiver {
                 Err(interruption) => Err(interruption),
             };
             self.source.set(None);
+
             match result {
                 Ok(()) => {}
-                Err(Interruption::Refused(text)) if self.tail.get().is_none() => {
-                    return Err(Failure::error(text));
+                Err(Interruption::Refused(text))
+                    if self.tail.get().is_none()
+                        || refused_since.is_some_and(|at| at.elapsed() >= REFUSAL_TIMEOUT) =>
+                {
+                    outcome = Err(Failure::error(text));
+                    break;
                 }
                 Err(Interruption::Refused(text)) => {
                     refusals.report(&text);
@@ -223,10 +235,11 @@ impl Archiver {
                 }
             }
         }
+
         while !self.writer.is_flushed() {
             sleep(RETRY_DELAY).await;
         }
-        Ok(())
+        outcome
     }
 
     async fn store(&self) -> Infallible {
