@@ -215,6 +215,17 @@ def replace_volume_next_to_learner(cluster: Cluster, learner: str) -> None:
     assert b"\0ETCD_LEADER_RANK=7\0" in b"\0" + Path(f"/proc/{cluster.pods[1].pid}/environ").read_bytes()
 
 
+def join_with_other_password(cluster: Cluster) -> None:
+    """After a restore, the cluster has the backup's root password. A new pod must not advise creating another cluster."""
+    command, env = cluster.container(render(4, upgrade=True)["StatefulSet"]["spec"]["template"], "db-3", "uid")
+    env |= render(4, upgrade=True)["ConfigMap"]["data"] | {"ETCDCTL_PASSWORD": "other"}
+    with subprocess.Popen(["ip", "netns", "exec", "pod3", *command], env=env, stderr=subprocess.PIPE, text=True) as pod:
+        assert pod.stderr
+        advice = pod.stderr.readline()
+        pod.terminate()
+    assert "user passwd root" in advice, advice
+
+
 def check_peer_port(cluster: Cluster) -> None:
     """A client's certificate opens only the client port, and the members' certificate does not replace the password."""
 
@@ -232,6 +243,7 @@ def live_through(cluster):
     wait_until("three members have bootstrapped", lambda: len(cluster.voters()) == 3)
     assert cluster.ctl("get key", login=False) is None and cluster.ctl("put key precious")
     check_peer_port(cluster)
+    join_with_other_password(cluster)
 
     # The upgrade hook leaves a member that is not one of the pods alone.
     wait_until("a foreign learner is added", lambda: cluster.ctl("member add x --learner --peer-urls=http://10.9.0.7:2380"))

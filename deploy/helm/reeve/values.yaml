@@ -27,6 +27,7 @@ selfRepair: true
 # Follow docs/operating/kubernetes.md, which says when to clear it.
 forceNewCluster: ""
 # An exact amount instead of the revision jump of docs/operating/recovery.md. 0 keeps the revision and the history.
+# 1000000000 selects the jump, because --reuse-values keeps that former default.
 # forceNewClusterBumpAmount: 0
 
 # The --leader-rank of each pod, by ordinal. Lower is preferred, and further pods have rank 0. With [0, 0, 1], db-2 hands over

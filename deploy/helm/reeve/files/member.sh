@@ -141,6 +141,8 @@ while :; do
             log "waiting for $name, which may have data"
         elif is_recovering; then
             log "forceNewCluster names $FORCE_NEW_CLUSTER: waiting for its cluster"
+        elif ctl member list --consistency=s 2>&1 | grep -q 'authentication failed'; then
+            log "the cluster refuses the Secret's root password; set it with 'reevectl user passwd root', or correct the Secret and delete this pod"
         else
             log "waiting for the other members; to create a new cluster instead, set the chart's value bootstrap=true"
         fi
