@@ -1,4 +1,4 @@
-//! The chart of latency over load, and the host's own pauses, which no server's tail latency can beat.
+//! The charts of latency over load, and the host's own pauses, which no server's tail latency can beat.
 
 use std::fs;
 use std::io;
@@ -33,62 +33,103 @@ struct Conditions {
     synced_write_ms: [f64; 3],
 }
 
-/// Measures the chart of the `versus` command into `directory`, unless it is already there.
-pub(crate) fn measure(lab: &Lab, versus: &str, directory: &Path) -> LabResult<()> {
-    if directory.join(CONDITIONS).exists() {
-        return Ok(());
-    }
-    let (load, writes) = if lab.is_quick {
-        (QUICK_LOAD, 1000)
-    } else {
-        (LOAD, 10_000)
-    };
-    let arguments = format!("{versus} {load}");
-    print_line(format!(
-        "measuring the host's pauses, and then reeve-bench {arguments}"
-    ));
-    fs::create_dir_all(directory).map_err(LabError::file(directory))?;
-    disk_settle::wait(&lab.data)?;
+pub(crate) struct Chart {
+    /// Its directory within a run's.
+    name: &'static str,
+    /// Its line in the page's template.
+    pub(crate) variable: &'static str,
+    /// The arguments of `reeve-bench`, without the rates.
+    versus: &'static str,
+}
 
-    let synced_write_ms = thread::scope(|scope| {
-        let writer = scope.spawn(|| synced_writes(&lab.data, writes));
-        // Some hosts pause only while a core and the disk are both busy. A spin hint would yield the core to the hypervisor.
-        while !std::hint::black_box(writer.is_finished()) {}
-        writer
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-    })
-    .map_err(LabError::file(&lab.data))?;
+pub(crate) const ALL: [Chart; 2] = [
+    Chart {
+        name: "zones",
+        variable: "$zones_chart",
+        versus: "versus --rtt 2ms ycsb a --conns 12",
+    },
+    Chart {
+        name: "latency",
+        variable: "$latency_chart",
+        versus: "versus ycsb a --conns 12",
+    },
+];
 
-    let scratch = files::temporary_directory(&lab.data)?;
-    let status = command::new(&lab.generator, &arguments)
-        .args(["--svg", SVG, "--json", FIGURES, "--etcd"])
-        .arg(lab.binary(Product::Etcd)?)
-        .arg("--reeve")
-        .arg(lab.binary(Product::Reeve)?)
-        .current_dir(&scratch)
-        .status()
-        .map_err(LabError::file(&lab.generator))?;
-    if !matches!(status.code(), Some(0 | MISSED_RATE)) {
-        return Err(LabError::Command(format!("reeve-bench ended ({status})")));
-    }
+impl Chart {
+    /// Measures the chart into the directory of a run, unless it is already there.
+    pub(crate) fn measure(&self, lab: &Lab, run: &Path) -> LabResult<()> {
+        let directory = &run.join(self.name);
+        if directory.join(CONDITIONS).exists() {
+            return Ok(());
+        }
+        let (load, writes) = if lab.is_quick {
+            (QUICK_LOAD, 1000)
+        } else {
+            (LOAD, 10_000)
+        };
+        let arguments = format!("{} {load}", self.versus);
+        print_line(format!(
+            "measuring the host's pauses, and then reeve-bench {arguments}"
+        ));
+        fs::create_dir_all(directory).map_err(LabError::file(directory))?;
+        disk_settle::wait(&lab.data)?;
 
-    // The full results have megabytes of time series, and this host's paths.
-    let results: serde_json::Value = files::read_json(&scratch.path().join(FIGURES))?;
-    let points = results["benchmarks"].as_array().into_iter().flatten().map(|point| {
+        let synced_write_ms = thread::scope(|scope| {
+            let writer = scope.spawn(|| synced_writes(&lab.data, writes));
+            // Some hosts pause only while a core and the disk are both busy. A spin hint would yield the core to the hypervisor.
+            while !std::hint::black_box(writer.is_finished()) {}
+            writer
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+        .map_err(LabError::file(&lab.data))?;
+
+        let scratch = files::temporary_directory(&lab.data)?;
+        let status = command::new(&lab.generator, &arguments)
+            .args(["--svg", SVG, "--json", FIGURES, "--etcd"])
+            .arg(lab.binary(Product::Etcd)?)
+            .arg("--reeve")
+            .arg(lab.binary(Product::Reeve)?)
+            .current_dir(&scratch)
+            .status()
+            .map_err(LabError::file(&lab.generator))?;
+        if !matches!(status.code(), Some(0 | MISSED_RATE)) {
+            return Err(LabError::Command(format!("reeve-bench ended ({status})")));
+        }
+
+        // The full results have megabytes of time series, and this host's paths.
+        let results: serde_json::Value = files::read_json(&scratch.path().join(FIGURES))?;
+        let points = results["benchmarks"].as_array().into_iter().flatten().map(|point| {
         serde_json::json!({"rate": point["rate"], "etcd": point["summary"][0], "reeve": point["summary"][1]})
     });
-    files::write(&directory.join(FIGURES), &to_json(&Vec::from_iter(points))?)?;
-    files::write(
-        &directory.join(SVG),
-        &files::read(&scratch.path().join(SVG))?,
-    )?;
+        files::write(&directory.join(FIGURES), &to_json(&Vec::from_iter(points))?)?;
+        files::write(
+            &directory.join(SVG),
+            &files::read(&scratch.path().join(SVG))?,
+        )?;
 
-    let conditions = Conditions {
-        command: arguments,
-        synced_write_ms,
-    };
-    files::write(&directory.join(CONDITIONS), &to_json(&conditions)?)
+        let conditions = Conditions {
+            command: arguments,
+            synced_write_ms,
+        };
+        files::write(&directory.join(CONDITIONS), &to_json(&conditions)?)
+    }
+
+    /// The chart of a run and its conditions. `link` is the path from the page to the run's directory.
+    pub(crate) fn markdown(&self, run: &Path, link: &str) -> LabResult<String> {
+        let (directory, link) = (run.join(self.name), format!("{link}/{}", self.name));
+        let Conditions {
+            command,
+            synced_write_ms,
+        } = files::read_json(&directory.join(CONDITIONS))?;
+        let [p50, p99, p999] = synced_write_ms.map(number);
+        Ok(format!(
+            "![Latency over load for etcd and Reeve]({link}/{SVG})\n\n\
+         The tails include the host's own pauses. Without any server, 1,000 fsynced writes per second next to one busy core took \
+         {p50} ms at p50,\n{p99} ms at p99 and {p999} ms at p99.9.\n\n\
+         The [figures]({link}/{FIGURES}) come from `reeve-bench {command}`."
+        ))
+    }
 }
 
 /// A minimal log: each millisecond a write is due, and all due writes share one overwrite of 4 KiB and its fsync.
@@ -113,19 +154,4 @@ fn synced_writes(directory: &Path, writes: usize) -> io::Result<[f64; 3]> {
     latencies.sort_unstable();
     Ok([500, 990, 999]
         .map(|permille| latencies[latencies.len() * permille / 1000].as_secs_f64() * 1e3))
-}
-
-/// The chart in `directory` and its conditions. `link` is the path from the page to that directory.
-pub(crate) fn markdown(directory: &Path, link: &str) -> LabResult<String> {
-    let Conditions {
-        command,
-        synced_write_ms,
-    } = files::read_json(&directory.join(CONDITIONS))?;
-    let [p50, p99, p999] = synced_write_ms.map(number);
-    Ok(format!(
-        "![Latency over load for etcd and Reeve]({link}/{SVG})\n\n\
-         The tails include the host's own pauses. Without any server, 1,000 fsynced writes per second next to one busy core took \
-         {p50} ms at p50,\n{p99} ms at p99 and {p999} ms at p99.9.\n\n\
-         The [figures]({link}/{FIGURES}) come from `reeve-bench {command}`."
-    ))
 }

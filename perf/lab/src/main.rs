@@ -16,7 +16,6 @@ mod lab;
 mod large_store;
 mod latency_chart;
 mod page;
-mod parts;
 mod profile;
 mod results;
 mod runner;
@@ -83,14 +82,6 @@ enum Command {
         #[command(flatten)]
         run: PublishArguments,
     },
-    /// Measure and generate only that page's part on latency over load, reboots and large stores
-    PublishLatency(PartArguments),
-    /// Measure and generate only that page's section "Across zones"
-    PublishZones(PartArguments),
-    /// Measure and generate only that page's section on fixed rates, and the README's answer at 10,000 puts/s
-    PublishRates(PartArguments),
-    /// Measure and generate only that page's section "Disk writes"
-    PublishDiskWrites(PartArguments),
     /// Take a store that is larger than memory through a restart, a compaction, a snapshot and a new member
     LargeStore(large_store::LargeStoreArguments),
     /// Make a flame graph of a server under a workload
@@ -107,15 +98,6 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         workload: Vec<String>,
     },
-}
-
-#[derive(Debug, clap::Args)]
-struct PartArguments {
-    /// Only generate the part, from the results in this directory
-    #[arg(long, value_name = "DIRECTORY")]
-    render: Option<PathBuf>,
-    #[command(flatten)]
-    run: PublishArguments,
 }
 
 /// Writes a line to standard output.
@@ -155,10 +137,6 @@ fn execute(command: Command) -> LabResult<()> {
             Some(directory) => page::render(&results::Run::read(&directory)?),
             None => runner::publish(&run),
         },
-        Command::PublishLatency(arguments) => publish_part(&parts::LATENCY, &arguments),
-        Command::PublishZones(arguments) => publish_part(&parts::ZONES, &arguments),
-        Command::PublishRates(arguments) => publish_part(&parts::RATES, &arguments),
-        Command::PublishDiskWrites(arguments) => publish_part(&parts::DISK_WRITES, &arguments),
         Command::LargeStore(arguments) => large_store::run(&arguments),
         Command::Profile {
             server,
@@ -166,13 +144,6 @@ fn execute(command: Command) -> LabResult<()> {
             lab,
             workload,
         } => profile::profile(&lab, server, seconds, &workload),
-    }
-}
-
-fn publish_part(part: &parts::Part, arguments: &PartArguments) -> LabResult<()> {
-    match &arguments.render {
-        Some(directory) => page::render_part(part, &results::Run::read(directory)?),
-        None => runner::publish_part(part, &arguments.run),
     }
 }
 

@@ -1,7 +1,7 @@
-//! Generates the performance page and the README's Performance section from the results of one run.
+//! Generates the performance page and the README's figures from the results of one run.
 //!
 //! In the page's template, a line `$NAME NAME...` becomes the table and the methods of those benchmarks. `$host`, `$answer` and
-//! `$etcd_wins` are computed from the whole run. The [`parts`] are generated separately.
+//! `$etcd_wins` are computed from the whole run, and each chart has a line of its own.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,19 +12,20 @@ use reeve_bench::report::table::size;
 use crate::benchmarks::{self, Benchmark};
 use crate::error::{LabError, LabResult};
 use crate::lab::Product;
-use crate::parts::{self, Part};
 use crate::results::Run;
 use crate::table::{self, Ranges, Row};
 use crate::{files, latency_chart, print_line};
 
-pub(crate) const TEMPLATE: &str = "perf/page.md.in";
+const TEMPLATE: &str = "perf/page.md.in";
 pub(crate) const RESULTS: &str = "perf/results";
 const PAGE: &str = "docs/performance.md";
 const README: &str = "README.md";
-const README_HEADING: &str = "\n## Performance\n";
+/// The lines before the README's generated paragraphs, and the line after them.
+const ANSWER_MARK: &str = "<!-- perf/run publish generates this answer. -->\n";
+const TABLE_MARK: &str = "<!-- perf/run publish generates this table. -->\n";
+const END_MARK: &str = "<!-- End of the generated text. -->";
 const HOST: &str = "$host";
 const ANSWER: &str = "$answer";
-const CHART: &str = "$chart";
 const ETCD_WINS: &str = "$etcd_wins";
 
 /// The rows of the README: the benchmark, the figure, and its title there.
@@ -42,9 +43,9 @@ const HEADLINES: [(&str, &str, &str); 10] = [
     ("cluster", "Idle: anonymous memory per member, MB", "The same: anonymous memory per member, MB"),
 ];
 
-/// The benchmarks that the template at this path shows, in the order of measurement.
-pub(crate) fn benchmarks(template: &str) -> LabResult<Vec<&'static Benchmark>> {
-    published(&files::read(Path::new(template))?)
+/// The benchmarks that the page shows, in the order of measurement.
+pub(crate) fn benchmarks() -> LabResult<Vec<&'static Benchmark>> {
+    published(&files::read(Path::new(TEMPLATE))?)
 }
 
 /// Whether the README repeats a figure of this benchmark.
@@ -53,9 +54,9 @@ pub(crate) fn is_headline(benchmark: &str) -> bool {
 }
 
 fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
-    let lines = template
-        .lines()
-        .filter(|line| ![HOST, ANSWER, CHART, ETCD_WINS].contains(line));
+    let mut variables = vec![HOST, ANSWER, ETCD_WINS];
+    variables.extend(latency_chart::ALL.map(|chart| chart.variable));
+    let lines = template.lines().filter(|line| !variables.contains(line));
     let names = lines
         .filter_map(|line| line.strip_prefix('$'))
         .flat_map(str::split_whitespace);
@@ -66,42 +67,16 @@ fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
 
 /// Writes the page and the README.
 pub(crate) fn render(run: &Run) -> LabResult<()> {
-    let (template, readme) = (
-        files::read(Path::new(TEMPLATE))?,
-        files::read(Path::new(README))?,
-    );
-    let (mut page, readme) = generate(run.clone(), &template, &readme)?;
-    let old = files::read(Path::new(PAGE))?;
-    for part in parts::ALL {
-        page.replace_range(part.range_in(&page)?, &old[part.range_in(&old)?]);
+    let template = files::read(Path::new(TEMPLATE))?;
+    let readme = files::read(Path::new(README))?;
+    let mut charts = Vec::new();
+    for chart in &latency_chart::ALL {
+        charts.push((chart.variable, chart.markdown(&run.directory, &link(run))?));
     }
 
+    let (page, readme) = generate(run.clone(), &template, charts, readme)?;
     write(run, PAGE, &page)?;
     write(run, README, &readme)
-}
-
-/// Replaces only this part of the page, and of the README if it is there.
-pub(crate) fn render_part(part: &Part, run: &Run) -> LabResult<()> {
-    let template = files::read(Path::new(part.template))?;
-    let chart = match part.chart {
-        Some(_) => latency_chart::markdown(&run.directory, &link(run, part.results))?,
-        None => String::new(),
-    };
-    let page = files::read(Path::new(PAGE))?;
-    write(
-        run,
-        PAGE,
-        &with_part(part, page, run.clone(), &template, &chart)?,
-    )?;
-
-    if part.is_in_readme {
-        write(
-            run,
-            README,
-            &with_answer(files::read(Path::new(README))?, part, run)?,
-        )?;
-    }
-    Ok(())
 }
 
 /// For a smoke test, it writes a copy into the run's directory instead.
@@ -115,47 +90,17 @@ fn write(run: &Run, page: &str, text: &str) -> LabResult<()> {
     Ok(())
 }
 
-fn with_answer(mut readme: String, part: &Part, run: &Run) -> LabResult<String> {
-    let text = format!(
-        "\n{}\nThe members and the load generator share {} cores. [These figures]({PAGE}#fixed-rates) are of commit {}, {}.\n\n",
-        benchmarks::answer(&run.measurements, 3),
-        run.environment.processors,
-        commit(run),
-        build(run),
-    );
-    readme.replace_range(part.range_in(&readme)?, &text);
-    Ok(readme)
-}
-
-fn with_part(
-    part: &Part,
-    mut page: String,
-    mut run: Run,
-    template: &str,
-    chart: &str,
-) -> LabResult<String> {
-    run.measurements
-        .retain(|one| one.product != Product::Baseline);
-    let host = host(
-        &run,
-        "The figures of this section come from a separate run",
-        part.results,
-    );
-    let answer = [3, 1]
-        .map(|members| benchmarks::answer(&run.measurements, members))
-        .join("\n\n");
-    let text = expand(
-        &run,
-        template,
-        &[(HOST, &host), (ANSWER, &answer), (CHART, chart)],
-    )?;
-
-    page.replace_range(part.range_in(&page)?, &format!("\n{text}\n"));
-    Ok(page)
+/// Replaces the README's text between `mark` and the next [`END_MARK`].
+fn replace_marked(readme: &mut String, mark: &str, text: &str) -> LabResult<()> {
+    let start = readme.find(mark).map(|at| at + mark.len());
+    let range = start.and_then(|start| Some(start..start + readme[start..].find(END_MARK)?));
+    let missing = || LabError::Unsupported(format!("{README} lacks {mark:?} or {END_MARK:?}"));
+    readme.replace_range(range.ok_or_else(missing)?, &format!("\n{text}\n\n"));
+    Ok(())
 }
 
 /// Replaces the lines that name a variable or benchmarks.
-fn expand(run: &Run, template: &str, variables: &[(&str, &str)]) -> LabResult<String> {
+fn expand(run: &Run, template: &str, variables: &[(&str, String)]) -> LabResult<String> {
     let mut text = String::new();
     for line in template.lines() {
         if let Some((_, value)) = variables.iter().find(|(name, _)| *name == line) {
@@ -171,14 +116,19 @@ fn expand(run: &Run, template: &str, variables: &[(&str, &str)]) -> LabResult<St
     Ok(text)
 }
 
-/// The path from the page to a run that is published under `parent`.
-fn link(run: &Run, parent: &str) -> String {
+/// The path from the page to the published run.
+fn link(run: &Run) -> String {
     let name = run.directory.file_name().unwrap_or_default();
-    format!("../{parent}/{}", name.display())
+    format!("../{RESULTS}/{}", name.display())
 }
 
-/// Returns the page, and `readme` with a new Performance section.
-fn generate(mut run: Run, template: &str, readme: &str) -> LabResult<(String, String)> {
+/// Returns the page, and `readme` with new figures. `variables` has the text of each chart.
+fn generate(
+    mut run: Run,
+    template: &str,
+    mut variables: Vec<(&str, String)>,
+    mut readme: String,
+) -> LabResult<(String, String)> {
     // The page describes one commit. An earlier Reeve is measured only to detect regressions.
     run.measurements
         .retain(|one| one.product != Product::Baseline);
@@ -189,25 +139,21 @@ fn generate(mut run: Run, template: &str, readme: &str) -> LabResult<(String, St
         ));
     }
 
-    let host = host(
-        &run,
-        "Unless a section names its own, all figures come from one run",
-        RESULTS,
-    );
-    let page = expand(
-        &run,
-        template,
-        &[(HOST, &host), (ETCD_WINS, &ranking.summary())],
-    )?;
+    let answers = [3, 1].map(|members| benchmarks::answer(&run.measurements, members));
+    variables.extend([
+        (HOST, host(&run)),
+        (ANSWER, answers.join("\n\n")),
+        (ETCD_WINS, ranking.summary()),
+    ]);
+    let page = expand(&run, template, &variables)?;
 
-    let parts = readme.split_once(README_HEADING);
-    let parts = parts.and_then(|(before, rest)| Some((before, &rest[rest.find("\n## ")?..])));
-    let missing = || LabError::Unsupported(format!("{README} has no Performance section"));
-    let (before, after) = parts.ok_or_else(missing)?;
-    Ok((
-        page,
-        [before, README_HEADING, &headlines(&run, &ranking), after].concat(),
-    ))
+    let answer = format!(
+        "{}\nThe members and the load generator [share {} cores]({PAGE}#fixed-rates).",
+        answers[0], run.environment.processors,
+    );
+    replace_marked(&mut readme, ANSWER_MARK, &answer)?;
+    replace_marked(&mut readme, TABLE_MARK, &headlines(&run, &ranking))?;
+    Ok((page, readme))
 }
 
 /// The rows that rank Reeve and etcd.
@@ -235,7 +181,7 @@ impl Ranking {
             compared,
             etcd_wins,
         } = self;
-        format!("etcd is ahead in {etcd_wins} of {compared} comparisons of this run.")
+        format!("etcd is ahead in {etcd_wins} of {compared} comparisons.")
     }
 }
 
@@ -277,7 +223,7 @@ fn build(run: &Run) -> String {
     }
 }
 
-fn host(run: &Run, opening: &str, parent: &str) -> String {
+fn host(run: &Run) -> String {
     let (host, date) = (&run.environment, &run.date);
     let rounds = rounds(run, |_| true);
     let commit = commit(run);
@@ -285,10 +231,10 @@ fn host(run: &Run, opening: &str, parent: &str) -> String {
     others.remove(&Product::Reeve);
     let others =
         Vec::from_iter(others.into_iter().map(|product| versioned(run, product))).join(", ");
-    let directory = link(run, parent);
+    let directory = link(run);
     let build = build(run);
     let mut text = format!(
-        "{opening} on {date}, with {rounds} ([results]({directory}/results.json)).\n\
+        "All figures come from one run on {date}, with {rounds} ([results]({directory}/results.json)).\n\
          It measured {} at commit {commit}, {build}.\n\
          Compared with: {others}. Host: {}, {} cores, {} of memory, Linux {}.",
         versioned(run, Product::Reeve),
@@ -358,11 +304,10 @@ fn headline_table(run: &Run) -> String {
 
 fn headlines(run: &Run, ranking: &Ranking) -> String {
     format!(
-        "\n<!-- perf/run publish generates this section. -->\n\n\
-         The table compares Reeve, {}, with {} in {}, on {} cores that the servers share with the load generator.\n\
+        "The table compares Reeve, {}, with {} in {}, on {} cores that the servers share with the load generator.\n\
          A ratio is the median of the rounds' ratios, with their range in parentheses.\n\n{}\n\n\
          {} [Performance]({PAGE}) has [the causes]({PAGE}#where-etcd-wins), the other figures, the host\n\
-         and the method.\n",
+         and the method.",
         build(run),
         versioned(run, Product::Etcd),
         rounds(run, is_headline),
@@ -377,6 +322,17 @@ mod tests {
     use super::*;
     use crate::results::{higher, lower, neutral, tests::run_of};
     use Product::{Baseline, Etcd, Reeve};
+
+    fn generated(run: Run, readme: &str) -> LabResult<(String, String)> {
+        let charts = latency_chart::ALL.iter().enumerate();
+        let charts = charts.map(|(at, chart)| (chart.variable, format!("chart {at}")));
+        generate(
+            run,
+            include_str!("../../page.md.in"),
+            charts.collect(),
+            readme.to_owned(),
+        )
+    }
 
     #[test]
     fn the_pages_show_what_was_measured_and_who_won_but_no_baseline() {
@@ -395,8 +351,9 @@ mod tests {
             ("gets", Reeve, 1, vec![]),
         ]);
         run.build = Some("make".to_owned());
-        let old = "# Reeve\n\n## Performance\n\nold\n\n## Limits\n";
-        let (page, readme) = generate(run, include_str!("../../page.md.in"), old).unwrap();
+        let old =
+            format!("first\n{ANSWER_MARK}old{END_MARK}\nmiddle\n{TABLE_MARK}old{END_MARK}\nlast\n");
+        let (page, readme) = generated(run, &old).unwrap();
         for text in [&page, &readme] {
             assert!(text.contains("| 100 | 700 | 7.00 |\n"), "{text}");
             assert!(text.contains("built with `make`"), "{text}");
@@ -406,81 +363,10 @@ mod tests {
         let occurrences = ["| RSS |", "| CPU |", "| share |"].map(|row| page.matches(row).count());
         assert_eq!(occurrences, [1, 1, 1]);
         assert!(page.contains("`gets` failed for Reeve") && !page.contains("`floods`"));
-        assert!(
-            readme.starts_with("# Reeve\n\n## Performance\n")
-                && readme.ends_with(".\n\n## Limits\n")
-        );
+        assert!(page.contains("chart 0") && page.contains("chart 1"));
+        assert!(readme.starts_with("first\n") && readme.ends_with("\nlast\n"));
+        assert!(readme.contains(&format!("{END_MARK}\nmiddle\n{TABLE_MARK}")));
         assert!(!readme.contains("old"));
-    }
-
-    #[test]
-    fn the_part_on_latency_names_its_own_run_and_replaces_nothing_else() {
-        let publish = |page, date: &str| {
-            let measured = |product, value| ("reboot", product, 1, vec![lower("requests", value)]);
-            let mut run = run_of(vec![
-                measured(Etcd, 400.0),
-                measured(Reeve, 200.0),
-                measured(Baseline, 555.0),
-            ]);
-            run.date = date.to_owned();
-            with_part(
-                &parts::LATENCY,
-                page,
-                run,
-                include_str!("../../latency.md.in"),
-                "the chart",
-            )
-            .unwrap()
-        };
-        let empty = include_str!("../../page.md.in");
-        let mut page = publish(publish(empty.to_owned(), "Monday"), "Friday");
-
-        for text in [
-            "run on Friday",
-            "commit abc",
-            "the chart",
-            "| requests | 400 | 200 | 0.50 |\n",
-        ] {
-            assert!(page.contains(text), "{text}: {page}");
-        }
-        assert!(!page.contains("Monday"));
-
-        page.replace_range(parts::LATENCY.range_in(&page).unwrap(), "");
-        assert_eq!(page, empty);
-    }
-
-    #[test]
-    fn the_section_on_zones_is_generated_alone() {
-        let measured = |product, value| {
-            (
-                "round-trips",
-                product,
-                1,
-                vec![neutral("Put on a follower", value)],
-            )
-        };
-        let run = run_of(vec![measured(Etcd, 2.0), measured(Reeve, 1.0)]);
-        let old = include_str!("../../../docs/performance.md");
-        let page = with_part(
-            &parts::ZONES,
-            old.to_owned(),
-            run,
-            include_str!("../../zones.md.in"),
-            "the chart",
-        )
-        .unwrap();
-
-        let [before, after] = [old, &page].map(|text| parts::ZONES.range_in(text).unwrap());
-        for text in [
-            "## Across zones",
-            "| Put on a follower | 2 | 1 |\n",
-            "the chart",
-        ] {
-            assert!(page[after.clone()].contains(text), "{text}");
-        }
-        assert!(
-            old[..before.start] == page[..after.start] && old[before.end..] == page[after.end..]
-        );
     }
 
     #[test]
@@ -500,28 +386,16 @@ mod tests {
             ("rates", Product::Floor, 1, figures(2.0)),
         ]);
 
-        let readme = with_answer(
-            include_str!("../../../README.md").to_owned(),
-            &parts::RATES,
-            &run,
-        )
-        .unwrap();
-        let old = include_str!("../../../docs/performance.md").to_owned();
-        let page = with_part(
-            &parts::RATES,
-            old,
-            run,
-            include_str!("../../rates.md.in"),
-            "",
-        )
-        .unwrap();
+        let (page, readme) = generated(run, include_str!("../../../README.md")).unwrap();
 
         for text in [&readme, &page] {
-            let answer = text
-                .find("Reeve held the rate, with a p50 of 4.00 ms")
-                .unwrap();
-            assert!(answer < text.find("1,000 clients").unwrap());
-            assert!(text[parts::RATES.range_in(text).unwrap()].contains("commit abc"));
+            let ratio = text.find("0.50 times etcd's CPU time").unwrap();
+            assert!(
+                ratio
+                    < text
+                        .find("Reeve held the rate, with a p50 of 4.00 ms")
+                        .unwrap()
+            );
         }
         assert!(page.contains("CPU per put, µs | 8 | 4 | 2 | 0.50 | 2.00 |"));
     }
@@ -529,6 +403,6 @@ mod tests {
     #[test]
     fn a_run_without_a_comparison_is_not_published() {
         let run = run_of(vec![("puts", Reeve, 1, vec![lower("CPU", 1.0)])]);
-        assert!(generate(run, "$puts\n", "\n## Performance\n\n## Limits\n").is_err());
+        assert!(generated(run, include_str!("../../../README.md")).is_err());
     }
 }

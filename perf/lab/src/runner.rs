@@ -8,7 +8,6 @@ use crate::bench::Bench;
 use crate::benchmarks::{self, Benchmark};
 use crate::error::{LabError, LabResult};
 use crate::lab::{Lab, LabArguments, Product};
-use crate::parts::Part;
 use crate::results::{Measurement, Run, Value};
 use crate::{command, disk_settle, files, latency_chart, page, print_line, table};
 
@@ -81,27 +80,6 @@ pub(crate) fn measure(
 
 /// Measures what the run lacks for the performance page, and generates the page even if some measurements have failed.
 pub(crate) fn publish(arguments: &PublishArguments) -> LabResult<()> {
-    measure_and_render(arguments, page::TEMPLATE, page::RESULTS, |_, run| {
-        page::render(run)
-    })
-}
-
-/// Like [`publish`], for one part of the page.
-pub(crate) fn publish_part(part: &Part, arguments: &PublishArguments) -> LabResult<()> {
-    measure_and_render(arguments, part.template, part.results, |lab, run| {
-        if let Some(versus) = part.chart {
-            latency_chart::measure(lab, versus, &run.directory)?;
-        }
-        page::render_part(part, run)
-    })
-}
-
-fn measure_and_render(
-    arguments: &PublishArguments,
-    template: &str,
-    results: &str,
-    render: impl FnOnce(&Lab, &Run) -> LabResult<()>,
-) -> LabResult<()> {
     let quick = arguments.rounds.lab.quick;
     let reeve = arguments.rounds.lab.reeve();
     let changes = "status --porcelain --untracked-files=no -- :!*.md :!perf";
@@ -109,16 +87,15 @@ fn measure_and_render(
         let text = "the working tree has changes; commit them first, so that the page can name the measured commit";
         return Err(LabError::Unsupported(text.into()));
     }
-    let (benchmarks, again) = (
-        page::benchmarks(template)?,
-        benchmarks::select(&arguments.again)?,
-    );
+
+    let benchmarks = page::benchmarks()?;
+    let again = benchmarks::select(&arguments.again)?;
     let repeated = benchmarks::select(&arguments.repeat)?;
     let plan = arguments.rounds.plan(&benchmarks, |benchmark, product| {
         product != Product::Baseline || benchmark.guards_regressions
     })?;
     let lab = arguments.rounds.lab(&plan)?;
-    let parent = if quick { OTHER_RESULTS } else { results };
+    let parent = if quick { OTHER_RESULTS } else { page::RESULTS };
     let mut run = Run::open(Path::new(parent), &lab)?;
     forget(&mut run, &again);
 
@@ -129,9 +106,12 @@ fn measure_and_render(
     arguments
         .rounds
         .measure(&plan, is_repeated, &lab, &mut run)?;
+    for chart in &latency_chart::ALL {
+        chart.measure(&lab, &run.directory)?;
+    }
 
     print_table(&run, &benchmarks);
-    render(&lab, &run)?;
+    page::render(&run)?;
     check_failures(&run, &plan)
 }
 

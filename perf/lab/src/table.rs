@@ -124,15 +124,19 @@ impl Row {
         ratios
     }
 
-    /// The median of those ratios, and their range if there are several.
+    /// The median of those ratios.
+    pub(crate) fn ratio(&self, other: Product) -> Option<f64> {
+        median(self.ratios(other))
+    }
+
+    /// That median, and the ratios' range if there are several.
     fn ratio_cell(&self, other: Product) -> String {
         // Such a ratio would suggest a winner. The ratio to the baseline still shows a change.
         if self.better == Better::Neither && other != Product::Baseline {
             return String::new();
         }
-        let ratios = self.ratios(other);
-        let middle = median(ratios.clone()).map(number).unwrap_or_default();
-        match ratios[..] {
+        let middle = self.ratio(other).map(number).unwrap_or_default();
+        match self.ratios(other)[..] {
             [min, .., max] => format!("{middle} ({})", spread(min, max)),
             _ => middle,
         }

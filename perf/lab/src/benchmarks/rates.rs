@@ -111,7 +111,7 @@ fn figures_of(load: (usize, u64), target: f64, result: &RunResult) -> LabResult<
     ])
 }
 
-/// A paragraph that says whether each server holds the headline rate on this many members, and at what cost.
+/// A paragraph on the headline rate on this many members: Reeve's cost as a ratio to etcd's, and whether each server holds the rate.
 pub(crate) fn answer(measurements: &[Measurement], members: usize) -> String {
     let rows = table::rows(measurements, RATES.name);
     let row = |figure| {
@@ -121,14 +121,9 @@ pub(crate) fn answer(measurements: &[Measurement], members: usize) -> String {
 
     let sentence = |(product, subject)| {
         let median = |figure| Some(number(row(figure)?.median(product)?));
-        let cost = format!(
-            "{} µs of CPU time per put and {} MB of memory",
-            median(CPU)?,
-            median(RSS)?
-        );
         Some(match row(P50)?.successes(product) {
             (0, _) => format!(
-                "{subject} did not hold the rate, and served {} puts/s with {cost}.",
+                "{subject} did not hold the rate, and served {} puts/s.",
                 median(SERVED)?
             ),
             (held, all) => {
@@ -138,7 +133,7 @@ pub(crate) fn answer(measurements: &[Measurement], members: usize) -> String {
                     String::new()
                 };
                 format!(
-                    "{subject} held the rate{rounds}, with a p50 of {} ms, a p99 of {} ms, {cost}.",
+                    "{subject} held the rate{rounds}, with a p50 of {} ms and a p99 of {} ms.",
                     median(P50)?,
                     median(P99)?
                 )
@@ -146,16 +141,18 @@ pub(crate) fn answer(measurements: &[Measurement], members: usize) -> String {
         })
     };
 
-    let servers = [
-        (Product::Reeve, "Reeve"),
-        (Product::Etcd, "etcd"),
-        (Product::Floor, "The floor"),
-    ];
+    let ratio = |figure| Some(number(row(figure)?.ratio(Product::Etcd)?));
+    let cost = ratio(CPU).zip(ratio(RSS)).map(|(cpu, memory)| {
+        format!(": {cpu} times etcd's CPU time per put, and {memory} times its memory")
+    });
+
+    let servers = [(Product::Reeve, "Reeve"), (Product::Etcd, "etcd")];
     let sentences = Vec::from_iter(servers.into_iter().filter_map(sentence));
-    let rate = number(HEADLINE_RATE as f64);
     format!(
-        "**{rate} durable puts per second on {}.**\n{}",
+        "**{} durable puts per second on {}{}.**\n{}",
+        number(HEADLINE_RATE as f64),
         cluster(members).to_lowercase(),
+        cost.unwrap_or_default(),
         sentences.join("\n")
     )
 }
@@ -167,7 +164,7 @@ mod tests {
     use super::*;
     use crate::results::tests::run_of;
 
-    fn measured(rate: f64) -> Vec<Figure> {
+    fn measured(rate: f64, cpu_us_per_request: f64) -> Vec<Figure> {
         let puts = OperationResult {
             name: "put".into(),
             count: 1,
@@ -183,7 +180,7 @@ mod tests {
             series: Vec::new(),
         };
         let member = ServerCost {
-            cpu_us_per_request: 20.0,
+            cpu_us_per_request,
             rss_peak_bytes: 50_000_000,
             ..ServerCost::default()
         };
@@ -198,16 +195,16 @@ mod tests {
     #[test]
     fn the_answer_says_in_which_rounds_each_server_held_the_rate() {
         let run = run_of(vec![
-            ("rates", Product::Etcd, 1, measured(7_000.0)),
-            ("rates", Product::Reeve, 1, measured(10_000.0)),
-            ("rates", Product::Reeve, 2, measured(9_700.0)),
+            ("rates", Product::Etcd, 1, measured(7_000.0, 80.0)),
+            ("rates", Product::Reeve, 1, measured(10_000.0, 20.0)),
+            ("rates", Product::Reeve, 2, measured(9_700.0, 20.0)),
         ]);
         assert_eq!(
             Vec::from_iter(answer(&run.measurements, 3).lines()),
             [
-                "**10,000 durable puts per second on three members.**",
-                "Reeve held the rate in 1 of 2 rounds, with a p50 of 0.50 ms, a p99 of 2.00 ms, 60.0 µs of CPU time per put and 150 MB of memory.",
-                "etcd did not hold the rate, and served 7,000 puts/s with 60.0 µs of CPU time per put and 150 MB of memory.",
+                "**10,000 durable puts per second on three members: 0.25 times etcd's CPU time per put, and 1.00 times its memory.**",
+                "Reeve held the rate in 1 of 2 rounds, with a p50 of 0.50 ms and a p99 of 2.00 ms.",
+                "etcd did not hold the rate, and served 7,000 puts/s.",
             ]
         );
     }
