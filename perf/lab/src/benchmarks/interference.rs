@@ -126,8 +126,9 @@ fn floods(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
             .leader_and_followers()?
             .map(|member| server.endpoint_of(member));
         let seconds = bench.seconds(4);
-        let workload =
-            format!("bystander --duration={seconds}s --floods={flood} --flood-endpoints={leader}");
+        let workload = format!(
+            "bystander --duration={seconds}s --floods={flood} --flood-endpoints={leader} --compact"
+        );
         let [result]: [FloodResult; 1] = bench.spawn(&server, &follower, &workload)?.finish()?;
         let (alone, shared) = (
             result.flood_alone_puts_per_second,
