@@ -219,7 +219,7 @@ def join_with_other_password(cluster: Cluster) -> None:
     """After a restore, the cluster has the backup's root password. A new pod must not advise creating another cluster."""
     command, env = cluster.container(render(4, upgrade=True)["StatefulSet"]["spec"]["template"], "db-3", "uid")
     env |= render(4, upgrade=True)["ConfigMap"]["data"] | {"ETCDCTL_PASSWORD": "other"}
-    with subprocess.Popen(["ip", "netns", "exec", "pod3", *command], env=env, stderr=subprocess.PIPE, text=True) as pod:
+    with subprocess.Popen(["timeout", "60", "ip", "netns", "exec", "pod3", *command], env=env, stderr=subprocess.PIPE, text=True) as pod:
         assert pod.stderr
         advice = pod.stderr.readline()
         pod.terminate()
