@@ -186,7 +186,8 @@ impl History {
     }
 
     /// The position of the oldest snapshot, or else of the oldest file.
-    pub(super) fn start(&self) -> Position {
+    #[must_use]
+    pub fn start(&self) -> Position {
         let first = self.snapshots.first().or(self.changes.first());
         first.map_or(self.end, |file| file.end)
     }

@@ -1,7 +1,7 @@
 //! `history --prefix`: lists the recent changes under a prefix, with the revisions that `undo` reverts.
 
 use super::authors::{Author, Authors, MAX_LOOKUP_REVISIONS};
-use super::backup_source::{BackupSource, cluster_choices, wanted_cluster};
+use super::backup_source::{BackupSource, Coverage, cluster_choices, wanted_cluster};
 use super::bursts::{Burst, Bursts, Counts};
 use super::past_events::{PastEvents, Replayed};
 use super::{Context, single_argument};
@@ -141,7 +141,8 @@ async fn read_backup(
     bursts: &mut Bursts,
 ) -> Result<(), Failure> {
     let end = end_of_wanted_history(place, options).await;
-    match BackupSource::open(place, &options.read, end.unwrap_or(Target::Latest), 0).await? {
+    let wanted = (end.unwrap_or(Target::Latest), Coverage::HasTarget);
+    match BackupSource::open(place, &options.read, wanted, 0).await? {
         BackupSource::Continuous(archive, history) => {
             read_archive(&archive, &history, prefix, bursts).await
         }

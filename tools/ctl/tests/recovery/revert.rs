@@ -380,6 +380,40 @@ fn snapshot_backups_from_before_and_after_a_mistake_revert_it() {
 }
 
 #[test]
+fn an_archive_that_ends_before_a_mistake_reverts_it() {
+    if !has_programs() {
+        return;
+    }
+    for is_compacted in [false, true] {
+        let place = directory();
+        let archive = Archive::at(place.path());
+        let (server, store, archiver) = archived_server(&archive, &[]);
+        archive.wait_for(fill(&store, 5));
+        archiver.stop();
+        store.put("app/0000", "unarchived");
+        let mistake = make_mistake(&store);
+        if is_compacted {
+            store.compact(store.revision());
+        }
+
+        let undo = format!("undo app/ --revisions={mistake} --from={}", archive.place);
+        let output = succeeds(ctl(&server, &format!("{undo} --yes")));
+        assert_eq!(output.contains("Gap: "), is_compacted, "{output}");
+        let mut expected = reverted(5);
+        if !is_compacted {
+            expected[0] = "app/0000=unarchived".to_owned();
+        }
+        assert_eq!(store.contents(), expected);
+        succeeds(printed_command(&server, &output, "resume it with: "));
+
+        // The archive's values must not come back while the destination has newer ones.
+        succeeds(reevectl([&server], &["backup", &archive.place]));
+        let refusal = fails(ctl(&server, &format!("{undo} --dry-run")));
+        assert_contains(&refusal, &["is not in the archive"]);
+    }
+}
+
+#[test]
 fn history_finds_a_mistake_that_only_an_earlier_snapshot_backup_has() {
     if !has_programs() {
         return;

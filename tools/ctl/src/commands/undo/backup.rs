@@ -5,7 +5,7 @@ use super::scope::Scope;
 use crate::client::Client;
 use crate::commands::authors::Author;
 use crate::commands::backup::label;
-use crate::commands::backup_source::{BackupSource, cluster_choices, wanted_cluster};
+use crate::commands::backup_source::{BackupSource, Coverage, cluster_choices, wanted_cluster};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::go_text::readable;
@@ -48,7 +48,14 @@ impl Backup {
     ) -> Result<Self, Failure> {
         let identity = client.cluster_identity().await.unwrap_or(0);
         let mut history = options.read.history.clone();
-        let contents = match BackupSource::open(place, &options.read, target, identity).await? {
+        let is_revert = options.revisions.is_some();
+        let coverage = if is_revert {
+            Coverage::MayEndEarlier
+        } else {
+            Coverage::HasTarget
+        };
+        let source = BackupSource::open(place, &options.read, (target, coverage), identity);
+        let contents = match source.await? {
             BackupSource::Continuous(archive, own) => {
                 if history.replace(own.id.to_string()).is_none() {
                     let cluster_id = current_header(client, scope).await?.cluster_id;
@@ -58,7 +65,6 @@ impl Backup {
             }
             BackupSource::Snapshots(archive, all) => {
                 let (own, others) = split_by_cluster(context, client, all, options).await?;
-                let is_revert = options.revisions.is_some();
                 let file = select_snapshot(&archive, &own, target, is_revert).await?;
                 Contents::Snapshot(file.ok_or_else(|| no_snapshot(target, &others))?)
             }
@@ -69,7 +75,13 @@ impl Backup {
         };
 
         let (target, is_own) = match &contents {
-            Contents::Continuous(_, own) => (target, identity != 0 && own.identity == identity),
+            Contents::Continuous(_, own) => {
+                let target = match target {
+                    Target::Revision(revision) => Target::Revision(revision.min(own.end.revision)),
+                    other => other,
+                };
+                (target, identity != 0 && own.identity == identity)
+            }
             Contents::Snapshot(file) => {
                 print(format!("Reading {}", readable(file.file.as_bytes())));
                 let target = target_in(file, target, options)?;
