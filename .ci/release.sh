@@ -91,13 +91,16 @@ release_overload() {
     run_program reeve-net.cluster overload::
 }
 
-# Two tests of old data need the program that wrote it. Without it, they are skipped.
+# Some tests need the server of an older release. Without it, they are skipped.
 release_upgrades() {
     prepare_release_tests
-    net/server/tests/cluster/released/build 5540004e reeve
-    net/server/tests/cluster/released/build ccc0ad4e reeve
-    forbid_skips '5540004e|ccc0ad4e'
-    run_program reeve-net.cluster released:: origin::upgrade::
+    local commit
+    for commit in 5540004e ccc0ad4e cf40ecef; do
+        net/server/tests/cluster/released/build "$commit" reeve
+    done
+    forbid_skips '5540004e|ccc0ad4e|cf40ecef'
+    # Tests elsewhere have the release in their names.
+    run_program reeve-net.cluster released:: origin::upgrade:: 0_7_0
     run_program reeve-ctl.recovery released::
 }
 

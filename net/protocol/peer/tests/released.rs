@@ -21,7 +21,7 @@ use reeve_raft::{
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-const RECORDED: &str = include_str!("released/cf40ecef");
+const RECORDED: &str = include_str!("released/ad4777cb");
 
 /// Any item that members exchange.
 #[derive(Clone, Debug, PartialEq)]
@@ -303,7 +303,7 @@ fn handshakes_with_an_origin_match_the_released_bytes() {
     let mut output = Output::default();
     hello.push(&mut output);
     welcome.push(&mut output);
-    let recorded = include_str!("released/cf40ecef-origin").trim();
+    let recorded = include_str!("released/ad4777cb-origin").trim();
     assert_eq!(hexadecimal(&output.to_vec()), recorded);
 
     let bytes = bytes_of(recorded);
@@ -348,7 +348,7 @@ fn follower_commit_bodies() -> [Body; 6] {
 
 #[test]
 fn follower_commit_matches_the_released_bytes() {
-    let recorded = include_str!("released/cf40ecef-follower-commit").lines();
+    let recorded = include_str!("released/ad4777cb-follower-commit").lines();
     let bodies = follower_commit_bodies();
     assert_eq!(recorded.clone().count(), bodies.len());
 

@@ -13,6 +13,11 @@ use reeve_testing::server::Launch;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
+fn a_trace_of_0_8_0_replays() {
+    assert_replays("ad4777cb");
+}
+
+#[test]
 fn a_trace_of_0_7_0_replays() {
     assert_replays("cf40ecef");
 }

@@ -16,6 +16,7 @@ const RELEASE_0_4: &str = "04166ff7";
 const RELEASE_0_5: &str = "402ec8fb";
 const RELEASE_0_6: &str = "f75a381d";
 const RELEASE_0_7: &str = "cf40ecef";
+const RELEASE_0_8: &str = "ad4777cb";
 
 /// `reeve` and `reevectl` of a release.
 fn released(commit: &str) -> Option<(PathBuf, PathBuf)> {
@@ -32,24 +33,30 @@ fn assert_restores(archive: &Archive, flags: &[&str], revision: i64) {
     assert_contains(&output, &[&format!("would restore revision {revision} ")]);
 }
 
+/// The successor's revision has jumped.
+#[test]
+fn an_archive_of_0_8_0_restores() {
+    assert_adopted_archive_restores(RELEASE_0_8, "2027-01-09T02:37:49.201Z", 3_223_667_582_702);
+}
+
 #[test]
 fn an_archive_of_0_7_0_restores() {
-    assert_adopted_archive_restores(RELEASE_0_7, "2027-01-05T20:37:14.673Z");
+    assert_adopted_archive_restores(RELEASE_0_7, "2027-01-05T20:37:14.673Z", 5);
 }
 
 #[test]
 fn an_archive_of_0_6_0_restores() {
-    assert_adopted_archive_restores(RELEASE_0_6, "2027-01-04T19:03:18.473Z");
+    assert_adopted_archive_restores(RELEASE_0_6, "2027-01-04T19:03:18.473Z", 5);
 }
 
 #[test]
 fn an_archive_of_0_5_0_restores() {
-    assert_adopted_archive_restores(RELEASE_0_5, "2027-01-03T15:14:07.053Z");
+    assert_adopted_archive_restores(RELEASE_0_5, "2027-01-03T15:14:07.053Z", 5);
 }
 
 /// The archive has a cluster, a successor that was restored from an earlier state and has adopted it, and a drill of the successor.
-/// `time` is after the first cluster's second put.
-fn assert_adopted_archive_restores(commit: &str, time: &str) {
+/// `time` is after the first cluster's second put, and `revision` is the successor's last.
+fn assert_adopted_archive_restores(commit: &str, time: &str, revision: i64) {
     if !has_programs() {
         return;
     }
@@ -63,8 +70,9 @@ fn assert_adopted_archive_restores(commit: &str, time: &str) {
     let store_of = |flags: &[&str]| Store::new(&archive.restore(flags).0).contents();
     assert_eq!(store_of(&[]), ["a=3", "b=1"]);
     assert_eq!(store_of(&["--to-time", time]), ["a=2"]);
-    // Both clusters wrote this revision, so only the adoption selects one.
-    assert_eq!(store_of(&["--to-revision=5"]), ["a=3", "b=1"]);
+    // Without a jump, both clusters wrote this revision, so only the adoption selects one.
+    let flag = format!("--to-revision={revision}");
+    assert_eq!(store_of(&[&flag]), ["a=3", "b=1"]);
 }
 
 /// The archive has a cluster, and the successor that was restored from its latest state.
@@ -147,8 +155,8 @@ fn under_load(store: &Store, prefix: usize, action: impl FnOnce() + Send) -> Vec
 }
 
 #[test]
-fn a_rolling_upgrade_from_0_7_0_under_load_loses_no_write_in_the_members_or_the_archive() {
-    let Some((old_server, old_ctl)) = released(RELEASE_0_7) else {
+fn a_rolling_upgrade_from_0_8_0_under_load_loses_no_write_in_the_members_or_the_archive() {
+    let Some((old_server, old_ctl)) = released(RELEASE_0_8) else {
         return;
     };
     let mut old = three_members_from(|| launch().with_program(&old_server));

@@ -91,9 +91,9 @@ fn an_emptied_member_elects_no_leader_and_can_be_rebuilt() {
 }
 
 #[test]
-fn either_side_refuses_if_the_other_runs_the_previous_release() {
+fn either_side_refuses_if_the_other_runs_0_7_0() {
     let _permit = scheduler::shared();
-    let old = programs::only_for_reeve("lost_disk::previous")
+    let old = programs::only_for_reeve("lost_disk::released")
         .then(|| programs::fetched("released/cf40ecef/reeve"));
     let Some(Some(old)) = old else {
         return;

@@ -157,7 +157,7 @@ fn two_restored_members_jump_and_the_third_follows() {
 }
 
 #[test]
-fn a_member_of_the_previous_release_cannot_prevent_the_jump() {
+fn a_member_of_0_7_0_cannot_prevent_the_jump() {
     let _permit = scheduler::shared();
     let (Some(operator), Some(old)) = (Operator::new("jump::mixed"), programs::fetched(RELEASED))
     else {
@@ -175,7 +175,7 @@ fn a_member_of_the_previous_release_cannot_prevent_the_jump() {
 }
 
 #[test]
-fn a_majority_of_the_previous_release_starts_without_a_jump() {
+fn a_majority_of_0_7_0_starts_without_a_jump() {
     let _permit = scheduler::shared();
     let (Some(operator), Some(old)) = (Operator::new("jump::old"), programs::fetched(RELEASED))
     else {
@@ -192,7 +192,7 @@ fn a_majority_of_the_previous_release_starts_without_a_jump() {
 }
 
 #[test]
-fn the_previous_release_continues_after_a_jump_and_a_crash() {
+fn a_cluster_of_0_7_0_continues_after_a_jump_and_a_crash() {
     let _permit = scheduler::shared();
     let (Some(operator), Some(old)) = (Operator::new("jump::back"), programs::fetched(RELEASED))
     else {

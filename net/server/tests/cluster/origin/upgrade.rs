@@ -7,7 +7,7 @@ use crate::bad_input::assert_logs;
 use crate::members::{Cluster, Plan};
 use reeve_testing::{programs, scheduler};
 
-const PREVIOUS: &str = "released/cf40ecef/reeve";
+const PREVIOUS: &str = "released/ad4777cb/reeve";
 
 fn replace(cluster: &mut Cluster, member: usize, program: &Path) {
     let server = &mut cluster.members[member];
@@ -33,9 +33,7 @@ fn a_restored_cluster_is_upgraded_and_rolled_back() {
     operator.ctl(&cluster.members[0], "snapshot save backup");
     replace(&mut cluster, 0, &new);
     await_ready(&mut cluster, &[0]);
-    // The previous release cannot apply a revision jump.
-    let backup = "backup --bump-revision=0";
-    operator.restore_all(&mut cluster, &[0, 1, 2], backup, SAME_TOKEN);
+    operator.restore_all(&mut cluster, &[0, 1, 2], "backup", SAME_TOKEN);
     let upgrade = [(1, &new), (0, &old), (0, &new), (2, &new)];
     let rollback = [(1, &old), (2, &old), (0, &old)];
     for (member, program) in upgrade.into_iter().chain(rollback) {
@@ -55,12 +53,13 @@ fn an_upgraded_member_stays_out_of_a_cluster_that_its_wiped_peers_have_founded()
     let Some(old) = programs::fetched("released/ccc0ad4e/reeve") else {
         return;
     };
-    let Some(previous) = programs::fetched(PREVIOUS) else {
+    // Later releases refuse peers that are older than this one.
+    let Some(bridge) = programs::fetched("released/cf40ecef/reeve") else {
         return;
     };
     let mut cluster = Plan::new(3).program(old).without_proxies().start();
     put(&cluster.members[0], "before");
-    for program in [previous, programs::under_test()] {
+    for program in [bridge, programs::under_test()] {
         for member in 0..3 {
             replace(&mut cluster, member, &program);
             await_ready(&mut cluster, &[member]);

@@ -5,6 +5,7 @@
 //! `released/build` builds such a release, and `released/record` creates the directory.
 
 mod dump;
+mod jump;
 mod large;
 mod layout;
 mod migration;
@@ -29,7 +30,7 @@ use reeve_testing::server::{Launch, Membership};
 use reeve_testing::{programs, run, scheduler, wait_until};
 
 /// Each release with its fixtures. The first release had no separate layout for large stores, and only the second changed it.
-const RELEASES: [(&str, &[(&str, usize)]); 9] = [
+const RELEASES: [(&str, &[(&str, usize)]); 10] = [
     ("694e89e", FIXTURES.split_at(3).0),
     ("c491ea5", &FIXTURES),
     (OLD_LAYOUT, FIXTURES.split_at(3).0),
@@ -38,6 +39,7 @@ const RELEASES: [(&str, &[(&str, usize)]); 9] = [
     ("04166ff7", FIXTURES.split_at(3).0),
     ("402ec8fb", FIXTURES.split_at(3).0),
     ("f75a381d", FIXTURES.split_at(3).0),
+    ("cf40ecef", FIXTURES.split_at(3).0),
     (PREVIOUS, FIXTURES.split_at(3).0),
 ];
 
@@ -45,11 +47,11 @@ const RELEASES: [(&str, &[(&str, usize)]); 9] = [
 const OLD_LAYOUT: &str = "5540004e";
 
 /// The latest release.
-const PREVIOUS: &str = "cf40ecef";
+const PREVIOUS: &str = "ad4777cb";
 
 /// The releases with packed values, v2 keys and in-place migration from etcd.
-const RECENT: [&str; 7] = [
-    OLD_LAYOUT, "dc5831dd", "ccc0ad4e", "04166ff7", "402ec8fb", "f75a381d", PREVIOUS,
+const RECENT: [&str; 8] = [
+    OLD_LAYOUT, "dc5831dd", "ccc0ad4e", "04166ff7", "402ec8fb", "f75a381d", "cf40ecef", PREVIOUS,
 ];
 
 /// Each fixture and its number of members:
@@ -204,6 +206,7 @@ fn record() {
     };
     let folder = PathBuf::from(folder);
     migration::record(&folder);
+    jump::record(&folder);
     // `large` is worth its size only for a release that changes that layout.
     let has_large = std::env::var_os("REEVE_RECORD_LARGE").is_some();
     for &(fixture, members) in &FIXTURES[..3 + usize::from(has_large)] {
@@ -250,10 +253,12 @@ fn a_release_is_upgraded_member_by_member() {
         return;
     };
     let mut random = Random::with_logged_seed(test);
-    let mut cluster = Plan::new(3)
-        .program(older.clone())
-        .without_proxies()
-        .start();
+    let folder = temporary();
+    let secret = folder.path().join("secret");
+    fs::write(&secret, "secret").expect("failed to write the file");
+    let secret = format!("--peer-secret-file={}", secret.display());
+    let plan = Plan::new(3).program(older.clone()).without_proxies();
+    let mut cluster = plan.start_with(|_, launch| launch.argument(&secret));
     let workload = start_workload(&cluster, &mut random);
     let leader = cluster.leader();
     let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
