@@ -46,6 +46,10 @@ const LARGE_MESSAGE_BYTES: usize = MAX_FRAME_BYTES;
 pub(super) const RESET_IN_LARGE_MESSAGE: &str =
     "the stream was reset in the middle of a large message";
 
+/// The same if a compaction has overtaken the read, which the client may retry.
+pub(super) const REFUSED_IN_LARGE_MESSAGE: &str =
+    "the stream was refused in the middle of a large message";
+
 /// The error of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
@@ -194,10 +198,11 @@ impl State {
             (RST_STREAM, Some(stream)) => stream.finish(Err(match payload.get_u32() {
                 _ if self.is_draining => Failure::connection_lost(),
                 CANCEL => Failure::new(Code::DeadlineExceeded, "the stream was cancelled"),
-                INTERNAL_ERROR | REFUSED_STREAM
-                    if stream.partial_message_length() > Some(LARGE_MESSAGE_BYTES) =>
-                {
+                INTERNAL_ERROR if stream.partial_message_length() > Some(LARGE_MESSAGE_BYTES) => {
                     Failure::new(Code::Internal, RESET_IN_LARGE_MESSAGE)
+                }
+                REFUSED_STREAM if stream.partial_message_length() > Some(LARGE_MESSAGE_BYTES) => {
+                    Failure::new(Code::Internal, REFUSED_IN_LARGE_MESSAGE)
                 }
                 code => Failure::new(Code::Internal, &format!("RST_STREAM with code {code}")),
             })),

@@ -1,7 +1,7 @@
 //! Clients that read and write keys.
 
 use super::client::{Client, ErrorOutcome};
-use super::connection::Failure;
+use super::connection::{Failure, REFUSED_IN_LARGE_MESSAGE};
 use super::requests::{get_all, key, put, put_request, random_request, txn, value};
 use crate::checks::{Invocation, User, ZONES};
 use crate::random::{between, chance};
@@ -10,6 +10,7 @@ use crate::world::World;
 use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::response_op::Response;
 use reeve_api::etcdserverpb::{self as pb, TxnRequest, TxnResponse, kv_methods};
+use reeve_sim_checks::is_read_only;
 use std::rc::Rc;
 
 /// The only operation of a transaction that has no compares.
@@ -89,6 +90,13 @@ impl Client {
                 }
             }
             _ => {}
+        }
+
+        // A full disk takes a long read's pin, so a compaction can overtake the read.
+        let may_be_overtaken =
+            self.world.had_full_disk.get() && self.world.history.borrow().compaction_requested > 0;
+        if may_be_overtaken && is_read_only(request) {
+            expected.push(REFUSED_IN_LARGE_MESSAGE);
         }
         expected
     }

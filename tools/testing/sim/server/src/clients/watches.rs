@@ -1,7 +1,7 @@
 //! Clients that keep several watchers on a stream, and resume them on another member when the stream ends.
 
 use super::client::Client;
-use super::connection::{Call, Failure, RESET_IN_LARGE_MESSAGE};
+use super::connection::{Call, Failure, REFUSED_IN_LARGE_MESSAGE, RESET_IN_LARGE_MESSAGE};
 use super::requests::{all_zones, get, random_range, recent_revision};
 use crate::checks::Watcher;
 use crate::random::{self, between, chance, pick};
@@ -228,7 +228,7 @@ pub(crate) async fn run(client: Client) {
                 // client resumes the watch.
                 let world = &watching.client.world;
                 if world.needs_login.get() || world.history.borrow().compaction_requested > 0 {
-                    expected.push(RESET_IN_LARGE_MESSAGE);
+                    expected.extend([RESET_IN_LARGE_MESSAGE, REFUSED_IN_LARGE_MESSAGE]);
                 }
                 watching
                     .client
