@@ -12,6 +12,7 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 const CLUSTERING: &str = include_str!("../../../../docs/operating/clustering.md");
 
@@ -177,9 +178,12 @@ impl Hosts {
     }
 
     fn spawn(&mut self, host: usize) {
+        static STARTS: AtomicUsize = AtomicUsize::new(0);
         assert!(self.hosts[host - 1].service.is_none(), "m{host} is running");
         let root = self.root(host);
-        let socket = format!("reeve-guide-{}", self.hosts[host - 1].ports[0]);
+        // A name is never reused, because another test's child holds a closed socket from its fork until its exec.
+        let (port, start) = (self.hosts[host - 1].ports[0], STARTS.fetch_add(1, Relaxed));
+        let socket = format!("reeve-guide-{port}-{start}");
         let address = SocketAddr::from_abstract_name(&socket);
         let notifications = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
         notifications.set_read_timeout(Some(TIMEOUT)).unwrap();
