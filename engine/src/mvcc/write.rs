@@ -43,7 +43,7 @@ pub(crate) struct Scratch {
     /// A hash of the current command's changes, for the state digest.
     pub(crate) changed: Mixer,
     /// A hash of the current command's key changes that does not depend on compression, so that a backup can be checked against
-    /// it. `docs/reference/archive.md` defines it.
+    /// it. `tools/backup/FORMAT.md` defines it.
     pub(crate) key_changes: Mixer,
 }
 

@@ -1,4 +1,4 @@
-//! The archive of a continuous backup: snapshots, and every change between them. `docs/reference/archive.md` defines the format.
+//! The archive of a continuous backup: snapshots, and every change between them. `tools/backup/FORMAT.md` defines the format.
 //!
 //! A [`Writer`] stores the changes that its caller reads from the cluster. An [`Archive`] reads them back. Neither takes a lock:
 //! files are immutable and have unique names, and a file is deleted only after a file that contains it has been stored, or when

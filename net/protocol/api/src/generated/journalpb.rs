@@ -51,7 +51,7 @@ pub struct Entry {
     /// The authenticated user; empty if there was none.
     #[prost(bytes = "bytes", tag = "6")]
     pub user: ::prost::bytes::Bytes,
-    /// The hash of the entry's key changes, or 0 if it has none. docs/reference/archive.md defines it.
+    /// The hash of the entry's key changes, or 0 if it has none. tools/backup/FORMAT.md defines it.
     #[prost(uint64, tag = "7")]
     pub key_changes_hash: u64,
     /// Set if `time_ms` does not continue the clock of the previous entry.
