@@ -202,6 +202,6 @@ fn build(program: &str, arguments: &str, output: &str) -> LabResult<PathBuf> {
 }
 
 fn build_workspace(name: &str) -> LabResult<PathBuf> {
-    let arguments = format!("build --release --locked --bin {name}");
+    let arguments = format!("build --release --locked --workspace --bin {name}");
     build("cargo", &arguments, &format!("release/{name}"))
 }

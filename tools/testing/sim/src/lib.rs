@@ -86,7 +86,7 @@ pub fn replay_command(options: &Options) -> String {
     };
     let users = if options.users { " --users" } else { "" };
     format!(
-        "cargo sim-run --bin reeve-sim{planted} --seed {}{users}",
+        "cargo node-sim-run{planted} --seed {}{users}",
         options.seed
     )
 }

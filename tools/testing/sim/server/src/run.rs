@@ -123,7 +123,7 @@ impl Run {
         let reactors = self.reactors.map(|count| format!(" --reactors {count}"));
         let reactors = reactors.unwrap_or_default();
         format!(
-            "cargo sim-run --bin reeve-server-sim -- --seed {seed}{mode}{plant}{reactors} --log"
+            "cargo sim-run -- --seed {seed}{mode}{plant}{reactors} --log"
         )
     }
 
