@@ -1,17 +1,12 @@
 //! Compares the HTTP endpoints that etcd's tools use on the peer port. Status, content type and body must match etcd's exactly.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::time::Duration;
-
 use crate::members::Plan;
 use reeve_testing::etcdctl::Etcdctl;
+use reeve_testing::http1::Http;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::server::await_reported_versions;
 use reeve_testing::{ports, scheduler};
 
-/// Time limit for one response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The headers that are compared. The others, such as dates and lengths, vary or are derived.
 const COMPARED_HEADERS: [&str; 4] = [
     "content-type",
@@ -45,33 +40,11 @@ const REQUESTS: [(&str, &str, &str); 21] = [
     ("GET", "/nothing", ""),
 ];
 
-/// Sends a request. Returns the status line, the compared headers and the body.
+/// Sends a request. Returns the status, the compared headers and the body.
 fn fetch(port: u16, (method, path, body): (&str, &str, &str)) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("failed to connect");
-    let timeout = Some(RESPONSE_TIMEOUT);
-    stream
-        .set_read_timeout(timeout)
-        .expect("failed to set the read timeout");
-    let length = body.len();
-    let request = format!(
-        "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
-    );
-    stream.write_all(request.as_bytes()).expect("write failed");
-    let mut response = String::new();
-    let read = stream.read_to_string(&mut response);
-    read.unwrap_or_else(|error| panic!("{method} {path}: {error}"));
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
-    let mut lines = head.lines();
-    let mut compared = vec![lines.next().unwrap_or_default().to_owned()];
-    let is_compared = |line: &&str| {
-        let name = line.split(':').next().unwrap_or_default();
-        COMPARED_HEADERS.contains(&name.to_ascii_lowercase().as_str())
-    };
-    let mut fields: Vec<String> = lines.filter(is_compared).map(str::to_owned).collect();
-    fields.sort();
-    compared.extend(fields);
-    compared.push(body.to_owned());
-    compared.join("\n")
+    let response = Http::connect(&format!("127.0.0.1:{port}")).request(method, path, &[], body);
+    let headers = COMPARED_HEADERS.map(|name| response.header(name));
+    format!("{} {headers:?}\n{}", response.status, response.body)
 }
 
 /// The responses from a cluster of one program, in which the first member is the leader and the second a follower.
