@@ -26,7 +26,9 @@ impl NameServer {
     /// Serves `(service, host, port)` records. Without the necessary privileges, prints a skip notice and returns `None`, or panics
     /// if skipping is not allowed.
     pub fn start(test: &str, records: Vec<(String, String, u16)>) -> Option<NameServer> {
-        let address = Ipv4Addr::new(127, 77, 0, 53);
+        // Resolvers use only port 53, so a number that no other test has claimed goes into the address.
+        let [high, low] = reeve_testing::ports::free().to_be_bytes();
+        let address = Ipv4Addr::new(127, 77, high, low);
         let bound = UdpSocket::bind((address, 53));
         let unshared = Command::new("unshare").args(["--mount", "true"]).status();
         let socket = match (bound, unshared) {

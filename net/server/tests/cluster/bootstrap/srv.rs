@@ -8,12 +8,8 @@ use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::grpc::Client;
 use reeve_testing::server::Membership;
 use reeve_testing::{programs, run, scheduler};
-use std::sync::Mutex;
 
 const DOMAIN: &str = "cluster.test";
-
-/// All name servers listen on the same address.
-static NAME_SERVER: Mutex<()> = Mutex::new(());
 
 /// Names and peer URLs of the members.
 async fn names_and_peer_urls(endpoint: &str) -> Vec<(String, Vec<String>)> {
@@ -34,7 +30,6 @@ async fn names_and_peer_urls(endpoint: &str) -> Vec<(String, Vec<String>)> {
 #[test]
 fn members_bootstrap_from_srv_records() {
     let _permit = scheduler::shared();
-    let _only_name_server = NAME_SERVER.lock();
     let test = "members_bootstrap_from_srv_records";
     let member_ports = ports_for(3);
     let host = |member: usize| format!("{}.{DOMAIN}", name(member));
@@ -92,7 +87,6 @@ fn members_bootstrap_from_srv_records() {
 #[test]
 fn without_a_ca_file_discovered_peers_need_a_certificate_for_the_domain() {
     let _permit = scheduler::shared();
-    let _only_name_server = NAME_SERVER.lock();
     let test = "without_a_ca_file_discovered_peers_need_a_certificate_for_the_domain";
     if !programs::only_for_reeve(test) {
         return;
