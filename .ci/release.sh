@@ -33,6 +33,7 @@ use_packaged_server() {
 # The other tiers run the same tests, but with other sizes and seeds.
 release_readme() {
     env -u REEVE_TIER -u REEVE_SEED -u REEVE_ALLOWED_SKIPS cargo test --workspace
+    RUSTDOCFLAGS="--deny warnings --allow rustdoc::private-intra-doc-links" cargo doc --workspace --no-deps --locked
 }
 
 release_models() {
@@ -50,13 +51,20 @@ release_servers() {
     prepare_release_tests
     run_group servers --skip twin::etcd::
     test_on_idle_host
-    REEVE_TIER=ci test_without_io_uring
+    # On a busy machine, it would do too little work to get past its warm-up.
+    run_program reeve-soak.soak
+    REEVE_TIER=ci REEVE_IO=epoll run_program reeve-net.end_to_end bad_input::{bit_rot,corruption,disk_full,large,locked_memory,startup}:: \
+        {conformance,crash,file_systems,flushes,historical_watch,quota,snapshots}::
 }
 
 release_clusters() {
     prepare_release_tests
     run_program reeve-net.cluster --skip twin:: --skip overload:: --skip power_loss::
-    test_with_latency
+    local delay
+    for delay in 1 30; do
+        # shellcheck disable=SC2154 # .ci/run sets it.
+        REEVE_LATENCY_MS=$delay run_program reeve-net.cluster "${with_latency[@]}"
+    done
 }
 
 release_power_cuts() {
@@ -70,7 +78,7 @@ release_power_cuts() {
 release_memory() {
     prepare_release_tests
     use_packaged_server
-    test_memory
+    run_program reeve-net.memory
 }
 
 release_twins() {
@@ -79,10 +87,13 @@ release_twins() {
     run_program reeve-net.cluster twin::
 }
 
-# The twin runs of the tools, with etcd and its gRPC proxy as the server.
+# The twin runs of the tools with etcd and its gRPC proxy as the server, the console in both browsers, and the embedding recipe.
 release_tools() {
     prepare_release_tests
     run_program reeve-ctl.recovery twin::etcd::
+    check_console
+    net/server/tests/clients/build embedded
+    target/debug/embedded
 }
 
 release_overload() {

@@ -1,10 +1,12 @@
-# Builds and tests the artifacts with the scripts in deploy/release, and publishes nothing. This workflow passes actionlint, but
-# has not run on a hosted service.
+# Runs the release tier, also daily, because it has tests that CI leaves out. It builds and tests the artifacts, and publishes nothing.
+# This workflow passes actionlint, but has not run on a hosted service.
 name: Release
 
 on:
   push:
     tags: ["v*"]
+  schedule:
+    - cron: "17 2 * * *"
   workflow_dispatch:
 
 permissions:
@@ -19,7 +21,7 @@ jobs:
           - release_readme release_models release_simulators
           - release_servers
           - release_clusters
-          - release_upgrades
+          - release_tools release_upgrades
           # These share the profile-guided server, which is different in every build.
           - release_power_cuts release_memory release_twins release_overload release_artifacts release_platforms
     runs-on: ubuntu-24.04

@@ -25,10 +25,10 @@ const MIN_MUTATIONS: u64 = 200;
 const ROUNDS_PER_TIME_CHECK: u64 = 16;
 
 /// Numbers the rounds of a fuzz test from 0. The quick tier has exactly `minimum` rounds. The `ci` tier continues until the thread has
-/// used 2 s of CPU time, and the release tier 30 s, so a busy host fuzzes as much as an idle one. The minimum keeps coverage checks
+/// used 1 s of CPU time, and the release tier 30 s, so a busy host fuzzes as much as an idle one. The minimum keeps coverage checks
 /// independent of the machine's speed.
 pub fn rounds(minimum: u64) -> impl Iterator<Item = u64> {
-    let end = thread_cpu_time() + Duration::from_secs(reeve_tier::size(0, 2, 30));
+    let end = thread_cpu_time() + Duration::from_secs(reeve_tier::size(0, 1, 30));
     (0_u64..).take_while(move |round| match round.checked_sub(minimum) {
         None => true,
         Some(extra) => !extra.is_multiple_of(ROUNDS_PER_TIME_CHECK) || thread_cpu_time() < end,

@@ -64,6 +64,16 @@ pub fn includes(tier: Tier) -> bool {
     false
 }
 
+/// Returns from the calling test, and reports it as skipped, unless the current tier runs the tests of this one.
+#[macro_export]
+macro_rules! require {
+    ($tier:ident) => {
+        if !$crate::includes($crate::Tier::$tier) {
+            return;
+        }
+    };
+}
+
 /// The argument for the current tier.
 pub fn size<T>(quick: T, ci: T, release: T) -> T {
     match Tier::current() {

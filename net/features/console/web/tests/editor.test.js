@@ -1,4 +1,4 @@
-// The editor never loses or changes what was typed or stored. `check` runs this file in Firefox too.
+// The editor never loses or changes what was typed or stored. The release tier runs this file in Firefox too.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { holdNext, open, shutDown } from './harness/browser.js';

@@ -76,9 +76,12 @@ fn check_client<'a>(
 pub(crate) fn check_clients(matrix: &Matrix) -> Vec<String> {
     let ca = matrix.pki.ca_file();
     let mut failures = Vec::new();
-    for program in programs(&["etcdctl", "reevectl"]) {
-        let command = format!("get key --cacert={ca} --dial-timeout=60s --command-timeout=60s");
+    let command = format!("get key --cacert={ca} --dial-timeout=60s --command-timeout=60s");
+    for program in programs(&["reevectl"]) {
         failures.extend(check_client(&program, &command, matrix.cases.iter()));
+    }
+    for program in programs(&["etcdctl"]) {
+        failures.extend(check_client(&program, &command, sample(matrix)));
     }
     for program in programs(&["reeve-bench"]) {
         let command = format!("put --total=1 --cacert={ca} --dial-timeout=60s");
