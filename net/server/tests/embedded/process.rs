@@ -158,6 +158,7 @@ fn post(server: &Server, path: &str, body: &str) -> Http {
 
 #[test]
 fn starts_and_stops_leak_nothing() {
+    reeve_testing::tier::require!(Ci);
     in_child("starts_and_stops_leak_nothing", &[], || {
         let idle = Usage::now();
         // A thread disappears from /proc a little after its body has returned.

@@ -101,6 +101,7 @@ fn a_recent_watch_does_not_wait_for_an_old_one() {
 /// the scan's last one only if it was delivered during the scan. That needs a put at the right time, hence the attempts.
 #[test]
 fn live_events_do_not_wait_for_a_long_scan() {
+    reeve_testing::tier::require!(Ci);
     if !only_for_reeve("live_events_do_not_wait_for_a_long_scan") {
         return;
     }

@@ -37,6 +37,7 @@ pub fn fetch(endpoint: &str, method: &str, path: &str, body: &str) -> (String, V
 
 #[test]
 fn a_cpu_profile_names_the_servers_functions() {
+    reeve_testing::tier::require!(Ci);
     let _permit = scheduler::shared();
     if !only_for_reeve("a_cpu_profile_names_the_servers_functions") {
         return;
@@ -180,6 +181,7 @@ fn profile_under_load(endpoint: &str) -> Profile {
 
 #[test]
 fn cpu_time_is_charged_to_the_function_that_used_it() {
+    reeve_testing::tier::require!(Release);
     let _permit = scheduler::shared();
     if !only_for_reeve("cpu_time_is_charged_to_the_function_that_used_it") {
         return;

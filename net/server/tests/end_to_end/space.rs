@@ -103,6 +103,7 @@ async fn etcd_bytes(etcd: &mut Client) -> f64 {
 
 #[test]
 fn only_the_documented_shapes_need_a_quarter_more_space_than_in_etcd() {
+    reeve_testing::tier::require!(Release);
     let _permit = scheduler::shared();
     let test = "space compared with etcd";
     let Some(oracle) = Oracle::find(test).filter(|_| only_for_reeve(test)) else {

@@ -33,6 +33,7 @@ fn list(endpoint: &str) -> HttpResponse {
 
 #[test]
 fn v2_listings_count_against_the_budget() {
+    reeve_testing::tier::require!(Release);
     const KEYS: usize = 400;
     let mut fixture = Fixture::with_flags("v2 listings", &["--enable-v2"]);
     let endpoint = fixture.server.endpoint();

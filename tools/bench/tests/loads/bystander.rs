@@ -6,6 +6,7 @@ use std::process::Command;
 
 #[test]
 fn the_bystander_and_the_flood_are_both_measured() {
+    reeve_testing::tier::require!(Release);
     let Some(etcd) = Etcd::start("bystander") else {
         return;
     };

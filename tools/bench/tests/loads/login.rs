@@ -208,11 +208,9 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         "--dial-timeout",
         "60s",
     ];
-    for workload in [
-        &["put", "--clients", "5", "--duration", "7s"][..],
-        &["kubernetes", "--clients", "5", "--duration", "7s"],
-    ] {
-        let output = bench(&[workload, &connection_flags, &user].concat());
+    for workload in [&["put"][..], &["kubernetes"]] {
+        let load = ["--clients=5", "--duration=7s", "--rate=100", "--min-rate=0"];
+        let output = bench(&[workload, &load, &connection_flags, &user].concat());
         assert_success!(output.status.code(), "{}", errors(&output));
         let result = read_result(&json);
         assert_eq!(result.errors.len(), 0, "{:?}", result.errors);

@@ -77,6 +77,7 @@ const USER: &str = "<script>addEventListener('load', () => setTimeout(() => {
 
 #[test]
 fn a_mix_is_profiled_on_a_temporary_server() {
+    reeve_testing::tier::require!(Release);
     if built_program("reeve").is_none() {
         return;
     }

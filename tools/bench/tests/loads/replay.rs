@@ -234,6 +234,7 @@ fn a_replay_repeats_the_changes_and_compactions_on_an_empty_server_only() {
 
 #[test]
 fn versus_profile_and_compare_take_a_trace() {
+    reeve_testing::tier::require!(Release);
     let oracle = Oracle::find("versus_profile_and_compare_take_a_trace");
     let Some((oracle, workspace)) = oracle.zip(Workspace::new()) else {
         return;

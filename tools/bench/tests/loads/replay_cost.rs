@@ -48,6 +48,7 @@ fn lists_are_replayed_as_lists_and_watch_events_are_not() {
 
 #[test]
 fn capacity_repeats_the_trace_and_is_withheld_if_the_replay_is_too_cheap() {
+    reeve_testing::tier::require!(Release);
     const DELETE: i64 = 3;
     let oracle =
         Oracle::find("capacity_repeats_the_trace_and_is_withheld_if_the_replay_is_too_cheap");

@@ -104,6 +104,7 @@ fn both_servers_are_started_measured_and_profiled() {
 
 #[test]
 fn a_mix_is_compared_at_several_rates_over_tls() {
+    reeve_testing::tier::require!(Release);
     let Some(host) = Host::new("a_mix_is_compared_at_several_rates_over_tls") else {
         return;
     };
@@ -439,6 +440,7 @@ fn a_round_trip_delays_the_members_and_the_report_begins_with_the_answers() {
 
 #[test]
 fn a_closed_loop_looks_for_the_limit_unless_its_clients_are_set() {
+    reeve_testing::tier::require!(Release);
     let Some(host) = Host::new("a_closed_loop_looks_for_the_limit_unless_its_clients_are_set")
     else {
         return;

@@ -373,6 +373,7 @@ fn doctor_reports_expiring_certificates() {
 
 #[test]
 fn doctor_reports_history_until_it_is_compacted() {
+    reeve_testing::tier::require!(Ci);
     with_each(|server, _| {
         reeve_testing::run(async {
             let mut writers = tokio::task::JoinSet::new();

@@ -2,7 +2,7 @@
 //!
 //! Most tests spend their time waiting, so there are more test threads than CPUs (`.cargo/config.toml`). A test starts only when
 //! the CPUs have idle time, because starved servers would lose their leaders. Tests that measure time, memory or disk I/O run
-//! alone in their test program. `.ci/run` runs other programs meanwhile, so those tests must also pass on a busy host.
+//! alone in their test program. `.ci/queue` runs other tests meanwhile, each in its own process, so those tests must also pass on a busy host.
 
 use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -85,8 +85,5 @@ pub fn replay_command(options: &Options) -> String {
         None => " --".to_owned(),
     };
     let users = if options.users { " --users" } else { "" };
-    format!(
-        "cargo node-sim-run{planted} --seed {}{users}",
-        options.seed
-    )
+    format!("cargo node-sim-run{planted} --seed {}{users}", options.seed)
 }

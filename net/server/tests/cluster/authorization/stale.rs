@@ -266,7 +266,7 @@ async fn revoke_permissions(mut root: Client, change: Change) -> Client {
 /// outbound traffic is still delivered.
 fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
     let mut cluster = Plan::new(3).start_with(|member, launch| {
-        let launch = launch.argument("--strict-reconfig-check=false");
+        let launch = launch.arguments(&["--strict-reconfig-check=false", "--bcrypt-cost=4"]);
         match disk.filter(|_| member == STALE_FOLLOWER) {
             Some(disk) => launch.data_dir(disk.path().join("data")),
             None => launch,

@@ -101,6 +101,7 @@ async fn large_values_are_everywhere(endpoints: &[String], written: u64) {
 
 #[test]
 fn a_followers_disk_fills_up() {
+    reeve_testing::tier::require!(Release);
     let _permit = scheduler::exclusive();
     fill_one_disk("a_followers_disk_fills_up", false);
 }

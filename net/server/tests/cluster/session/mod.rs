@@ -151,7 +151,7 @@ impl Ports {
             .program(program)
             .on_ports(&self.members);
         plan.has_stable_leader = STABLE_LEADER_SCRIPTS.contains(&script_name);
-        plan.start()
+        plan.start_with(|_, launch| launch.argument("--bcrypt-cost=4"))
     }
 }
 
@@ -230,6 +230,7 @@ fn three_members_one_killed() {
 
 #[test]
 fn five_members_one_killed() {
+    tier::require!(Release);
     let test = "five_members_one_killed";
     compare(test, "killed", 5, victims(test, 5));
 }
@@ -252,11 +253,13 @@ fn membership_changes_with_three_members() {
 
 #[test]
 fn status_of_five_members() {
+    tier::require!(Release);
     compare("status_of_five_members", "members", 5, [0]);
 }
 
 #[test]
 fn membership_changes_with_five_members() {
+    tier::require!(Release);
     compare("membership_changes_with_five_members", "changes", 5, [0]);
 }
 

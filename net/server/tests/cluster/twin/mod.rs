@@ -131,8 +131,7 @@ fn clients_lose_nothing_that_they_keep_with_etcd() {
         return;
     };
     let seeds = match Tier::current() {
-        Tier::Quick => vec![tier::real_time_seed(FIXED_SEEDS[0])],
-        Tier::Ci => FIXED_SEEDS.to_vec(),
+        Tier::Quick | Tier::Ci => vec![tier::real_time_seed(FIXED_SEEDS[1])],
         Tier::Release => seeds_with_every_fault(tier::real_time_seed(1)),
     };
 

@@ -137,6 +137,7 @@ fn deleting_a_user_invalidates_tokens() {
 
 #[test]
 fn a_flood_of_failed_logins_does_not_delay_other_clients() {
+    reeve_testing::tier::require!(Ci);
     let _permit = scheduler::shared();
     run(async {
         let mut auth = AuthServer::start(Launch::under_test(), &[(2, "a", "")]).await;

@@ -126,6 +126,7 @@ fn assert_exits_and_names_page(mut server: Server, pages: &[u64]) {
 
 #[test]
 fn a_corrupt_page_is_never_served() {
+    reeve_testing::tier::require!(Ci);
     let _permit = scheduler::shared();
     if !only_for_reeve("a_corrupt_page_is_never_served") {
         return;

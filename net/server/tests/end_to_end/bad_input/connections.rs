@@ -32,6 +32,7 @@ fn connection_limit() -> u64 {
 
 #[test]
 fn thousands_of_active_connections() {
+    tier::require!(Ci);
     let _permit = scheduler::exclusive();
     let count = connection_limit();
     let mut server = Launch::under_test().start();

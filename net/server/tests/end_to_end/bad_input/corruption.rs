@@ -197,6 +197,7 @@ fn starts_complete_or_refuses(launch: Launch, file: &Path, offset: usize) -> boo
 
 #[test]
 fn corruption_after_a_clean_shutdown() {
+    tier::require!(Ci);
     let _permit = scheduler::shared();
     if only_for_reeve("corruption_after_a_clean_shutdown") {
         start_with_corruption(true);
@@ -205,6 +206,7 @@ fn corruption_after_a_clean_shutdown() {
 
 #[test]
 fn corruption_after_a_kill() {
+    tier::require!(Ci);
     let _permit = scheduler::shared();
     if only_for_reeve("corruption_after_a_kill") {
         start_with_corruption(false);

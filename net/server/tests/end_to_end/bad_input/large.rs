@@ -66,6 +66,7 @@ fn everything() -> RangeRequest {
 
 #[test]
 fn range_and_delete_of_many_keys() {
+    tier::require!(Ci);
     let _permit = scheduler::exclusive();
     let keys = tier::size(100_000, 100_000, 300_000);
     let mut server = Launch::under_test()

@@ -88,6 +88,7 @@ async fn write(server: &Server) -> u64 {
 
 #[test]
 fn an_unread_watch_uses_bounded_memory_and_loses_no_event() {
+    reeve_testing::tier::require!(Ci);
     let _permit = scheduler::exclusive();
     let baseline = {
         let server = Launch::under_test().small_checkpoints().start();

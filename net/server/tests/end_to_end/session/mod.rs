@@ -29,9 +29,7 @@ fn compare(name: &str, arguments: &[&str]) {
     let path = path_of(name);
     let script = Script::read(&path);
     let run = |launch: Launch| -> Transcript {
-        let launch = arguments
-            .iter()
-            .fold(launch, |launch, argument| launch.argument(*argument));
+        let launch = launch.argument("--bcrypt-cost=4").arguments(arguments);
         run::run(&script, launch.start(), oracle.etcdctl())
     };
     let (expected, actual) = std::thread::scope(|scope| {

@@ -65,6 +65,7 @@ fn undergo(site: &mut Site, incident: Incident) {
 /// The clocks skip the rest of each month, and the retention is a few seconds.
 #[test]
 fn a_year_of_moves_restores_and_a_full_destination_needs_no_choice_and_no_deletion() {
+    tier::require!(Release);
     if !has_programs() || crate::fake_clock::library().is_none() {
         return;
     }

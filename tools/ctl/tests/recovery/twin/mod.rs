@@ -71,6 +71,7 @@ fn assert_no_command_is_lost(site: &mut Site, etcdctl: &Path, disturbances: &[Di
 
 #[test]
 fn reevectl_loses_no_long_command() {
+    reeve_testing::tier::require!(Release);
     let Some(etcdctl) = find_etcdctl() else {
         return;
     };

@@ -122,9 +122,7 @@ impl Run {
         };
         let reactors = self.reactors.map(|count| format!(" --reactors {count}"));
         let reactors = reactors.unwrap_or_default();
-        format!(
-            "cargo sim-run -- --seed {seed}{mode}{plant}{reactors} --log"
-        )
+        format!("cargo sim-run -- --seed {seed}{mode}{plant}{reactors} --log")
     }
 
     fn run_here<T: Default + 'static>(

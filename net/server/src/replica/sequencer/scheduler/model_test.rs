@@ -242,6 +242,7 @@ fn a_flood_alone_keeps_its_throughput() {
 
 #[test]
 fn a_bystander_waits_for_a_few_commits_instead_of_the_flood() {
+    reeve_testing::tier::require!(Ci);
     let mut random = Random::new(1);
     let drawn = [(); 4].map(|()| Hardware::random(&mut random));
     let ssd = hardware(700, 500, 160);
