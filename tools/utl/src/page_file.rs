@@ -78,26 +78,31 @@ pub(crate) fn convert(pages: &Path, directory: &Path) -> Result<SnapshotFile, Fa
     conversion.finish()
 }
 
-/// Converts the last checkpoint and the committed entries of a WAL next to the file. A signal must remove `directory`.
+/// Converts the last checkpoint and, for a file `snap/db`, the committed entries of the WAL next to `snap`. A signal must remove
+/// `directory`.
 pub(crate) fn convert_with_wal(pages: &Path, directory: &Path) -> Result<Converted, Failure> {
     // The WAL is copied last, so that it reaches the checkpoint of a running member.
     let conversion = Conversion::begin(pages, directory)?;
-    let mut reason = "no WAL is next to it".to_owned();
-    for wal in wal_directories(pages)? {
-        let copy = work_directory(directory)?;
-        copy_segments(&wal, copy.path())?;
-        let (pages, database) = (conversion.copy.path(), conversion.database.path());
-        match replay_to_database(pages, copy.path(), database) {
-            Ok(Ok(replayed)) => return Ok(continued(conversion.finish()?, &wal, replayed)),
-            Ok(Err(unusable)) => {
-                reason = format!("{} is ignored, because {unusable}", wal.display())
+    let reason = match find_wal(pages)? {
+        NearbyWal::None => "no WAL is next to it".to_owned(),
+        NearbyWal::Other(wal) => format!(
+            "{} is ignored, because only a file snap/db is continued, with the WAL next to snap",
+            wal.display()
+        ),
+        NearbyWal::Own(wal) => {
+            let copy = work_directory(directory)?;
+            copy_segments(&wal, copy.path())?;
+            let (pages, database) = (conversion.copy.path(), conversion.database.path());
+            match replay_to_database(pages, copy.path(), database) {
+                Ok(Ok(replayed)) => return Ok(continued(conversion.finish()?, &wal, replayed)),
+                Ok(Err(unusable)) => format!("{} is ignored, because {unusable}", wal.display()),
+                Err(Failure::At { path, what }) if path == copy.path() => {
+                    return Err(Failure::at(&wal, format!("{what}. {WITHOUT_WAL}")));
+                }
+                Err(failure) => return Err(conversion.shown(failure)),
             }
-            Err(Failure::At { path, what }) if path == copy.path() => {
-                return Err(Failure::at(&wal, format!("{what}. {WITHOUT_WAL}")));
-            }
-            Err(failure) => return Err(conversion.shown(failure)),
         }
-    }
+    };
 
     let revision = conversion.export()?;
     let warning = format!(
@@ -134,13 +139,27 @@ fn continued(file: SnapshotFile, wal: &Path, replayed: Replayed) -> Converted {
     }
 }
 
-/// The WALs next to the page file's directory, as in `member`, and next to the file itself.
-fn wal_directories(pages: &Path) -> Result<Vec<PathBuf>, Failure> {
+/// The WAL next to a page file's directory, or next to the file itself.
+enum NearbyWal {
+    None,
+    /// Both are in the places that a member gives them.
+    Own(PathBuf),
+    /// The page file was set aside, as `db.bak` is. The WAL may hold the very writes that the restore is to drop.
+    Other(PathBuf),
+}
+
+fn find_wal(pages: &Path) -> Result<NearbyWal, Failure> {
     let absolute = std::path::absolute(pages).map_err(at(pages))?;
-    let parents = absolute.ancestors().skip(1).take(2);
-    let mut found: Vec<PathBuf> = parents.map(|parent| parent.join(WAL)).collect();
-    found.retain(|wal| has_reeve_segments(wal));
-    Ok(found)
+    let wal_above = |levels| {
+        let wal = absolute.ancestors().nth(levels)?.join(WAL);
+        has_reeve_segments(&wal).then_some(wal)
+    };
+
+    Ok(match (wal_above(2), wal_above(1)) {
+        (Some(wal), _) if absolute.ends_with("snap/db") => NearbyWal::Own(wal),
+        (Some(wal), _) | (None, Some(wal)) => NearbyWal::Other(wal),
+        (None, None) => NearbyWal::None,
+    })
 }
 
 fn copy_segments(wal: &Path, to: &Path) -> Result<(), Failure> {

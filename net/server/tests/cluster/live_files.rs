@@ -241,7 +241,7 @@ fn a_restore_from_the_page_file_replays_a_wal_that_continues_it() {
             "replayed 10 committed records",
             11,
         ),
-        ("cp -r data/member/wal copy/snap", "revision 2 to 12", 11),
+        ("cp -r data/member/wal copy/snap", "snap/wal is ignored", 1),
         ("true", "no WAL is next to it", 1),
         (&foreign, "does not continue the page file", 1),
         (corrupt, "it is corrupt", 1),
@@ -256,6 +256,37 @@ fn a_restore_from_the_page_file_replays_a_wal_that_continues_it() {
             count(&server.launch().data_dir(folder.join("restored")).start()),
             keys
         );
+    }
+}
+
+#[test]
+fn a_page_file_that_was_set_aside_is_restored_without_the_later_writes() {
+    let _permit = scheduler::shared();
+    let tool = built_program("reeveutl").filter(|_| only_for_reeve("live_files::set_aside"));
+    let Some(tool) = tool else { return };
+    let mut server = Launch::under_test().start();
+    let snap = server.data_dir().join("member/snap");
+    put(&server, "key in the checkpoint");
+    defragment(&server);
+    let set_aside = "cp -r . ../snap.bak; cp db db.bak; cp db ../db";
+    shell(&snap, &tool, set_aside);
+    put(&server, "key by mistake");
+    server.kill();
+
+    let restored = server.data_dir().with_file_name("restored");
+    for (file, expected, keys) in [
+        ("db.bak", "wal is ignored", 1),
+        ("../snap.bak/db", "wal is ignored", 1),
+        ("../db", "wal is ignored", 1),
+        ("db", "revision 2 to 3", 2),
+    ] {
+        let script = format!(
+            r#"rm -rf {0}; "$0" snapshot restore {file} --skip-hash-check --data-dir={0}"#,
+            restored.display()
+        );
+        let text = shell(&snap, &tool, &script);
+        assert!(text.contains(expected), "{file}: {text}");
+        assert_eq!(count(&server.launch().data_dir(&restored).start()), keys);
     }
 }
 
