@@ -501,7 +501,7 @@ def check_values() -> None:
     # null removes the default, as --reuse-values does in an upgrade from a chart without the value.
     for values in ("", ",minReadySeconds=null"):
         assert render(3, upgrade=True, values=values)["StatefulSet"]["spec"]["minReadySeconds"] > 30
-    for values, amount in (("=null,leaderRanks=null", ""), ("=1000000000", ""), ("=0", "0"), ("=30000000000", "30000000000")):
+    for values, amount in (("=null,leaderRanks=null", ""), ("=1000000000", "1000000000"), ("=0", "0"), ("=30000000000", "30000000000")):
         objects = render(3, upgrade=True, values=f",forceNewCluster=db-1,forceNewClusterBumpAmount{values}")
         assert objects["ConfigMap"]["data"]["FORCE_BUMP_AMOUNT"] == amount
     values = ",tls.enabled=false,tls.issuerRef=null,env.ETCD_SELF_REPAIR=false"

@@ -26,8 +26,7 @@ selfRepair: true
 # After a loss of quorum: the pod, such as db-1, whose data becomes a new cluster. Other pods that have data wait for that cluster.
 # Follow docs/operating/kubernetes.md, which says when to clear it.
 forceNewCluster: ""
-# An exact amount instead of the revision jump of docs/operating/recovery.md. 0 keeps the revision and the history.
-# 1000000000 selects the jump, because --reuse-values keeps that former default.
+# 0 keeps the revision and the history. Any other amount selects the revision jump of docs/operating/recovery.md, also for a single pod.
 # forceNewClusterBumpAmount: 0
 
 # The --leader-rank of each pod, by ordinal. Lower is preferred, and further pods have rank 0. With [0, 0, 1], db-2 hands over

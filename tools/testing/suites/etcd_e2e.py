@@ -35,7 +35,6 @@ RUN_ALONE = ("TestWatchDelay", "TestCurlV3_MaxStreams")
 ETCD_TOOLS = {
     "TestCtlV3GetRevokedCRL": "etcdctl",
     "TestCtlV3GetRevokedCRLGRPCOnly": "etcdctl",
-    "TestRestoreCompactionRevBump": "etcdutl",
 }
 # These tests have 20 seconds to exceed a quota, with one process per put. Their values compress so well that this would take
 # hundreds of puts instead of a few.

@@ -2,6 +2,8 @@
 
 use crate::options::Restore;
 use reeve_datadir::failure::Failure;
+use reeve_engine::jump::{Jump, floor_at};
+use std::time::UNIX_EPOCH;
 
 /// What a restore does to the backup's revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -9,6 +11,8 @@ pub(crate) enum NewRevision {
     /// The cluster's first leader makes it [jump](reeve_engine::jump). The members are restored at different times, so they could
     /// not agree on the target here.
     Jumped,
+    /// It jumps, although the flags name an amount. etcd's runbooks pass one billion, far less than an earlier jump has added.
+    JumpedInsteadOfBump,
     /// It rises by this amount, and earlier revisions count as compacted.
     Bumped(i64),
     /// It stays, and so does the history.
@@ -18,41 +22,47 @@ pub(crate) enum NewRevision {
 impl NewRevision {
     pub(crate) fn from_flags(options: &Restore) -> Result<Self, Failure> {
         let refused = |what: &str| Failure::Arguments(what.to_owned());
+        if let Some(amount) = options.bump_revision_exactly {
+            let amount = i64::try_from(amount).map(NewRevision::Bumped);
+            return amount.map_err(|_| refused("--bump-revision-exactly is too large"));
+        }
         if (options.bump_revision > Some(0)) != options.mark_compacted {
             return Err(refused(
                 "--mark-compacted required if --bump-revision > 0; the two flags must be used together",
             ));
         }
 
-        match options.bump_revision {
+        Ok(match options.bump_revision {
             // The clients of the original never use a drill.
-            None if options.backup.drill => Ok(NewRevision::Kept),
-            None => Ok(NewRevision::Jumped),
-            Some(0) => Ok(NewRevision::Kept),
-            Some(amount) => i64::try_from(amount)
-                .map(NewRevision::Bumped)
-                .map_err(|_| refused("--bump-revision is too large")),
-        }
+            None if options.backup.drill => NewRevision::Kept,
+            None => NewRevision::Jumped,
+            Some(0) => NewRevision::Kept,
+            Some(_) => NewRevision::JumpedInsteadOfBump,
+        })
     }
 
-    /// The amount that the import adds.
-    pub(crate) fn bump(self) -> i64 {
-        match self {
-            NewRevision::Bumped(amount) => amount,
-            NewRevision::Jumped | NewRevision::Kept => 0,
-        }
+    pub(crate) fn jumps(self) -> bool {
+        matches!(self, NewRevision::Jumped | NewRevision::JumpedInsteadOfBump)
     }
 
-    /// The line of the command's output.
-    pub(crate) fn describe(self) -> &'static str {
+    /// The lines of the command's output, for a store that is at the revision `restored`.
+    pub(crate) fn describe(self, restored: i64) -> String {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        let target = Jump::ToFloor(floor_at(i64::try_from(now).unwrap_or(0))).target(restored);
+        let jump = format!(
+            "the revision jumps to about {target} when the cluster starts, and earlier ones then count as compacted; to keep the \
+             revision and the history, use --bump-revision=0\n"
+        );
+
         match self {
-            NewRevision::Jumped => {
-                "the revision jumps when the cluster starts, and earlier ones then count as compacted; to open the backup with its \
-                 history, use --bump-revision=0\n"
-            }
-            NewRevision::Bumped(_) => "",
+            NewRevision::Jumped => jump,
+            NewRevision::JumpedInsteadOfBump => format!(
+                "{jump}the jump replaces the amount of --bump-revision; to add an exact amount, use --bump-revision-exactly\n"
+            ),
+            NewRevision::Bumped(_) => String::new(),
             NewRevision::Kept => {
                 "the revision does not jump: the history is kept, and later revisions of the original cluster are issued again\n"
+                    .to_owned()
             }
         }
     }

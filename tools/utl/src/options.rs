@@ -219,10 +219,13 @@ pub(crate) struct Restore {
     /// Ignored; accepted for compatibility with etcdutl.
     #[arg(long, default_value_t = 0)]
     pub(crate) initial_memory_map_size: u64,
-    /// Increase the revision by exactly this amount; 0 keeps the revision and the history [default: jump past all revisions that
-    /// clients can have seen].
+    /// 0 keeps the revision and the history; any other amount selects the default: a jump past all revisions that clients can have
+    /// seen.
     #[arg(long)]
     pub(crate) bump_revision: Option<u64>,
+    /// Increase the revision by exactly this amount instead of the jump, and mark earlier revisions as compacted.
+    #[arg(long, value_name = "AMOUNT", conflicts_with = "bump_revision", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) bump_revision_exactly: Option<u64>,
     /// Mark all revisions up to the new one as compacted (required with --bump-revision).
     #[arg(long)]
     pub(crate) mark_compacted: bool,
@@ -240,7 +243,7 @@ pub(crate) struct BackupOptions {
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
     pub(crate) to_revision: Option<i64>,
     /// Write a snapshot in etcd's format to this file, instead of a data directory.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["data_dir", "wal_dir", "bump_revision"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["data_dir", "wal_dir", "bump_revision", "bump_revision_exactly"])]
     pub(crate) output_snapshot: Option<PathBuf>,
     /// Rehearse the restore in $TMPDIR and print its result, without touching --data-dir.
     #[arg(long, conflicts_with = "output_snapshot")]

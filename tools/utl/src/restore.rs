@@ -15,7 +15,7 @@ use reeve_datadir::failure::Failure;
 use reeve_datadir::layout;
 use reeve_datadir::names::RESTORING;
 use reeve_engine::jump::JumpState;
-use reeve_import::contents::import_database;
+use reeve_import::contents::{ImportSummary, import_database, import_without_bump};
 use reeve_import::etcd::EtcdMember;
 use reeve_import::{lineage, restored_term};
 use std::io::Write as _;
@@ -29,6 +29,8 @@ pub(crate) const CORRUPT_ALARM: &str =
 struct Filled {
     /// The revision, and the number of changes.
     contents: String,
+    /// What happens to the revision when the cluster starts.
+    outlook: String,
     /// The command's output.
     report: String,
 }
@@ -104,8 +106,9 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
     })?;
     Ok(match rehearsal {
         Some(_) => format!(
-            "would restore {} to {}; nothing was written
+            "{}would restore {} to {}; nothing was written
 ",
+            filled.outlook,
             filled.contents,
             data.display()
         ),
@@ -193,6 +196,27 @@ fn complete(
     outcome
 }
 
+fn import(
+    file: &SnapshotFile,
+    store: &mut NewStore<'_>,
+    initial_cluster: &InitialCluster,
+    revision: NewRevision,
+) -> Result<ImportSummary, Failure> {
+    let (members, progress) = (initial_cluster.members(), &mut |_| {});
+    let imported = match revision {
+        NewRevision::JumpedInsteadOfBump => import_without_bump(file, store, members, progress)?,
+        NewRevision::Bumped(amount) => import_database(file, store, members, amount, progress)?,
+        NewRevision::Jumped | NewRevision::Kept => {
+            import_database(file, store, members, 0, progress)?
+        }
+    };
+
+    if revision.jumps() {
+        store.change(|store| JumpState::Due.save(store))?;
+    }
+    Ok(imported)
+}
+
 fn fill(
     directory: &NewDirectory,
     file: &SnapshotFile,
@@ -202,23 +226,14 @@ fn fill(
     let identity = initial_cluster.identity();
     let mut disk = disk()?;
     let mut store = NewStore::create(&mut disk, &directory.pages(), identity)?;
-    let (bump, min_term) = match post_import {
-        PostImport::Restore { revision, .. } => (revision.bump(), restored_term()),
-        PostImport::ReplayWal(_) => (0, 0),
+    let (revision, min_term) = match post_import {
+        PostImport::Restore { revision, .. } => (revision, restored_term()),
+        PostImport::ReplayWal(_) => (NewRevision::Kept, 0),
     };
-    let mut imported = import_database(
-        file,
-        &mut store,
-        initial_cluster.members(),
-        bump,
-        &mut |_| {},
-    )?;
-    let mut outlook = "";
-    if let PostImport::Restore { revision, is_drill } = post_import {
-        if revision == NewRevision::Jumped {
-            store.change(|store| JumpState::Due.save(store))?;
-        }
-        outlook = revision.describe();
+    let mut imported = import(file, &mut store, initial_cluster, revision)?;
+    let mut outlook = String::new();
+    if let PostImport::Restore { is_drill, .. } = post_import {
+        outlook = revision.describe(imported.revision);
         let mut source = lineage::read(file)?;
         if source.is_drill && !is_drill {
             warn("the backup is of a drill, but without --drill the restored cluster is not one");
@@ -256,5 +271,9 @@ fn fill(
         identity.member_id,
         identity.cluster_id,
     );
-    Ok(Filled { contents, report })
+    Ok(Filled {
+        contents,
+        outlook,
+        report,
+    })
 }

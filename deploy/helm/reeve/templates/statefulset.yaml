@@ -67,10 +67,10 @@ spec:
 {{- /* With --reuse-values, an upgrade does not get the defaults of new values. */}}
 {{- define "reeve.minReadySeconds" }}{{ hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 35 | int }}{{ end }}
 
-{{- /* Empty for the server's own jump. One billion was the default of earlier charts, which --reuse-values keeps. */}}
+{{- /* Empty unless it is set, because 0 turns the jump off. */}}
 {{- define "reeve.bumpAmount" }}
 {{- $amount := .Values.forceNewClusterBumpAmount }}
-{{- if and (not (kindIs "invalid" $amount)) (ne (int64 $amount) 1000000000) }}{{ int64 $amount }}{{ end }}
+{{- if not (kindIs "invalid" $amount) }}{{ int64 $amount }}{{ end }}
 {{- end }}
 
 {{- define "reeve.memberPod" }}

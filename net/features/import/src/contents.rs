@@ -1,6 +1,7 @@
 //! Imports the history, leases, users and roles of an etcd database. Its members and alarms are not imported.
 
-use crate::history::Compactions;
+use crate::history::{Compactions, current_revision};
+use crate::lineage;
 use crate::new_store::NewStore;
 use crate::packed_history::{PackedChange, each_packed_group};
 use crate::snapshot_file::SnapshotFile;
@@ -34,8 +35,45 @@ pub fn import_database(
     bump: i64,
     progress: &mut dyn FnMut(u64),
 ) -> Result<ImportSummary, Failure> {
+    let bump = Bump::Add(bump);
+    import(file, store, members, bump, progress)
+}
+
+/// As [`import_database`], for a restore in which the revision jump replaces a bump. The result is the same whether or not `etcdutl`
+/// has bumped `file`, so the hosts of one restore may use either tool.
+///
+/// A bump that stayed would put a recent backup ahead of the clock, from where two restores jump to the same revision.
+pub fn import_without_bump(
+    file: &SnapshotFile,
+    store: &mut NewStore<'_>,
+    members: &RestoredMembers,
+    progress: &mut dyn FnMut(u64),
+) -> Result<ImportSummary, Failure> {
+    import(file, store, members, Bump::Remove, progress)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Bump {
+    Add(i64),
+    Remove,
+}
+
+fn import(
+    file: &SnapshotFile,
+    store: &mut NewStore<'_>,
+    members: &RestoredMembers,
+    bump: Bump,
+    progress: &mut dyn FnMut(u64),
+) -> Result<ImportSummary, Failure> {
     file.storage_version()?;
-    let compactions = Compactions::read(file)?;
+    let mut compactions = Compactions::read(file)?;
+    let mut removed_bump = None;
+    if bump == Bump::Remove {
+        removed_bump = bump_of_restore(file)?;
+        // A bump overwrites the scheduled compaction. The jump compacts more than that anyway.
+        compactions.scheduled = compactions.finished;
+    }
+
     let mut summary = ImportSummary {
         revision: compactions.scheduled.max(1),
         changes: 0,
@@ -44,6 +82,9 @@ pub fn import_database(
     let mut history = HistoryImport::new(compactions.finished);
     let mut add = |store: &mut NewStore<'_>, change: &PackedChange<'_>| {
         let revision = change.revision;
+        if Some(revision.main) == removed_bump {
+            return Ok(());
+        }
         summary.revision = summary.revision.max(revision.main);
         last_record = revision.main;
         if change.bytes == 0 {
@@ -71,14 +112,16 @@ pub fn import_database(
     import_leases(file, store)?;
     import_auth(file, store)?;
     let mut compacted = compactions.scheduled;
-    if bump > 0 {
+    if let Bump::Add(bump @ 1..) = bump {
         // etcdutl counts from the last record, which an empty or fully compacted store lacks. Both tools must give the same data.
         let new_revision = last_record
             .checked_add(bump)
             .map(|bumped| bumped.max(summary.revision));
         let new_revision = new_revision.filter(|revision| *revision <= schema::HIGHEST_REVISION);
         summary.revision = new_revision.ok_or_else(|| {
-            Failure::Arguments("--bump-revision leaves no revision for later writes".to_owned())
+            Failure::Arguments(
+                "--bump-revision-exactly leaves no revision for later writes".to_owned(),
+            )
         })?;
         compacted = summary.revision;
         store.change(|store| save_bump(store, Revision::new(compacted, 0)))?;
@@ -92,6 +135,26 @@ pub fn import_database(
     store.change(|store| history.finish(store, &state))?;
     store.record_origin()?;
     Ok(summary)
+}
+
+/// The revision that `etcdutl` has added for `--bump-revision`. It appends an empty record and schedules a compaction there, which no
+/// server has finished yet. A snapshot that Reeve took right after a jump can look the same, but records that revision.
+pub(crate) fn bump_of_restore(file: &SnapshotFile) -> Result<Option<i64>, Failure> {
+    let (compactions, revision) = (Compactions::read(file)?, current_revision(file)?);
+    let saved_revision = file.meta_number(lineage::SNAPSHOT_REVISION)?.cast_signed();
+    if compactions.scheduled != revision || compactions.finished.max(saved_revision) >= revision {
+        return Ok(None);
+    }
+
+    let key = schema::RevisionKey {
+        main: revision,
+        sub: 0,
+        is_tombstone: false,
+    };
+    let last_record = file.value(schema::KEY, &key.encode())?;
+    Ok(last_record
+        .filter(|record| record.is_empty())
+        .map(|_| revision))
 }
 
 fn import_leases(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), Failure> {

@@ -352,9 +352,13 @@ group! {
         /// Remove all other members and continue as a one-member cluster. Use only after permanent quorum loss.
         "force-new-cluster" = "false" => force_new_cluster: bool;
 
-        /// When --force-new-cluster takes effect, raise the revision by exactly this amount, at most 10^15. 0 keeps the revision
-        /// and the history. By default, the revision jumps past all that clients can have seen if other voters are removed.
+        /// When --force-new-cluster takes effect, a positive amount makes the revision jump past all that clients can have seen,
+        /// and 0 keeps the revision and the history. By default, the revision jumps if other voters are removed.
         "force-new-cluster-bump-amount" = "" => bump_amount: Option<u64>, value::bump_amount;
+
+        /// When --force-new-cluster takes effect, raise the revision by exactly this amount, at most 10^15, instead of the jump.
+        /// Overrides --force-new-cluster-bump-amount.
+        "force-new-cluster-bump-exactly" = "" => exact_bump: Option<u64>, value::bump_amount;
     }
 }
 

@@ -42,6 +42,8 @@ pub(super) fn restore(options: &Restore) -> Failure {
     ]);
     let amount = options.bump_revision;
     command.args(amount.map(|amount| format!("--bump-revision={amount}")));
+    let amount = options.bump_revision_exactly;
+    command.args(amount.map(|amount| format!("--bump-revision-exactly={amount}")));
     command.args(options.drill.then_some("--drill"));
     run_quietly(command.arg("--").args(&options.files))
 }

@@ -26,10 +26,13 @@ pub(crate) struct Restore {
     /// Accept a file without an integrity hash, such as member/snap/db
     #[arg(long)]
     pub(crate) skip_hash_check: bool,
-    /// Increase the revision by exactly this amount; 0 keeps the revision and the history [default: jump past all revisions that
-    /// clients can have seen]
+    /// 0 keeps the revision and the history; any other amount selects the default: a jump past all revisions that clients can have
+    /// seen
     #[arg(long)]
     pub(crate) bump_revision: Option<u64>,
+    /// Increase the revision by exactly this amount instead of the jump, and mark earlier revisions as compacted
+    #[arg(long, value_name = "AMOUNT", conflicts_with = "bump_revision")]
+    pub(crate) bump_revision_exactly: Option<u64>,
     /// Mark all revisions up to the new one as compacted (required with --bump-revision)
     #[arg(long)]
     pub(crate) mark_compacted: bool,

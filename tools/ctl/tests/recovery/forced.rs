@@ -26,7 +26,7 @@ fn backups_history_and_undo_work_on_both_sides_of_a_bump() {
     // The archiver runs through the forced start, and begins a new history.
     server.kill();
     let forced = server.launch().argument("--force-new-cluster");
-    let forced = forced.argument(format!("--force-new-cluster-bump-amount={AMOUNT}"));
+    let forced = forced.argument(format!("--force-new-cluster-bump-exactly={AMOUNT}"));
     let server = forced.start();
     let store = Store::new(&server);
     let (first, first_time) = (store.put("app/other", "1"), now());

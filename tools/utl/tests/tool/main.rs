@@ -174,7 +174,7 @@ fn restore_and_migrate_preserve_etcds_state() {
     reeve.process.terminate();
 
     // Restore with a revision higher than any that clients have seen.
-    let bumped = restore("bumped", &["--bump-revision=1000", "--mark-compacted"]);
+    let bumped = restore("bumped", &["--bump-revision-exactly=1000"]);
     assert_eq!(bumped.code, Some(0), "{}", bumped.stderr);
     let reeve = Server::start(&oracle, Program::Reeve, &path("bumped"));
     let response = reeve.ctl("get a -w fields");

@@ -21,21 +21,11 @@ fn a_restore_with_a_bumped_revision_has_the_same_hash_as_etcd() {
     first.ctl(&format!("snapshot save {}", text("snapshot")));
     drop(first);
     let snapshot = text("snapshot");
-    let bump = [
-        "snapshot",
-        "restore",
-        &snapshot,
-        "--bump-revision=1000",
-        "--mark-compacted",
-    ];
-    assert_eq!(
-        oracle.utl(&[&bump[..], &[&data("etcd")]].concat()).code,
-        Some(0)
-    );
-    assert_eq!(
-        reeveutl(&[&bump[..], &[&data("own")]].concat()).code,
-        Some(0)
-    );
+    let restore = ["snapshot", "restore", &snapshot, "--mark-compacted"];
+    let theirs = ["--bump-revision=1000", &data("etcd")];
+    assert_eq!(oracle.utl(&[&restore[..], &theirs].concat()).code, Some(0));
+    let own = ["--bump-revision-exactly=1000", &data("own")];
+    assert_eq!(reeveutl(&[&restore[..], &own].concat()).code, Some(0));
     let etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
     let own = Server::start(&oracle, Program::Reeve, &path("own"));
     for command in ["put later 1", "put later 2"] {

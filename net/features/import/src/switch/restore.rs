@@ -2,13 +2,10 @@
 //! the member needs no election, and the hosts of one restore may use either tool.
 
 use super::{Switch, threaded_disk};
-use crate::contents::import_database;
+use crate::contents::{bump_of_restore, import_database, import_without_bump};
 use crate::election::{Imported, Stage};
-use crate::history::{Compactions, current_revision};
 use crate::lineage;
 use crate::new_store::NewStore;
-use crate::snapshot_file::SnapshotFile;
-use reeve_bbolt::schema::{self, RevisionKey};
 use reeve_datadir::failure::Failure;
 use reeve_datadir::files;
 use reeve_datadir::names::PAGES;
@@ -43,34 +40,17 @@ impl Switch {
         let pages = self.staging().join(PAGES);
         let mut disk = threaded_disk(&pages)?;
         let mut store = NewStore::create(&mut disk, &pages, self.identity())?;
-        let summary = import_database(&source.file, &mut store, &members, 0, progress)?;
+        let summary = match bump_of_restore(&source.file)? {
+            Some(_) => import_without_bump(&source.file, &mut store, &members, progress)?,
+            None => import_database(&source.file, &mut store, &members, 0, progress)?,
+        };
         let mut inherited = lineage::read(&source.file)?;
         inherited.is_drill = false;
         lineage::inherit(&mut store, &source.file, inherited)?;
-        if !was_bumped_by_restore(&source.file)? {
-            store.change(|store| JumpState::Due.save(store))?;
-        }
+        store.change(|store| JumpState::Due.save(store))?;
         store.finish(members.applied())?;
         self.set_imported(Imported::Complete)?;
         self.advance(Stage::Seed)?;
         Ok(summary.revision)
     }
-}
-
-/// Whether `etcdutl` had `--bump-revision`. It then appends an empty record and schedules a compaction there, which no server has
-/// finished yet. A snapshot that Reeve took right after a jump can look the same, but records that revision.
-fn was_bumped_by_restore(file: &SnapshotFile) -> Result<bool, Failure> {
-    let (compactions, revision) = (Compactions::read(file)?, current_revision(file)?);
-    let saved_revision = file.meta_number(lineage::SNAPSHOT_REVISION)?.cast_signed();
-    if compactions.scheduled != revision || compactions.finished.max(saved_revision) >= revision {
-        return Ok(false);
-    }
-
-    let key = RevisionKey {
-        main: revision,
-        sub: 0,
-        is_tombstone: false,
-    };
-    let last_record = file.value(schema::KEY, &key.encode())?;
-    Ok(last_record.is_some_and(|record| record.is_empty()))
 }

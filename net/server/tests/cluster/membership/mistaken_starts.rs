@@ -222,7 +222,7 @@ fn the_revision_is_bumped_only_when_the_flag_takes_effect() {
     if !only_for_reeve("mistaken_starts::bump") {
         return;
     }
-    const BUMP: &str = "--force-new-cluster-bump-amount=1000";
+    const BUMP: &str = "--force-new-cluster-bump-exactly=1000";
     let revision_after = |launch: Launch| {
         let server = launch.start();
         let found = run(async { Client::connect(&server.endpoint()).await.get(b"key").await });
@@ -246,6 +246,6 @@ fn the_revision_is_bumped_only_when_the_flag_takes_effect() {
     for _ in 0..2 {
         assert_eq!(revision_after(forced(&cluster, 0).argument(BUMP)), 1001);
     }
-    let too_large = "--force-new-cluster-bump-amount=1000000000000001";
+    let too_large = "--force-new-cluster-bump-exactly=1000000000000001";
     assert_exits(plain.argument(too_large), 2, "must be at most");
 }

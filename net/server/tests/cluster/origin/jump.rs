@@ -108,11 +108,73 @@ fn every_restore_passes_the_revisions_of_all_earlier_ones() {
 }
 
 #[test]
-fn an_explicit_amount_is_exact_and_a_drill_keeps_its_history() {
+fn the_bump_of_etcds_runbook_selects_the_jump() {
     let _permit = scheduler::shared();
-    let (Some(operator), Some(oracle)) =
-        (Operator::new("jump::exact"), Oracle::find("jump::exact"))
+    let (Some(operator), Some(oracle)) = (Operator::new("jump::bump"), Oracle::find("jump::bump"))
     else {
+        return;
+    };
+    let mut server = Launch::under_test().start();
+    put(&server, "kept");
+    operator.ctl(&server, "snapshot save old");
+    let saved = contents(&server);
+
+    server.kill();
+    let forced = server.launch().argument("--force-new-cluster");
+    let mut forced = forced
+        .argument("--force-new-cluster-bump-amount=1000000000")
+        .start();
+    assert!(revision(&forced) > 10_i64.pow(12));
+    operator.ctl(&forced, "snapshot save jumped");
+    let mut seen = write(&forced, "lost");
+    forced.kill();
+
+    // A bump before the jump would put the recent snapshot ahead of the clock, and both of its restores on the same revision.
+    let (reeveutl, etcdutl) = (&operator.reeveutl, &oracle.etcdutl());
+    for (tool, snapshot) in [
+        (reeveutl, "old"),
+        (reeveutl, "jumped"),
+        (etcdutl, "jumped"),
+        (etcdutl, "old"),
+    ] {
+        let flags = format!("{snapshot} --bump-revision=1000000000 --mark-compacted");
+        operator.restore_with(tool, &mut server, &flags, SAME_TOKEN);
+        server.restart();
+        assert_jumped(&operator, &server, seen);
+        assert_eq!(contents(&server), saved);
+        seen = write(&server, "lost");
+    }
+}
+
+#[test]
+fn a_restore_announces_the_revision_after_the_jump() {
+    let _permit = scheduler::shared();
+    let Some(operator) = Operator::new("jump::announced") else {
+        return;
+    };
+    let mut server = Launch::under_test().start();
+    operator.ctl(&server, "snapshot save backup");
+    let announced = ["--dry-run", "--data-dir=other"].map(|flag| {
+        let command = format!("snapshot restore backup {flag}");
+        let printed = operator.run(&operator.reeveutl, &command).stdout;
+        assert!(printed.contains("use --bump-revision=0"), "{printed}");
+        let mut words = printed.split(' ').skip_while(|word| *word != "about");
+        words.nth(1).and_then(|number| number.parse::<i64>().ok())
+    });
+
+    operator.restore(&mut server, "backup", SAME_TOKEN);
+    server.restart();
+    let reached = revision(&server);
+    for announced in announced {
+        let is_near = |announced| (reached / 100 * 99..=reached).contains(&announced);
+        assert!(announced.is_some_and(is_near), "{announced:?}, {reached}");
+    }
+}
+
+#[test]
+fn an_exact_amount_is_added_and_a_drill_keeps_its_history() {
+    let _permit = scheduler::shared();
+    let Some(operator) = Operator::new("jump::exact") else {
         return;
     };
     let mut server = Launch::under_test().start();
@@ -120,8 +182,8 @@ fn an_explicit_amount_is_exact_and_a_drill_keeps_its_history() {
     operator.ctl(&server, "put key new");
     operator.ctl(&server, "snapshot save backup");
 
-    for tool in [&operator.reeveutl, &oracle.etcdutl()] {
-        let flags = "backup --bump-revision=1000 --mark-compacted";
+    for tool in [&operator.reeveutl, &operator.reevectl] {
+        let flags = "backup --bump-revision-exactly=1000";
         operator.restore_with(tool, &mut server, flags, SAME_TOKEN);
         server.restart();
         assert_eq!(revision(&server), 1003);
@@ -134,8 +196,6 @@ fn an_explicit_amount_is_exact_and_a_drill_keeps_its_history() {
     }
 
     let restore = |flags| operator.run(&operator.reeveutl, flags).stdout;
-    let printed = restore("snapshot restore backup --data-dir=default");
-    assert!(printed.contains("use --bump-revision=0"), "{printed}");
     let printed = restore("snapshot restore backup --data-dir=kept --bump-revision=0");
     assert!(printed.contains("does not jump"), "{printed}");
 }

@@ -65,9 +65,10 @@ impl Member {
             // Until the jump is complete, its entry keeps the next start from adding another. Afterwards, only this does.
             markers::spend_flag(self.directory())?;
         }
-        if !is_due && self.config.recovery.bump_amount.is_some() {
+        let recovery = &self.config.recovery;
+        if !is_due && recovery.exact_bump.or(recovery.bump_amount).is_some() {
             crate::info!(
-                "--force-new-cluster-bump-amount is ignored, because this start does not force a new cluster"
+                "the bump of the revision is ignored, because this start does not force a new cluster"
             );
         }
         Ok(is_due)
@@ -81,12 +82,13 @@ impl Member {
         store: &Store,
         disk: &mut TimedDisk,
     ) -> Result<bool, NodeError> {
-        let jump = match self.config.recovery.bump_amount {
+        let exact_bump = self.config.recovery.exact_bump;
+        let jump = match exact_bump.or(self.config.recovery.bump_amount) {
             None if has_other_voters(wal, store, disk)? => {
                 Jump::ToFloor(floor_at(system_time_ms()))
             }
             None | Some(0) => return Ok(false),
-            Some(amount) => Jump::By(amount),
+            Some(_) => exact_bump.map_or(Jump::ToFloor(floor_at(system_time_ms())), Jump::By),
         };
         crate::info!("raising the revision, and marking all earlier ones as compacted");
         force_with_jump(jump, wal, store, disk)?;
