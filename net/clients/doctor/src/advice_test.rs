@@ -248,6 +248,17 @@ fn a_broken_link_is_named_unless_one_of_its_members_is_down() {
 }
 
 #[test]
+fn a_lost_disk_leads_to_a_rebuild_and_no_advice_contradicts_it() {
+    let lost = report([""; 3], |cluster| lose(cluster, 2));
+    assert_says(&lost, &["`reeve rebuild`", "member remove"], &[]);
+
+    let rebuilding = report([""; 3], |cluster| cluster.members[2].is_learner = true);
+    assert_says(&rebuilding, &["is a learner"], &["odd number"]);
+    let two_members = report([""; 3], |cluster| cluster.members.truncate(2));
+    assert_says(&two_members, &["odd number"], &[]);
+}
+
+#[test]
 fn no_advice_needs_a_quorum_that_is_lost() {
     // The leader may not have stepped down yet.
     for leader in [0, 1] {
@@ -263,7 +274,7 @@ fn no_advice_needs_a_quorum_that_is_lost() {
         assert_says(
             &found,
             &present,
-            &["remove", "probably running", "peer ports"],
+            &["remove", "rebuild", "probably running", "peer ports"],
         );
     }
 }

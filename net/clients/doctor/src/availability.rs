@@ -73,7 +73,7 @@ fn quorum(cluster: &ClusterState) -> Option<Finding> {
         let advice = if has_quorum(cluster) {
             phrase!(
                 "bring-member-back",
-                "Bring the missing member back, or remove it and then add a new one."
+                "Bring the missing member back. If its host is gone, remove it and then add a new one."
             )
         } else {
             start_or_reconnect()
@@ -86,7 +86,7 @@ fn quorum(cluster: &ClusterState) -> Option<Finding> {
         );
         (text, advice)
     } else {
-        return voter_count(all);
+        return voter_count(all, cluster.members.len() > all);
     };
     Some(Finding::new(Severity::Problem, text, advice))
 }
@@ -98,7 +98,8 @@ pub(crate) fn start_or_reconnect() -> Phrase {
     )
 }
 
-fn voter_count(all: usize) -> Option<Finding> {
+/// A learner next to an even number of voters is on its way to a vote, as during a rebuild, and has its own finding.
+fn voter_count(all: usize, has_learner: bool) -> Option<Finding> {
     let (text, advice) = if all == 1 {
         (
             phrase!(
@@ -110,7 +111,7 @@ fn voter_count(all: usize) -> Option<Finding> {
                 "A cluster of three members tolerates one failure."
             ),
         )
-    } else if all.is_multiple_of(2) {
+    } else if all.is_multiple_of(2) && !has_learner {
         (
             phrase!(
                 "even-voters",
@@ -187,7 +188,7 @@ pub(crate) fn unreachable(
     } else if has_quorum(cluster) {
         phrase!(
             "restart-or-replace",
-            "Restart it. If it is lost, run `reevectl member remove` first, and then add a new member with `reevectl member add --learner`."
+            "Restart it. If it runs Reeve and its data is lost or corrupt, run `reeve rebuild` on its host first. If the host is gone, run `reevectl member remove`, and then add a new member with `reevectl member add --learner`."
         )
     } else {
         start_or_reconnect()
