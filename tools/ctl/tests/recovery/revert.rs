@@ -6,7 +6,9 @@ use crate::tools::{
     Archive, TIMEOUT, assert_contains, directory, fails, has_programs, now, output_of, reevectl,
     succeeds,
 };
+use crate::twin::relay::{Direction, Relay};
 use crate::undo::printed_command;
+use reeve_testing::command::Running;
 use reeve_testing::server::{Log, Server};
 use reeve_testing::{etcdctl, process};
 use rustix::process::Signal;
@@ -230,6 +232,52 @@ fn writes_during_the_preview_survive_an_undo_and_the_undo_of_that() {
             "To undo this undo: ",
         ));
         assert_eq!(store.contents(), ["app/0001=theirs"]);
+    }
+}
+
+#[test]
+fn a_key_that_is_created_and_deleted_during_a_revert_stays_deleted() {
+    if !has_programs() {
+        return;
+    }
+    let server = launch().start();
+    let store = Store::new(&server);
+    // Each value has its own transaction, and the first one is held in the relay.
+    let value = "x".repeat(300_000);
+    for (short_lived, left, code) in [
+        (&["app/0", "app/2"][..], &["app/1"][..], 1),
+        (&["app/unrelated"], &["app/0", "app/1", "app/2"], 0),
+    ] {
+        store.write((0..3).map(|number| (format!("app/{number}"), Some((value.as_str(), 0)))));
+        store.delete_prefix("app/");
+
+        let relay = Relay::start(server.endpoint(), Direction::Requests);
+        let mut undo = reevectl(
+            [],
+            &["undo", "app/", "--yes", "--endpoints", &relay.address],
+        );
+        undo.arg(format!("--revisions={}", store.revision()));
+        let mut undo = Running::start(&mut undo);
+
+        undo.next_stdout_line(|line| line.contains("resume it with"));
+        reeve_testing::wait_until!(TIMEOUT, relay.has_paused(), "the first write");
+        for key in short_lived {
+            store.put(key, "theirs");
+            store.delete_prefix(key);
+        }
+        relay.resume();
+
+        let output = undo.finish(TIMEOUT);
+        let keys = Vec::from_iter(store.range(0).kvs.into_iter().map(|kv| kv.key));
+        assert_eq!(keys, left, "{output:?}");
+        assert_eq!(output.code, Some(code), "{output:?}");
+        assert_contains(&output.stdout, &[&format!("Restored {} key", left.len())]);
+        succeeds(printed_command(
+            &server,
+            &output.stdout,
+            "To undo this undo: ",
+        ));
+        assert_eq!(store.contents(), [""; 0]);
     }
 }
 

@@ -43,11 +43,13 @@ impl Outcome {
     }
 }
 
+/// `is_outdated` reports the changes since the preview that a transaction cannot detect.
 pub(super) async fn apply(
     client: &Client,
     steps: Vec<Step>,
     previewed_at: i64,
     expired: ExpiredLeases,
+    is_outdated: impl Fn(&Step) -> bool,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
     let progress = Progress::new("Restoring", Unit::Keys, Some(steps.len() as u64));
@@ -69,7 +71,14 @@ pub(super) async fn apply(
             outcome.skip(first, &reason);
             continue;
         }
-        let batch = next_batch(first, &mut queue, max_keys);
+        let mut batch = next_batch(first, &mut queue, max_keys);
+        for step in batch.extract_if(.., |step| is_outdated(step)) {
+            outcome.skip(step, &Skip::Changed);
+        }
+        if batch.is_empty() {
+            continue;
+        }
+
         let retry = match write(client, &batch, previewed_at, outcome).await? {
             Ok(response) => {
                 max_keys = (max_keys + max_keys.div_ceil(8)).min(MAX_BATCH_KEYS);

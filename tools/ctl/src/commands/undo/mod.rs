@@ -14,6 +14,7 @@ mod past;
 mod plan;
 mod preview;
 mod replay;
+mod revival;
 mod scope;
 mod state;
 mod step;
@@ -34,14 +35,11 @@ use mistake::Mistake;
 use past::Past;
 use plan::Plan;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
-use reeve_api::mvccpb::KeyValue;
 use reeve_backup::archive::{Target, describe_time};
 use reeve_cli::counted;
-use replay::Kinds;
 use scope::Scope;
-use std::collections::HashSet;
 use std::io::Write as _;
-use step::{Skip, Step};
+use step::Skip;
 
 /// A plan that has been printed.
 struct Preview {
@@ -178,49 +176,20 @@ async fn execute(
         command(options, preview.resume_flags)
     ));
 
-    let (mut steps, mut outcome) = (plan.steps, Outcome::default());
-    if options.revisions.is_some() {
-        skip_deleted_since(client, scope, preview.revision, &mut steps, &mut outcome).await?;
-    }
-    let expired = options.expired_leases;
-    let result = apply::apply(client, steps, preview.revision, expired, &mut outcome).await;
+    let (steps, mut outcome) = (plan.steps, Outcome::default());
+    let (revision, expired) = (preview.revision, options.expired_leases);
+    let result = match options.revisions {
+        Some(_) => {
+            revival::apply_revert(client, scope, steps, revision, expired, &mut outcome).await
+        }
+        None => apply::apply(client, steps, revision, expired, |_| false, &mut outcome).await,
+    };
     report(&outcome, options);
     result?;
 
     verify::wait_for_controllers(&outcome.restored, options.verify_after.0).await;
     let lost = verify::count_lost(client, &outcome.restored).await?;
     exit_status(unsafe_steps + outcome.skipped.len(), lost)
-}
-
-/// A transaction cannot detect that a missing key was created and deleted again while the user read the preview.
-async fn skip_deleted_since(
-    client: &Client,
-    scope: &Scope,
-    previewed_at: i64,
-    steps: &mut Vec<Step>,
-    outcome: &mut Outcome,
-) -> Result<(), Failure> {
-    let mut deleted = HashSet::new();
-    let since = previewed_at + 1..=current_revision(client, scope).await?;
-    let note = |kv: &KeyValue| {
-        deleted.insert(kv.key.clone());
-        Ok(())
-    };
-    if scope
-        .versions(client, since, Kinds::Deletes, note)
-        .await?
-        .is_some()
-    {
-        print_stderr(
-            "Warning: the changes since the preview have been compacted, so a key that was created and deleted since then may come back",
-        );
-    }
-
-    let is_deleted = |step: &mut Step| step.previewed_revision == 0 && deleted.contains(&step.key);
-    for step in steps.extract_if(.., is_deleted) {
-        outcome.skip(step, &Skip::Changed);
-    }
-    Ok(())
 }
 
 fn report(outcome: &Outcome, options: &Undo) {

@@ -8,9 +8,14 @@ use crate::failure::Failure;
 use crate::key_range::interval;
 use crate::options::Undo;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use reeve_api::mvccpb::KeyValue;
+use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::path::Path;
+
+/// Each watch has its own stream, and a server may limit the streams of a connection.
+const MAX_WATCHES: usize = 16;
 
 pub(super) enum Scope {
     /// Sorted prefixes, none of which starts with another.
@@ -110,6 +115,26 @@ impl Scope {
             }
         }
         Ok(None)
+    }
+
+    /// Visits deletes as they happen, from the revision `first`. It may miss some, as after a failure.
+    pub(super) async fn follow_deletes(
+        &self,
+        client: &Client,
+        first: i64,
+        visit: impl Fn(&KeyValue),
+    ) -> Infallible {
+        let revisions = first..=i64::MAX;
+        let visit = |kv: &KeyValue| {
+            if self.contains(&kv.key) {
+                visit(kv);
+            }
+            Ok(())
+        };
+        let ranges = self.bounds().into_iter().take(MAX_WATCHES);
+        join_all(ranges.map(|range| versions(client, range, &revisions, Kinds::Deletes, visit)))
+            .await;
+        std::future::pending().await
     }
 
     /// Visits the scope's keys as of a revision.

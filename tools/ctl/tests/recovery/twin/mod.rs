@@ -4,7 +4,7 @@
 mod bulk;
 mod commands;
 mod etcd;
-mod relay;
+pub mod relay;
 mod scripts;
 mod site;
 
