@@ -508,6 +508,35 @@ fn a_large_revert_reports_its_progress_without_a_terminal() {
 }
 
 #[test]
+fn a_preview_takes_no_more_memory_than_its_bound_counts() {
+    // What `undo` counts for a deleted key of 9 bytes with a value of 3.
+    const COUNTED_BYTES: u64 = 890;
+    if !has_programs() {
+        return;
+    }
+    let server = launch().start();
+    let store = Store::new(&server);
+    let peak_bytes = |keys| {
+        let mistake = fill(&store, keys) + 1;
+        store.delete_prefix("app/");
+        let mut undo = ctl(&server, &format!("undo app/ --revisions={mistake}"));
+        let undo = undo.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut undo = undo.spawn().unwrap();
+        let stdout = Log::read(undo.stdout.take().unwrap());
+        assert!(stdout.wait(TIMEOUT, |lines| lines.concat().contains("0 unchanged")));
+
+        let peak_bytes = process::peak_resident_bytes(undo.id());
+        drop(undo.stdin.take());
+        etcdctl::wait(&mut undo, TIMEOUT).unwrap();
+        peak_bytes
+    };
+
+    let (small, large) = (peak_bytes(1000), peak_bytes(31_000));
+    let bytes_per_key = (large - small) / 30_000;
+    assert!(bytes_per_key <= COUNTED_BYTES, "{bytes_per_key}");
+}
+
+#[test]
 fn a_rewind_reads_a_snapshot_backup_of_its_own_cluster() {
     if !has_programs() {
         return;

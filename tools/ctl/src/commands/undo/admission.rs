@@ -69,7 +69,7 @@ pub(super) async fn remove_inadmissible(
 }
 
 fn restored_object(step: &Step) -> Option<&KeyValue> {
-    step.restored.as_ref().and(step.earlier.as_ref())
+    step.restored.as_ref().and(step.earlier.as_deref())
 }
 
 /// `identity` is Kubernetes' name for the provider that reads unencrypted values.

@@ -2,6 +2,7 @@
 
 use super::backup::{Backup, Reach};
 use super::lookup::read_keys;
+use super::memory::{self, AUTHOR_BYTES, TRACE_BYTES, VERSION_BYTES};
 use super::replay::Kinds;
 use super::scope::Scope;
 use super::state::State;
@@ -51,7 +52,7 @@ impl Mistake {
 
         let mut mistake = Mistake::default();
         let observe = |kv: &KeyValue| {
-            mistake.observe(kv, selected.contains(kv.mod_revision));
+            mistake.observe(kv, selected.contains(kv.mod_revision))?;
             Ok(())
         };
         let read = scope.versions(client, first..=last, Kinds::PutsAndDeletes, observe);
@@ -119,13 +120,20 @@ impl Mistake {
     }
 
     /// Returns whether the version begins a run of reverted changes.
-    fn observe(&mut self, kv: &KeyValue, is_reverted: bool) -> bool {
+    fn observe(&mut self, kv: &KeyValue, is_reverted: bool) -> Result<bool, Failure> {
         if !is_reverted {
             self.traces.add_other(kv);
-            return false;
+            return Ok(false);
         }
-        self.revisions.insert(kv.mod_revision);
-        self.traces.add_reverted(kv)
+
+        if !self.revisions.contains(kv.mod_revision) {
+            memory::reserve(AUTHOR_BYTES)?;
+            self.revisions.insert(kv.mod_revision);
+        }
+        if !self.traces.0.contains_key(&kv.key) {
+            memory::reserve(TRACE_BYTES + kv.key.len())?;
+        }
+        Ok(self.traces.add_reverted(kv))
     }
 }
 
@@ -139,7 +147,7 @@ struct Replay {
 
 impl Replay {
     fn apply(&mut self, kv: &KeyValue, is_reverted: bool) -> Result<(), Failure> {
-        if self.mistake.observe(kv, is_reverted) {
+        if self.mistake.observe(kv, is_reverted)? {
             match self.state.keys.get(&kv.key) {
                 Some(earlier) => self.mistake.earlier.set(earlier)?,
                 None => self.mistake.earlier.remove(&kv.key),
@@ -170,10 +178,13 @@ impl Replay {
             replay.apply(&kv, suspect > end)
         };
 
+        // The copy shares the keys and the values.
+        let copy_bytes = self.state.keys.len() * VERSION_BYTES;
+        memory::reserve(copy_bytes)?;
         let mut backed_up = self.state.keys.clone();
         let compare = |kv: KeyValue| {
             let known = backed_up.remove(&kv.key);
-            if known.as_ref() == Some(&kv) {
+            if known.as_deref() == Some(&kv) {
                 return Ok(());
             }
 
@@ -191,7 +202,9 @@ impl Replay {
         scope.read(client, junction, compare).await?;
 
         let mut deleted = backed_up.into_keys();
-        deleted.try_for_each(|key| delete(self, key, junction))
+        deleted.try_for_each(|key| delete(self, key, junction))?;
+        memory::release(copy_bytes);
+        Ok(())
     }
 }
 

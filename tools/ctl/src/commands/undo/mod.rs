@@ -7,6 +7,7 @@ mod collector;
 mod command_line;
 mod kubernetes;
 mod lookup;
+mod memory;
 mod mistake;
 mod object;
 mod owners;

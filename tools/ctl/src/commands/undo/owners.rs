@@ -37,7 +37,7 @@ pub(super) async fn read_untouched(
     revision: i64,
     steps: &[Step],
 ) -> Result<Untouched, Failure> {
-    let restored = || steps.iter().filter_map(|step| step.restored.as_ref());
+    let restored = || steps.iter().filter_map(|step| step.restored.as_deref());
     let has_owners = |step: &&Step| {
         let mut objects = step.restored.iter().chain(&step.current);
         objects.any(|object| !object.owners.is_empty())
@@ -100,7 +100,7 @@ pub(super) fn remove_harmful(
 ) -> Vec<(Bytes, Skip)> {
     let mut skipped = Vec::new();
     loop {
-        let restored = steps.iter().filter_map(|step| step.restored.as_ref());
+        let restored = steps.iter().filter_map(|step| step.restored.as_deref());
         let ids = restored.map(|object| &object.id).chain(&untouched.ids);
         let present: HashSet<&str> = ids.map(String::as_str).collect();
         let orphans = untouched
@@ -129,7 +129,7 @@ pub(super) fn remove_harmful(
             };
             if let Some(object) = step.current {
                 untouched.ids.insert(object.id.clone());
-                untouched.dependents.push((step.key.clone(), object));
+                untouched.dependents.push((step.key.clone(), *object));
             }
             skipped.push((step.key, harm));
         }
@@ -169,7 +169,7 @@ impl Graph {
 
     /// Links the restored objects to the owners that come back into existence.
     fn of_added(steps: &[Step]) -> Graph {
-        Graph::new(steps, Step::added_id, |step| step.restored.as_ref())
+        Graph::new(steps, Step::added_id, |step| step.restored.as_deref())
     }
 
     /// The length of each step's longest chain of owners; `None` if a chain has a cycle.
@@ -210,8 +210,13 @@ enum Phase {
 
 /// Sorts the steps, and fills in their `needs`.
 pub(super) fn order(steps: &mut Vec<Step>, root: &Root) {
+    // Sorting takes several times the memory of the steps, and only Kubernetes' keys need it.
+    if !steps.iter().any(|step| step.needs_own_revision) {
+        return;
+    }
+
     let added = Graph::of_added(steps);
-    let removed = Graph::new(steps, Step::removed_id, |step| step.current.as_ref());
+    let removed = Graph::new(steps, Step::removed_id, |step| step.current.as_deref());
     let (added_depths, removed_depths) = (added.depths(), removed.depths());
     let keys: Vec<Bytes> = steps.iter().map(|step| step.key.clone()).collect();
     let mut sorted = Vec::new();
@@ -249,7 +254,7 @@ pub(super) fn precondition(steps: &[Step], untouched: &Untouched, root: &Root) -
     let depths = added.depths();
     let has_owners = added.owners.iter().any(|owners| !owners.is_empty());
     let has_unreadable = steps.iter().any(is_unreadable);
-    let existing = steps.iter().filter_map(|step| step.current.as_ref());
+    let existing = steps.iter().filter_map(|step| step.current.as_deref());
     let existing = existing.chain(untouched.dependents.iter().map(|(_, object)| object));
     let referenced: HashSet<&str> = existing.flat_map(Object::owner_ids).collect();
     let is_referenced = |id: Option<&str>| id.is_some_and(|id| referenced.contains(id));
@@ -269,7 +274,7 @@ pub(super) fn precondition(steps: &[Step], untouched: &Untouched, root: &Root) -
         let is_change = step.action() == Action::Change;
         let is_terminating = step
             .current
-            .as_ref()
+            .as_deref()
             .is_some_and(|object| object.is_terminating);
         let reason = if depths[at].is_none() {
             Some(StopReason::Cycle)
@@ -305,14 +310,23 @@ pub(super) fn precondition(steps: &[Step], untouched: &Untouched, root: &Root) -
 
 /// The owners that the step's object does not have now.
 fn gained_owners(step: &Step) -> impl Iterator<Item = &str> {
-    let current = || step.current.iter().flat_map(Object::owner_ids);
-    let restored = step.restored.iter().flat_map(Object::owner_ids);
+    let current = || {
+        step.current
+            .as_deref()
+            .into_iter()
+            .flat_map(Object::owner_ids)
+    };
+    let restored = step
+        .restored
+        .as_deref()
+        .into_iter()
+        .flat_map(Object::owner_ids);
     restored.filter(move |id| !current().any(|owner| owner == *id))
 }
 
 fn is_unreadable(step: &Step) -> bool {
     step.restored
-        .as_ref()
+        .as_deref()
         .is_some_and(|object| !object.is_readable)
 }
 

@@ -4,6 +4,7 @@ use super::admission::remove_inadmissible;
 use super::collector::Precondition;
 use super::kubernetes::Root;
 use super::lookup::read_keys;
+use super::memory::{self, AUTHOR_BYTES, OBJECT_BYTES, STEP_BYTES};
 use super::mistake::Mistake;
 use super::object::Object;
 use super::owners;
@@ -54,7 +55,7 @@ impl<'a> Rules<'a> {
         Ok(Rules {
             options,
             root: Root::new(&options.kubernetes_prefix),
-            ended_leases: ended_leases(client, earlier.keys.values()).await?,
+            ended_leases: ended_leases(client, earlier.keys.values().map(Box::as_ref)).await?,
         })
     }
 }
@@ -78,12 +79,11 @@ impl Plan {
                 Some(&current),
                 None,
                 &rules,
-            );
-            Ok(())
+            )
         };
         scope.read(client, revision, compare).await?;
         for (key, kv) in earlier {
-            plan.add(key, Some(kv), None, None, &rules);
+            plan.add(key, Some(kv), None, None, &rules)?;
         }
 
         let earlier_revision = (!past.may_be_foreign).then_some(past.revision);
@@ -117,17 +117,17 @@ impl Plan {
                     Some(&current),
                     later,
                     &rules,
-                );
+                )?;
             }
             Ok(())
         };
         read_keys(client, &keys, compare).await?;
         for (key, trace) in traces {
             let earlier = earlier.remove(&key);
-            plan.add(key, earlier, None, trace.later(None), &rules);
+            plan.add(key, earlier, None, trace.later(None), &rules)?;
         }
 
-        plan.kept.sort_by(|a, b| a.0.cmp(&b.0));
+        plan.kept.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         plan.check_objects(client, earlier_revision, revision, &rules)
             .await
     }
@@ -142,7 +142,7 @@ impl Plan {
     ) -> Result<Self, Failure> {
         let (plan, options) = (&mut self, rules.options);
         let (steps, root) = (&mut plan.steps, &rules.root);
-        steps.sort_by(|a, b| a.key.cmp(&b.key));
+        steps.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         let assumed = &options.assume_encryption_key;
         plan.skipped
             .extend(remove_inadmissible(client, root, assumed, steps).await?);
@@ -162,11 +162,11 @@ impl Plan {
     fn add(
         &mut self,
         key: Bytes,
-        earlier: Option<KeyValue>,
+        earlier: Option<Box<KeyValue>>,
         current: Option<&KeyValue>,
         later: Option<Later>,
         rules: &Rules<'_>,
-    ) {
+    ) -> Result<(), Failure> {
         let mut step = Step {
             key,
             previewed_revision: current.map_or(0, |kv| kv.mod_revision),
@@ -174,36 +174,46 @@ impl Plan {
             ..Step::default()
         };
         let has_ended = |kv: &KeyValue| rules.ended_leases.contains(&kv.lease);
+        let mut skip = None;
         if let Some(kv) = step.earlier.as_mut().filter(|kv| has_ended(kv)) {
             if rules.options.expired_leases == ExpiredLeases::Skip && later.is_none() {
-                return self.skipped.push((step.key, Skip::EndedLease));
+                skip = Some(Skip::EndedLease);
             }
             (kv.lease, step.is_detached) = (0, true);
         }
 
         // The later write may be that of an interrupted undo, which needs no mention.
-        if step.is_done(current) {
+        if skip.is_none() && step.is_done(current) {
             self.unchanged += 1;
-            return;
+            return Ok(());
         }
+        memory::reserve(STEP_BYTES + step.key.len() + current.map_or(0, |_| AUTHOR_BYTES))?;
         if let Some(later) = later {
-            return self.kept.push((step.key, later));
+            self.kept.push((step.key, later));
+            return Ok(());
         }
 
         // Deleting a held lock lets a second client take it, and putting back a released one blocks all other clients.
-        let has_live_lease = step.earlier.iter().chain(current).any(|kv| kv.lease != 0)
+        let mut versions = step.earlier.as_deref().into_iter().chain(current);
+        let has_live_lease = versions.any(|kv| kv.lease != 0)
             || (current.is_some() && rules.root.contains(&step.key, LEASE_OBJECTS));
-        if has_live_lease && rules.options.live_leases == LiveLeases::Skip {
-            return self.skipped.push((step.key, Skip::LiveLease));
+        let is_held = has_live_lease && rules.options.live_leases == LiveLeases::Skip;
+        if let Some(reason) = skip.or(is_held.then_some(Skip::LiveLease)) {
+            self.skipped.push((step.key, reason));
+            return Ok(());
         }
-        let object = |kv: &KeyValue| Object::parse(&kv.key, &kv.value);
-        step.restored = step.earlier.as_ref().and_then(object);
+
+        let object = |kv: &KeyValue| Object::parse(&kv.key, &kv.value).map(Box::new);
+        step.restored = step.earlier.as_deref().and_then(object);
         step.current = current.and_then(object);
         step.needs_own_revision =
             rules.root.contains(&step.key, "") || step.restored.is_some() || step.current.is_some();
         let describe = |kv: &KeyValue| describe_value(&kv.value, step.needs_own_revision);
         step.replaced = current.map(describe).unwrap_or_default();
+
+        memory::reserve(step.replaced.len() + usize::from(step.needs_own_revision) * OBJECT_BYTES)?;
         self.steps.push(step);
+        Ok(())
     }
 }
 

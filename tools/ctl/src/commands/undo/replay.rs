@@ -1,5 +1,6 @@
 //! Reads past events from the cluster's uncompacted history.
 
+use super::memory;
 use crate::client::Client;
 use crate::commands::past_events::{PastEvents, Replayed, Unconfirmed};
 use crate::failure::Failure;
@@ -20,7 +21,13 @@ async fn follow(
     let mut past = PastEvents::new(client, request, revision);
     loop {
         match past.next().await? {
-            Replayed::Events(events) => events.iter().try_for_each(&mut visit)?,
+            Replayed::Events(events) => {
+                // One response holds all events of a revision.
+                let bytes = size_of_val(&events[..]);
+                memory::reserve(bytes)?;
+                events.iter().try_for_each(&mut visit)?;
+                memory::release(bytes);
+            }
             Replayed::Compacted(compact_revision) => return Ok(Some(compact_revision)),
             Replayed::CaughtUp => return Ok(None),
             Replayed::Silent(reason @ Unconfirmed::OldRelease) => {

@@ -22,6 +22,7 @@ impl Action {
     }
 }
 
+/// A plan can have millions of steps, so their large fields are boxed.
 #[derive(Default)]
 pub(super) struct Step {
     pub(super) key: Bytes,
@@ -30,15 +31,15 @@ pub(super) struct Step {
     /// What the preview shows of the value that the step overwrites or deletes.
     pub(super) replaced: String,
     /// `None` deletes the key.
-    pub(super) earlier: Option<KeyValue>,
+    pub(super) earlier: Option<Box<KeyValue>>,
     /// The key is restored without its lease, which has ended.
     pub(super) is_detached: bool,
     /// A Kubernetes watch resumes after a revision, so it would miss the other keys of a shared one.
     pub(super) needs_own_revision: bool,
     /// The Kubernetes object that the step writes.
-    pub(super) restored: Option<Object>,
+    pub(super) restored: Option<Box<Object>>,
     /// The Kubernetes object that the step overwrites or deletes.
-    pub(super) current: Option<Object>,
+    pub(super) current: Option<Box<Object>>,
     /// The step is safe only if the steps for these keys have succeeded.
     pub(super) needs: Vec<Bytes>,
 }
@@ -60,12 +61,12 @@ impl Step {
 
     /// The ID of the object that the step brings back into existence.
     pub(super) fn added_id(&self) -> Option<&str> {
-        id(self.restored.as_ref()).filter(|added| Some(*added) != id(self.current.as_ref()))
+        id(self.restored.as_deref()).filter(|added| Some(*added) != id(self.current.as_deref()))
     }
 
     /// The ID of the object that no longer exists after the step.
     pub(super) fn removed_id(&self) -> Option<&str> {
-        id(self.current.as_ref()).filter(|removed| Some(*removed) != id(self.restored.as_ref()))
+        id(self.current.as_deref()).filter(|removed| Some(*removed) != id(self.restored.as_deref()))
     }
 }
 

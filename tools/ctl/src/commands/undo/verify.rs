@@ -28,12 +28,12 @@ pub(super) async fn count_lost(client: &Client, restored: &[Step]) -> Result<usi
         step.earlier.as_ref().is_some_and(|kv| kv.lease == 0)
             && !step
                 .restored
-                .as_ref()
+                .as_deref()
                 .is_some_and(|object| object.is_terminating)
     };
     let expected = restored.iter().filter(should_stay);
     let mut lost: BTreeMap<&Bytes, Option<&Object>> = expected
-        .map(|step| (&step.key, step.restored.as_ref()))
+        .map(|step| (&step.key, step.restored.as_deref()))
         .collect();
     let keys = Vec::from_iter(lost.keys().map(|key| (Bytes::clone(key), 0)));
     let visit = |kv: KeyValue| {
