@@ -9,6 +9,9 @@ use std::collections::{BTreeMap, HashMap};
 /// A longer pause ends a burst. It exceeds the second to which older times are rounded.
 const MAX_PAUSE_MS: u64 = 2000;
 
+/// A revision that changes this many keys is not mixed with others, because it may be the mistake that the reader looks for.
+pub(super) const MANY_KEYS: u64 = 10;
+
 /// The changes of one or more revisions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Counts {
@@ -27,6 +30,10 @@ impl Counts {
             _ => &mut self.updated,
         } += 1;
         self.cover(&kv.key);
+    }
+
+    fn total(&self) -> u64 {
+        self.created + self.updated + self.deleted
     }
 
     fn cover(&mut self, key: &[u8]) {
@@ -92,12 +99,18 @@ struct OpenBursts {
     puts: Option<Burst>,
     /// The most revisions between two of the deletes.
     longest_turn: usize,
+    /// Revisions that each put the same large number of keys, and that number. As separate lines, an import would fill the list.
+    batches: Option<(Burst, u64)>,
 }
 
 impl OpenBursts {
     /// Returns the bursts that the change ends.
     fn add(&mut self, change: Burst) -> Vec<Burst> {
         let has_deletes = change.counts.deleted > 0;
+        if change.counts.total() >= MANY_KEYS {
+            return self.add_large(change);
+        }
+
         match (&mut self.deletes, &mut self.puts) {
             (Some(deletes), puts) if has_deletes && deletes.is_continued_by(&change) => {
                 if let Some(turn) = puts.take() {
@@ -120,6 +133,22 @@ impl OpenBursts {
             (_, None) => self.puts = Some(change),
         }
         Vec::new()
+    }
+
+    fn add_large(&mut self, change: Burst) -> Vec<Burst> {
+        let keys = change.counts.total();
+        match &mut self.batches {
+            _ if change.counts.deleted > 0 => {
+                let mut ended = self.end();
+                ended.push(change);
+                ended
+            }
+            Some((burst, batch_keys)) if *batch_keys == keys && burst.is_continued_by(&change) => {
+                burst.append(&change);
+                Vec::new()
+            }
+            batches => Vec::from_iter(batches.replace((change, keys)).map(|(burst, _)| burst)),
+        }
     }
 
     /// A loop may begin or end with puts. They belong to it if there are no more of them than in its other turns.
@@ -145,6 +174,7 @@ impl OpenBursts {
     fn end(&mut self) -> Vec<Burst> {
         let mut ended = self.end_deletes();
         ended.extend(self.puts.take());
+        ended.extend(self.batches.take().map(|(burst, _)| burst));
         ended
     }
 }
@@ -152,6 +182,8 @@ impl OpenBursts {
 /// The latest bursts of a history.
 pub(super) struct Bursts {
     limit: usize,
+    /// If set, only these revisions are listed, each on its own.
+    opened: Option<Revisions>,
     /// By user, because the bursts of several users can be interleaved.
     open: HashMap<Option<Bytes>, OpenBursts>,
     /// By their last revision.
@@ -160,23 +192,23 @@ pub(super) struct Bursts {
 }
 
 impl Bursts {
-    pub(super) fn new(limit: usize) -> Self {
+    pub(super) fn new(limit: usize, opened: Option<Revisions>) -> Self {
         Bursts {
             limit,
+            opened,
             open: HashMap::new(),
             closed: BTreeMap::new(),
             omitted: 0,
         }
     }
 
-    /// An empty list with the same limit.
+    /// An empty list with the same settings.
     pub(super) fn empty(&self) -> Self {
-        Bursts::new(self.limit)
+        Bursts::new(self.limit, self.opened.clone())
     }
 
     /// Revisions must be added in ascending order.
     pub(super) fn add(&mut self, revision: i64, author: Author, counts: &Counts) {
-        let open = self.open.entry(author.user.clone()).or_default();
         let mut change = Burst {
             revisions: Revisions::default(),
             last_time_ms: author.time_ms,
@@ -185,7 +217,15 @@ impl Bursts {
         };
         change.revisions.insert(revision);
 
-        for burst in open.add(change) {
+        let ended = match &self.opened {
+            Some(opened) => Vec::from_iter(opened.contains(revision).then_some(change)),
+            None => self
+                .open
+                .entry(change.first.user.clone())
+                .or_default()
+                .add(change),
+        };
+        for burst in ended {
             self.close(burst);
         }
     }
@@ -213,12 +253,49 @@ mod tests {
     use super::*;
     use serde_json::Value;
 
+    /// The lines for revisions from 1 that one user writes at once, each with its numbers of puts and deletes.
+    fn lines(changes: &[(u64, u64)]) -> Vec<String> {
+        let mut bursts = Bursts::new(10, None);
+        for (revision, &(created, deleted)) in (1..).zip(changes) {
+            let author = Author {
+                time_ms: Some(1000),
+                user: None,
+            };
+            let counts = Counts {
+                created,
+                deleted,
+                ..Counts::default()
+            };
+            bursts.add(revision, author, &counts);
+        }
+        let lines = bursts.finish().0.into_iter();
+        lines.map(|burst| burst.revisions.to_string()).collect()
+    }
+
+    #[test]
+    fn a_large_revision_has_its_own_line_unless_it_is_one_of_equal_batches_of_puts() {
+        assert_eq!(
+            lines(&[(0, 1), (0, 10), (0, 10), (0, 1)]),
+            ["4", "3", "2", "1"]
+        );
+        assert_eq!(lines(&[(0, 1), (0, 9), (0, 9), (0, 1)]), ["1-4"]);
+        assert_eq!(
+            lines(&[(1, 0), (50, 0), (60, 0), (1, 0)]),
+            ["1,4", "3", "2"]
+        );
+        assert_eq!(
+            lines(&[(128, 0), (1, 0), (128, 0), (128, 0)]),
+            ["1,3-4", "2"]
+        );
+        assert_eq!(lines(&[(128, 0), (0, 128), (128, 0)]), ["3", "2", "1"]);
+    }
+
     #[test]
     fn the_cases_that_the_console_shares_pass() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/undo_cases.json");
         let cases: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
         for case in cases["bursts"].as_array().unwrap() {
-            let mut bursts = Bursts::new(10);
+            let mut bursts = Bursts::new(10, None);
             for change in case["changes"].as_array().unwrap() {
                 let user = change["user"].as_str();
                 let author = Author {

@@ -34,10 +34,12 @@ pub(super) async fn run(context: &Context, options: &History) -> Result<(), Fail
         return Err(display.unsupported());
     }
 
-    let mut bursts = Bursts::new(match options.limit {
+    let limit = match options.limit {
         0 => usize::MAX,
         limit => limit,
-    });
+    };
+    let opened = options.revisions.as_ref().map(|opened| opened.set.clone());
+    let mut bursts = Bursts::new(limit, opened);
     match &options.from {
         Some(place) => read_backup(place, prefix, options, &mut bursts).await?,
         None => {
@@ -63,7 +65,9 @@ pub(super) async fn run(context: &Context, options: &History) -> Result<(), Fail
         burst.first.user.is_none() && burst.revisions.first() < burst.revisions.last()
     };
     if bursts.iter().any(may_be_mixed) {
-        print_stderr("Where the user is unknown, a line may combine the writes of several users.");
+        print_stderr(
+            "Where the user is unknown, a line may combine the writes of several users. --revisions=SET lists each of its revisions.",
+        );
     }
     Ok(())
 }

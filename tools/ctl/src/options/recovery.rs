@@ -195,6 +195,9 @@ pub(crate) struct History {
     /// With --prefix: the maximum number of lines; 0 lists all
     #[arg(long, default_value_t = 50)]
     pub(crate) limit: usize,
+    /// With --prefix: list only these revisions, one per line, such as 1041-1100,1102; @FILE reads them from a file
+    #[arg(long, value_name = "SET", requires = "prefix")]
+    pub(crate) revisions: Option<RevisionsArgument>,
     /// With --prefix: read this backup (a directory, a snapshot file, or s3://BUCKET/PREFIX) instead of the cluster's history
     #[arg(long, value_name = "PLACE", requires = "prefix")]
     pub(crate) from: Option<String>,

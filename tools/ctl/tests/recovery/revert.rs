@@ -92,7 +92,7 @@ fn the_story_of_the_guide_brings_back_a_prefix_and_keeps_later_work() {
         assert!(
             line.starts_with("20")
                 && listing.contains("may combine")
-                && listing.contains("300 created"),
+                && listing.contains("256 created"),
             "{listing}"
         );
     }
@@ -118,6 +118,51 @@ fn the_story_of_the_guide_brings_back_a_prefix_and_keeps_later_work() {
         store.contents(),
         [&before[0], "app/0005=theirs", &before[1]]
     );
+}
+
+#[test]
+fn a_mistake_in_a_busy_prefix_can_be_singled_out() {
+    if !has_programs() {
+        return;
+    }
+    let server = launch().start();
+    let store = Store::new(&server);
+    fill(&store, 300);
+    let churn = || {
+        store.put("app/job", "");
+        store.delete_prefix("app/job");
+    };
+    store.put("app/0150-token", "secret");
+    churn();
+    let mistake = store.write((0..128).map(|number| (format!("app/{:04}", 100 + number), None)));
+    store.delete_prefix("app/0150-token");
+    churn();
+    store.put("app/0050", "new");
+    store.put("app/0050-new", "new");
+
+    let lines = lines_of(ctl(&server, "history app/"));
+    let line = lines
+        .iter()
+        .find(|line| line["revisions"] == mistake.to_string());
+    assert!(line.is_some_and(|line| line["deleted"] == 128), "{lines:?}");
+
+    let open = format!("history app/ --revisions={}-{}", mistake + 1, mistake + 3);
+    let lines = lines_of(ctl(&server, &open));
+    let keys = Value::from_iter(lines.iter().map(|line| line["lowest_key"].clone()));
+    assert_eq!(
+        keys,
+        serde_json::json!(["app/job", "app/job", "app/0150-token"])
+    );
+
+    let undo = format!("undo app/ --revisions={mistake}-{}", store.revision());
+    let listed = [
+        "create  app/0100\n",
+        "create  app/0150-token\n",
+        "change  app/0050:",
+        "delete  app/0050-new:",
+        "and 81 more",
+    ];
+    assert_contains(&fails(ctl(&server, &undo)), &listed);
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod plan;
 mod preview;
 mod replay;
 mod revival;
+mod sample;
 mod scope;
 mod state;
 mod step;

@@ -12,7 +12,7 @@ use super::past::Past;
 use super::scope::Scope;
 use super::state::State;
 use super::step::{Skip, Step};
-use super::trace::Later;
+use super::trace::{Later, Trace};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::go_text::quoted;
@@ -110,12 +110,11 @@ impl Plan {
         let keys = Vec::from_iter(traces.keys().map(|key| (key.clone(), revision)));
         let compare = |current: KeyValue| {
             if let Some((key, trace)) = traces.remove_entry(&current.key) {
-                let later = trace.later(Some(&current));
                 plan.add(
                     key,
                     earlier.remove(&current.key),
                     Some(&current),
-                    later,
+                    Some(trace),
                     &rules,
                 )?;
             }
@@ -124,7 +123,7 @@ impl Plan {
         read_keys(client, &keys, compare).await?;
         for (key, trace) in traces {
             let earlier = earlier.remove(&key);
-            plan.add(key, earlier, None, trace.later(None), &rules)?;
+            plan.add(key, earlier, None, Some(trace), &rules)?;
         }
 
         plan.kept.sort_unstable_by(|a, b| a.0.cmp(&b.0));
@@ -164,11 +163,13 @@ impl Plan {
         key: Bytes,
         earlier: Option<Box<KeyValue>>,
         current: Option<&KeyValue>,
-        later: Option<Later>,
+        trace: Option<Trace>,
         rules: &Rules<'_>,
     ) -> Result<(), Failure> {
+        let later = trace.and_then(|trace| trace.later(current));
         let mut step = Step {
             key,
+            reverted_revision: trace.map_or(0, |trace| trace.first_revision),
             previewed_revision: current.map_or(0, |kv| kv.mod_revision),
             earlier,
             ..Step::default()

@@ -2,6 +2,7 @@
 
 use super::mistake::Mistake;
 use super::plan::Plan;
+use super::sample::sample;
 use super::step::{Action, Skip, Step};
 use super::trace::Later;
 use crate::client::Client;
@@ -141,7 +142,7 @@ fn summarize(plan: &Plan, steps: &[&Step], options: &Undo, text: &mut Text) {
     } else {
         PREVIEW_KEYS
     };
-    for step in steps.iter().take(limit) {
+    for step in sample(steps, limit) {
         text.line(describe(step));
     }
     let (leased, harmful): (Vec<_>, Vec<_>) = plan

@@ -5,7 +5,7 @@ use crate::go_text::readable;
 use bytes::Bytes;
 use reeve_api::mvccpb::KeyValue;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
     Create,
     Change,
@@ -28,6 +28,8 @@ pub(super) struct Step {
     pub(super) key: Bytes,
     /// The key's mod revision in the preview; 0 if it did not exist.
     pub(super) previewed_revision: i64,
+    /// The first revision whose change of the key is reverted; 0 in a rewind.
+    pub(super) reverted_revision: i64,
     /// What the preview shows of the value that the step overwrites or deletes.
     pub(super) replaced: String,
     /// `None` deletes the key.
